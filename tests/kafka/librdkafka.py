@@ -131,7 +131,8 @@ def main():
             for broker in brokers:
                 broker.wait()
     print(f"{next(begun)} of {len(tests)} runs, {len(failed)} failed")
-    sys.exit("\n".join(failed))
+    if failed:
+        sys.exit("\n".join(failed))
 
 
 if __name__ == "__main__":
