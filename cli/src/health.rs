@@ -13,8 +13,8 @@ use crate::args::parse_duration;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
 
-/// Larger than any response of `/readyz`.
-const ANSWER_BYTES_MAX: u64 = 64 * 1024;
+/// Larger than any response of `/readyz`, and than the metrics of a benchmark's broker.
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
 /// Arguments of `highwater health`.
 #[derive(Debug, Args)]
@@ -61,6 +61,15 @@ pub(crate) async fn run(args: &HealthArgs) -> Outcome {
         target.address, answer.status
     );
     Err(Failure::new(Exit::Error, "NotReady", message))
+}
+
+/// The body of a page of an admin endpoint.
+pub(crate) async fn get(address: std::net::SocketAddr, path: &str) -> Result<String, Failure> {
+    let target = Target {
+        address: address.to_string(),
+        path: path.to_owned(),
+    };
+    Ok(target.get().await?.body)
 }
 
 /// The address and path of the request.

@@ -46,6 +46,9 @@ pub(crate) struct CompactionArgs {
     #[arg(long, default_value = "1KiB,100", value_name = "BYTES", value_delimiter = ',',
           value_parser = parse_bytes)]
     pub(crate) record: Vec<u64>,
+    /// Measure instead how much a pass in a broker delays a producer
+    #[arg(long, conflicts_with = "record")]
+    pub(crate) latency: bool,
     /// Number of measurements; limit and compaction alternate, and the medians are reported
     #[arg(long, default_value_t = 3, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=1000))]
@@ -192,22 +195,28 @@ fn create(engine: &Arc<Engine>) -> Result<Arc<Log>> {
     Ok(engine.create_log(meta, options)?)
 }
 
-/// Writes records whose keys come back in no order, so that most batches lose some of their records. Returns their
-/// number.
+/// The keys of so many records. They come back in no order, so that most batches lose some of their records.
+pub(super) fn keys(records: u64) -> impl Iterator<Item = [u8; 8]> {
+    let mut random = 1_u64;
+    (0..records).map(move |_| {
+        random = random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        ((random >> 33) % (records / 2)).to_le_bytes()
+    })
+}
+
+/// Writes records, and returns their number.
 fn fill(log: &Log, size: u64, record_bytes: u64) -> Result<u64> {
     let records = (size / record_bytes).max(16);
     let in_batch = (BATCH_BYTES / record_bytes).max(1);
     let mut payload = Payload::new(usize::try_from(record_bytes)?);
-    let mut random = 1_u64;
+    let mut keys = keys(records);
     let mut written = 0;
     while written < records {
         let mut builder = BatchBuilder::new(Compression::None, None);
         let now = in_batch.min(records - written);
-        for value in payload.next_many(usize::try_from(now)?) {
-            random = random
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            let key = ((random >> 33) % (records / 2)).to_le_bytes();
+        for (value, key) in payload.next_many(usize::try_from(now)?).zip(&mut keys) {
             builder.push(NOW, Some(&key), Some(value), &[]);
         }
         log.append(&builder.build(), LeaderEpoch::new(1), NOW)?;

@@ -12,6 +12,7 @@ mod catch_up;
 mod cluster;
 mod committed_reads;
 mod compaction;
+mod compaction_latency;
 mod consume;
 mod cpu;
 mod disk;
@@ -94,6 +95,10 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
             BenchCommand::Partitions(partitions) => {
                 let measured = partitions::measure_partitions(&partitions, cleanup)?;
                 fault_report::print_partitions(&measured, json)?;
+            }
+            BenchCommand::Compaction(compaction) if compaction.latency => {
+                let measured = compaction_latency::measure_latency(&compaction, cleanup)?;
+                compaction_latency::print_latency(&measured, json)?;
             }
             BenchCommand::Compaction(compaction) => {
                 let measured = compaction::measure_compaction(&compaction, cleanup)?;

@@ -203,3 +203,31 @@ fn transactions_are_compared_with_plain_producers() {
         has_numbers(&report, &fields.each_ref().map(String::as_str));
     }
 }
+
+#[test]
+fn a_producer_is_measured_during_compaction_and_after_it() {
+    let report = bench(&["compaction", "--latency", "--size", "8MiB"]);
+    has_numbers(
+        &report,
+        &["/latency_us/p99", "/limit_latency_us/p99", "/p99_ratio"],
+    );
+}
+
+#[test]
+fn kafka_s_protocol_is_compared_with_our_own() {
+    let report = bench(&[
+        "kafka",
+        "--size",
+        "4MiB",
+        "--duration",
+        "100ms",
+        "--warm=false",
+        "--repeat",
+        "2",
+    ]);
+    let loads = report["loads"].as_array().unwrap();
+    assert_eq!(loads.len(), 7, "{report}");
+    for load in loads {
+        has_numbers(load, &["/kafka", "/own", "/ratio"]);
+    }
+}
