@@ -50,14 +50,9 @@ fn newest(batch: &[u8], left: &Cell<usize>, otherwise: Timestamp) -> Option<Time
         }
         Err(_) => return None,
     };
-    let mut newest = None;
-    let mut bytes = batch.len();
-    for record in unpacked.iter().map_while(Result::ok) {
-        newest = newest.max(Some(record.timestamp));
-        bytes += record.value.map_or(0, <[u8]>::len);
-    }
-    left.set(left.get().saturating_sub(bytes));
-    newest
+    left.set(left.get().saturating_sub(unpacked.unfolded_bytes()));
+    let records = unpacked.iter().map_while(Result::ok);
+    records.map(|record| record.timestamp).max()
 }
 
 #[cfg(test)]
@@ -76,6 +71,19 @@ mod tests {
         builder.build().to_vec()
     }
 
+    /// Regression: only values were counted, so each batch of a request could decompress keys up to the limit of all.
+    #[test]
+    fn keys_count_towards_the_limit_of_decompression() {
+        let now = Timestamp::from_millis(50);
+        let mut builder = BatchBuilder::new(Compression::Zstd, None);
+        builder.push(now, Some(&[7; 9000]), None, &[]);
+        let mut batch = builder.build().to_vec();
+        set_max_timestamp(&mut batch, Timestamp::from_millis(-1));
+        let left = Cell::new(10_000);
+        let _ = with_timestamps(&batch.into(), &left, now);
+        assert!(left.get() < 1000, "{left:?}");
+    }
+
     #[test]
     fn a_missing_maximum_is_computed_from_the_records() {
         for codec in Compression::ALL.iter().copied() {
@@ -90,7 +98,7 @@ mod tests {
             let both = Bytes::from([&good[..], &bad].concat());
             let corrected = with_timestamps(&both, &left, now);
             assert_eq!(corrected, [&good[..], &good].concat());
-            assert!(left.get() < 10_000);
+            assert_eq!(left.get() < 10_000, codec != Compression::None);
             if codec != Compression::None {
                 // A client cannot make the broker unfold more than that. Regression: such batches were refused.
                 let corrected = with_timestamps(&both, &Cell::new(10), now);
