@@ -1,13 +1,17 @@
 //! Compares every message in every version with the crate `kafka-protocol`, which is generated from Kafka's
-//! specifications.
+//! specifications, and with vectors that Kafka's own classes have written.
 
 use bytes::BytesMut;
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message};
 
+use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::codec::Encoder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::Timestamp;
 
 use super::*;
+use crate::records::with_timestamps;
 use crate::sample::{Sample, Source};
 
 const SAMPLES: u64 = 100;
@@ -73,6 +77,46 @@ fn all_messages_are_those_of_kafka() {
     for_each_kafka_api!(compare_apis);
 }
 
+/// Decodes a vector of `vectors/jvm.txt`. Returns the first field that does not have the value of its name.
+fn misread<Ours: Wire + Sample + std::fmt::Debug>(
+    api: ApiKey,
+    number: i16,
+    name: &str,
+) -> Option<String> {
+    let prefix = format!("{name} {number} ");
+    let mut lines = include_str!("../vectors/jvm.txt").lines();
+    let Some(hex) = lines.find_map(|line| line.strip_prefix(&prefix)) else {
+        return Some(format!("{prefix}has no vector"));
+    };
+    let bytes = (0..hex.len()).step_by(2);
+    let bytes = bytes.map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap());
+    let mut input = Reader::new(bytes.collect(), api.version(number), 100);
+    let read = Ours::decode(&mut input).unwrap_or_else(|error| panic!("{prefix}{error}"));
+    assert_eq!(input.remaining(), 0, "{prefix}");
+    let expected = Ours::sample(&mut Source::by_names(number));
+    let (read, expected) = (format!("{read:#?}"), format!("{expected:#?}"));
+    let mut fields = read.lines().zip(expected.lines());
+    let (read, expected) = fields.find(|(read, expected)| read != expected)?;
+    Some(format!("{prefix}{} not {}", read.trim(), expected.trim()))
+}
+
+/// A round trip cannot notice two swapped fields of one type.
+#[test]
+fn every_field_is_where_the_jvm_client_writes_it() {
+    let mut wrong = Vec::new();
+    macro_rules! read_apis {
+        ($( $name:ident $module:ident $request:ident $response:ident; )+) => {$(
+            let api = ApiKey::$name;
+            for number in api.versions() {
+                wrong.extend(misread::<$module::$request>(api, number, stringify!($request)));
+                wrong.extend(misread::<$module::$response>(api, number, stringify!($response)));
+            }
+        )+};
+    }
+    for_each_kafka_api!(read_apis);
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
 #[test]
 fn requests_and_responses_have_headers() {
     for version in ApiKey::Metadata.versions() {
@@ -113,4 +157,23 @@ fn a_small_request_cannot_claim_much_memory() {
     };
     assert_eq!(read(1000), DecodeError::TooManyElements { max: 1000 });
     assert!(matches!(read(usize::MAX), DecodeError::Truncated { .. }));
+}
+
+#[test]
+fn produced_records_are_not_copied() {
+    let now = Timestamp::from_millis(1);
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    builder.push(now, None, Some(b"tea"), &[]);
+    let records = builder.build();
+    for number in ApiKey::Produce.versions() {
+        let mut request = produce::ProduceRequest::sample(&mut Source::by_names(number));
+        request.topic_data[0].partition_data[0].records = Some(records.clone());
+        let version = ApiKey::Produce.version(number);
+        let frame = whole(&request, version);
+        let read: produce::ProduceRequest =
+            read_body(Reader::new(frame.clone(), version, 10)).unwrap();
+        let read = read.topic_data[0].partition_data[0].records.as_ref();
+        let appended = with_timestamps(read.unwrap(), &0.into(), now);
+        assert!(frame.as_ptr_range().contains(&appended.as_ptr()));
+    }
 }

@@ -65,3 +65,18 @@ fn old_versions_have_no_new_codes() {
         assert_ne!(code, 41, "{error} {api:?}: NOT_CONTROLLER");
     }
 }
+
+/// With other codes, kafka-python 2.0 raises an exception, and Java's admin client asks the same broker for ever.
+#[test]
+fn clients_are_sent_to_look_for_the_leader() {
+    for (error, api) in [
+        (ErrorCode::Busy, ApiKey::Fetch),
+        (ErrorCode::NotLeader, ApiKey::DeleteRecords),
+        (ErrorCode::NotLeader, ApiKey::OffsetForLeaderEpoch),
+        (ErrorCode::NotLeader, ApiKey::DescribeProducers),
+    ] {
+        for version in api.versions() {
+            assert_eq!(code(error, api, version), NOT_LEADER_OR_FOLLOWER, "{api:?}");
+        }
+    }
+}

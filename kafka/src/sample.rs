@@ -1,4 +1,4 @@
-//! Random messages, for tests: derived from the same list of fields as their encoding.
+//! Messages for tests: derived from the same list of fields as their encoding.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -11,6 +11,8 @@ pub(crate) struct Source {
     state: u64,
     pub(crate) version: i16,
     may_be_null: bool,
+    /// The name of the current field, if values are derived from names instead of random numbers.
+    field: Option<&'static str>,
 }
 
 impl Source {
@@ -19,6 +21,15 @@ impl Source {
             state: seed,
             version,
             may_be_null: true,
+            field: None,
+        }
+    }
+
+    /// The values of `vectors/Vectors.java`: each is derived from the name of its field, and lists have one element.
+    pub(crate) const fn by_names(version: i16) -> Self {
+        Self {
+            field: Some(""),
+            ..Self::new(0, version)
         }
     }
 
@@ -31,6 +42,12 @@ impl Source {
     }
 }
 
+/// Java's `String.hashCode`.
+fn hash_code(name: &str) -> i64 {
+    let step = |hash: i32, byte: u8| hash.wrapping_mul(31).wrapping_add(byte.into());
+    name.bytes().fold(0, step).into()
+}
+
 /// A type with random values.
 pub(crate) trait Sample: Sized {
     fn sample(source: &mut Source) -> Self;
@@ -40,6 +57,7 @@ impl Rule {
     /// A value that survives the way over the wire: a field that the version does not have has its default.
     pub(crate) fn sample<T: Sample>(
         self,
+        field: &'static str,
         version: i16,
         source: &mut Source,
         default: impl FnOnce() -> T,
@@ -47,7 +65,8 @@ impl Rule {
         if !(self.from..=self.to).contains(&version) {
             return default();
         }
-        source.may_be_null = version >= self.null_from;
+        source.field = source.field.and(Some(field));
+        source.may_be_null = version >= self.null_from && source.field.is_none();
         T::sample(source)
     }
 }
@@ -56,6 +75,9 @@ macro_rules! sample_integer {
     ($($ty:ty),*) => {$(
         impl Sample for $ty {
             fn sample(source: &mut Source) -> Self {
+                if let Some(field) = source.field {
+                    return hash_code(field) as Self;
+                }
                 let bits = source.next();
                 [0, 1, -1, Self::MAX, bits as Self][(bits % 5) as usize]
             }
@@ -66,18 +88,27 @@ sample_integer!(i8, i16, i32, i64);
 
 impl Sample for bool {
     fn sample(source: &mut Source) -> Self {
+        if let Some(field) = source.field {
+            return hash_code(field) % 2 == 0;
+        }
         source.next().is_multiple_of(2)
     }
 }
 
 impl Sample for Uuid {
     fn sample(source: &mut Source) -> Self {
+        if let Some(field) = source.field {
+            return Self::from_u64_pair(hash_code(field) as u64, hash_code(field) as u64);
+        }
         Self::from_u64_pair(source.next(), source.next())
     }
 }
 
 impl Sample for String {
     fn sample(source: &mut Source) -> Self {
+        if let Some(field) = source.field {
+            return field.to_owned();
+        }
         let length = [0, 1, 5, 200][(source.next() % 4) as usize];
         "é".chars()
             .chain("topic-name".chars().cycle())
@@ -88,6 +119,9 @@ impl Sample for String {
 
 impl Sample for Bytes {
     fn sample(source: &mut Source) -> Self {
+        if let Some(field) = source.field {
+            return field.into();
+        }
         let length = [0, 1, 300, 5000][(source.next() % 4) as usize];
         vec![source.next() as u8; length].into()
     }
@@ -95,7 +129,7 @@ impl Sample for Bytes {
 
 impl<T: Sample> Sample for Vec<T> {
     fn sample(source: &mut Source) -> Self {
-        let count = source.next() % 3;
+        let count = source.field.map_or_else(|| source.next() % 3, |_| 1);
         (0..count).map(|_| T::sample(source)).collect()
     }
 }

@@ -150,6 +150,7 @@ macro_rules! message {
                 let version = source.version;
                 Self { $(
                     $field: const { $crate::codec::message!(@rule $($($rule)+)?) }.sample(
+                        stringify!($field),
                         version,
                         source,
                         || $crate::codec::message!(@default $($default)?),
