@@ -27,6 +27,8 @@ mod gate;
 mod groups;
 mod hello;
 mod init_producer_id;
+#[cfg(test)]
+mod kafka_fetch_tests;
 mod list_offsets;
 mod metadata;
 mod open_transactions;

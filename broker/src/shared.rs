@@ -143,6 +143,7 @@ impl Shared {
             sessions: &self.fetch_sessions,
             bytes_max: self.config.network.frame_bytes_max,
             lag_time_max: self.config.replication.lag_time_max,
+            skips_empty_batches: false,
         }
     }
 

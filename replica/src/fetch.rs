@@ -44,6 +44,9 @@ pub struct Fetches<'a> {
     pub bytes_max: u32,
     /// `replica.lag.time.max`
     pub lag_time_max: Duration,
+    /// Whether a consumer's answer begins behind batches without records. Some of Kafka's clients advance by one offset, or
+    /// not at all, after an answer that has no others.
+    pub skips_empty_batches: bool,
 }
 
 /// A fetch that is being answered.

@@ -316,6 +316,7 @@ impl Replica {
             sessions: &self.sessions,
             bytes_max: 1 << 20,
             lag_time_max: Duration::from_millis(LAG_MS),
+            skips_empty_batches: false,
         }
     }
 

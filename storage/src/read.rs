@@ -39,6 +39,8 @@ pub struct ReadSlice {
     pub records: Bytes,
     /// Offset after the last batch, where to continue. The requested offset if nothing was found.
     pub next: Offset,
+    /// The offset after the batches without records at the start, if there are any. Compaction leaves such batches.
+    pub empty_until: Option<Offset>,
     /// Whether all bytes are in memory, so that accessing them does not wait for the disk.
     pub resident: bool,
     source: Option<(Arc<Map>, Range<usize>, Arc<Segment>)>,
@@ -115,6 +117,7 @@ impl Log {
             return Ok(Some(ReadSlice {
                 records: Bytes::new(),
                 next: from,
+                empty_until: None,
                 resident: true,
                 source: None,
             }));
@@ -153,11 +156,22 @@ impl Log {
         let last = self.last_batch(segment, &map, first, limit, bound, log_bytes)?;
 
         let (from_position, to_position) = (first.position, last.end_position());
+        let mut empty_until = None;
+        if first.header.record_count == 0 {
+            let mut batches = walk(segment, &map, from_position, to_position);
+            while let Some(empty) = batches
+                .next()?
+                .filter(|place| place.header.record_count == 0)
+            {
+                empty_until = Some(empty.header.next_offset());
+            }
+        }
         let range = to_usize(from_position)..to_usize(to_position);
         let resident = segment.is_hot(from_position..to_position) || map.is_resident(range.clone());
         Ok(ReadSlice {
             records: Segment::slice(&map, from_position, to_position),
             next: last.header.next_offset(),
+            empty_until,
             resident,
             source: (!resident).then(|| (Arc::clone(&map), range, Arc::clone(segment))),
         })

@@ -21,7 +21,7 @@ use super::*;
 use crate::EmbeddedBroker;
 use crate::metrics::Scrape;
 
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !holds() {
         assert!(Instant::now() < deadline, "{what}");
@@ -30,7 +30,7 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// Creates a topic with two partitions, and waits until they are led.
-async fn create(shared: &Arc<Shared>, policy: &str) -> (TopicId, Vec<Arc<Partition>>) {
+pub(super) async fn create(shared: &Arc<Shared>, policy: &str) -> (TopicId, Vec<Arc<Partition>>) {
     let configs = [
         ("cleanup.policy", policy),
         ("durability", "replicated"),
@@ -65,7 +65,12 @@ async fn create(shared: &Arc<Shared>, policy: &str) -> (TopicId, Vec<Arc<Partiti
 }
 
 /// A batch with a record for each key.
-fn batch(shared: &Shared, codec: Compression, keys: &[Option<&str>], value: &[u8]) -> Bytes {
+pub(super) fn batch(
+    shared: &Shared,
+    codec: Compression,
+    keys: &[Option<&str>],
+    value: &[u8],
+) -> Bytes {
     let mut builder = BatchBuilder::new(codec, None);
     for key in keys {
         let key = key.map(str::as_bytes);
@@ -74,7 +79,7 @@ fn batch(shared: &Shared, codec: Compression, keys: &[Option<&str>], value: &[u8
     builder.build()
 }
 
-async fn produce(
+pub(super) async fn produce(
     shared: &Arc<Shared>,
     topic_id: TopicId,
     records: Bytes,
@@ -227,5 +232,27 @@ async fn a_log_that_cannot_be_compacted_does_not_keep_the_others_from_it() {
         .collect();
     // All segments but the last are one now. It has the record without a key, and the newest price of each product.
     assert_eq!(records, [1, 2]);
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_pass_is_no_faster_than_its_rate() {
+    let broker = EmbeddedBroker::start_with(|config| config.compaction.rate = 1 << 20);
+    let broker = broker.await.unwrap();
+    let shared = broker.running().shared();
+    let (topic_id, partitions) = create(shared, "compact").await;
+    for _ in 0..24 {
+        let prices = batch(shared, Compression::None, &[Some("tea")], &[7; 64 << 10]);
+        produce(shared, topic_id, prices).await;
+    }
+    let (log, began) = (partitions[0].log(), Instant::now());
+    log.roll().unwrap();
+    until("the log is compacted", || log.last_compacted().is_some()).await;
+    // A pass reads these 1.5 MiB twice: for the keys, and for the copy.
+    assert!(
+        began.elapsed() > Duration::from_secs(2),
+        "{:?}",
+        began.elapsed()
+    );
     broker.shutdown().await.unwrap();
 }

@@ -11,7 +11,7 @@ use highwater_protocol::codec::is_shared;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchRequest, FetchResponse, FetchTopicResult, Isolation};
 use highwater_replica::dirty_keys::DirtyKeys;
-use highwater_replica::fetch::Fetch;
+use highwater_replica::fetch::{Fetch, Fetches};
 use highwater_replica::partition::Partition;
 use highwater_replica::progress::Watch;
 use tokio::sync::Notify;
@@ -55,8 +55,8 @@ fn fetch(
     request: FetchRequest,
     reply: Reply<FetchRequest>,
 ) -> Answer {
-    let wait = Wait::of(&request);
-    let mut fetch = match shared.fetches().answer(request, lease::now()) {
+    let wait = Wait::of(&request, peer);
+    let mut fetch = match wait.fetches(shared).answer(request, lease::now()) {
         Ok(fetch) => fetch,
         Err(refusal) => return Answer::Now(reply.refuse(shared, refusal)),
     };
@@ -79,7 +79,7 @@ fn fetch(
             wait.for_records(&shared, &mut fetch, &waiting).await;
         } else {
             tokio::time::sleep(wait.longest.min(UNWATCHED_WAIT)).await;
-            fetch.look_again(&shared.fetches());
+            fetch.look_again(&wait.fetches(&shared));
         }
         bring_in(shared, fetch, wait.is_for_follower, reply).await
     };
@@ -90,6 +90,7 @@ fn fetch(
 #[derive(Debug, Clone, Copy)]
 struct Wait {
     is_for_follower: bool,
+    is_for_kafka_client: bool,
     /// A consumer that wants many bytes is not woken by each append.
     is_choosy: bool,
     /// The consumer reads up to the last stable offset.
@@ -98,13 +99,21 @@ struct Wait {
 }
 
 impl Wait {
-    fn of(request: &FetchRequest) -> Self {
+    fn of(request: &FetchRequest, peer: &Peer) -> Self {
         let is_for_follower = request.replica.is_some();
         Self {
             is_for_follower,
+            is_for_kafka_client: peer.kafka_listener.is_some(),
             is_choosy: request.bytes_min > 1 && !is_for_follower,
             is_committed: request.isolation == Isolation::ReadCommitted,
             longest: Duration::from_millis(request.wait_ms_max.min(WAIT_MS_MAX).into()),
+        }
+    }
+
+    fn fetches(self, shared: &Shared) -> Fetches<'_> {
+        Fetches {
+            skips_empty_batches: self.is_for_kafka_client,
+            ..shared.fetches()
         }
     }
 
@@ -124,7 +133,7 @@ impl Wait {
                 progress.count_all(&mut readable);
             }
             // Read after registering, so that progress since the first look is not missed.
-            fetch.look_again(&shared.fetches());
+            fetch.look_again(&self.fetches(shared));
             if fetch.is_enough() {
                 return;
             }
@@ -140,7 +149,7 @@ impl Wait {
                 () = shared.draining.cancelled() => return,
                 () = hurried.notified() => return,
                 () = tokio::time::sleep_until(deadline) => {
-                    fetch.look_again(&shared.fetches());
+                    fetch.look_again(&self.fetches(shared));
                     return;
                 }
                 () = progress.made() => was_woken = true,

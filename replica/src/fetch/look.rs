@@ -24,6 +24,9 @@ use crate::partitions::not_leader;
 use crate::refusal::Refusal;
 use crate::storage_error::read_refusal;
 
+/// Most reads of one partition that only skip batches without records.
+const SKIPS_MAX: u32 = 16;
+
 /// The results so far.
 #[derive(Debug, Default)]
 pub(super) struct Found {
@@ -54,6 +57,8 @@ struct Bounds {
     end: Offset,
     /// The reader leaves out the records of aborted transactions.
     is_committed: bool,
+    /// How often the read may begin again behind batches without records.
+    skips: u32,
     /// How many more bytes fit into the answer.
     left: usize,
     /// Most bytes that the reader wants of this partition.
@@ -149,6 +154,11 @@ impl Found {
                 high_watermark
             },
             is_committed,
+            skips: if fetches.skips_empty_batches {
+                SKIPS_MAX
+            } else {
+                0
+            },
             left,
             bytes_max: asked.bytes_max,
         };
@@ -178,6 +188,21 @@ impl Found {
                 .map(|slice| (slice, Vec::new())),
         };
         let (slice, aborted) = read.map_err(|error| read_refusal(partition, &error))?;
+        // Empty batches at the end are sent, so that the reader gets there.
+        if let Some(offset) = slice.empty_until.filter(|offset| *offset < bounds.end)
+            && let Some(skips) = bounds.skips.checked_sub(1)
+        {
+            return self.read_records(
+                partition,
+                Bounds {
+                    offset,
+                    skips,
+                    ..bounds
+                },
+                place,
+                result,
+            );
+        }
         self.bytes += slice.records.len() + aborted.len() * size_of::<AbortedBatches>();
         let aborted = aborted.iter().map(|one| AbortedBatches {
             producer_id: one.producer,
@@ -289,6 +314,7 @@ impl Found {
                         offset: asked.offset,
                         end: found.log_end,
                         is_committed: false,
+                        skips: 0,
                         left,
                         bytes_max: asked.bytes_max,
                     };

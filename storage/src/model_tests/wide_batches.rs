@@ -2,9 +2,11 @@
 
 use std::ops::Range;
 
+use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::limits::DECOMPRESSED_BYTES_MAX_DEFAULT;
 use highwater_protocol::record_batch::{set_producer, stamp};
 
+use super::compacted::Keyed;
 use super::*;
 
 const LAST_OFFSET_DELTA: Range<usize> = 23..27;
@@ -150,4 +152,46 @@ fn an_append_that_panics_half_way_takes_the_log_offline() {
     harness.crash(&mut Dice::new(1));
     harness.open().unwrap();
     assert_eq!(harness.log().end().get(), end + 1);
+}
+
+/// The table of keys and the index of a segment have relative offsets of 32 bits (KAFKA-6264, KAFKA-12889).
+#[test]
+fn compaction_reaches_over_more_than_32_bits_of_offsets() {
+    const WIDE: u64 = i32::MAX as u64;
+    let (epoch, now) = (LeaderEpoch::new(1), Timestamp::from_millis(0));
+    let record = |key: Option<&[u8]>| {
+        let mut builder = BatchBuilder::new(Compression::None, None);
+        builder.push(now, key, Some(b"v"), &[]);
+        builder.build().to_vec()
+    };
+    let wide = || filler(Offset::ZERO, Offset::new(WIDE), epoch).to_vec();
+    let tea = || record(Some(b"tea"));
+    let mut keyed = Keyed::new();
+    for batch in [
+        record(None),
+        tea(),
+        wide(),
+        wide(),
+        wide(),
+        tea(),
+        record(Some(b"last")),
+    ] {
+        keyed.log().append(&batch, epoch, now).unwrap();
+    }
+    keyed.seal().unwrap();
+    let reports: Vec<_> = (0..5).filter_map(|_| keyed.compact().unwrap()).collect();
+    assert_eq!(
+        reports.last().unwrap().records_without_key,
+        1,
+        "{reports:?}"
+    );
+    keyed.harness.stop();
+    keyed.harness.open().unwrap();
+    let log = keyed.log();
+    let first_from = |from| log.first_batch_from(from, log.end()).unwrap();
+    let kept = std::iter::successors(first_from(Offset::ZERO), |last| {
+        first_from(last.next_offset())
+    });
+    let kept: Vec<_> = kept.map(|header| header.base_offset.get()).collect();
+    assert_eq!(kept, [0, 3 * WIDE + 2, 3 * WIDE + 3], "{reports:?}");
 }

@@ -82,6 +82,7 @@ impl Replicas {
             sessions: &self.sessions,
             bytes_max: FRAME_BYTES_MAX,
             lag_time_max: Duration::from_millis(plan.lag_ms),
+            skips_empty_batches: false,
         }
     }
 
