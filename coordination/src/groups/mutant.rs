@@ -1,11 +1,6 @@
-//! Mutants: rules of groups that can be broken on purpose, to show that the tests notice.
-//!
-//! Only in builds with the feature `mutants`, as in the other crates. The variable `HIGHWATER_MUTANT` names the mutant that
-//! is active in a process.
+//! Rules of groups that tests can break on purpose ([`highwater_protocol::mutants`]).
 
-/// A broken rule of groups.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mutant {
+highwater_protocol::mutants! {
     /// A partition that moves between two members in one decision loses its owner.
     OwnerLostWhenReassigned,
     /// A heartbeat that waits for its response releases partitions that were revoked after it had arrived.
@@ -24,33 +19,4 @@ pub enum Mutant {
     CommitAfterMarker,
     /// The end of a transaction undoes a later commit.
     EarlierOffsetReturns,
-}
-
-impl Mutant {
-    /// All mutants.
-    pub const ALL: [Self; 9] = [
-        Self::OwnerLostWhenReassigned,
-        Self::HeldReportReleases,
-        Self::AdvancedUnheard,
-        Self::LateHeartbeatCounts,
-        Self::OldAssignmentIsStable,
-        Self::PendingOffsetReplaced,
-        Self::LateCommitCounts,
-        Self::CommitAfterMarker,
-        Self::EarlierOffsetReturns,
-    ];
-}
-
-/// Whether a mutant is active in this process.
-#[cfg(not(feature = "mutants"))]
-pub(super) const fn is_on(_mutant: Mutant) -> bool {
-    false
-}
-
-/// Whether a mutant is active in this process.
-#[cfg(feature = "mutants")]
-pub(super) fn is_on(mutant: Mutant) -> bool {
-    static ON: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
-    let on = ON.get_or_init(|| std::env::var("HIGHWATER_MUTANT").ok());
-    on.as_ref().is_some_and(|on| *on == format!("{mutant:?}"))
 }

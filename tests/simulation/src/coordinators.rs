@@ -58,6 +58,10 @@ pub(crate) trait Hosted: Machine {
     fn of(process: &mut Process) -> &mut Coordinators<Self>;
     /// The response to a client.
     fn response(outcome: Result<Self::Reply, ErrorCode>) -> Message;
+    /// The rule that the state of the machine breaks, and how.
+    fn inconsistency(&self) -> Option<(&'static str, String)> {
+        None
+    }
 }
 
 impl Hosted for Counters {
@@ -81,6 +85,10 @@ impl Hosted for Groups {
 
     fn response(outcome: Result<Self::Reply, ErrorCode>) -> Message {
         Message::Grouped(outcome.map(Box::new))
+    }
+
+    fn inconsistency(&self) -> Option<(&'static str, String)> {
+        self.check().err()
     }
 }
 
@@ -168,7 +176,7 @@ impl Cluster {
         Some((topic.id, partition_of_id(id, topic.partitions.len() as u32)))
     }
 
-    /// Calls `act` with the coordinators of a broker and the circumstances of a decision.
+    /// Calls `act` with the coordinators of a broker and the circumstances of a decision, and checks their state.
     fn coordinate<M: Hosted, T>(
         &mut self,
         node: usize,
@@ -188,7 +196,14 @@ impl Cluster {
             epoch: LeaderEpoch::ZERO,
             fresh_id,
         };
-        Some(act(M::of(process), &partitions, at))
+        let coordinators = M::of(process);
+        let result = act(coordinators, &partitions, at);
+        for shard in coordinators.shards.all() {
+            if let Some((rule, what)) = shard.look(M::inconsistency).flatten() {
+                self.oracle.broken(rule, what);
+            }
+        }
+        Some(result)
     }
 
     /// Follows the roles of the broker, and lets the coordinators do what is due.

@@ -5,11 +5,15 @@
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller as decide;
+use highwater_coordination::groups::mutant::{self as groups, Mutant as GroupMutant};
 use highwater_coordination::moment::Moment;
 use highwater_coordination::mutant::{Mutant, switch_on};
 use highwater_coordination::partition_follower::{FollowedAnswer, LogPosition, PartitionFollower};
 use highwater_coordination::partition_leader::{
     FollowerFetch, PartitionLeader, PartitionView, ReplicaView, TakeOver, WrittenMeans,
+};
+use highwater_coordination::transactions::mutant::{
+    self as transactions, Mutant as TransactionMutant,
 };
 use highwater_protocol::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, StartNumber,
@@ -61,12 +65,7 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
             println!("{mutant:?}: its scenario");
             continue;
         }
-        switch_on(Some(mutant));
-        let is_found = is_found(&mutant, None);
-        switch_on(None);
-        if !is_found {
-            unnoticed.push(format!("{mutant:?}"));
-        }
+        unnoticed.extend(survivor(mutant, switch_on, None));
     }
     for mutant in ReplicaMutant::IN_SIMULATION {
         let focus = match mutant {
@@ -77,20 +76,20 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
             ReplicaMutant::StaleLogContinued => Some(Focus::Exiles),
             _ => None,
         };
-        replica::switch_on(Some(mutant));
-        let is_found = is_found(&mutant, focus);
-        replica::switch_on(None);
-        if !is_found {
-            unnoticed.push(format!("{mutant:?}"));
-        }
+        unnoticed.extend(survivor(mutant, replica::switch_on, focus));
     }
     for (mutant, focus) in OF_STORAGE {
-        storage::switch_on(Some(mutant));
-        let is_found = is_found(&mutant, focus);
-        storage::switch_on(None);
-        if !is_found {
-            unnoticed.push(format!("{mutant:?}"));
-        }
+        unnoticed.extend(survivor(mutant, storage::switch_on, focus));
+    }
+    for mutant in GroupMutant::ALL {
+        unnoticed.extend(survivor(mutant, groups::switch_on, None));
+    }
+    for mutant in TransactionMutant::ALL {
+        unnoticed.extend(survivor(
+            mutant,
+            transactions::switch_on,
+            Some(Focus::Transactions),
+        ));
     }
     assert!(
         unnoticed.is_empty(),
@@ -98,18 +97,24 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
     );
 }
 
-/// Whether any seed now violates an invariant.
-fn is_found(mutant: &dyn std::fmt::Debug, focus: Option<Focus>) -> bool {
+/// The name of a mutant, if no seed violates an invariant with it.
+fn survivor<M: Copy + std::fmt::Debug>(
+    mutant: M,
+    switch_on: fn(Option<M>),
+    focus: Option<Focus>,
+) -> Option<String> {
     let plan_of = |seed| focus.map_or_else(|| Plan::of(seed), |focus| Plan::with(seed, focus));
     let run = |seed| run_plan(seed, plan_of(seed), false);
+    switch_on(Some(mutant));
     let found = (0..SEEDS).find_map(|seed| Some((seed, run(seed).violation?)));
+    switch_on(None);
     if let Some((seed, violation)) = &found {
         println!(
             "{mutant:?}: seed {seed}, {}: {}",
             violation.rule, violation.what
         );
     }
-    found.is_some()
+    found.is_none().then(|| format!("{mutant:?}"))
 }
 
 /// Whether the scenario of a mutant, if it has one, succeeds without the mutant and fails with it.
