@@ -16,8 +16,8 @@
 #   127.0.0.1 broker1 broker2 broker3
 #
 # That is why the ports differ. Clients with Kafka's protocol use broker1:9092 in containers, and 127.0.0.1:9093 on the
-# host. Another address for the host to publish on: PUBLISH_ON=10.0.0.5. There
-# is no authentication: anyone who can reach a port can read, write and delete.
+# host. Another address for the host to publish on: PUBLISH_ON=10.0.0.5; Kafka's clients are then told
+# KAFKA_HOST=10.0.0.5. There is no authentication: anyone who can reach a port can read, write and delete.
 
 x-broker: &broker
   image: ${IMAGE:-highwater:latest}
@@ -60,7 +60,7 @@ services:
       HIGHWATER_LISTEN: 0.0.0.0:7171
       HIGHWATER_ADVERTISED_LISTEN: broker1:7171
       HIGHWATER_KAFKA_LISTENERS: containers://0.0.0.0:9092,host://0.0.0.0:9093
-      HIGHWATER_KAFKA_ADVERTISED_LISTENERS: containers://broker1:9092,host://127.0.0.1:9093
+      HIGHWATER_KAFKA_ADVERTISED_LISTENERS: containers://broker1:9092,host://${KAFKA_HOST:-127.0.0.1}:9093
     ports:
       - "${PUBLISH_ON:-127.0.0.1}:7171:7171"
       - "${PUBLISH_ON:-127.0.0.1}:9093:9093"
@@ -77,7 +77,7 @@ services:
       HIGHWATER_LISTEN: 0.0.0.0:7172
       HIGHWATER_ADVERTISED_LISTEN: broker2:7172
       HIGHWATER_KAFKA_LISTENERS: containers://0.0.0.0:9092,host://0.0.0.0:9094
-      HIGHWATER_KAFKA_ADVERTISED_LISTENERS: containers://broker2:9092,host://127.0.0.1:9094
+      HIGHWATER_KAFKA_ADVERTISED_LISTENERS: containers://broker2:9092,host://${KAFKA_HOST:-127.0.0.1}:9094
     ports:
       - "${PUBLISH_ON:-127.0.0.1}:7172:7172"
       - "${PUBLISH_ON:-127.0.0.1}:9094:9094"
@@ -94,7 +94,7 @@ services:
       HIGHWATER_LISTEN: 0.0.0.0:7173
       HIGHWATER_ADVERTISED_LISTEN: broker3:7173
       HIGHWATER_KAFKA_LISTENERS: containers://0.0.0.0:9092,host://0.0.0.0:9095
-      HIGHWATER_KAFKA_ADVERTISED_LISTENERS: containers://broker3:9092,host://127.0.0.1:9095
+      HIGHWATER_KAFKA_ADVERTISED_LISTENERS: containers://broker3:9092,host://${KAFKA_HOST:-127.0.0.1}:9095
     ports:
       - "${PUBLISH_ON:-127.0.0.1}:7173:7173"
       - "${PUBLISH_ON:-127.0.0.1}:9095:9095"

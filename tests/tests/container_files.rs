@@ -77,7 +77,8 @@ fn environments() -> BTreeMap<String, Vec<(String, String)>> {
             0 => service = None,
             2 if value.is_empty() => service = Some(name.to_owned()),
             _ if name.starts_with("HIGHWATER_") => {
-                let value = value.trim().trim_matches('"').to_owned();
+                let value = value.trim().trim_matches('"');
+                let value = value.replace("${KAFKA_HOST:-127.0.0.1}", "127.0.0.1");
                 let variable = (name.to_owned(), value);
                 match &service {
                     Some(service) => services.entry(service.clone()).or_default().push(variable),

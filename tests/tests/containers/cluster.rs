@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use highwater_kafka::messages::metadata::MetadataRequest;
+use highwater_tests::kafka_connection::KafkaConnection;
+
 use crate::command::{DEADLINE, Running, wait_until};
 use crate::compose::{BROKERS, Partition, Project};
 
@@ -115,6 +118,34 @@ fn assert_all_there(project: &Project, sent: u64) {
     assert_eq!(values.len() as u64, sent, "some are there twice");
 }
 
+/// Asserts that each Kafka listener names all brokers by the addresses of its own network.
+#[track_caller]
+fn assert_kafka_listeners(project: &Project) {
+    let assert_names = |address: &str, expected: &[String]| {
+        let named = || {
+            let mut connection = KafkaConnection::open(address.parse().unwrap());
+            let brokers = connection.ask(&MetadataRequest::default(), 12).brokers;
+            let addresses = brokers.iter().map(|at| format!("{}:{}", at.host, at.port));
+            addresses.collect::<Vec<_>>()
+        };
+        wait_until(&format!("{address} names {expected:?}"), named, |named| {
+            named == expected
+        });
+    };
+    let on_host = BROKERS.map(|broker| format!("{}:{}", project.publish_on, 9092 + broker));
+    for address in &on_host {
+        assert_names(address, &on_host);
+    }
+    let inside = project.inspect(
+        1,
+        "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}:9092",
+    );
+    assert_names(
+        &inside,
+        &BROKERS.map(|broker| format!("broker{broker}:9092")),
+    );
+}
+
 #[test]
 fn a_cluster_survives_a_kill_and_a_cut_network() {
     let project = Project::new();
@@ -123,6 +154,7 @@ fn a_cluster_survives_a_kill_and_a_cut_network() {
     let settings = ["-c", "min.insync.replicas=2"];
     project.client(&[&create[..], &settings].concat()).ok();
     wait_until_all_in_sync(&project);
+    assert_kafka_listeners(&project);
 
     let producer = Producer::start(&project);
     let led = |partition: &Partition| partition.leader.is_some() && partition.end > Some(0);

@@ -15,7 +15,8 @@ pub(crate) const BROKERS: [u32; 3] = [1, 2, 3];
 #[derive(Debug)]
 pub(crate) struct Project {
     name: String,
-    publish_on: String,
+    /// The address of the host on which the ports are published.
+    pub(crate) publish_on: String,
     files: String,
 }
 
@@ -53,6 +54,7 @@ impl Project {
             .args(args)
             .env("IMAGE", image())
             .env("PUBLISH_ON", &self.publish_on)
+            .env("KAFKA_HOST", &self.publish_on)
             .env("NOFILE", &self.files);
         command
     }
