@@ -15,6 +15,7 @@ import java.util.regex.Pattern;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
+import org.apache.kafka.clients.admin.NewPartitionReassignment;
 import org.apache.kafka.clients.admin.NewPartitions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
@@ -25,6 +26,8 @@ import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
+import org.apache.kafka.common.ElectionType;
+import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.ProducerFencedException;
@@ -38,6 +41,7 @@ import org.apache.kafka.common.utils.AppInfoParser;
 /** Kafka's own client: every codec, both kinds of groups, transactions, and administration. */
 public class Jvm {
     static final List<String> CODECS = List.of("none", "gzip", "snappy", "lz4", "zstd");
+    static final String COOPERATIVE = "org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
     static final int RECORDS = 1000;
     static final Duration DEADLINE = Duration.ofSeconds(90);
     static String servers;
@@ -51,8 +55,11 @@ public class Jvm {
         admin = Admin.create(settings(Map.of()));
         step("topics", Jvm::topics);
         step("codecs", Jvm::codecs);
-        step("group classic", () -> group("classic"));
-        step("group consumer", () -> group("consumer"));
+        step("group classic", () -> group("classic", Map.of("group.protocol", "classic")));
+        step("group consumer", () -> group("consumer", Map.of("group.protocol", "consumer")));
+        step("group cooperative", () -> group("cooperative", Map.of("partition.assignment.strategy", COOPERATIVE)));
+        step("static members", Jvm::staticMembers);
+        step("moves", Jvm::moves);
         step("seek", Jvm::seek);
         step("transactions", Jvm::transactions);
         step("fencing", Jvm::fencing);
@@ -189,9 +196,10 @@ public class Jvm {
         return values;
     }
 
-    static void group(String protocol) throws Exception {
+    static void group(String name, Map<String, Object> kind) throws Exception {
         List<String> expected = produced();
-        Map<String, Object> settings = Map.of("group.id", protocol, "group.protocol", protocol);
+        Map<String, Object> settings = new HashMap<>(kind);
+        settings.put("group.id", name);
         try (var first = consumer(settings); var second = consumer(settings)) {
             first.subscribe(List.of("jvm"));
             second.subscribe(List.of("jvm"));
@@ -215,11 +223,44 @@ public class Jvm {
             check(records.stream().filter(record -> record.key() == null).count() == expected.size() / 10, "keys");
             first.commitSync();
             second.commitSync();
-            var described = admin.describeConsumerGroups(List.of(protocol)).all().get().get(protocol);
+            var described = admin.describeConsumerGroups(List.of(name)).all().get().get(name);
             check(described.members().size() == 2, described);
         }
-        var committed = admin.listConsumerGroupOffsets(protocol).partitionsToOffsetAndMetadata().get();
+        var committed = admin.listConsumerGroupOffsets(name).partitionsToOffsetAndMetadata().get();
         check(committed.values().stream().mapToLong(OffsetAndMetadata::offset).sum() == expected.size(), committed);
+    }
+
+    /** A static member that starts again gets its partitions back without a rebalance. */
+    static void staticMembers() throws Exception {
+        for (String protocol : List.of("classic", "consumer")) {
+            Set<Integer> generations = new TreeSet<>();
+            for (int start = 0; start < 2; start++) {
+                try (var member = consumer(Map.of("group.id", "static-" + protocol, "group.protocol", protocol, "group.instance.id", "a"))) {
+                    member.subscribe(List.of("jvm"));
+                    check(!read(1, List.of(member)).isEmpty() && member.assignment().size() == 3, member.assignment());
+                    generations.add(member.groupMetadata().generationId());
+                }
+            }
+            check(generations.size() == 1, protocol + generations);
+        }
+    }
+
+    /** Moves a replica to another broker, and makes that broker the leader. */
+    static void moves() throws Exception {
+        var brokers = admin.describeCluster().nodes().get().stream().map(Node::id).toList();
+        admin.createTopics(List.of(new NewTopic("placed", Map.of(0, brokers.subList(0, 2))))).all().get();
+        var partition = new TopicPartition("placed", 0);
+        var target = List.of(brokers.get(2), brokers.get(0));
+        admin.alterPartitionReassignments(Map.of(partition, Optional.of(new NewPartitionReassignment(target)))).all().get();
+        eventually(() -> {
+            admin.electLeaders(ElectionType.PREFERRED, Set.of(partition)).partitions().get();
+            var described = admin.describeTopics(List.of("placed")).allTopicNames();
+            if (fails(described) != null) {
+                return false;
+            }
+            var found = described.get().get("placed").partitions().get(0);
+            return found.replicas().stream().map(Node::id).toList().equals(target) && found.replicas().get(0).equals(found.leader());
+        });
     }
 
     static void seek() {

@@ -8,7 +8,7 @@ import sys
 import tempfile
 import time
 
-from confluent_kafka import Producer
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, ResourceType
 
 SERVERS, REPLICAS, DEADLINE = sys.argv[1], sys.argv[2], 90
@@ -26,6 +26,7 @@ lines = {
     "value.converter": "org.apache.kafka.connect.storage.StringConverter",
     **{f"{store}.storage.topic": f"connect-{store}" for store in STORES},
     **{f"{store}.storage.replication.factor": REPLICAS for store in STORES},
+    "offset.storage.partitions": 1,
     "offset.flush.interval.ms": 500,
     "session.timeout.ms": 6000,
     "heartbeat.interval.ms": 1500,
@@ -75,7 +76,13 @@ try:
     expected = [f"line {number}" for number in range(200)]
     source.write_text("".join(f"{line}\n" for line in expected[:100]))
     wait(lambda: copied(100), "lines are missing")
-    time.sleep(2)  # The offsets are stored every half a second.
+    # Connect delivers at least once, so both connectors must have stored their positions before the kill.
+    observer = Consumer({"bootstrap.servers": SERVERS, "group.id": "connect-sink", "enable.auto.commit": False})
+    wait(lambda: observer.committed([TopicPartition("lines", 0)], DEADLINE)[0].offset == 100, "the sink stores no offset")
+    observer.assign([TopicPartition("connect-offset", 0, OFFSET_BEGINNING)])
+    end = {"position": source.stat().st_size}
+    wait(lambda: (stored := observer.poll(0)) and json.loads(stored.value()) == end, "the source stores no position")
+    observer.close()
     worker.kill()
     worker.wait()
     with source.open("a") as file:

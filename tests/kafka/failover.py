@@ -1,4 +1,4 @@
-"""Runs Failover.java, and reads its records with librdkafka meanwhile."""
+"""Runs Failover.java, and reads its records with librdkafka meanwhile. Prints how many records librdkafka has written itself."""
 
 import os
 import subprocess
@@ -6,12 +6,12 @@ import sys
 import threading
 import time
 
-from confluent_kafka import Consumer, KafkaException
+from confluent_kafka import Consumer, KafkaException, Producer
 
 SERVERS, TOPIC, SECONDS, DEADLINE = sys.argv[1], "failover", 25, 60
 
 environment = {**os.environ, "CLASSPATH": os.environ["KAFKA_4_CLASSPATH"]}
-java = ["java", "tests/kafka/Failover.java", *sys.argv[1:3], str(SECONDS)]
+java = ["java", "Failover.java", *sys.argv[1:3], str(SECONDS)]
 java = subprocess.Popen(java, env=environment, stdout=subprocess.PIPE, text=True)
 found = {"classic": set(), "consumer": set()}
 sent = threading.Event()
@@ -36,6 +36,12 @@ def consume(protocol):
 consumers = [threading.Thread(target=consume, args=[protocol]) for protocol in found]
 for consumer in consumers:
     consumer.start()
+producer = Producer({"bootstrap.servers": SERVERS, "enable.idempotence": True})
+written = 0
+while java.poll() is None:
+    producer.produce("idempotent", str(written), partition=0)
+    written += 1
+    time.sleep(0.01)
 output, _ = java.communicate()
 count = int(output.split()[0]) if java.returncode == 0 else 0
 end = time.time() + DEADLINE
@@ -44,8 +50,9 @@ while any(len(values) < count for values in found.values()) and time.time() < en
 sent.set()
 for consumer in consumers:
     consumer.join()
-print(output)
-assert java.returncode == 0
+assert java.returncode == 0, output
+assert producer.flush(DEADLINE) == 0
+print(written)
 assert all(values == set(range(count)) for values in found.values()), {
     protocol: f"{len(values)} of {count}" for protocol, values in found.items()
 }

@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 SECONDS = 120
+LISTED_MIN = 88
 AT_ONCE = 12
 # The parts of a test that are run, if not all: those whose names contain this.
 PARTS = {"0081": "do_test_Create"}
@@ -82,6 +83,7 @@ def run(test, servers):
 
 def main():
     tests = listed()
+    assert sum(len(names) for _, names in tests) >= LISTED_MIN, "the list only grows"
     deadline = time.monotonic() + SECONDS
     if wanted:
         tests = [test for test in tests if wanted == ["all"] or test[0][0] in wanted]

@@ -73,7 +73,7 @@ async def send_aio():
 
 
 member = subprocess.Popen(
-    ["java", "tests/kafka/Member.java", SERVERS, TOPIC],
+    ["java", "Member.java", SERVERS, TOPIC],
     env={**os.environ, "CLASSPATH": os.environ["KAFKA_4_CLASSPATH"]},
     stdin=subprocess.PIPE,
     stdout=subprocess.PIPE,

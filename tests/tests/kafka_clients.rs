@@ -3,13 +3,18 @@
 #![cfg(feature = "kafka-clients")]
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
-use std::collections::BTreeMap;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+use std::time::Duration;
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::Until;
-use highwater_tests::{embedded, workspace_root};
+use highwater_tests::{admin_http, embedded, workspace_root};
+
+#[path = "kafka_clients/exchange.rs"]
+mod exchange;
+#[path = "kafka_clients/system_calls.rs"]
+mod system_calls;
 
 const BROKERS: usize = 3;
 
@@ -26,92 +31,144 @@ fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("`.ci/kafka` sets {name}"))
 }
 
-/// A program in `tests/kafka`, which gets the addresses of the brokers and their number.
-fn program(name: &str, cluster: &EmbeddedCluster) -> Command {
-    let servers = (0..BROKERS).map(|index| cluster.broker(index).kafka_address().to_string());
-    let servers = servers.collect::<Vec<_>>().join(",");
-    let mut command = match name.ends_with(".java") {
-        true => Command::new("java"),
-        false => Command::new(variable("KAFKA_PYTHON")),
+/// The environment in which a driver runs, which decides the version of its client.
+#[derive(Debug, Clone, Copy)]
+enum Runtime {
+    Python,
+    OldPython,
+    Java4,
+    Java3,
+    Shell,
+    Rskafka,
+}
+
+/// A driver in `tests/kafka` with its first arguments, and then the addresses of the brokers.
+fn driver(runtime: Runtime, words: &str, cluster: &EmbeddedCluster) -> Command {
+    let mut command = Command::new("timeout");
+    command.arg("300").env("PYTHONDONTWRITEBYTECODE", "1");
+    match runtime {
+        Runtime::Python => command.arg(variable("KAFKA_PYTHON")),
+        Runtime::OldPython => command.arg(variable("KAFKA_OLD_PYTHON")),
+        Runtime::Java4 => command
+            .arg("java")
+            .env("CLASSPATH", variable("KAFKA_4_CLASSPATH")),
+        Runtime::Java3 => command
+            .arg("java")
+            .env("CLASSPATH", variable("KAFKA_3_CLASSPATH")),
+        Runtime::Shell => command.arg("bash"),
+        Runtime::Rskafka => command.arg(variable("KAFKA_RSKAFKA")),
     };
-    if !name.ends_with(".java") {
-        command.arg("-B");
-    }
-    command.current_dir(workspace_root());
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.arg(format!("tests/kafka/{name}"));
-    command.arg(servers).arg(BROKERS.to_string());
+    let servers = (0..BROKERS).map(|index| cluster.broker(index).kafka_address().to_string());
+    command.current_dir(workspace_root().join("tests/kafka"));
+    command.args(words.split_whitespace());
+    command.arg(servers.collect::<Vec<_>>().join(","));
     command
 }
 
-/// Runs a program to its end.
-async fn finish(mut command: Command) {
-    let began = Instant::now();
+/// A driver with a scenario of its own, which also gets the number of brokers.
+fn scenario(runtime: Runtime, name: &str, cluster: &EmbeddedCluster) -> Command {
+    let mut command = driver(runtime, name, cluster);
+    command.arg(BROKERS.to_string());
+    command
+}
+
+/// Runs a driver to its end, and returns its output.
+async fn finish(mut command: Command) -> String {
     let output = tokio::task::spawn_blocking(move || command.output().unwrap());
     let output = output.await.unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{text}{errors}");
-    println!("{:?}", began.elapsed());
+    assert!(output.status.success(), "{}: {text}{errors}", output.status);
+    text.into_owned()
 }
 
-async fn run(name: &str) {
-    let cluster = start().await;
-    finish(program(name, &cluster)).await;
-    cluster.shutdown().await.unwrap();
+/// The number of requests of an API that the brokers have answered, by version.
+async fn requests(cluster: &EmbeddedCluster, api: &str) -> BTreeMap<u32, u64> {
+    let prefix = format!("highwater_kafka_requests_total{{api=\"{api}\",version=\"");
+    let mut counts = BTreeMap::new();
+    for index in 0..BROKERS {
+        let (_, metrics) = admin_http::get(cluster.broker(index).admin_address(), "/metrics").await;
+        for line in metrics
+            .lines()
+            .filter_map(|line| line.strip_prefix(&prefix))
+        {
+            let (version, count) = line.split_once("\"} ").unwrap();
+            *counts.entry(version.parse().unwrap()).or_default() += count.parse::<u64>().unwrap();
+        }
+    }
+    counts
 }
 
-/// The class path decides about the version of a program in Java.
-async fn run_java(classpath: &str) {
+/// Runs a scenario. Returns the versions of EndTxn that it has used: the second protocol of transactions begins with 5.
+async fn run(runtime: Runtime, name: &str) -> BTreeSet<u32> {
     let cluster = start().await;
-    let mut command = program("Jvm.java", &cluster);
-    command.env("CLASSPATH", variable(classpath));
-    finish(command).await;
+    finish(scenario(runtime, name, &cluster)).await;
+    let versions = requests(&cluster, "EndTxn").await.into_keys().collect();
     cluster.shutdown().await.unwrap();
+    versions
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn librdkafka() {
-    run("confluent.py").await;
+    assert_eq!(run(Runtime::Python, "confluent.py").await, [1].into());
 }
 
+/// What aiokafka has committed and aborted, librdkafka and the native client see in the same way.
 #[tokio::test(flavor = "multi_thread")]
 async fn aiokafka() {
-    run("aio.py").await;
+    for runtime in [Runtime::Python, Runtime::OldPython] {
+        let cluster = start().await;
+        finish(scenario(runtime, "aio.py", &cluster)).await;
+        let read = values(&cluster, "aio").await;
+        assert_eq!(read[500..], ["transaction 1", "transaction 3"]);
+        let mut kcat = Command::new("timeout");
+        kcat.args(["60", "kcat", "-Ce", "-t", "aio", "-b"]);
+        kcat.arg(cluster.broker(0).kafka_address().to_string());
+        assert_eq!(finish(kcat).await.lines().collect::<Vec<_>>(), read);
+        cluster.shutdown().await.unwrap();
+    }
+}
+
+/// The committed values of a topic, as the native client reads them.
+async fn values(cluster: &EmbeddedCluster, topic: &str) -> Vec<String> {
+    let client = embedded::client(cluster).await;
+    let reader = client.reader(topic).until(Until::End).build();
+    let mut reader = reader.await.unwrap();
+    let mut values = Vec::new();
+    while let Some(read) = reader.next().await.unwrap() {
+        values.push(String::from_utf8(read.record.value.unwrap().to_vec()).unwrap());
+    }
+    values
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kafka_python() {
-    run("pure_python.py").await;
+    run(Runtime::Python, "pure_python.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn java_4() {
-    run_java("KAFKA_4_CLASSPATH").await;
+    assert_eq!(run(Runtime::Java4, "Jvm.java").await, [5].into());
 }
 
 /// With the first protocol of transactions.
 #[tokio::test(flavor = "multi_thread")]
 async fn java_3() {
-    run_java("KAFKA_3_CLASSPATH").await;
+    assert_eq!(run(Runtime::Java3, "Jvm.java").await, [4].into());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connect() {
-    run("connect.py").await;
+    run(Runtime::Python, "connect.py").await;
 }
 
 /// What four clients have written, each of them has read as a member of the same group, and the native client reads it, too.
 #[tokio::test(flavor = "multi_thread")]
 async fn different_clients_in_one_group() {
     let cluster = start().await;
-    finish(program("mixed.py", &cluster)).await;
-    let client = embedded::client(&cluster).await;
-    let reader = client.reader("mixed").until(Until::End).build();
-    let mut reader = reader.await.unwrap();
+    finish(scenario(Runtime::Python, "mixed.py", &cluster)).await;
     let mut by_client = BTreeMap::<String, u32>::new();
-    while let Some(read) = reader.next().await.unwrap() {
-        let value = String::from_utf8(read.record.value.unwrap().to_vec()).unwrap();
+    for value in values(&cluster, "mixed").await {
         let (client, _) = value.split_once(' ').unwrap();
         *by_client.entry(client.to_owned()).or_default() += 1;
     }
@@ -120,17 +177,31 @@ async fn different_clients_in_one_group() {
     cluster.shutdown().await.unwrap();
 }
 
-/// Each broker is killed once while Java's producer and the consumers of both protocols work, in Java and with librdkafka.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_survive_killed_brokers() {
+    restart_each_broker(true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_survive_a_rolling_restart() {
+    restart_each_broker(false).await;
+}
+
+/// Each broker is down once while idempotent producers and the consumers of both protocols work, in Java and with librdkafka.
+async fn restart_each_broker(is_killed: bool) {
     let mut cluster = start().await;
-    let running = tokio::spawn(finish(program("failover.py", &cluster)));
+    let running = tokio::spawn(finish(scenario(Runtime::Python, "failover.py", &cluster)));
     for index in 0..BROKERS {
         tokio::time::sleep(Duration::from_secs(4)).await;
-        cluster.kill(index).await.unwrap();
+        match is_killed {
+            true => cluster.kill(index).await.unwrap(),
+            false => cluster.stop(index).await.unwrap(),
+        }
         tokio::time::sleep(Duration::from_secs(3)).await;
         cluster.restart(index).await.unwrap();
     }
-    running.await.unwrap();
+    let sent: u32 = running.await.unwrap().trim().parse().unwrap();
+    let expected: Vec<_> = (0..sent).map(|number| number.to_string()).collect();
+    assert!(sent > 100 && values(&cluster, "idempotent").await == expected);
     cluster.shutdown().await.unwrap();
 }

@@ -63,6 +63,22 @@ fn committed(client: &mut KafkaConnection) -> i64 {
     partition.committed_offset
 }
 
+/// A coordinator may learn of a new topic later than a consumer, and Java's consumer does not survive an error then.
+#[tokio::test]
+async fn an_unknown_topic_has_no_offset_and_no_error() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    let describe = DescribeGroupsRequest {
+        groups: vec![GROUP.to_owned()],
+        ..DescribeGroupsRequest::default()
+    };
+    with_coordinator(&mut client, |client| {
+        client.ask(&describe, 5).groups[0].error_code
+    });
+    assert_eq!(committed(&mut client), -1);
+    broker.shutdown().await.unwrap();
+}
+
 /// Java's consumer tells the application what is wrong with its pattern only if it gets this code.
 #[tokio::test]
 async fn a_pattern_that_is_none_has_its_own_error() {

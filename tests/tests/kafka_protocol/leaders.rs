@@ -4,6 +4,9 @@ use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_kafka::error::codes::{FENCED_LEADER_EPOCH, NONE, NOT_LEADER_OR_FOLLOWER};
 use highwater_kafka::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use highwater_kafka::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record_batch::{ProducerStamp, set_producer, set_transactional};
 use highwater_tests::kafka_connection::KafkaConnection;
@@ -75,6 +78,37 @@ async fn clients_are_told_the_new_epoch_of_the_same_leader() {
     assert_eq!(result.error_code, FENCED_LEADER_EPOCH);
     assert!(result.current_leader.leader_epoch > 0);
     assert_eq!(fetched.node_endpoints.len(), 1);
+    broker.shutdown().await.unwrap();
+}
+
+/// After a change of the leader, consumers ask for this to find out whether the log was truncated.
+#[tokio::test]
+async fn an_epoch_ends_where_the_next_one_begins() {
+    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    let append = produce(create(&mut client), 13, -1, &batch(&["a", "b"]));
+    client.ask(&append, 13);
+    broker.stop().await.unwrap();
+    broker.restart().await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    assert_eq!(
+        client.ask(&append, 13).responses[0].partition_responses[0].base_offset,
+        2
+    );
+    let request = OffsetForLeaderEpochRequest {
+        topics: vec![OffsetForLeaderTopic {
+            topic: TOPIC.to_owned(),
+            partitions: vec![OffsetForLeaderPartition::default()],
+        }],
+        ..OffsetForLeaderEpochRequest::default()
+    };
+    for version in 2..=4 {
+        let end = &client.ask(&request, version).topics[0].partitions[0];
+        assert_eq!(
+            (end.error_code, end.leader_epoch, end.end_offset),
+            (NONE, 0, 2)
+        );
+    }
     broker.shutdown().await.unwrap();
 }
 
