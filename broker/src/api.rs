@@ -122,6 +122,11 @@ pub(crate) struct Peer {
     pub(crate) transactions: TransactionVersion,
     /// The name of the listener through which a client with Kafka's protocol came.
     pub(crate) kafka_listener: Option<Arc<str>>,
+    /// The refused batches of such a client.
+    pub(crate) gaps: Arc<parking_lot::Mutex<kafka::gaps::Gaps>>,
+    /// The last request has batches that were refused, or may still be. The next request of a Kafka client waits for its
+    /// response, which records the gaps.
+    pub(crate) has_unappended: bool,
 }
 
 impl Peer {

@@ -193,7 +193,8 @@ struct Connection<'a> {
     in_flight: InFlight,
     /// A request of a Kafka client that waits for the end of those before it.
     postponed: Option<Bytes>,
-    /// Whether a further produce request of a Kafka client may begin: all requests in flight are such requests.
+    /// Whether a further produce request of a Kafka client may begin: all requests in flight are such requests, and have
+    /// appended their batches.
     all_overlap: bool,
     /// Memory held by the requests in flight.
     in_flight_bytes: usize,
@@ -363,6 +364,7 @@ impl Connection<'_> {
                     self.is_closing = true;
                 }
             }
+            self.all_overlap &= !std::mem::take(&mut self.peer.has_unappended);
             *turn_bytes += std::mem::take(&mut self.peer.decompressed);
             if is_before_hello
                 && self.peer.kafka_listener.is_none()

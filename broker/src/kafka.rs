@@ -11,13 +11,14 @@
 //! protocol, it cannot have here.
 //!
 //! A client may send requests without waiting for responses, and relies on the order of their effects. So the connection
-//! handles one request after the other, and sends the responses in order. Only produce requests overlap: each one has
-//! appended its records before the next one begins.
+//! handles one request after the other, and sends the responses in order. Only produce requests overlap, and only behind one
+//! that has appended all of its records.
 
 mod cluster;
 mod configs;
 mod consumer_groups;
 mod fetch;
+pub(crate) mod gaps;
 mod group_offsets;
 mod groups;
 mod leader_hints;

@@ -11,4 +11,6 @@ highwater_protocol::mutants! {
     /// A node gets a vote because it claims to be ready. Two nodes that do not exist then make the
     /// quorum unavailable permanently.
     VotesForTheAsking,
+    /// A batch of a Kafka client is appended although the one before was refused, which the client then reports as delivered.
+    RefusedBatchOvertaken,
 }

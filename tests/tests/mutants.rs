@@ -222,6 +222,9 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::KeylessAccepted => {
             &["api::compacted_topic_tests::records_without_a_key_are_refused"]
         }
+        BrokerMutant::RefusedBatchOvertaken => {
+            &["kafka::gaps::tests::batches_are_held_back_until_the_producer_goes_back"]
+        }
         BrokerMutant::SenderNotChecked => {
             &["api::replication_tests::a_follower_that_lies_commits_nothing_beyond_what_is_there"]
         }

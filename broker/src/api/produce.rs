@@ -123,6 +123,13 @@ fn produce(
         fence(shared, &mut outcomes.response);
         return Answer::Now(reply.ok(shared, outcomes.response));
     }
+    let mut results = outcomes
+        .response
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions);
+    peer.has_unappended |=
+        unwritten.is_some() || results.any(|result| result.error != ErrorCode::None);
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.into());
     let shared = Arc::clone(shared);
     let held =

@@ -92,15 +92,30 @@ impl<P> Plan<P> {
         self.topics.iter().any(|planned| planned.found.is_err())
     }
 
-    /// The same partitions, without what the client says about them.
-    pub(super) fn bare(self) -> Plan<()> {
+    /// Takes partitions out of the plan. Returns the position of the topic and the number of each.
+    pub(super) fn remove(
+        &mut self,
+        mut is_removed: impl FnMut(&Topic, i32, &P) -> bool,
+    ) -> Vec<(usize, i32)> {
+        let mut removed = Vec::new();
+        for (at, planned) in self.topics.iter_mut().enumerate() {
+            let taken = planned.partitions.extract_if(.., |(index, asked)| {
+                is_removed(&planned.topic, *index, asked)
+            });
+            removed.extend(taken.map(|(index, _)| (at, index)));
+        }
+        removed
+    }
+
+    /// The same partitions, with a part of what the client says about them.
+    pub(super) fn map<Q>(self, part: impl Fn(&P) -> Q) -> Plan<Q> {
         let topics = self.topics.into_iter().map(|planned| PlannedTopic {
             topic: planned.topic,
             found: planned.found,
             partitions: planned
                 .partitions
                 .into_iter()
-                .map(|(index, _)| (index, ()))
+                .map(|(index, asked)| (index, part(&asked)))
                 .collect(),
         });
         Plan {

@@ -1,8 +1,10 @@
 //! Produce: appends record batches, which are not copied.
 
 use std::cell::Cell;
+use std::sync::Arc;
 
-use highwater_kafka::error::codes::{INVALID_REQUIRED_ACKS, NONE};
+use bytes::Bytes;
+use highwater_kafka::error::codes::{INVALID_REQUIRED_ACKS, NONE, NOT_LEADER_OR_FOLLOWER};
 use highwater_kafka::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceResponse,
@@ -10,10 +12,13 @@ use highwater_kafka::messages::produce::{
 use highwater_kafka::records::with_timestamps;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
+use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::refusal::Refusal;
+use parking_lot::Mutex;
 
 use super::cluster::Entrance;
+use super::gaps::Gaps;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic};
 use super::{Call, Recipient, Translate, offset_number};
@@ -47,7 +52,7 @@ impl Translate for ProduceRequest {
             };
             (topic, partitions)
         });
-        let plan = Plan::new(&call.shared.metadata.published().load(), topics);
+        let mut plan = Plan::new(&call.shared.metadata.published().load(), topics);
         let acks = match acks {
             Ok(acks) => acks,
             Err(code) => {
@@ -59,6 +64,9 @@ impl Translate for ProduceRequest {
                 return call.now::<Self>(&response(refused));
             }
         };
+        let gaps = Arc::clone(&call.peer.gaps);
+        let held_back = hold_back(&mut plan, &mut gaps.lock());
+        call.peer.has_unappended |= plan.has_unknown();
         // As for other batches that the broker has to unfold: in proportion to the request.
         let unfolded_max = call.held.saturating_mul(UNFOLDED_RATIO_MAX);
         let left = Cell::new(unfolded_max);
@@ -81,8 +89,8 @@ impl Translate for ProduceRequest {
         };
         call.peer.decompressed += unfolded_max - left.get();
         // The records must not stay in memory until they are acknowledged.
-        let plan = plan.bare();
-        let held = plan.bytes();
+        let plan = plan.map(producer);
+        let held = plan.bytes() + size_of_val(&held_back[..]);
         // Clients before KIP-890 have added the partitions to their transaction already.
         let version = match to.version {
             ..VERSION_TWO_FROM => TransactionVersion::One,
@@ -96,12 +104,20 @@ impl Translate for ProduceRequest {
             held,
             request,
             move |shared, result| {
-                let responses = translate(to, plan, result);
+                let mut responses = translate(to, plan, &gaps, result);
+                for (topic, index) in held_back {
+                    // All clients retry after this code, and know that nothing was appended.
+                    let message = "an earlier batch of the producer was refused".to_owned();
+                    let refused = failed(index, NOT_LEADER_OR_FOLLOWER, Some(message));
+                    responses[topic].partition_responses.push(refused);
+                }
                 if !is_silent {
                     let mut response = response(responses);
                     let moved = moved(&mut response.responses);
                     response.node_endpoints = name_leaders(shared, &entrance, moved);
-                    return to.respond::<Self>(shared, &response);
+                    let mut response = to.respond::<Self>(shared, &response);
+                    response.closes = gaps.lock().has_overflowed();
+                    return response;
                 }
                 let mut results = responses
                     .iter()
@@ -113,6 +129,21 @@ impl Translate for ProduceRequest {
             },
         )
     }
+}
+
+/// The producer of the first batch, if it is an idempotent one.
+fn producer(records: &Bytes) -> Option<ProducerStamp> {
+    BatchHeader::parse(records).ok()?.producer
+}
+
+/// Takes the batches that follow a gap out of the plan.
+fn hold_back(plan: &mut Plan<Bytes>, gaps: &mut Gaps) -> Vec<(usize, i32)> {
+    if gaps.is_empty() {
+        return Vec::new();
+    }
+    plan.remove(|topic, index, records| {
+        producer(records).is_some_and(|batch| gaps.holds_back(topic, index, batch))
+    })
 }
 
 fn response(responses: Vec<TopicProduceResponse>) -> ProduceResponse {
@@ -140,9 +171,11 @@ fn moved(topics: &mut [TopicProduceResponse]) -> impl Iterator<Item = Moved<'_>>
     })
 }
 
+/// The results for the client. Records the refusals among them as gaps.
 fn translate(
     to: Recipient,
-    plan: Plan<()>,
+    plan: Plan<Option<ProducerStamp>>,
+    gaps: &Mutex<Gaps>,
     result: Result<m::ProduceResponse, Refusal>,
 ) -> Vec<TopicProduceResponse> {
     let code = |error| to.code::<ProduceRequest>(error);
@@ -153,23 +186,35 @@ fn translate(
         }
         Err(refusal) => (Err(refusal.code), Some(refusal.message)),
     };
+    let of_partition = |index, result: Result<m::ProducePartitionResult, ErrorCode>| match result {
+        Ok(result) if result.error == ErrorCode::None => PartitionProduceResponse {
+            index,
+            error_code: NONE,
+            base_offset: result.base_offset.map_or(-1, offset_number),
+            log_start_offset: result.log_start.map_or(-1, offset_number),
+            ..PartitionProduceResponse::default()
+        },
+        Ok(result) => PartitionProduceResponse {
+            record_errors: record_errors(&result),
+            ..failed(index, code(result.error), result.message)
+        },
+        Err(error) => failed(index, code(error), message.clone()),
+    };
     plan.respond(
         results,
-        |index, _, result: Result<m::ProducePartitionResult, ErrorCode>| match result {
-            Ok(result) if result.error == ErrorCode::None => PartitionProduceResponse {
-                index,
-                error_code: NONE,
-                base_offset: result.base_offset.map_or(-1, offset_number),
-                log_start_offset: result.log_start.map_or(-1, offset_number),
-                ..PartitionProduceResponse::default()
-            },
-            Ok(result) => PartitionProduceResponse {
-                record_errors: record_errors(&result),
-                ..failed(index, code(result.error), result.message)
-            },
-            Err(error) => failed(index, code(error), message.clone()),
+        |index, batch, result| (of_partition(index, result), batch),
+        |topic, partitions| {
+            let partitions = partitions.into_iter().map(|(response, batch)| {
+                let is_in_log =
+                    [NONE, code(ErrorCode::DuplicateSequence)].contains(&response.error_code);
+                if let Some(batch) = batch.filter(|_| !is_in_log) {
+                    gaps.lock().open(&topic, response.index, batch);
+                }
+                response
+            });
+            let partitions = partitions.collect();
+            of_topic(topic, partitions)
         },
-        of_topic,
     )
 }
 

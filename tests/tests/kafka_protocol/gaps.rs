@@ -1,0 +1,69 @@
+//! Idempotent producers that send further batches before they know that the first one was refused.
+
+use highwater_broker::EmbeddedBroker;
+use highwater_kafka::api::encode_request;
+use highwater_kafka::error::codes::{NONE, NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION};
+use highwater_kafka::messages::produce::{ProduceRequest, ProduceResponse};
+use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
+use highwater_protocol::record_batch::{ProducerStamp, set_producer};
+use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::RawClient;
+use uuid::Uuid;
+
+use super::{TOPIC, batch, create, produce};
+
+fn numbered(sequence: u32) -> ProduceRequest {
+    let mut records = batch(&["a"]).to_vec();
+    let stamp = ProducerStamp {
+        id: ProducerId::new(7),
+        epoch: ProducerEpoch::ZERO,
+        base_sequence: Some(Sequence::new(sequence)),
+    };
+    set_producer(&mut records, Some(stamp));
+    produce(Uuid::nil(), 12, -1, &records.into())
+}
+
+fn outcome(response: &ProduceResponse) -> (i16, i64) {
+    let result = &response.responses[0].partition_responses[0];
+    (result.error_code, result.base_offset)
+}
+
+/// Regression: librdkafka took the acknowledgement of the second batch for that of the first one, too.
+#[tokio::test]
+async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    assert_eq!(
+        outcome(&client.ask(&numbered(0), 12)),
+        (UNKNOWN_TOPIC_OR_PARTITION, -1)
+    );
+    create(&mut client);
+    let outcomes = [1, 0, 1].map(|sequence| outcome(&client.ask(&numbered(sequence), 12)));
+    assert_eq!(
+        outcomes,
+        [(NOT_LEADER_OR_FOLLOWER, -1), (NONE, 0), (NONE, 1)]
+    );
+    broker.shutdown().await.unwrap();
+}
+
+/// The response with the refusal waits for the sync of another partition when the next request arrives.
+#[tokio::test]
+async fn a_batch_does_not_overtake_a_refusal_that_is_not_answered_yet() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    RawClient::hello(broker.address()).create_topic_with(TOPIC, 2, &[("durability", "synced")]);
+    let mut first = numbered(0);
+    let partitions = &mut first.topic_data[0].partition_data;
+    partitions.push(partitions[0].clone());
+    partitions[1].index = 1;
+    let mut damaged = partitions[0].records.take().unwrap().to_vec();
+    *damaged.last_mut().unwrap() ^= 1;
+    partitions[0].records = Some(damaged.into());
+
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    let frames = [(first, 1), (numbered(1), 2), (numbered(0), 3)];
+    let frames = frames.map(|(request, id)| encode_request(&request, 12, id, "test").concat());
+    client.write(&frames.concat());
+    let offsets = frames.map(|_| outcome(&client.receive::<ProduceRequest>(12)).1);
+    assert_eq!(offsets, [-1, -1, 0]);
+    broker.shutdown().await.unwrap();
+}
