@@ -3,12 +3,11 @@
 mod partition;
 mod source;
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use clap::Args;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use highwater_client::{Client, PartitionName};
+use highwater_client::Client;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, TopicName};
 use serde_json::json;
@@ -32,7 +31,8 @@ The topic must exist here, with at least as many partitions. Records keep their 
 headers and timestamp; their offsets can differ. Aborted transactions are left out.
 
 A copy can be interrupted. The same command continues where it stopped: no record is missing, and none
-is there twice. How far it got is stored as the offsets of the group `import.TOPIC`.
+is there twice for consumers that read committed records (isolation.level=read_committed). How far it
+got is stored as the offsets of the group `import.TOPIC`.
 
 Examples:
   highwater topic create orders -p 12
@@ -71,22 +71,21 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
     let client = connect(&args.connect).await?;
     let partitions = source.partitions().await?;
     let group = format!("import.{to}");
-    let reached = look_up(&client, &to, partitions, &group).await?;
+    check_target(&client, &to, partitions, &group).await?;
 
     let interrupt = Interrupt::listen()?;
     let progress = Progress::bytes(None);
     let began = Instant::now();
     let at_once = match args.follow {
-        true => reached.len(),
+        true => partitions.unsigned_abs() as usize,
         false => AT_ONCE,
     };
-    let copies = reached.iter().map(|(to, from)| {
+    let copies = (0..partitions).map(|number| {
         let copy = PartitionCopy {
             client: &client,
             source: &source,
-            to: to.clone(),
+            to: partition_of(&to, number),
             group: &group,
-            from: *from,
             follows: args.follow,
             progress: &progress,
             interrupt: interrupt.clone(),
@@ -124,13 +123,13 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// Finds out how far an earlier copy got in each partition.
-async fn look_up(
+/// Checks that the topic has enough partitions, and is empty unless a copy has begun.
+async fn check_target(
     client: &Client,
     topic: &str,
     partitions: i32,
     group: &str,
-) -> Result<BTreeMap<PartitionName, Option<Offset>>, Failure> {
+) -> Result<(), Failure> {
     let admin = client.admin();
     let create = || format!("create it with `highwater topic create {topic} -p {partitions}`");
     let described = match admin.describe_topic(topic).await {
@@ -150,11 +149,7 @@ async fn look_up(
             )),
         );
     }
-    let positions = admin.group_positions(group).await?.into_iter();
-    let mut reached: BTreeMap<_, _> = positions
-        .map(|position| (position.partition, position.committed))
-        .collect();
-    if reached.is_empty() {
+    if admin.group_positions(group).await?.is_empty() {
         let ends = admin
             .list_offsets(topic, highwater_protocol::messages::OffsetSpec::Latest)
             .await?;
@@ -164,11 +159,5 @@ async fn look_up(
                 .hint("--as names another topic for the copy"));
         }
     }
-    let all = (0..partitions).map(|number| partition_of(topic, number));
-    Ok(all
-        .map(|partition| {
-            let from = reached.remove(&partition).flatten();
-            (partition, from)
-        })
-        .collect())
+    Ok(())
 }

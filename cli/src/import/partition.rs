@@ -35,8 +35,6 @@ pub(super) struct PartitionCopy<'a> {
     pub(super) to: PartitionName,
     /// The group whose offsets are the positions in the source.
     pub(super) group: &'a str,
-    /// Where an earlier copy has stopped.
-    pub(super) from: Option<Offset>,
     /// Whether the copy goes on with new records.
     pub(super) follows: bool,
     pub(super) progress: &'a Progress,
@@ -47,19 +45,26 @@ impl PartitionCopy<'_> {
     pub(super) async fn run(mut self) -> Result<Copied, Failure> {
         let partition = i32::try_from(self.to.partition.get())
             .map_err(|_| Failure::error("the partition has no number of Kafka's"))?;
+        // An earlier copy may still run. Its position is final only when it is fenced.
+        let id = format!("{}/{}", self.group, self.to);
+        let mut producer = self.client.transactional(id).build().await?;
+        let from = self
+            .client
+            .admin()
+            .stable_group_offset(self.group, &self.to)
+            .await?;
         let mut reader = self.source.partition(partition);
         let first = reader.end(End::First).await?;
         let last = reader.end(End::Last).await?;
-        let mut position = match self.from {
-            None => first,
+        let mut position = match from {
             Some(from) => self.resume(from, first, last)?,
+            None => {
+                // Without a position, the next copy would take the records of an interrupted transaction for foreign ones.
+                self.write(&mut producer, &[], first, first).await?;
+                first
+            }
         };
         let mut copied = Copied::default();
-        if position >= last && !self.follows {
-            return Ok(copied);
-        }
-        let id = format!("{}/{}", self.group, self.to);
-        let mut producer = self.client.transactional(id).build().await?;
         while (self.follows || position < last) && !self.interrupt.is_set() {
             let fetched = tokio::select! {
                 fetched = reader.fetch(position) => fetched?,

@@ -1,6 +1,10 @@
 //! `highwater import`, from a broker with Kafka's protocol.
 
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
 use highwater_broker::EmbeddedBroker;
+use highwater_client::{Client, NewTopic, ProducerRecord};
 use serde_json::Value;
 
 use crate::harness::{Broker, Run, highwater, run_command};
@@ -61,9 +65,72 @@ async fn a_copy_has_every_committed_record_once() {
         assert_eq!(all, records(&at_source(&read, "").ok()));
     }
 
+    // A copy that follows its source is killed while it has new records to copy.
+    let mut following = to
+        .command(&["import", "t", "--from", &from, "--follow"])
+        .spawn()
+        .unwrap();
+    produce("6:j\n", &[]).ok();
+    to.run(&["consume", "t", "-o", "start", "-n", "8"]).ok();
+    produce(&"7:k\n8:l\n".repeat(5000), &[]).ok();
+    following.kill().unwrap();
+    following.wait().unwrap();
+    import(&[]).ok();
+    assert!(records(&to.run(&read).ok()) == records(&at_source(&read, "").ok()));
+
     to.run(&["topic", "create", "other", "-p", "2"]).ok();
     to.run_with(&["produce", "other"], "x\n").ok();
     let refused = import(&["--as", "other"]).fails(1);
     assert!(refused.contains("were not copied from Kafka"), "{refused}");
+    kafka.shutdown().await.unwrap();
+}
+
+/// Regression: a copy read its position before it had fenced the earlier one, which went on meanwhile.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_takes_over_from_one_that_still_runs() {
+    let kafka = EmbeddedBroker::start().await.unwrap();
+    let source = Client::connect(kafka.address().to_string()).await.unwrap();
+    source
+        .admin()
+        .create_topic(NewTopic::new("t").partitions(1))
+        .await
+        .unwrap();
+    let to = Broker::start();
+    to.run(&["topic", "create", "t", "-p", "1"]).ok();
+    let import = ["import", "t", "--from", &kafka.kafka_address().to_string()];
+    to.run(&import).ok();
+    // The position is stored before any record, so that a copy can be interrupted in its first transaction.
+    to.run(&["group", "describe", "import.t"]).ok();
+
+    let producer = source.producer().build();
+    let follow = || {
+        to.command(&import)
+            .arg("--follow")
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap()
+    };
+    let (mut copies, mut sent) = (vec![follow()], Vec::new());
+    let deadline = Instant::now() + Duration::from_secs(120);
+    for _ in 0..5 {
+        copies.push(follow());
+        while copies.len() > 1 {
+            assert!(Instant::now() < deadline, "no copy is fenced");
+            let value = sent.len().to_string();
+            producer
+                .send(ProducerRecord::new("t", value.clone()))
+                .await
+                .unwrap();
+            sent.push(value);
+            copies.retain_mut(|copy| copy.try_wait().unwrap().is_none());
+        }
+    }
+    for mut copy in copies {
+        copy.kill().unwrap();
+        copy.wait().unwrap();
+    }
+    to.run(&import).ok();
+    let copied = to.run(&["consume", "t", "-e"]).ok();
+    assert_eq!(copied.lines().collect::<Vec<_>>(), sent);
     kafka.shutdown().await.unwrap();
 }

@@ -237,6 +237,28 @@ impl Admin {
         Ok(positions)
     }
 
+    /// The committed offset of a group in one partition. If a transaction is about to change it, this waits for the end of
+    /// the transaction: an application that processes exactly once continues from here.
+    ///
+    /// # Errors
+    /// [`AdminError`] if the topic does not exist, the coordinator does not respond, or the transaction does not end in time.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the responses.
+    pub async fn stable_group_offset(
+        &self,
+        name: &str,
+        at: &PartitionName,
+    ) -> Result<Option<Offset>, AdminError> {
+        let key = (self.describe_topic(&at.topic).await?.topic_id, at.partition);
+        let found = self
+            .core
+            .committed_offsets(&Coordinated::group(name), Some(&[key]), Unstable::Await)
+            .await?;
+        let mut partitions = found.topics.into_iter().flat_map(|topic| topic.partitions);
+        Ok(partitions.find_map(|partition| Some(partition.committed?.offset)))
+    }
+
     /// The committed offsets of a group, by partition.
     async fn committed(
         &self,
