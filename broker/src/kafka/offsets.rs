@@ -38,10 +38,38 @@ struct Lookup {
     spec: Option<m::OffsetSpec>,
 }
 
+/// Adds a look-up of the last stable offset for each look-up, behind all of them.
+fn with_last_stable(mut lookups: Vec<m::ListOffsetsPartition>) -> Vec<m::ListOffsetsPartition> {
+    let count = lookups.len();
+    lookups.extend_from_within(..);
+    for bound in &mut lookups[count..] {
+        bound.spec = m::OffsetSpec::LastStable;
+    }
+    lookups
+}
+
+/// The results for [`with_last_stable`], without the records that readers of committed records do not get yet.
+fn below_last_stable(
+    mut results: Vec<m::ListOffsetsPartitionResult>,
+) -> Vec<m::ListOffsetsPartitionResult> {
+    let bounds = results.split_off(results.len() / 2);
+    let pairs = results.iter_mut().zip(bounds);
+    for (found, bound) in pairs.filter(|(found, _)| found.timestamp.is_some()) {
+        if bound.error != ErrorCode::None {
+            *found = bound;
+        } else if found.offset >= bound.offset {
+            (found.offset, found.timestamp) = (None, None);
+        }
+    }
+    results
+}
+
 impl Translate for ListOffsetsRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
         let is_committed = self.isolation_level == 1;
+        let mut asked = self.topics.iter().flat_map(|topic| &topic.partitions);
+        let is_bounded = is_committed && asked.any(|asked| matches!(asked.timestamp, -3 | 0..));
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.into_iter().map(move |asked| {
                 let lookup = Lookup {
@@ -63,14 +91,21 @@ impl Translate for ListOffsetsRequest {
                 },
                 |topic_id, partitions| m::ListOffsetsTopic {
                     topic_id,
-                    partitions,
+                    partitions: if is_bounded {
+                        with_last_stable(partitions)
+                    } else {
+                        partitions
+                    },
                 },
             ),
         };
         call.translated::<Self, _>(request, move |result| {
             let results = result.map(|response| {
                 let topics = response.topics.into_iter();
-                topics.map(|topic| topic.partitions)
+                topics.map(|topic| match is_bounded {
+                    true => below_last_stable(topic.partitions),
+                    false => topic.partitions,
+                })
             });
             let results = results.map_err(|refusal| refusal.code);
             let topics = plan.respond(

@@ -233,8 +233,22 @@ impl Translate for AddOffsetsToTxnRequest {
 
 /// Adds the partition in which the coordinator of the group stores its offsets.
 async fn add_offsets(handlers: &Handlers, request: &AddOffsetsToTxnRequest) -> Result<(), Refusal> {
+    let kind = m::CoordinatorKind::Group;
+    if handlers
+        .shared
+        .metadata
+        .image()
+        .topic(kind.topic())
+        .is_none()
+    {
+        // This creates the topic. Clients look for the coordinator of the group only after they have added it.
+        let ids = vec![request.group_id.clone()];
+        handlers
+            .ask(m::FindCoordinatorRequest { kind, ids })
+            .await?;
+    }
     let image = handlers.shared.metadata.image();
-    let topic = image.topic(m::CoordinatorKind::Group.topic());
+    let topic = image.topic(kind.topic());
     let topic = topic.ok_or_else(|| Refusal {
         code: ErrorCode::CoordinatorUnavailable,
         message: "the cluster is creating the coordinators; try again".to_owned(),

@@ -1,15 +1,18 @@
 //! Transactions of clients that add partitions themselves.
 
 use highwater_broker::EmbeddedBroker;
+use highwater_client::{Client, ProducerRecord};
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{INVALID_TOPIC, NONE};
+use highwater_kafka::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use highwater_kafka::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
 use highwater_kafka::messages::end_txn::EndTxnRequest;
+use highwater_tests::embedded::eventually;
 use highwater_tests::kafka_connection::KafkaConnection;
 
-use super::{TOPIC, create, init_transactions};
+use super::{TOPIC, create, init_transactions, latest};
 
 /// Regression: the log of the coordinators takes no markers, so the transaction never ended, and blocked its id.
 #[tokio::test]
@@ -46,5 +49,44 @@ async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
         assert_eq!(client.ask(&end, 3).error_code, NONE);
     }
     init_transactions(&mut client, "copy");
+    broker.shutdown().await.unwrap();
+}
+
+/// Regression: an application whose consumer reads from another cluster waited for ever for the coordinators of groups.
+#[tokio::test]
+async fn offsets_in_a_transaction_create_the_coordinators_of_groups() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let request = AddOffsetsToTxnRequest {
+        transactional_id: "copy".to_owned(),
+        group_id: "billing".to_owned(),
+        ..AddOffsetsToTxnRequest::default()
+    };
+    KafkaConnection::open(broker.kafka_address()).ask(&request, 3);
+    let native = Client::connect(broker.address().to_string()).await.unwrap();
+    eventually("their topic exists", || async {
+        native.admin().describe_topic("__offsets").await.is_ok()
+    })
+    .await;
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn readers_of_committed_records_find_no_time_in_an_open_transaction() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    create(&mut client);
+    let mut find = |isolation_level| {
+        let mut request = latest(0);
+        request.isolation_level = isolation_level;
+        client.ask(&request, 7).topics[0].partitions[0].offset
+    };
+    let native = Client::connect(broker.address().to_string()).await.unwrap();
+    let mut producer = native.transactional("copy").build().await.unwrap();
+    let transaction = producer.begin().await.unwrap();
+    let sent = transaction.enqueue(ProducerRecord::new(TOPIC, "a"));
+    sent.await.unwrap().await.unwrap();
+    assert_eq!([find(0), find(1)], [0, -1]);
+    transaction.commit().await.unwrap();
+    eventually("the record is found", || std::future::ready(find(1) == 0)).await;
     broker.shutdown().await.unwrap();
 }
