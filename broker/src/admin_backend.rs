@@ -273,7 +273,10 @@ impl AdminBackend for Backend {
         let shared = self.shared();
         Box::pin(async move {
             let shared = shared.ok_or_else(not_yet)?;
-            let request = DeleteTopicsRequest { topics: vec![name] };
+            let request = DeleteTopicsRequest {
+                topics: vec![name],
+                ids: Vec::new(),
+            };
             let response = pass_on(shared, request, Asker::Client)
                 .await
                 .map_err(|refusal| admin_error(refusal.code, &refusal.message))?;

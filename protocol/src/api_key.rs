@@ -207,7 +207,7 @@ apis! {
     CreateTopics = 5, versions 1..=2, CreateTopicsRequest => CreateTopicsResponse,
         asked by Clients, answered by Controller, repeat Never, needs Recovery;
     /// Delete topics.
-    DeleteTopics = 6, versions 1..=1, DeleteTopicsRequest => DeleteTopicsResponse,
+    DeleteTopics = 6, versions 1..=2, DeleteTopicsRequest => DeleteTopicsResponse,
         asked by Clients, answered by Controller, repeat Never, needs Recovery;
     /// Add partitions to topics.
     CreatePartitions = 7, versions 1..=2, CreatePartitionsRequest => CreatePartitionsResponse,

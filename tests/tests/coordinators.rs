@@ -76,6 +76,7 @@ async fn the_first_use_creates_the_coordinators_whose_topic_clients_cannot_chang
     };
     let delete = DeleteTopicsRequest {
         topics: vec![OFFSETS.to_owned()],
+        ids: Vec::new(),
     };
     let enlarge = CreatePartitionsRequest {
         topics: vec![MorePartitions {

@@ -111,6 +111,7 @@ async fn a_recreated_topic_never_meets_its_old_data() {
     append(&mut client, old, &["old"]);
     let delete = DeleteTopicsRequest {
         topics: vec!["t".to_owned()],
+        ids: Vec::new(),
     };
     assert_eq!(
         client.call(&delete).unwrap().topics[0].error,
@@ -120,6 +121,14 @@ async fn a_recreated_topic_never_meets_its_old_data() {
     assert_eq!(refused.code, ErrorCode::UnknownTopicId);
     let new = client.create_topic("t", 1);
     assert_ne!(new, old);
+    let repeated = DeleteTopicsRequest {
+        ids: vec![Some(old)],
+        ..delete
+    };
+    assert_eq!(
+        client.call(&repeated).unwrap().topics[0].error,
+        ErrorCode::UnknownTopicId
+    );
     assert!(values(&mut client, new).is_empty());
     let late = client
         .produce(old, ZERO, Acks::All, batch_of([&b"late"[..]]))

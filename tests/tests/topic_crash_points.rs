@@ -26,6 +26,7 @@ fn append(client: &mut RawClient, topic: TopicId, value: &str) {
 fn delete(client: &mut RawClient, name: &str) {
     let request = DeleteTopicsRequest {
         topics: vec![name.to_owned()],
+        ids: Vec::new(),
     };
     let response = client.call(&request).unwrap();
     assert_eq!(response.topics[0].error, ErrorCode::None);

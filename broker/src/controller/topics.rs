@@ -94,10 +94,20 @@ impl Controller {
         taken.map_err(|seconds| ChangeError::TooManyNew { seconds })
     }
 
-    async fn delete_topic(self: &Arc<Self>, name: &str) -> Result<(), ChangeError> {
+    async fn delete_topic(
+        self: &Arc<Self>,
+        name: &str,
+        expected: Option<TopicId>,
+    ) -> Result<(), ChangeError> {
         let asked = name.to_owned();
         let (id, _) = self
-            .change(move |situation| Ok(decide::delete_topic(situation.image, &asked)?))
+            .change(move |situation| {
+                let decision = decide::delete_topic(situation.image, &asked)?;
+                match expected.filter(|id| *id != decision.reply) {
+                    Some(id) => Err(decide::ControllerError::UnknownTopicId { id }.into()),
+                    None => Ok(decision),
+                }
+            })
             .await?;
         info!(topic = name, %id, "topic deleted");
         Ok(())
@@ -252,8 +262,9 @@ impl ControllerRequest for DeleteTopicsRequest {
         controller: &Arc<Controller>,
     ) -> Result<DeleteTopicsResponse, Refusal> {
         let mut topics = Vec::with_capacity(self.topics.len());
+        let mut ids = self.ids.into_iter();
         for name in self.topics {
-            let outcome = controller.delete_topic(&name).await;
+            let outcome = controller.delete_topic(&name, ids.next().flatten()).await;
             let outcome = or_elsewhere(outcome, topics.is_empty())?;
             topics.push(result(name, outcome));
         }

@@ -1,4 +1,4 @@
-//! Topics are created, deleted, and get more partitions; leaders are elected, and replicas moved.
+//! Topics are created, deleted, and get more partitions.
 
 use highwater_kafka::error::codes::{
     INVALID_PARTITIONS, INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_REQUEST,
@@ -234,10 +234,13 @@ impl Translate for DeleteTopicsRequest {
             (name, topic.topic_id)
         });
         let topics: Vec<_> = topics.collect();
-        let names = topics.iter().filter_map(|(name, _)| name.clone());
-        let request = m::DeleteTopicsRequest {
-            topics: names.collect(),
-        };
+        // The metadata of this broker may be outdated, and the name may belong to a new topic by now.
+        let known = topics.iter().filter_map(|(name, id)| {
+            let id = (!id.is_nil()).then(|| TopicId::from_bytes(id.into_bytes()));
+            Some((name.clone()?, id))
+        });
+        let (names, ids) = known.unzip();
+        let request = m::DeleteTopicsRequest { topics: names, ids };
         call.translated::<Self, _>(request, move |result| {
             let (mut results, error) = split(result.map(|response| response.topics));
             let responses = topics.into_iter().map(|(name, topic_id)| {

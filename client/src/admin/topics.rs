@@ -58,6 +58,7 @@ impl Admin {
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
         let request = m::DeleteTopicsRequest {
             topics: vec![name.to_owned()],
+            ids: Vec::new(),
         };
         let result = only(
             self.ask(&request, |a| a.topics.first().map(|t| t.error))

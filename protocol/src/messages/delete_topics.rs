@@ -2,12 +2,15 @@
 
 use crate::codec::wire_struct;
 use crate::error_code::ErrorCode;
+use crate::ids::TopicId;
 
 wire_struct! {
     /// Deletes topics with all of their records.
     pub struct DeleteTopicsRequest {
         /// The names of the topics.
         pub topics: Vec<String>;
+        /// The id that each topic must have, by position; none or missing: any. With another id the result is `UnknownTopicId`.
+        pub ids: Vec<Option<TopicId>>, since 2;
     }
 }
 

@@ -491,6 +491,7 @@ pub(crate) fn topic_result(name: &str, error: ErrorCode, message: Option<String>
 fn delete_topics() {
     let request = DeleteTopicsRequest {
         topics: vec![text("orders"), text("nope")],
+        ids: Vec::new(),
     };
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let response = DeleteTopicsResponse {
@@ -500,6 +501,13 @@ fn delete_topics() {
         ],
     };
     check(46, &request, &response);
+    let ids = vec![Some(TopicId::from_bytes([7; 16])), None];
+    check_in(
+        ApiVersion(2),
+        46,
+        &DeleteTopicsRequest { ids, ..request },
+        &response,
+    );
 }
 
 #[test]
