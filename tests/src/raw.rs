@@ -527,7 +527,9 @@ pub fn batch_of<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Bytes {
 }
 
 /// A fetch request. If it may wait, it waits for at least one byte.
-fn fetch_request(
+/// A fetch of one partition, which also reads uncommitted records.
+#[must_use]
+pub fn fetch_request(
     topic_id: TopicId,
     partition: PartitionId,
     offset: Offset,

@@ -1,11 +1,15 @@
 //! The broker as a library, as our own tests and those of users start it.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
+use highwater_client::{Client, Isolation, ProducerRecord};
+use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{Offset, PartitionId};
+use highwater_protocol::frame::encode_request;
+use highwater_protocol::ids::{CorrelationId, Offset, PartitionId};
 use highwater_protocol::messages::{
     Acks, AlterConfigsRequest, ConfigChange, ConfigEntry, CreatePartitionsRequest,
     CreateTopicsRequest, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -13,7 +17,7 @@ use highwater_protocol::messages::{
     ListOffsetsRequest, ListOffsetsTopic, MetadataRequest, MorePartitions, NewTopic, OffsetSpec,
     TopicConfigChanges,
 };
-use highwater_tests::raw::{RawClient, batch_of};
+use highwater_tests::raw::{RawClient, batch_of, fetch_request};
 
 const ZERO: PartitionId = PartitionId::ZERO;
 
@@ -396,4 +400,24 @@ async fn every_stored_batch_can_be_fetched() {
     produce(0, replicated, 5 << 20, Ok(())).await;
     produce(1, single, SMALL - 1000, Err(ErrorCode::BatchTooLarge)).await;
     cluster.shutdown().await.unwrap();
+}
+
+/// Regression: a response of version 1 had the aborted records, but not their list.
+#[tokio::test]
+async fn an_old_fetch_of_committed_records_gets_no_aborted_ones() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut raw = RawClient::hello(broker.address());
+    let mut request = fetch_request(raw.create_topic("t", 1), ZERO, Offset::ZERO, 30_000);
+    request.isolation = Isolation::ReadCommitted;
+    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let mut producer = client.transactional("copy").build().await.unwrap();
+    let transaction = producer.begin().await.unwrap();
+    let sent = transaction.enqueue(ProducerRecord::new("t", "aborted"));
+    sent.await.unwrap().await.unwrap();
+    transaction.abort().await.unwrap();
+    let frame = encode_request(&request, ApiVersion(1), CorrelationId::ZERO);
+    raw.stream().write_all(&frame.concat()).unwrap();
+    let ((_, code), _) = raw.receive().unwrap();
+    assert_eq!(code, ErrorCode::UnsupportedVersion);
+    broker.shutdown().await.unwrap();
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_protocol::codec::is_shared;
+use highwater_protocol::codec::{ApiVersion, is_shared};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{FetchRequest, FetchResponse, FetchTopicResult, Isolation};
 use highwater_replica::dirty_keys::DirtyKeys;
@@ -42,6 +42,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// Memory that each partition of a waiting request takes: the request, its waiter and a result.
 const PARTITION_BYTES: usize = 512;
+
+/// The first version whose responses list aborted transactions.
+const ABORTED_FROM: ApiVersion = ApiVersion(2);
 
 impl Handle for FetchRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
@@ -283,6 +286,11 @@ fn respond(
     if !is_for_follower && !shared.lease.is_valid() {
         fence(&mut answer.topics);
         answer.bytes = 0;
+    }
+    let mut results = answer.topics.iter().flat_map(|topic| &topic.partitions);
+    if !reply.has_version(ABORTED_FROM) && results.any(|result| !result.aborted.is_empty()) {
+        let message = "the records include aborted ones, which only Fetch version 2 can tell from committed ones";
+        return reply.error(shared, ErrorCode::UnsupportedVersion, message);
     }
     match is_for_follower {
         true => shared.metrics.replication().sent(answer.bytes),

@@ -57,6 +57,14 @@ impl<R: Request> Reply<R> {
         Self(To::Translator(Box::new(translate)))
     }
 
+    /// Whether the client gets the fields that a version has added to the response.
+    pub(super) fn has_version(&self, version: ApiVersion) -> bool {
+        match &self.0 {
+            To::Client(sender) => sender.version >= version,
+            To::Translator(_) => true,
+        }
+    }
+
     /// The response.
     pub(super) fn ok(self, shared: &Shared, response: R::Response) -> Response {
         let sender = match self.0 {
