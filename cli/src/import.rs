@@ -3,7 +3,8 @@
 mod partition;
 mod source;
 
-use std::time::Instant;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
@@ -24,6 +25,9 @@ use crate::progress::Progress;
 /// Partitions that are copied at the same time. Each needs memory for a few responses.
 const AT_ONCE: usize = 16;
 
+/// Interval at which the topic of the source is checked for changes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Arguments of `highwater import`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -32,7 +36,7 @@ headers and timestamp; their offsets can differ. Aborted transactions are left o
 
 A copy can be interrupted. The same command continues where it stopped: no record is missing, and none
 is there twice for consumers that read committed records (isolation.level=read_committed). How far it
-got is stored as the offsets of the group `import.TOPIC`.
+got is stored as the offsets of a group whose name begins with `import.TOPIC`.
 
 Examples:
   highwater topic create orders -p 12
@@ -69,12 +73,17 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
         patience: args.connect.timeout,
     };
     let client = connect(&args.connect).await?;
-    let partitions = source.partitions().await?;
-    let group = format!("import.{to}");
+    let topic = source.look_up().await?;
+    let partitions = topic.partitions;
+    let group = format!("import.{to}.{:08x}", topic.fingerprint);
     check_target(&client, &to, partitions, &group).await?;
 
     let interrupt = Interrupt::listen()?;
     let progress = Progress::bytes(None);
+    let total = Cell::new(Copied {
+        behind: partitions,
+        ..Copied::default()
+    });
     let began = Instant::now();
     let at_once = match args.follow {
         true => partitions.unsigned_abs() as usize,
@@ -88,18 +97,30 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
             group: &group,
             follows: args.follow,
             progress: &progress,
+            total: &total,
             interrupt: interrupt.clone(),
         };
         copy.run()
     });
-    let copied: Vec<Copied> = stream::iter(copies)
-        .buffer_unordered(at_once.max(1))
-        .try_collect()
-        .await?;
+    let copies = stream::iter(copies).buffer_unordered(at_once.max(1));
+    let changes = async {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if let Err(changed) = source.check(topic).await {
+                return changed;
+            }
+        }
+    };
+    tokio::select! {
+        copied = copies.try_collect::<()>() => copied?,
+        changed = changes => return Err(changed),
+    }
+    if !interrupt.is_set() {
+        source.check(topic).await?;
+    }
     progress.finish();
 
-    let records: u64 = copied.iter().map(|copied| copied.records).sum();
-    let bytes: u64 = copied.iter().map(|copied| copied.bytes).sum();
+    let Copied { records, bytes, .. } = total.get();
     if args.output.json() {
         output::print_json(&json!({
             "topic": to,
@@ -154,9 +175,25 @@ async fn check_target(
             .list_offsets(topic, highwater_protocol::messages::OffsetSpec::Latest)
             .await?;
         if ends.iter().any(|end| end.offset > Some(Offset::ZERO)) {
-            let message = format!("topic {topic} has records that were not copied from Kafka");
+            let message =
+                format!("topic {topic} has records that were not copied from this source");
             return Err(Failure::new(Exit::Error, "TopicNotEmpty", message)
                 .hint("--as names another topic for the copy"));
+        }
+        let settings = admin.describe_configs(topic, Some(&["cleanup.policy", "retention.ms"]));
+        let settings: Vec<_> = settings
+            .await?
+            .iter()
+            .map(|setting| format!("{}={}", setting.key, setting.value))
+            .collect();
+        output::note(format_args!(
+            "settings are not copied: topic {topic} has {}",
+            settings.join(" and ")
+        ));
+        if described.partitions.len() > partitions.unsigned_abs() as usize {
+            output::note(
+                "it has more partitions than its source, so new records of a key may go to another partition",
+            );
         }
     }
     Ok(())

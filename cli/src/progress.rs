@@ -63,6 +63,11 @@ impl Progress {
         self.bar.set_message(message);
     }
 
+    /// Prints a line that stays, also if stderr is not a terminal.
+    pub(crate) fn note(&self, line: &str) {
+        self.bar.suspend(|| crate::output::note(line));
+    }
+
     /// Adds processed bytes, and sets the number of records.
     pub(crate) fn advance(&self, bytes: u64, records: u64) {
         if !self.bar.is_hidden() {

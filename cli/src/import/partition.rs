@@ -1,6 +1,7 @@
 //! Copies one partition. Each response of the source becomes a transaction, which also stores how far the copy got. So a
 //! copy that was interrupted continues where it stopped, and no record is missing or there twice.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -26,6 +27,8 @@ use crate::progress::Progress;
 pub(super) struct Copied {
     pub(super) records: u64,
     pub(super) bytes: u64,
+    /// Partitions that have not reached the end of their source yet.
+    pub(super) behind: i32,
 }
 
 /// The copy of one partition.
@@ -38,15 +41,17 @@ pub(super) struct PartitionCopy<'a> {
     /// Whether the copy goes on with new records.
     pub(super) follows: bool,
     pub(super) progress: &'a Progress,
+    /// The sums over all partitions.
+    pub(super) total: &'a Cell<Copied>,
     pub(super) interrupt: Interrupt,
 }
 
 impl PartitionCopy<'_> {
-    pub(super) async fn run(mut self) -> Result<Copied, Failure> {
+    pub(super) async fn run(mut self) -> Result<(), Failure> {
         let partition = i32::try_from(self.to.partition.get())
             .map_err(|_| Failure::error("the partition has no number of Kafka's"))?;
         // An earlier copy may still run. Its position is final only when it is fenced.
-        let id = format!("{}/{}", self.group, self.to);
+        let id = format!("import.{}", self.to);
         let mut producer = self.client.transactional(id).build().await?;
         let from = self
             .client
@@ -64,7 +69,7 @@ impl PartitionCopy<'_> {
                 first
             }
         };
-        let mut copied = Copied::default();
+        let mut is_behind = self.follows;
         while (self.follows || position < last) && !self.interrupt.is_set() {
             let fetched = tokio::select! {
                 fetched = reader.fetch(position) => fetched?,
@@ -79,20 +84,38 @@ impl PartitionCopy<'_> {
             let stable = fetched.last_stable_offset;
             let (batches, next) = committed(fetched, position)
                 .map_err(|reason| self.unreadable(position, &reason))?;
-            if next == position {
-                // Compaction in Kafka can remove the last records, so that no batch reaches the end.
-                if !self.follows && stable >= last {
-                    break;
-                }
-                continue;
+            if next > position {
+                let written = self.write(&mut producer, &batches, position, next).await?;
+                self.total.update(|total| Copied {
+                    records: total.records + written.records,
+                    bytes: total.bytes + written.bytes,
+                    ..total
+                });
+                self.progress
+                    .advance(written.bytes, self.total.get().records);
             }
-            let written = self.write(&mut producer, &batches, position, next).await?;
-            copied.records += written.records;
-            copied.bytes += written.bytes;
-            self.progress.advance(written.bytes, written.records);
+            // Compaction in Kafka can remove the last records, so that no batch reaches the end.
+            let is_at_end = stable >= last && (next == position || next >= stable);
+            if is_at_end && !self.follows {
+                break;
+            }
+            if is_at_end && std::mem::take(&mut is_behind) {
+                self.on_caught_up();
+            }
             position = next;
         }
-        Ok(copied)
+        Ok(())
+    }
+
+    fn on_caught_up(&self) {
+        self.total.update(|total| Copied {
+            behind: total.behind - 1,
+            ..total
+        });
+        if self.total.get().behind == 0 {
+            self.progress
+                .note("caught up: new records are copied until Ctrl-C");
+        }
     }
 
     /// Where the copy goes on, if the source has the offsets from `first` to `last`.
@@ -103,12 +126,8 @@ impl PartitionCopy<'_> {
                 "{}: {from} offsets were copied, and the source has only {last}: its topic was created again",
                 self.to
             );
-            return Err(
-                Failure::new(Exit::Error, "SourceIsShorter", message).hint(format!(
-                    "copy it to another topic with --as, or delete the group {}",
-                    self.group
-                )),
-            );
+            return Err(Failure::new(Exit::Error, "SourceIsShorter", message)
+                .hint("--as names another topic for its copy"));
         }
         if from < first {
             output::note(format_args!(

@@ -6,8 +6,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use highwater_kafka::api::{Request, encode_request, read_response};
+use highwater_kafka::api::{ApiKey, Request, encode_request, read_response};
 use highwater_kafka::error::codes;
+use highwater_kafka::messages::api_versions::ApiVersionsRequest;
 use highwater_kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use highwater_kafka::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -15,6 +16,7 @@ use highwater_kafka::messages::list_offsets::{
 use highwater_kafka::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
+use highwater_protocol::partitioner::murmur2;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
@@ -22,6 +24,8 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::exit::{Exit, Failure};
 
 const METADATA_VERSION: i16 = 9;
+/// The first version with the ids of topics (Kafka 2.8).
+const METADATA_WITH_IDS: i16 = 10;
 const LIST_OFFSETS_VERSION: i16 = 5;
 const FETCH_VERSION: i16 = 11;
 
@@ -57,6 +61,14 @@ pub(super) struct Source {
     pub(super) patience: Duration,
 }
 
+/// What a copy relies on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SourceTopic {
+    pub(super) partitions: i32,
+    /// A hash of the cluster's id and of the topic's name and id. Positions in one topic mean nothing in another.
+    pub(super) fingerprint: u32,
+}
+
 /// Why a request failed.
 #[derive(Debug)]
 pub(super) enum Problem {
@@ -66,11 +78,41 @@ pub(super) enum Problem {
 }
 
 impl Source {
-    /// The number of partitions.
-    pub(super) async fn partitions(&self) -> Result<i32, Failure> {
-        let (_, topic) = self.with_retries(async || self.describe().await).await?;
-        i32::try_from(topic.partitions.len())
-            .map_err(|_| Failure::error("the topic has too many partitions"))
+    /// The topic as it is now.
+    pub(super) async fn look_up(&self) -> Result<SourceTopic, Failure> {
+        let (cluster, topic) = self.with_retries(async || self.describe().await).await?;
+        let partitions = i32::try_from(topic.partitions.len())
+            .map_err(|_| Failure::error("the topic has too many partitions"))?;
+        let identity = format!(
+            "{}/{}/{}",
+            cluster.cluster_id.unwrap_or_default(),
+            self.topic,
+            topic.topic_id
+        );
+        Ok(SourceTopic {
+            partitions,
+            fingerprint: murmur2(identity.as_bytes()),
+        })
+    }
+
+    /// Checks that the topic is still the one with which the copy began.
+    pub(super) async fn check(&self, before: SourceTopic) -> Result<(), Failure> {
+        let now = self.look_up().await?;
+        let (change, remedy) = if now.fingerprint != before.fingerprint {
+            ("was created again", "--as names another topic for its copy")
+        } else if now.partitions > before.partitions {
+            (
+                "has got more partitions",
+                "add them here, too; the same command then copies them",
+            )
+        } else {
+            return Ok(());
+        };
+        let message = format!(
+            "topic {} of the Kafka cluster {change} during the copy",
+            self.topic
+        );
+        Err(Failure::new(Exit::Error, "SourceChanged", message).hint(remedy))
     }
 
     /// Repeats an operation while that can help.
@@ -107,7 +149,17 @@ impl Source {
         for broker in &self.brokers {
             let answer = async {
                 let mut connection = Connection::open(broker, self.patience).await?;
-                connection.ask(&request, METADATA_VERSION).await
+                let offered = connection
+                    .ask(&ApiVersionsRequest::default(), 0)
+                    .await?
+                    .api_keys;
+                let metadata = offered
+                    .iter()
+                    .find(|api| api.api_key == ApiKey::Metadata.number());
+                let newest = metadata.map_or(0, |api| api.max_version);
+                connection
+                    .ask(&request, newest.clamp(METADATA_VERSION, METADATA_WITH_IDS))
+                    .await
             };
             let mut cluster = match answer.await {
                 Ok(cluster) => cluster,

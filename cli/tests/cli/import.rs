@@ -1,5 +1,6 @@
 //! `highwater import`, from a broker with Kafka's protocol.
 
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -7,7 +8,7 @@ use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, NewTopic, ProducerRecord};
 use serde_json::Value;
 
-use crate::harness::{Broker, Run, highwater, run_command};
+use crate::harness::{Broker, Run, highwater, run_command, wait};
 
 /// All records of a topic without their offsets, by partition.
 fn records(printed: &str) -> Vec<Value> {
@@ -81,7 +82,25 @@ async fn a_copy_has_every_committed_record_once() {
     to.run(&["topic", "create", "other", "-p", "2"]).ok();
     to.run_with(&["produce", "other"], "x\n").ok();
     let refused = import(&["--as", "other"]).fails(1);
-    assert!(refused.contains("were not copied from Kafka"), "{refused}");
+    assert!(
+        refused.contains("were not copied from this source"),
+        "{refused}"
+    );
+
+    // Regression: the records of new partitions were left behind without a word.
+    let mut following = to.command(&["import", "t", "--from", &from, "--follow"]);
+    let mut following = following.stderr(Stdio::piped()).spawn().unwrap();
+    let mut notes = BufReader::new(following.stderr.take().unwrap()).lines();
+    assert!(notes.next().unwrap().unwrap().contains("caught up"));
+    at_source(&["topic", "add-partitions", "t", "--to", "3"], "").ok();
+    assert_eq!(wait(&mut following).code(), Some(1));
+    assert!(notes.next().unwrap().unwrap().contains("more partitions"));
+
+    // Regression: the positions in the old topic were used for the new one, whose first records were skipped.
+    at_source(&["topic", "delete", "t", "-y"], "").ok();
+    at_source(&["topic", "create", "t", "-p", "2"], "").ok();
+    let refused = import(&[]).fails(1);
+    assert!(refused.contains("from this source"), "{refused}");
     kafka.shutdown().await.unwrap();
 }
 
@@ -100,7 +119,7 @@ async fn a_copy_takes_over_from_one_that_still_runs() {
     let import = ["import", "t", "--from", &kafka.kafka_address().to_string()];
     to.run(&import).ok();
     // The position is stored before any record, so that a copy can be interrupted in its first transaction.
-    to.run(&["group", "describe", "import.t"]).ok();
+    assert!(to.run(&["group", "list"]).ok().contains("import.t."));
 
     let producer = source.producer().build();
     let follow = || {
