@@ -18,6 +18,9 @@ impl From<ConnectError> for Failure {
             ..Self::error(error.to_string())
         };
         match &error {
+            ConnectError::Io { address, .. } if address.ends_with(":9092") => failure.hint(
+                "9092 is the port for Kafka's clients; this command uses that of `listen` (7171)",
+            ),
             ConnectError::Io { .. } => failure.hint(START_ONE),
             ConnectError::TimedOut { .. } => failure.exit(Exit::Timeout).hint(START_ONE),
             ConnectError::NotHighwater { .. } => {

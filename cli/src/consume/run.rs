@@ -65,6 +65,19 @@ async fn plan(args: &ConsumeArgs, client: &Client) -> Result<BTreeMap<PartitionI
     let there = admin.describe_topic(topic).await?.partitions.len();
     let partitions = partitions_of(topic, there, &args.partitions)?;
     let bounds = bounds_to(&admin, topic, &partitions, args.end()).await?;
+    if args.exit_at_end && args.end() == OffsetSpec::LastStable {
+        let ends = offsets(&admin, topic, &partitions, OffsetSpec::Latest).await?;
+        // Asked again: records that were appended between two look-ups are no sign of a transaction.
+        let stable = offsets(&admin, topic, &partitions, OffsetSpec::LastStable).await?;
+        if stable
+            .iter()
+            .any(|(partition, stable)| ends.get(partition) > Some(stable))
+        {
+            crate::output::note(
+                "an open transaction holds back later records: `highwater txn list` shows it",
+            );
+        }
+    }
     let mut times = Vec::new();
     for time in args.range.times() {
         times.push(offsets(&admin, topic, &partitions, OffsetSpec::At(time)).await?);

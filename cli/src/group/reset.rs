@@ -129,7 +129,15 @@ async fn check_members(args: &ResetArgs, session: &Session) -> Result<(), Failur
     match session.admin().describe_group(&args.name).await {
         Ok(group) if group.members.is_empty() => Ok(()),
         Ok(group) => Err(has_members(&args.name, group.members.len())),
-        Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => Ok(()),
+        Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => {
+            if !session.json {
+                output::note(format_args!(
+                    "there is no group {} yet: this creates it",
+                    args.name
+                ));
+            }
+            Ok(())
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -60,7 +60,9 @@ fn an_open_transaction_is_shown_and_aborted() {
     input.write_all(b"a\n").unwrap();
     let read = broker.run(&["consume", "t", "-n", "1", "--read-uncommitted"]);
     assert_eq!(read.ok(), "a\n");
-    assert_eq!(broker.run(&["consume", "t", "-e"]).ok(), "");
+    let committed = broker.run(&["consume", "t", "-e"]);
+    assert!(committed.stderr.contains("txn list"), "{committed:?}");
+    assert_eq!(committed.ok(), "");
 
     let listed = broker.run(&["txn", "list", "-o", "json"]).json();
     assert_eq!(listed[0]["state"], "ongoing");

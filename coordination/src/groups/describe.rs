@@ -192,8 +192,15 @@ pub(super) fn describe(
         Some(format!("the coordinator has no memory for more partitions: new ones of {topic} are not assigned"))
     });
     let members = stored.members.iter().map(|(member_id, member)| {
-        let owned: BTreeSet<TopicPartition> = owned_by(member).map(|owned| owned.at).collect();
-        let target = stored.targets.get(member_id);
+        let (assigned, target) = if draft.value.protocol_type == "consumer" {
+            let owned = classic::consumer_protocol::assigned(&member.assignment, turn.at.cluster);
+            let owned = by_topic(owned.into_iter().flatten());
+            (owned.clone(), owned)
+        } else {
+            let owned: BTreeSet<TopicPartition> = owned_by(member).map(|owned| owned.at).collect();
+            let target = stored.targets.get(member_id).into_iter().flatten();
+            (by_topic(owned.into_iter()), by_topic(target.copied()))
+        };
         GroupMemberDescription {
             member_id: member_id.to_string(),
             instance_id: member.instance_id.clone(),
@@ -210,8 +217,8 @@ pub(super) fn describe(
                 pattern: member.pattern.clone(),
                 assignor: member.assignor.clone(),
             },
-            assigned: by_topic(owned.into_iter()),
-            target: by_topic(target.into_iter().flatten().copied()),
+            assigned,
+            target,
         }
     });
     GroupDescription {

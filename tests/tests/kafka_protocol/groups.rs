@@ -13,6 +13,7 @@ use highwater_kafka::messages::offset_commit::{
 use highwater_kafka::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
+use highwater_kafka::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use highwater_kafka::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
@@ -216,5 +217,46 @@ async fn a_list_of_too_many_groups_is_refused() {
     request.states_filter = vec!["stable".to_owned()];
     let listed = client.ask(&request, 5);
     assert_eq!((listed.error_code, listed.groups.len()), (NONE, 0));
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn operators_see_the_partitions_of_classic_members() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    create(&mut client);
+    let join = JoinGroupRequest {
+        group_id: GROUP.to_owned(),
+        session_timeout_ms: 30_000,
+        rebalance_timeout_ms: 30_000,
+        protocol_type: "consumer".to_owned(),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: "range".to_owned(),
+            metadata: Bytes::new(),
+        }],
+        ..JoinGroupRequest::default()
+    };
+    let mut sync = SyncGroupRequest {
+        group_id: GROUP.to_owned(),
+        ..SyncGroupRequest::default()
+    };
+    with_coordinator(&mut client, |client| {
+        let joined = client.ask(&join, 3);
+        (sync.member_id, sync.generation_id) = (joined.member_id, joined.generation_id);
+        joined.error_code
+    });
+    // Partitions 0 and 9 of the topic, which has only the first.
+    let assignment = b"\0\x03\0\0\0\x01\0\x06orders\0\0\0\x02\0\0\0\0\0\0\0\x09";
+    sync.assignments.push(SyncGroupRequestAssignment {
+        member_id: sync.member_id.clone(),
+        assignment: Bytes::from_static(assignment),
+    });
+    assert_eq!(client.ask(&sync, 3).error_code, NONE);
+    let groups = vec![GROUP.to_owned()];
+    let described = RawClient::hello(broker.address()).call(&m::DescribeGroupsRequest { groups });
+    assert_eq!(
+        described.unwrap().groups[0].members[0].assigned[0].partitions,
+        [PartitionId::ZERO]
+    );
     broker.shutdown().await.unwrap();
 }
