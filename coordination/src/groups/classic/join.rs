@@ -63,7 +63,8 @@ impl Classic<'_, '_> {
 
         let member = member_of(&request);
         self.check_protocols(&id, replaced.as_ref(), &request.protocol_type, &member)?;
-        self.check_room(&id, &member)?;
+        // A static member takes the room of its predecessor.
+        self.check_room(replaced.as_ref().unwrap_or(&id), &member)?;
 
         if let Some(replaced) = &replaced {
             if self.state() == ClassicState::Stable

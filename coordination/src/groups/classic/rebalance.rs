@@ -46,8 +46,12 @@ impl<'a> Classic<'a, '_> {
             let session = self.live.sessions.entry(Arc::clone(id)).or_insert_with(|| {
                 Session::until(self.turn.after(member.session_timeout_ms.into()))
             });
-            // Whoever waits for a response is alive, and cannot send heartbeats.
+            // A member that waits for a response is alive, and cannot send heartbeats. If its request ends without success,
+            // it needs a part of its session to come back.
             if is_joining || session.held.is_some() {
+                session.renew(Some(member), self.turn);
+                self.turn
+                    .wake_at(self.turn.after(u64::from(member.session_timeout_ms) / 2));
                 continue;
             }
             let overdue = match is_completing {
@@ -124,9 +128,13 @@ impl<'a> Classic<'a, '_> {
             }
             return;
         }
-        for session in self.live.sessions.values_mut() {
+        for (id, session) in &mut self.live.sessions {
             session.overdue_at = None;
             if let Some(held) = session.held.take() {
+                session.renew(
+                    self.stored.members.get(id).map(|member| &**member),
+                    self.turn,
+                );
                 let refusal = GroupReply::Refused(rebalance_in_progress());
                 self.turn.answer(held.ticket, refusal);
             }
@@ -234,6 +242,11 @@ impl<'a> Classic<'a, '_> {
             ))
         });
         let mut joined: Vec<_> = joined.collect();
+        // They need time for that, also if the time of the rebalance is over.
+        let timeouts = joined
+            .iter()
+            .map(|(.., member)| member.rebalance_timeout_ms);
+        rebalance.until = self.turn.after(timeouts.max().unwrap_or_default().into());
         joined.sort_by_key(|(order, ..)| *order);
         for (_, id, _, member) in &joined {
             let mut member = (*member).clone();

@@ -302,6 +302,70 @@ fn missing_members_are_removed_and_waiting_ones_stay() {
 }
 
 #[test]
+fn a_member_that_waited_for_a_dead_leader_has_time_to_join_again() {
+    let mut host = two_members();
+    for id in ["x", "y"] {
+        host.join(again(id));
+    }
+    host.pass(200);
+    let y = host.ask(sync("y", 2, &[]));
+    host.pass(u64::from(SESSION_MS) + 2000);
+    assert_eq!(
+        code(&host.answer(y).unwrap()),
+        ErrorCode::RebalanceInProgress
+    );
+    // Another member's request makes the coordinator look at the group.
+    host.join(join("z"));
+    host.pass(200);
+    let y = host.join(again("y"));
+    assert_eq!(host.joined(y).generation.get(), 3);
+}
+
+#[test]
+fn a_generation_that_cannot_be_written_costs_no_member_that_had_joined() {
+    let mut host = two_members();
+    let x = host.join(again("x"));
+    host.refuses = true;
+    while host.answer(x).is_none() {
+        host.alive("y", 1);
+        host.pass(1000);
+    }
+    host.refuses = false;
+    host.pass(1000);
+    assert_eq!(host.alive("x", 1), ErrorCode::RebalanceInProgress);
+}
+
+#[test]
+fn a_static_member_can_restart_in_a_full_group() {
+    let with_metadata = |id: &str, bytes| {
+        let mut request = join(id);
+        request.protocols[0].metadata = vec![0; bytes].into();
+        request
+    };
+    let mut host = Host::new(&[]);
+    let too_large = host.ask_now(GroupRequest::JoinClassic(with_metadata("x", (1 << 20) + 1)));
+    assert_eq!(code(&too_large), ErrorCode::InvalidRequest);
+    let large = |id| with_metadata(id, 1_000_000);
+    for request in [
+        large("a"),
+        large("b"),
+        large("c"),
+        large("d"),
+        fixed(large("e")),
+    ] {
+        host.join(request);
+    }
+    host.pass(1000);
+    host.ask(sync("a", 1, &[]));
+    assert_eq!(
+        code(&host.ask_now(GroupRequest::JoinClassic(large("f")))),
+        ErrorCode::GroupFull
+    );
+    let restarted = host.join(fixed(large("f")));
+    assert_eq!(host.joined(restarted).generation.get(), 1);
+}
+
+#[test]
 fn new_members_come_back_with_their_id() {
     let mut host = Host::new(&[]);
     let first = ClassicJoin {
