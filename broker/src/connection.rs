@@ -193,8 +193,8 @@ struct Connection<'a> {
     in_flight: InFlight,
     /// A request of a Kafka client that waits for the end of those before it.
     postponed: Option<Bytes>,
-    /// Whether a further produce request of a Kafka client may begin: all requests in flight are such requests, and have
-    /// appended their batches.
+    /// Whether a further produce request of a Kafka client may begin: all requests in flight are such requests, and none
+    /// can leave a gap.
     all_overlap: bool,
     /// Memory held by the requests in flight.
     in_flight_bytes: usize,
@@ -344,6 +344,7 @@ impl Connection<'_> {
                     // A small request can have a large response, which also takes time from other
                     // connections.
                     *turn_bytes += response.held();
+                    self.is_closing |= response.closes;
                     let held = response.held();
                     match self.in_flight.after_others(response) {
                         Some(response) => self.answer(response, frame_bytes)?,

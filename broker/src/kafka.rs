@@ -7,12 +7,12 @@
 //!   <- kafka/...                      their responses, translated back
 //! ```
 //!
-//! Nothing here reads a log, decides for a group, or changes metadata. What a client cannot have of Highwater's own
+//! Nothing here reads records, decides for a group, or changes metadata. What a client cannot have of Highwater's own
 //! protocol, it cannot have here.
 //!
 //! A client may send requests without waiting for responses, and relies on the order of their effects. So the connection
 //! handles one request after the other, and sends the responses in order. Only produce requests overlap, and only behind one
-//! that has appended all of its records.
+//! whose batches cannot be overtaken (`gaps.rs`).
 
 mod cluster;
 mod configs;

@@ -154,6 +154,15 @@ impl Producer {
         self.batches().last()
     }
 
+    /// Whether the sequence numbers of a batch are compared with those of earlier ones.
+    pub(crate) fn orders(&self, header: &BatchHeader) -> bool {
+        header
+            .producer
+            .is_some_and(|stamp| stamp.epoch == self.epoch)
+            && self.last().is_some()
+            && header.is_transactional == self.is_transactional
+    }
+
     /// Begins another epoch. What was in the old one is forgotten, except an open transaction: only a marker ends it.
     fn begin_epoch(&mut self, epoch: ProducerEpoch) {
         if epoch != self.epoch {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Sequence, Timestamp};
-use highwater_protocol::record_batch::ProducerStamp;
+use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 use highwater_protocol::transaction_record::TransactionVersion;
 
 use crate::append::Appended;
@@ -331,6 +331,18 @@ impl Log {
                 || sync
                     .last_producer_snapshot
                     .is_none_or(|at| at.elapsed() >= SNAPSHOT_INTERVAL))
+    }
+
+    /// Whether the log has earlier batches of the same producer and epoch, so that it notices a gap before this one.
+    #[must_use]
+    pub fn notices_gap_before(&self, batch: &[u8]) -> bool {
+        BatchHeader::parse(batch).is_ok_and(|header| {
+            let writer = self.writer.lock();
+            let known = header
+                .producer
+                .and_then(|stamp| writer.producers.state.get(stamp.id));
+            known.is_some_and(|known| known.orders(&header))
+        })
     }
 
     /// The number of idempotent producers that the log remembers.

@@ -68,6 +68,7 @@ impl From<Refusal> for Rejection {
 struct Outcomes {
     response: ProduceResponse,
     waits: Vec<Wait<Place>>,
+    has_refusal: bool,
 }
 
 fn produce(
@@ -123,13 +124,8 @@ fn produce(
         fence(shared, &mut outcomes.response);
         return Answer::Now(reply.ok(shared, outcomes.response));
     }
-    let mut results = outcomes
-        .response
-        .topics
-        .iter()
-        .flat_map(|topic| &topic.partitions);
     peer.has_unappended |=
-        unwritten.is_some() || results.any(|result| result.error != ErrorCode::None);
+        outcomes.has_refusal || unwritten.as_ref().is_some_and(Unwritten::can_be_overtaken);
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.into());
     let shared = Arc::clone(shared);
     let held =
@@ -142,6 +138,7 @@ fn produce(
         let Outcomes {
             mut response,
             waits,
+            ..
         } = outcomes;
         for (place, refusal) in acknowledged(&shared, waits, deadline).await {
             fail(&mut response, place, refusal);
@@ -176,11 +173,13 @@ impl Outcomes {
                 topics: topics.collect(),
             },
             waits: Vec::new(),
+            has_refusal: false,
         }
     }
 
     fn refuse(&mut self, shared: &Shared, place: Place, refused: impl Into<Rejection>) {
         let Rejection { refusal, records } = refused.into();
+        self.has_refusal = true;
         shared.metrics.produce_refused(refusal.code);
         fail(&mut self.response, place, refusal);
         self.response.topics[place.0].partitions[place.1].rejected = records;

@@ -5,8 +5,8 @@
 //! librdkafka concludes from its acknowledgement that the first one is in the log, and reports both as delivered.
 //!
 //! So after a refusal, a connection refuses the following batches of the producer for that partition, until the sequence
-//! numbers go back: clients repeat their oldest unacknowledged batch first. The gap may have been filled through another
-//! broker meanwhile; that costs the client one retry.
+//! numbers go back: clients repeat their oldest unacknowledged batch first. A log that knows the producer judges the
+//! order itself, as in Kafka. If a gap was filled elsewhere and the log has forgotten the producer since, that costs one retry.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -31,7 +31,7 @@ pub(crate) struct Gaps {
 impl Gaps {
     /// Whether [`Self::holds_back`] lets every batch pass.
     pub(super) fn is_empty(&self) -> bool {
-        self.refused.is_empty()
+        self.refused.is_empty() && !self.has_overflowed
     }
 
     /// Whether a gap was not recorded, so that the connection has to be closed.
@@ -48,6 +48,11 @@ impl Gaps {
         } else {
             self.has_overflowed = true;
         }
+    }
+
+    /// Forgets a gap.
+    pub(super) fn close(&mut self, topic: &Topic, partition: i32, batch: ProducerStamp) {
+        self.refused.remove(&self.key(topic, partition, batch));
     }
 
     /// Whether a batch must be refused because it follows a gap.

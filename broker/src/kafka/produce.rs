@@ -11,6 +11,7 @@ use highwater_kafka::messages::produce::{
 };
 use highwater_kafka::records::with_timestamps;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages as m;
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 use highwater_protocol::transaction_record::TransactionVersion;
@@ -21,8 +22,9 @@ use super::cluster::Entrance;
 use super::gaps::Gaps;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic};
-use super::{Call, Recipient, Translate, offset_number};
+use super::{Call, Recipient, Translate, known, offset_number};
 use crate::api::{Answer, Response, translated};
+use crate::shared::Shared;
 
 /// Bytes that may be unfolded for each byte of a request, to correct timestamps.
 const UNFOLDED_RATIO_MAX: usize = 4;
@@ -65,7 +67,7 @@ impl Translate for ProduceRequest {
             }
         };
         let gaps = Arc::clone(&call.peer.gaps);
-        let held_back = hold_back(&mut plan, &mut gaps.lock());
+        let held_back = hold_back(call.shared, &mut plan, &mut gaps.lock());
         call.peer.has_unappended |= plan.has_unknown();
         // As for other batches that the broker has to unfold: in proportion to the request.
         let unfolded_max = call.held.saturating_mul(UNFOLDED_RATIO_MAX);
@@ -137,12 +139,26 @@ fn producer(records: &Bytes) -> Option<ProducerStamp> {
 }
 
 /// Takes the batches that follow a gap out of the plan.
-fn hold_back(plan: &mut Plan<Bytes>, gaps: &mut Gaps) -> Vec<(usize, i32)> {
+fn hold_back(shared: &Shared, plan: &mut Plan<Bytes>, gaps: &mut Gaps) -> Vec<(usize, i32)> {
     if gaps.is_empty() {
         return Vec::new();
     }
+    let image = shared.metadata.image();
     plan.remove(|topic, index, records| {
-        producer(records).is_some_and(|batch| gaps.holds_back(topic, index, batch))
+        let Some(batch) = producer(records).filter(|batch| gaps.holds_back(topic, index, *batch))
+        else {
+            return false;
+        };
+        let key = topic
+            .find(&image)
+            .ok()
+            .zip(known(index).map(PartitionId::new));
+        let led = key.and_then(|key| shared.leader(key, None).ok());
+        let is_ordered = led.is_some_and(|led| led.log().notices_gap_before(records));
+        if is_ordered {
+            gaps.close(topic, index, batch);
+        }
+        !is_ordered
     })
 }
 

@@ -46,6 +46,18 @@ async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
     broker.shutdown().await.unwrap();
 }
 
+/// KafkaJS does not cope with a request of which only a part succeeds, so nothing is refused without need.
+#[tokio::test]
+async fn a_gap_that_another_connection_has_filled_holds_nothing_back() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let [mut client, mut other] = [(); 2].map(|()| KafkaConnection::open(broker.kafka_address()));
+    client.ask(&numbered(0), 12);
+    create(&mut other);
+    assert_eq!(outcome(&other.ask(&numbered(0), 12)), (NONE, 0));
+    assert_eq!(outcome(&client.ask(&numbered(1), 12)), (NONE, 1));
+    broker.shutdown().await.unwrap();
+}
+
 /// The response with the refusal waits for the sync of another partition when the next request arrives.
 #[tokio::test]
 async fn a_batch_does_not_overtake_a_refusal_that_is_not_answered_yet() {

@@ -156,6 +156,15 @@ impl Unwritten {
         bytes.sum::<usize>() + self.writes.len() * size_of::<(Place, TransactionalWrite)>()
     }
 
+    /// Whether a partition would accept the producer's next batch if this one were refused. With version 2 it demands
+    /// sequence number 0.
+    pub(super) fn can_be_overtaken(&self) -> bool {
+        let is_ordered = |(_, write): &(Place, TransactionalWrite)| {
+            write.partition.log().notices_gap_before(&write.records)
+        };
+        self.version == TransactionVersion::One && !self.writes.iter().all(is_ordered)
+    }
+
     /// Appends what the partitions accept. What they do not accept without the coordinator stays, with a guard.
     fn append(&mut self, shared: &Shared, outcomes: &mut Outcomes) {
         let now = shared.clock.now();
