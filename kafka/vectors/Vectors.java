@@ -50,7 +50,7 @@ public class Vectors {
         if (type instanceof Schema schema) {
             Struct values = new Struct(schema);
             for (var field : schema.fields()) {
-                values.set(field, value(field.def.name, field.def.type));
+                values.set(field, value(field.def.name.replace("v3_and_below_", ""), field.def.type));
             }
             return values;
         }

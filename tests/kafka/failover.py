@@ -20,7 +20,7 @@ sent = threading.Event()
 def consume(protocol):
     settings = {"group.id": f"librdkafka-{protocol}", "group.protocol": protocol}
     settings |= {"bootstrap.servers": SERVERS, "auto.offset.reset": "earliest"}
-    consumer = Consumer(settings | {"allow.auto.create.topics": True})
+    consumer = Consumer(settings | {"topic.metadata.refresh.interval.ms": 1000})
     consumer.subscribe([TOPIC])
     while not sent.is_set():
         message = consumer.poll(0.1)

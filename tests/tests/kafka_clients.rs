@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use highwater_broker::EmbeddedCluster;
-use highwater_client::Until;
+use highwater_client::{Offset, OffsetSpec, Until};
 use highwater_tests::{admin_http, embedded, workspace_root};
 
 #[path = "kafka_clients/exchange.rs"]
@@ -191,6 +191,15 @@ async fn clients_survive_a_rolling_restart() {
 async fn restart_each_broker(is_killed: bool) {
     let mut cluster = start().await;
     let running = tokio::spawn(finish(scenario(Runtime::Python, "failover.py", &cluster)));
+    let client = embedded::client(&cluster).await;
+    embedded::eventually("Java's producer works", || async {
+        let ends = client
+            .admin()
+            .list_offsets("failover", OffsetSpec::Latest)
+            .await;
+        ends.is_ok_and(|ends| ends.iter().any(|end| end.offset > Some(Offset::ZERO)))
+    })
+    .await;
     for index in 0..BROKERS {
         tokio::time::sleep(Duration::from_secs(4)).await;
         match is_killed {

@@ -334,7 +334,7 @@ impl Translate for TxnOffsetCommitRequest {
                     };
                     let committer = Committer {
                         member_id: self.member_id,
-                        epoch: self.generation_id_or_member_epoch,
+                        epoch: self.generation_id,
                         instance_id: self.group_instance_id,
                     };
                     commit(

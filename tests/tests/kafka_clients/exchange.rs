@@ -47,7 +47,7 @@ fn record(client: usize, number: usize) -> [Option<String>; 2] {
     ]
 }
 
-/// Runs a driver. Returns its output, and whether it has used this version of an API.
+/// Runs a driver, which must use this version of an API. Returns its output.
 async fn run_using(
     cluster: &EmbeddedCluster,
     command: std::process::Command,
@@ -57,9 +57,10 @@ async fn run_using(
     let before = requests(cluster, api).await;
     let output = finish(command).await;
     let after = requests(cluster, api).await;
-    if after.get(&version) <= before.get(&version) {
-        println!("XXX {api} {version} was not used: {before:?}, then {after:?}");
-    }
+    assert!(
+        after.get(&version) > before.get(&version),
+        "{api} {version} was not used: {before:?}, then {after:?}"
+    );
     output
 }
 
