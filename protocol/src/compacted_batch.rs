@@ -138,6 +138,11 @@ fn with_records(
         let mut packed = batch[..BATCH_HEADER_BYTES].to_vec();
         let records = &batch[BATCH_HEADER_BYTES..];
         compression::compress_into(header.compression, None, records, &mut packed);
+        // Only a wider window than the default one explains that fewer records take twice the bytes.
+        if header.compression == Compression::Zstd && packed.len() > 2 * raw.len() {
+            packed.truncate(BATCH_HEADER_BYTES);
+            compression::compress_zstd_wide(records, &mut packed);
+        }
         if packed.len() < batch.len() {
             batch = packed;
             codec = header.compression;
@@ -171,6 +176,39 @@ mod tests {
     use crate::record::RecordLimits;
     use crate::record_batch::{ProducerStamp, stamp, verify_batch, verify_producer_batch};
     use crate::transaction_record::TransactionResult;
+
+    /// Regression: a batch of 2 MB became one of 27 MB when it lost a record.
+    #[test]
+    fn a_batch_that_was_compressed_with_a_wide_window_does_not_grow() {
+        let noise = (0..20_000_u32)
+            .flat_map(|n| crate::partitioner::murmur2(&n.to_le_bytes()).to_le_bytes());
+        let mut value: Vec<u8> = noise.collect();
+        value.resize(3 << 20, 0);
+        let (mut builder, now) = (
+            BatchBuilder::new(Compression::None, None),
+            Timestamp::from_millis(1),
+        );
+        for _ in 0..5 {
+            builder.push(now, None, Some(&value), &[]);
+        }
+        let plain = builder.build();
+        let mut raw = plain[..BATCH_HEADER_BYTES].to_vec();
+        compression::compress_zstd_wide(&plain[BATCH_HEADER_BYTES..], &mut raw);
+        rewrite(&mut raw, Compression::Zstd, 5, now);
+        let unpacked = UnpackedBatch::open(&raw, RecordLimits::default()).unwrap();
+        let Ok(Remains::Some(thinned)) = thin(&raw, &unpacked, |record| record.offset.get() > 0)
+        else {
+            panic!("four records stay");
+        };
+        assert!(thinned.len() <= raw.len() && raw.len() < 100_000);
+        assert_eq!(
+            UnpackedBatch::open(&thinned, RecordLimits::default())
+                .unwrap()
+                .iter()
+                .count(),
+            4
+        );
+    }
 
     /// Record n has n as its key, its value and its timestamp.
     fn batch(codec: Compression, records: u8) -> Vec<u8> {

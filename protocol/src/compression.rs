@@ -179,6 +179,17 @@ pub fn compress_into(codec: Compression, level: Option<i32>, plain: &[u8], out: 
     }
 }
 
+/// Compresses with zstd to the end of `out`, and finds repetitions as far apart as any producer can.
+pub(crate) fn compress_zstd_wide(plain: &[u8], out: &mut Vec<u8>) {
+    let packed =
+        zstd::bulk::Compressor::new(zstd::DEFAULT_COMPRESSION_LEVEL).and_then(|mut wide| {
+            wide.long_distance_matching(true)?;
+            wide.window_log(ZSTD_WINDOW_LOG_MAX)?;
+            wide.compress(plain)
+        });
+    out.extend_from_slice(&packed.expect("the parameters are valid, and memory takes every write"));
+}
+
 /// Unfolds compressed bytes to at most `bytes_max`.
 ///
 /// # Errors

@@ -252,6 +252,7 @@ impl Log {
                 known_batches: HashSet::new(),
                 outcomes: Outcomes::new(input.now, retention_ms, (markers_end, horizons_end)),
                 counts: Counts::default(),
+                unfolded_bytes: 0,
             },
             phase: Phase::Noting(from, None),
             report: CompactionReport::default(),
@@ -285,7 +286,7 @@ impl Log {
 }
 
 impl Compaction {
-    /// Reads and writes about `bytes_max` bytes. Blocks while the disk works. `now` is the time; that of the last step is
+    /// Reads, decompresses and writes about `bytes_max` bytes. Blocks while the disk works. `now` is the time; that of the last step is
     /// when the pass was completed.
     ///
     /// # Errors
@@ -438,7 +439,7 @@ impl Compaction {
             };
             let read = open.take_bytes();
             self.report.read_bytes += read;
-            bytes += read;
+            bytes += read + std::mem::take(&mut self.rules.unfolded_bytes);
             match next {
                 Some(end) => at = end,
                 None => reader = None,
@@ -496,7 +497,7 @@ fn note_batch(rules: &mut Rules, batch: &ReadBatch<'_>, at: Offset) -> Offset {
     if header.base_offset >= rules.end || !rules.has_keys(header) {
         return next;
     }
-    let Some(unpacked) = fate::open(header, batch.bytes) else {
+    let Some(unpacked) = rules.open(header, batch.bytes) else {
         return next;
     };
     let count = header.record_count as usize;

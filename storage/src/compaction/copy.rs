@@ -167,7 +167,7 @@ impl Compaction {
             let written = copying.target.as_mut().map_or(0, NewSegment::take_bytes);
             self.report.read_bytes += read;
             self.report.written_bytes += written;
-            bytes += read + written;
+            bytes += read + written + std::mem::take(&mut self.rules.unfolded_bytes);
             if let Some(position) = changes_at {
                 // Only now is a copy worth its cost. It begins with the batches that stay, and this one is judged again.
                 self.rules.counts = counts;

@@ -17,7 +17,7 @@ use crate::mutant::{Mutant, is_on};
 pub(super) const BATCH_RECORDS_MAX: u32 = 3_000_000;
 
 /// Opens a batch. `None`: its records cannot be read, or are too many.
-pub(super) fn open<'a>(header: &BatchHeader, batch: &'a [u8]) -> Option<UnpackedBatch<'a>> {
+fn open<'a>(header: &BatchHeader, batch: &'a [u8]) -> Option<UnpackedBatch<'a>> {
     if header.record_count > BATCH_RECORDS_MAX {
         return None;
     }
@@ -58,9 +58,23 @@ pub(super) struct Rules {
     pub(super) known_batches: HashSet<Offset>,
     pub(super) outcomes: Outcomes,
     pub(super) counts: Counts,
+    /// Bytes that were decompressed since a step last counted them. A few stored bytes can be seconds of work.
+    pub(super) unfolded_bytes: u64,
 }
 
 impl Rules {
+    /// Like [`open`], and counts the work. A batch that cannot be read may have reached the limit first.
+    pub(super) fn open<'a>(
+        &mut self,
+        header: &BatchHeader,
+        batch: &'a [u8],
+    ) -> Option<UnpackedBatch<'a>> {
+        let opened = open(header, batch);
+        let limit = RecordLimits::default().decompressed_bytes_max;
+        self.unfolded_bytes += opened.as_ref().map_or(limit, UnpackedBatch::unfolded_bytes) as u64;
+        opened
+    }
+
     /// Whether the keys of a batch count: not those of control batches, and not those of aborted transactions, or a
     /// record that never counted would replace one that does.
     pub(super) fn has_keys(&self, header: &BatchHeader) -> bool {
@@ -92,7 +106,7 @@ impl Rules {
                 Fate::Go { is_news: true }
             };
         }
-        let Some(unpacked) = open(header, batch) else {
+        let Some(unpacked) = self.open(header, batch) else {
             return self.keep_unread(header);
         };
         let mut counts = self.counts;

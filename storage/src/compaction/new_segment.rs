@@ -121,6 +121,13 @@ impl NewSegment {
     fn put(&mut self, batch: &[u8]) -> Result<(), IoError> {
         let header = BatchHeader::parse(batch).expect("a batch that was read or made just now");
         let position = self.written + self.buffer.len() as u64;
+        // Indexes and seals have positions of 32 bits, and a batch can grow when it is compressed again.
+        if u32::try_from(position + batch.len() as u64).is_err() {
+            let path = self.path(SegmentFileKind::Log);
+            return Err(IoError::on("write", &path)(std::io::Error::other(
+                "the compacted segment would exceed 4 GiB",
+            )));
+        }
         let entry = IndexEntry::of(self.name.base, header.base_offset, position);
         self.index.on_batch(self.interval, entry, self.newest_ms);
         self.newest_ms = self.newest_ms.max(newest_ms(&header));
@@ -208,5 +215,23 @@ impl NewSegment {
         for kind in SegmentFileKind::ALL {
             let _ = remove_if_there(disk, &self.path(kind));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::FsDisk;
+
+    /// Regression: such a segment replaced its sources, and its seal could not be read.
+    #[test]
+    fn a_copy_does_not_grow_beyond_32_bits() {
+        let dir = tempfile::tempdir().unwrap();
+        let created = NewSegment::create(&FsDisk, &dir.path().into(), Offset::ZERO.into(), 4096);
+        let mut copy = created.unwrap();
+        copy.written = u64::from(u32::MAX) - 100;
+        let batch = |at| filler(Offset::new(at), Offset::new(at + 1), LeaderEpoch::ZERO);
+        copy.push(&batch(0)).unwrap();
+        copy.push(&batch(1)).unwrap_err();
     }
 }

@@ -484,3 +484,19 @@ proptest! {
         }
     }
 }
+
+/// Regression: one step decompressed gigabytes, and a shutdown waited for it.
+#[test]
+fn a_step_counts_the_bytes_that_it_decompresses() {
+    let mut keyed = Keyed::new();
+    let (epoch, now) = (LeaderEpoch::new(1), Timestamp::from_millis(0));
+    for key in 0..=10 {
+        let mut builder = BatchBuilder::new(Compression::Zstd, None);
+        builder.push(now, Some(&[key]), Some(&vec![0; 100_000]), &[]);
+        keyed.log().append(&builder.build(), epoch, now).unwrap();
+    }
+    keyed.seal().unwrap();
+    assert!(keyed.begin(1 << 20).unwrap());
+    let steps = (0..100).position(|_| keyed.step(100_000).unwrap().is_some());
+    assert!(steps >= Some(20), "{steps:?}");
+}
