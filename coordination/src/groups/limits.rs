@@ -39,6 +39,8 @@ pub(super) const LARGEST_STEP_BYTES: usize = DECISION_BYTES_MAX - STEP_BYTES_MAX
 
 /// Fields of fixed size in a key and its value, with room for later fields.
 const FIXED_BYTES: usize = 80;
+/// Memory of a name beyond its text: a pointer, counts of references, and the allocator's share.
+const NAME_OVERHEAD_BYTES: usize = 48;
 const PARTITION_BYTES: usize = 20;
 const OWNED_BYTES: usize = PARTITION_BYTES + 4;
 /// Size of a partition in the target of a member, and among those that it owns, in bytes.
@@ -91,6 +93,13 @@ pub(super) fn stored_bytes(record: &GroupRecord) -> usize {
         | GroupRecord::Target { value: None, .. }
         | GroupRecord::Offset { value: None, .. }
         | GroupRecord::PendingOffset { value: None, .. } => 0,
+        GroupRecord::Member {
+            value: Some(member),
+            ..
+        } => {
+            record_bytes(record)
+                + (member.topics.len() + member.protocols.len()) * NAME_OVERHEAD_BYTES
+        }
         _ => record_bytes(record),
     }
 }

@@ -1,9 +1,11 @@
 //! Regular expressions that select topics.
 
-use regex_automata::dfa::{Automaton, StartKind, dense};
+use regex_automata::dfa::{StartKind, dense};
+use regex_automata::hybrid::dfa as lazy;
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input, MatchKind};
+use regex_syntax::ast::{self, Ast};
 
 /// Longest pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -11,50 +13,107 @@ const PATTERN_BYTES_MAX: usize = 1024;
 const PROGRAM_BYTES_MAX: usize = 64 << 10;
 const DFA_BYTES_MAX: usize = 256 << 10;
 
-/// A compiled pattern. A topic is compared in one pass over its name, whatever the pattern.
+/// A compiled pattern. Patterns are compiled again whenever topics change, so the automaton builds only the states that names
+/// lead to.
 #[derive(Debug)]
-pub(super) struct Pattern(dense::DFA<Vec<u32>>);
+pub(super) struct Pattern {
+    automaton: lazy::DFA,
+    states: lazy::Cache,
+}
 
 impl Pattern {
-    /// Compiles a regular expression.
+    /// Checks that the whole automaton is small, which bounds the work for any number of names.
     ///
     /// # Errors
-    /// The reason why it is invalid or too large.
-    pub(super) fn new(text: &str) -> Result<Self, String> {
-        if text.len() > PATTERN_BYTES_MAX {
-            return Err(format!(
-                "it has {} bytes; the limit is {PATTERN_BYTES_MAX}",
-                text.len()
-            ));
-        }
-        // Names of topics are ASCII. With `All`, a search finds the longest match, which tells whether the whole name
-        // matches.
-        let dfa = dense::Config::new()
+    /// The reason why the regular expression is invalid or too large.
+    pub(super) fn check(text: &str) -> Result<(), String> {
+        let limits = dense::Config::new()
             .match_kind(MatchKind::All)
             .start_kind(StartKind::Anchored)
             .dfa_size_limit(Some(DFA_BYTES_MAX))
             .determinize_size_limit(Some(DFA_BYTES_MAX));
-        let nfa = thompson::Config::new().nfa_size_limit(Some(PROGRAM_BYTES_MAX));
-        dense::Builder::new()
-            .configure(dfa)
-            .thompson(nfa)
-            .syntax(
-                syntax::Config::new()
-                    .unicode(false)
-                    .utf8(false)
-                    .nest_limit(50),
-            )
-            .build(text)
-            .map(Self)
-            .map_err(|error| error.to_string())
+        let built = dense::Builder::new()
+            .configure(limits)
+            .build_from_nfa(&program(text)?);
+        built.map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Compiles a regular expression that has passed [`Self::check`].
+    ///
+    /// # Errors
+    /// The reason why it is invalid or too large.
+    pub(super) fn new(text: &str) -> Result<Self, String> {
+        // With `All`, a search finds the longest match, which tells whether the whole name matches.
+        let automaton = lazy::Builder::new()
+            .configure(lazy::Config::new().match_kind(MatchKind::All))
+            .build_from_nfa(program(text)?)
+            .map_err(|error| error.to_string())?;
+        Ok(Self {
+            states: automaton.create_cache(),
+            automaton,
+        })
     }
 
     /// Whether the whole name matches.
-    pub(super) fn matches(&self, name: &str) -> bool {
+    pub(super) fn matches(&mut self, name: &str) -> bool {
         let input = Input::new(name).anchored(Anchored::Yes);
-        // A search fails only at bytes that make the automaton give up, and ours has none.
-        let found = self.0.try_search_fwd(&input).ok().flatten();
-        found.is_some_and(|end| end.offset() == name.len())
+        // A search fails only if the automaton is configured to give up, and ours is not.
+        let found = self.automaton.try_search_fwd(&mut self.states, &input);
+        found
+            .ok()
+            .flatten()
+            .is_some_and(|end| end.offset() == name.len())
+    }
+}
+
+fn program(text: &str) -> Result<thompson::NFA, String> {
+    if text.len() > PATTERN_BYTES_MAX {
+        return Err(format!(
+            "it has {} bytes; the limit is {PATTERN_BYTES_MAX}",
+            text.len()
+        ));
+    }
+    let parsed = ast::parse::Parser::new().parse(text);
+    ast::visit(
+        &parsed.map_err(|error| error.kind().to_string())?,
+        AsciiOnly,
+    )?;
+    let limits = thompson::Config::new()
+        .nfa_size_limit(Some(PROGRAM_BYTES_MAX))
+        .which_captures(thompson::WhichCaptures::None);
+    thompson::Compiler::new()
+        .configure(limits)
+        .syntax(
+            syntax::Config::new()
+                .unicode(false)
+                .utf8(false)
+                .nest_limit(50),
+        )
+        .build(text)
+        .map_err(|error| error.to_string())
+}
+
+/// Refuses the flag `u`: folding the case of Unicode's classes takes seconds, before any limit of size applies.
+struct AsciiOnly;
+
+impl ast::Visitor for AsciiOnly {
+    type Output = ();
+    type Err = &'static str;
+
+    fn visit_pre(&mut self, part: &Ast) -> Result<(), Self::Err> {
+        let flags = match part {
+            Ast::Flags(set) => Some(&set.flags),
+            Ast::Group(group) => group.flags(),
+            _ => None,
+        };
+        match flags.and_then(|flags| flags.flag_state(ast::Flag::Unicode)) {
+            Some(true) => Err("names of topics are ASCII: leave out the flag u"),
+            _ => Ok(()),
+        }
+    }
+
+    fn finish(self) -> Result<(), Self::Err> {
+        Ok(())
     }
 }
 
@@ -75,7 +134,7 @@ mod tests {
             ("", &[""], &["x"]),
         ];
         for (text, matching, others) in cases {
-            let Ok(pattern) = Pattern::new(text) else {
+            let Ok(mut pattern) = Pattern::new(text) else {
                 assert!(matching.is_empty(), "{text} is valid");
                 continue;
             };
@@ -94,12 +153,14 @@ mod tests {
         let nested = "(".repeat(200) + &")".repeat(200);
         for text in [
             "a{100000}",
+            r"(?iu)\p{any}{0}",
+            "(?x)( ?u:a)",
             "(a{50}){50}{50}",
             "(a|b)*a(a|b){20}",
             &"x".repeat(PATTERN_BYTES_MAX + 1),
             &nested,
         ] {
-            assert!(Pattern::new(text).is_err(), "{text}");
+            assert!(Pattern::check(text).is_err(), "{text}");
         }
     }
 }

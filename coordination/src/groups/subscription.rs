@@ -9,7 +9,7 @@ use highwater_protocol::ids::{TopicId, TopicName};
 use highwater_protocol::messages::GroupSubscription;
 
 use super::assignor::Selected;
-use super::limits::{PARTITIONS_MAX, PATTERNS_MAX, TOPIC_COUNTS_AS};
+use super::limits::{ID_BYTES_MAX, PARTITIONS_MAX, PATTERNS_MAX, TOPIC_COUNTS_AS, shorten};
 use super::pattern::Pattern;
 use super::turn::refusal;
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
@@ -69,10 +69,10 @@ impl Matches {
             .get(pattern)
             .is_some_and(|(of, _)| *of == topics_hash);
         if !known {
-            // It was compiled when the member joined. A later build may refuse it: then it matches nothing.
+            // It was checked when the member joined. A later build may refuse it: then it matches nothing.
             let found = Pattern::new(pattern).map_or_else(
                 |_| Vec::new(),
-                |compiled| {
+                |mut compiled| {
                     let named = cluster.topics().filter(|topic| {
                         let name = topic.name.as_str();
                         !INTERNAL_TOPICS.contains(&name) && compiled.matches(name)
@@ -322,11 +322,13 @@ pub(super) fn subscribe<'m>(
         .as_deref()
         .filter(|name| ![UNIFORM, RANGE].contains(name))
     {
+        let name = shorten(name, ID_BYTES_MAX);
         let message = format!("there is no assignor {name:?}; use {UNIFORM:?} or {RANGE:?}");
         return Err(refusal(ErrorCode::UnsupportedAssignor, message));
     }
     if let Some(text) = pattern.as_ref().filter(|_| pattern != member.pattern) {
-        if let Err(why) = Pattern::new(text) {
+        if let Err(why) = Pattern::check(text) {
+            let text = shorten(text, ID_BYTES_MAX);
             let message = format!("the pattern {text:?} cannot be used: {why}");
             return Err(refusal(ErrorCode::InvalidPattern, message));
         }

@@ -163,3 +163,13 @@ fn new_partitions_are_assigned_when_there_is_room() {
         host.check(&mut Source(1));
     }
 }
+
+/// Regression: short names of topics took ten times the memory that was counted for them.
+#[test]
+fn a_subscription_counts_with_the_memory_of_its_names() {
+    let mut host = host(&[]);
+    let names: Vec<_> = (0..ROOM / 48).map(|number| number.to_string()).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    beat(&mut host, "x", &mut 0, &names).unwrap();
+    assert_eq!(beat(&mut host, "y", &mut 0, &names), Err(ErrorCode::Busy));
+}
