@@ -47,7 +47,6 @@ pub mod codes {
     pub const INVALID_REQUEST: i16 = 42;
     pub const UNSUPPORTED_FOR_MESSAGE_FORMAT: i16 = 43;
     pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
-    pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
     pub const INVALID_PRODUCER_EPOCH: i16 = 47;
     pub const INVALID_TXN_STATE: i16 = 48;
     pub const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
@@ -332,7 +331,9 @@ const fn general(error: ErrorCode) -> i16 {
         ErrorCode::InvalidTimestamp => INVALID_TIMESTAMP,
         ErrorCode::InvalidBatch | ErrorCode::KeyRequired => INVALID_RECORD,
         ErrorCode::OutOfOrderSequence => OUT_OF_ORDER_SEQUENCE_NUMBER,
-        ErrorCode::DuplicateSequence => DUPLICATE_SEQUENCE_NUMBER,
+        // The numbers may have been used for other records, and clients take DUPLICATE_SEQUENCE_NUMBER for success. They have
+        // at most five batches in flight, whose retries are recognized.
+        ErrorCode::DuplicateSequence => general(ErrorCode::OutOfOrderSequence),
         ErrorCode::InvalidProducerEpoch => INVALID_PRODUCER_EPOCH,
 
         ErrorCode::PartitionOffline | ErrorCode::DiskFull => KAFKA_STORAGE_ERROR,

@@ -63,6 +63,8 @@ fn old_versions_have_no_new_codes() {
         }
         // librdkafka reports it to the application, which can do nothing about it.
         assert_ne!(code, 41, "{error} {api:?}: NOT_CONTROLLER");
+        // Clients report such records as delivered.
+        assert_ne!(code, 46, "{error} {api:?}: DUPLICATE_SEQUENCE_NUMBER");
     }
 }
 

@@ -36,6 +36,8 @@ use highwater_protocol::record_batch::set_max_timestamp;
 use highwater_tests::kafka_connection::KafkaConnection;
 use uuid::Uuid;
 
+#[path = "kafka_protocol/amplification.rs"]
+mod amplification;
 #[path = "kafka_protocol/gaps.rs"]
 mod gaps;
 #[path = "kafka_protocol/groups.rs"]

@@ -69,6 +69,8 @@ struct Outcomes {
     response: ProduceResponse,
     waits: Vec<Wait<Place>>,
     has_refusal: bool,
+    /// Records that the response names.
+    rejected: usize,
 }
 
 fn produce(
@@ -174,11 +176,17 @@ impl Outcomes {
             },
             waits: Vec::new(),
             has_refusal: false,
+            rejected: 0,
         }
     }
 
     fn refuse(&mut self, shared: &Shared, place: Place, refused: impl Into<Rejection>) {
-        let Rejection { refusal, records } = refused.into();
+        let Rejection {
+            refusal,
+            mut records,
+        } = refused.into();
+        records.truncate(REJECTED_MAX - self.rejected);
+        self.rejected += records.len();
         self.has_refusal = true;
         shared.metrics.produce_refused(refusal.code);
         fail(&mut self.response, place, refusal);

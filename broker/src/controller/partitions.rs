@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::{self as decide, Elect};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
@@ -74,7 +75,7 @@ impl ControllerRequest for ElectLeadersRequest {
                 message: "the request does not say which node to elect".to_owned(),
             });
         }
-        let request = self.clone();
+        let (request, before) = (self.clone(), controller.image());
         let (results, _) = controller
             .change(move |situation| {
                 let partitions = request.partitions.as_deref();
@@ -96,6 +97,16 @@ impl ControllerRequest for ElectLeadersRequest {
             .iter()
             .filter(|result| result.error == ErrorCode::None && logged.insert(&result.name))
         {
+            let leader = |image: &ClusterImage| {
+                let at: TopicPartition = result.name.parse().ok()?;
+                let partitions = &image.topic(&at.topic)?.partitions;
+                let partition = partitions.get(at.partition.get() as usize)?;
+                Some((partition.leader?, partition.leader_epoch))
+            };
+            let was = leader(&before);
+            if was.is_some() && was == leader(&controller.image()) {
+                continue;
+            }
             if self.kind == ElectionKind::Unclean {
                 error!(
                     partition = result.name,

@@ -1,6 +1,6 @@
 //! The brokers of the cluster, as clients of a Kafka listener reach them.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -114,20 +114,23 @@ impl Translate for DescribeClusterRequest {
 impl Translate for DescribeLogDirsRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let wanted = self.topics.map(|topics| {
-            let partitions = topics.into_iter().flat_map(|asked| {
-                let partitions = asked.partitions.into_iter();
-                partitions.map(move |partition| (asked.topic.clone(), partition))
-            });
-            partitions.collect::<HashSet<_>>()
+            let mut wanted = HashMap::<String, HashSet<i32>>::new();
+            for asked in topics {
+                wanted
+                    .entry(asked.topic)
+                    .or_default()
+                    .extend(asked.partitions);
+            }
+            wanted
         });
         let mut topics: Vec<DescribeLogDirsTopic> = Vec::new();
         for replica in call.shared.replica_sizes() {
             let partition_index = i32::try_from(replica.partition.get()).unwrap_or(i32::MAX);
-            let partition = (replica.topic.as_str().to_owned(), partition_index);
-            if wanted
-                .as_ref()
-                .is_some_and(|wanted| !wanted.contains(&partition))
-            {
+            let is_wanted = wanted.as_ref().is_none_or(|wanted| {
+                let of_topic = wanted.get(replica.topic.as_str());
+                of_topic.is_some_and(|partitions| partitions.contains(&partition_index))
+            });
+            if !is_wanted {
                 continue;
             }
             if topics

@@ -375,8 +375,11 @@ async fn increments(
     const SET: i8 = 0;
     const DELETE: i8 = 1;
     const APPEND: i8 = 2;
-    let mut wanted = Vec::new();
+    let (mut wanted, mut named) = (Vec::new(), BTreeSet::new());
     for config in configs {
+        if !named.insert(&config.name) {
+            return Err((INVALID_REQUEST, format!("{} is changed twice", config.name)));
+        }
         let value = config.value.clone().unwrap_or_default();
         let value = match config.config_operation {
             SET => Some(value),

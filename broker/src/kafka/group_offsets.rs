@@ -294,7 +294,7 @@ async fn fetch(
             };
             (named, partitions.map(|index| (index, ())))
         });
-        Plan::new(&image, topics)
+        Plan::new(&image, topics).once()
     });
     let wanted = plan.as_ref().map(|plan| {
         plan.request(
@@ -386,7 +386,7 @@ async fn fetch(
     }
 }
 
-/// The results in the order of the request, which may name a partition more than once.
+/// The results in the order of the request.
 fn in_order(
     wanted: &[m::PartitionsOfTopic],
     found: Vec<m::OffsetFetchTopic>,

@@ -1,7 +1,7 @@
 //! Leaders are elected, and replicas moved.
 
 use highwater_kafka::error::codes::{
-    ELECTION_NOT_NEEDED, NO_REASSIGNMENT_IN_PROGRESS, NONE, UNKNOWN_SERVER_ERROR,
+    ELECTION_NOT_NEEDED, INVALID_REQUEST, NO_REASSIGNMENT_IN_PROGRESS, NONE, UNKNOWN_SERVER_ERROR,
 };
 use highwater_kafka::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -22,6 +22,9 @@ use super::cluster::{node_ids, node_number};
 use super::{Call, Translate, known};
 use crate::api::Answer;
 
+/// Most bytes of topic names in a translated request, which repeats the name for each partition.
+const NAMES_BYTES_MAX: usize = 2 << 20;
+
 fn named(topic: &str, index: i32) -> m::TopicPartition {
     // A negative number becomes one that no partition has.
     let partition = known(index).unwrap_or(u32::MAX);
@@ -31,6 +34,14 @@ fn named(topic: &str, index: i32) -> m::TopicPartition {
 impl Translate for ElectLeadersRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
+        let topics = self.topic_partitions.iter().flatten();
+        let names = topics.map(|topic| topic.topic.len() * topic.partitions.len());
+        if names.sum::<usize>() > NAMES_BYTES_MAX {
+            return call.now::<Self>(&ElectLeadersResponse {
+                error_code: INVALID_REQUEST,
+                ..ElectLeadersResponse::default()
+            });
+        }
         let asked = self.topic_partitions.map(|topics| {
             let partitions = topics.iter().flat_map(|topic| {
                 let indexes = topic.partitions.iter();
@@ -91,6 +102,17 @@ impl Translate for ElectLeadersRequest {
 impl Translate for AlterPartitionReassignmentsRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
+        let names = self
+            .topics
+            .iter()
+            .map(|topic| topic.name.len() * topic.partitions.len());
+        if names.sum::<usize>() > NAMES_BYTES_MAX {
+            return call.now::<Self>(&AlterPartitionReassignmentsResponse {
+                error_code: INVALID_REQUEST,
+                error_message: Some("too many partitions: send several requests".to_owned()),
+                ..AlterPartitionReassignmentsResponse::default()
+            });
+        }
         let moves = self.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|asked| {
                 let replicas = asked.replicas.as_deref().map(node_ids);

@@ -221,9 +221,7 @@ fn translate(
         |index, batch, result| (of_partition(index, result), batch),
         |topic, partitions| {
             let partitions = partitions.into_iter().map(|(response, batch)| {
-                let is_in_log =
-                    [NONE, code(ErrorCode::DuplicateSequence)].contains(&response.error_code);
-                if let Some(batch) = batch.filter(|_| !is_in_log) {
+                if let Some(batch) = batch.filter(|_| response.error_code != NONE) {
                     gaps.lock().open(&topic, response.index, batch);
                 }
                 response

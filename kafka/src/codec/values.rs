@@ -124,12 +124,9 @@ fn not_null<T>(value: Option<T>, what: &'static str) -> Result<T, DecodeError> {
 }
 
 impl Wire for String {
-    /// Longer strings than 32,767 bytes are cut in versions that cannot carry them: only messages for people are so long.
+    /// Longer strings than 32,767 bytes are cut: only messages for people are so long.
     fn encode(&self, out: &mut Writer) {
-        let mut text = self.as_str();
-        if !out.version().is_flexible {
-            text = &text[..text.floor_char_boundary(i16::MAX as usize)];
-        }
+        let text = &self[..self.floor_char_boundary(i16::MAX as usize)];
         put_length(out, Some(text.len()), Plain::Short);
         out.put(text.as_bytes());
     }
@@ -146,6 +143,13 @@ impl Nullable for String {
         let Some(length) = take_length(input, Plain::Short, "length of a string")? else {
             return Ok(None);
         };
+        // Kafka has this limit in flexible versions, too.
+        if length > i16::MAX as usize {
+            return Err(DecodeError::Invalid {
+                what: "length of a string",
+                value: length as u64,
+            });
+        }
         let bytes = input.take(length, "string")?;
         let text = std::str::from_utf8(&bytes).map_err(|_| DecodeError::Utf8)?;
         Ok(Some(text.to_owned()))

@@ -87,7 +87,7 @@ wire_struct! {
         pub base_offset: Option<Offset>;
         /// The log start; `None` after an error.
         pub log_start: Option<Offset>;
-        /// Indexes of the records that caused the error, counted through all batches, at most 1,000 of them; empty if it is
+        /// Indexes of the records that caused the error, counted through all batches, at most 1,000 in a response; empty if it is
         /// about all.
         pub rejected: Vec<u32>, since 3;
     }
