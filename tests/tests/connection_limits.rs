@@ -7,15 +7,13 @@ use std::time::{Duration, Instant};
 
 use highwater_broker::EmbeddedBroker;
 use highwater_protocol::batch_builder::BatchBuilder;
-use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::frame::decode_body;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, Timestamp, TopicId};
 use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
 use highwater_protocol::messages::{
     Acks, DescribeClusterRequest, FetchPartition, FetchRequest, FetchTopic, Isolation,
-    MetadataRequest, ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic,
+    MetadataRequest, ProducePartition, ProduceRequest, ProduceTopic,
 };
 use highwater_tests::raw::{RawClient, batch_of, numbered_frame};
 
@@ -101,9 +99,7 @@ async fn a_client_that_closes_its_side_gets_the_answers_to_what_it_asked() {
     // The topic is `synced`, so the responses wait for the disk.
     client.send(&produce_request(topic, Acks::All, 1, b"a"));
     client.stream().shutdown(Shutdown::Write).unwrap();
-    let ((_, error), body) = client.receive().unwrap();
-    assert_eq!(error, ErrorCode::None);
-    let response: ProduceResponse = decode_body(body, ApiVersion(1)).unwrap();
+    let response = client.any_answer::<ProduceRequest>().unwrap();
     let result = &response.topics[0].partitions[0];
     assert_eq!(result.base_offset, Some(Offset::ZERO), "{result:?}");
     assert!(client.until_closed().is_empty());
@@ -370,9 +366,7 @@ async fn what_was_appended_is_acknowledged_without_memory() {
         client.send(&request);
     }
     for _ in 0..PIPELINED {
-        let ((_, error), body) = client.receive().unwrap();
-        assert_eq!(error, ErrorCode::None);
-        let response: ProduceResponse = decode_body(body, ApiVersion(1)).unwrap();
+        let response = client.any_answer::<ProduceRequest>().unwrap();
         let results = &response.topics[0].partitions;
         assert!(results.iter().all(|result| result.error == ErrorCode::None));
     }

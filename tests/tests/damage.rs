@@ -162,6 +162,8 @@ fn a_second_broker_is_kept_out_of_the_directory() {
             "--data-dir",
         ])
         .arg(dir.path())
+        // Variables such as HIGHWATER_SEEDS are for tests, and a broker refuses them.
+        .env_clear()
         .output()
         .unwrap();
     assert!(!output.status.success());

@@ -156,8 +156,11 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
     for _ in &sent {
         let ((correlation, error), body) = client.receive().unwrap();
         let body: highwater_protocol::messages::ProduceResponse =
-            highwater_protocol::frame::decode_body(body, highwater_protocol::codec::ApiVersion(2))
-                .unwrap();
+            highwater_protocol::frame::decode_body(
+                body,
+                highwater_protocol::api_key::ApiKey::Produce.versions().1,
+            )
+            .unwrap();
         errors.insert(correlation, (error, body.topics[0].partitions[0].error));
     }
     assert!(
