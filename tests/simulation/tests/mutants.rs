@@ -57,6 +57,24 @@ const OF_STORAGE: [(StorageMutant, Option<Focus>); 12] = [
     (StorageMutant::GuardNotCompared, Some(Focus::Transactions)),
 ];
 
+/// The rules of groups that the simulation reaches within 200 seeds. `tests/tests/mutants.rs` names a test for each of the others.
+const OF_GROUPS: [GroupMutant; 3] = [
+    GroupMutant::OwnerLostWhenReassigned,
+    GroupMutant::AdvancedUnheard,
+    GroupMutant::LateCommitCounts,
+];
+
+/// The rules of transactions that the simulation reaches within 200 seeds. `tests/tests/mutants.rs` names a test for each of the others.
+const OF_TRANSACTIONS: [TransactionMutant; 7] = [
+    TransactionMutant::OtherResultAccepted,
+    TransactionMutant::ResultOutlivesProducer,
+    TransactionMutant::EmptyAbortKeepsEpoch,
+    TransactionMutant::OneMarkerSuffices,
+    TransactionMutant::MarkersForgotten,
+    TransactionMutant::TimeoutForgotten,
+    TransactionMutant::NothingHeld,
+];
+
 #[test]
 fn every_broken_rule_is_noticed_within_200_seeds() {
     let mut unnoticed = Vec::new();
@@ -81,10 +99,10 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
     for (mutant, focus) in OF_STORAGE {
         unnoticed.extend(survivor(mutant, storage::switch_on, focus));
     }
-    for mutant in GroupMutant::ALL {
+    for mutant in OF_GROUPS {
         unnoticed.extend(survivor(mutant, groups::switch_on, None));
     }
-    for mutant in TransactionMutant::ALL {
+    for mutant in OF_TRANSACTIONS {
         unnoticed.extend(survivor(
             mutant,
             transactions::switch_on,
