@@ -17,7 +17,8 @@ from pathlib import Path
 
 SECONDS = 120
 LISTED_MIN = 88
-AT_ONCE = 12
+# The tests have time limits, and share two cores with six brokers.
+AT_ONCE = 6
 # The parts of a test that are run, if not all: those whose names contain this.
 PARTS = {"0081": "do_test_Create"}
 HERE = Path(__file__).parent
