@@ -139,7 +139,9 @@ async fn new_topic(client: &Client) -> Result<TopicId> {
     let admin = client.admin();
     let topic = NewTopic::new(TOPIC)
         .partitions(1)
-        .config("durability", "replicated");
+        .config("durability", "replicated")
+        // The records have a fixed time long ago.
+        .config("retention.ms", "unlimited");
     admin.create_topic(topic).await?;
     Ok(admin.describe_topic(TOPIC).await?.topic_id)
 }
