@@ -30,6 +30,9 @@ use crate::transactor::Transactor;
 
 /// Maximum number of batches that a producer has in flight in one partition.
 const IN_FLIGHT: usize = 4;
+/// Maximum number of batches from the oldest unacknowledged one on, as `docs/PROTOCOL.md` demands. A replica that has
+/// copied a compacted log recognizes no older batch.
+const WINDOW: u64 = 5;
 /// Number of keys in a compacted topic that all producers write again and again.
 const KEYS: u64 = 5;
 
@@ -49,6 +52,8 @@ const PATIENCE_MS: u64 = 250;
 /// A batch without an acknowledgement.
 #[derive(Debug, Clone)]
 struct Unacked {
+    /// Counts the batches of the lane.
+    number: u64,
     sequence: u32,
     batch: Bytes,
     /// The call in flight, and when it was sent.
@@ -64,6 +69,7 @@ pub(crate) struct Lane {
     key: Key,
     epoch: ProducerEpoch,
     next_sequence: u32,
+    next_number: u64,
     /// The process that gets the batches.
     leader: Option<(usize, u64)>,
     /// That process has acknowledged a batch of this producer, so it knows the sequence numbers. Until then, only one
@@ -78,6 +84,7 @@ impl Lane {
             key,
             epoch: ProducerEpoch::ZERO,
             next_sequence: 0,
+            next_number: 0,
             leader: None,
             is_known: false,
             unacked: VecDeque::new(),
@@ -270,7 +277,9 @@ impl Cluster {
         let lane_of = &mut lanes[lane];
         lane_of.leader = Some(leader);
         let most = if lane_of.is_known { IN_FLIGHT } else { 1 };
-        if lane_of.unacked.len() < most && !is_healing {
+        let oldest = lane_of.unacked.front();
+        let is_in_window = oldest.is_none_or(|oldest| lane_of.next_number - oldest.number < WINDOW);
+        if lane_of.unacked.len() < most && is_in_window && !is_healing {
             let writer = (*id, lane_of.epoch);
             let keys = match is_compacted {
                 true => Keys::Mixed,
@@ -278,12 +287,14 @@ impl Cluster {
             };
             let batch = new_batch(writer, lane_of.next_sequence, records, bytes, (keys, 0));
             lane_of.unacked.push_back(Unacked {
+                number: lane_of.next_number,
                 sequence: lane_of.next_sequence,
                 batch,
                 call: None,
                 is_alone: false,
             });
             lane_of.next_sequence += records as u32;
+            lane_of.next_number += 1;
         }
         let under_way = lane_of.unacked.iter().take(most);
         let to_send = under_way.filter(|one| one.call.is_none());

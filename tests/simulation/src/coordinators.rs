@@ -380,7 +380,7 @@ impl Cluster {
         }
     }
 
-    /// Whether every coordinator serves.
+    /// Whether every coordinator serves, and all former ones have noticed that their epochs are over.
     pub(crate) fn are_coordinators_serving(&mut self) -> bool {
         match self.plan.coordinated {
             Coordinated::Nothing => true,
@@ -397,14 +397,19 @@ impl Cluster {
         let Some(topic) = image.topic(M::KIND.topic()) else {
             return true;
         };
-        let mut partitions = topic.partitions.iter().zip(0u32..);
-        partitions.all(|(partition, index)| {
-            let leader = partition.leader.map(crate::node::number_of);
-            let process = leader.and_then(|leader| self.nodes[leader].process.as_mut());
-            let shards = process.map_or(Vec::new(), |process| M::of(process).shards.all());
-            let of_index = |shard: &&Arc<Shard<M>>| shard.index() == PartitionId::new(index);
-            let shard = shards.iter().find(of_index);
-            shard.is_some_and(|shard| shard.look(|_| ()).is_some())
-        })
+        let processes = self
+            .nodes
+            .iter_mut()
+            .filter_map(|node| node.process.as_mut());
+        let shards = processes.flat_map(|process| M::of(process).shards.all());
+        let serving = shards.filter(|shard| shard.look(|_| ()).is_some());
+        let mut serving: Vec<_> = serving
+            .map(|shard| (shard.index(), shard.epoch()))
+            .collect();
+        serving.sort_unstable();
+        let partitions = topic.partitions.iter().zip(0u32..);
+        let led =
+            partitions.map(|(partition, index)| (PartitionId::new(index), partition.leader_epoch));
+        serving.into_iter().eq(led)
     }
 }
