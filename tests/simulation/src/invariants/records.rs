@@ -95,7 +95,8 @@ impl Oracle {
                 }
                 ended.extend(end);
             }
-            if known != *fact {
+            // After an unclean election, a replica that starts reports the watermark of the records that were given up.
+            if known != *fact && !truth.is_unclean {
                 wrong = Some(format!(
                     "broker {node} takes {fact:?} for committed, {known:?} was committed there"
                 ));
@@ -104,7 +105,7 @@ impl Oracle {
         }
         truth.high_watermark = truth.high_watermark.max(to);
         let is_unclean = truth.is_unclean;
-        if let Some(wrong) = wrong.filter(|_| !is_unclean) {
+        if let Some(wrong) = wrong {
             self.broken("R7", wrong);
         }
         for ended in ended.into_iter().filter(|_| !is_unclean) {
