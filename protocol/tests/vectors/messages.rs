@@ -9,8 +9,8 @@ use highwater_protocol::frame::{
     encode_error_response, encode_request, encode_response,
 };
 use highwater_protocol::ids::{
-    BrokerEpoch, ClusterId, CorrelationId, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp,
-    TopicId,
+    BrokerEpoch, ClusterId, CorrelationId, LeaderEpoch, NodeId, Offset, PartitionId, ProducerId,
+    Timestamp, TopicId,
 };
 use highwater_protocol::messages::*;
 
@@ -318,7 +318,10 @@ fn fetch_v2() {
         topics: vec![FetchTopicResult {
             topic_id: topic_id(),
             partitions: vec![FetchPartitionResult {
-                aborted: Vec::new(),
+                aborted: vec![AbortedBatches {
+                    producer_id: ProducerId::new(1001),
+                    first_offset: Offset::new(98),
+                }],
                 partition: PartitionId::new(0),
                 error: ErrorCode::None,
                 message: None,
