@@ -5,13 +5,17 @@
 //! librdkafka concludes from its acknowledgement that the first one is in the log, and reports both as delivered.
 //!
 //! So after a refusal, a connection refuses the following batches of the producer for that partition, until the sequence
-//! numbers go back: clients repeat their oldest unacknowledged batch first. A log that knows the producer judges the
-//! order itself, as in Kafka. If a gap was filled elsewhere and the log has forgotten the producer since, that costs one retry.
+//! numbers go back: clients repeat their oldest unacknowledged batch first. If a gap was filled elsewhere and the log has
+//! forgotten the producer since, that costs one retry.
+//!
+//! A log that knows the producer judges the order itself. But while the gap is open, the client must not hear that a batch is
+//! out of order: librdkafka would begin a new epoch, in which the log does not recognize the retry of a batch that has timed out.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::hash::BuildHasher;
 
-use highwater_protocol::ids::Sequence;
+use highwater_protocol::ids::{Sequence, TopicName};
 use highwater_protocol::record_batch::ProducerStamp;
 
 use super::partitions::Topic;
@@ -23,7 +27,7 @@ const GAPS_MAX: usize = 896;
 /// The gaps of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
-    /// The last refused batch, by a keyed hash of partition and producer: names of topics are as long as a client likes.
+    /// The last refused batch, by a keyed hash of partition and producer, which is smaller than their names.
     refused: HashMap<u64, Sequence>,
     has_overflowed: bool,
 }
@@ -41,7 +45,9 @@ impl Gaps {
 
     /// Records a refusal.
     pub(super) fn open(&mut self, topic: &Topic, partition: i32, batch: ProducerStamp) {
-        let key = self.key(topic, partition, batch);
+        let Some(key) = self.key(topic, partition, batch) else {
+            return;
+        };
         if self.refused.len() < GAPS_MAX || self.refused.contains_key(&key) {
             self.refused
                 .insert(key, batch.base_sequence.unwrap_or_default());
@@ -50,9 +56,22 @@ impl Gaps {
         }
     }
 
-    /// Forgets a gap.
+    /// Whether the producer has not gone back to a refused batch yet.
+    pub(super) fn is_open(&self, topic: &Topic, partition: i32, batch: ProducerStamp) -> bool {
+        let key = self.key(topic, partition, batch);
+        key.is_some_and(|key| self.refused.contains_key(&key))
+    }
+
+    /// Records an acknowledgement. That of a batch before the gap, which can come late, leaves the gap open.
     pub(super) fn close(&mut self, topic: &Topic, partition: i32, batch: ProducerStamp) {
-        self.refused.remove(&self.key(topic, partition, batch));
+        let sequence = batch.base_sequence.unwrap_or_default();
+        if !self.refused.is_empty()
+            && let Some(key) = self.key(topic, partition, batch)
+            && let Entry::Occupied(last) = self.refused.entry(key)
+            && !is_after(*last.get(), sequence)
+        {
+            last.remove();
+        }
     }
 
     /// Whether a batch must be refused because it follows a gap.
@@ -62,10 +81,12 @@ impl Gaps {
         partition: i32,
         batch: ProducerStamp,
     ) -> bool {
+        let Some(key) = self.key(topic, partition, batch) else {
+            return false;
+        };
         if self.has_overflowed {
             return true;
         }
-        let key = self.key(topic, partition, batch);
         let sequence = batch.base_sequence.unwrap_or_default();
         match self.refused.get_mut(&key) {
             Some(last) if is_after(sequence, *last) && !is_on(Mutant::RefusedBatchOvertaken) => {
@@ -79,9 +100,10 @@ impl Gaps {
         }
     }
 
-    fn key(&self, topic: &Topic, partition: i32, batch: ProducerStamp) -> u64 {
+    /// `None` for a name that no topic can have. Hashing it for each partition of a request would take seconds.
+    fn key(&self, topic: &Topic, partition: i32, batch: ProducerStamp) -> Option<u64> {
         let parts = (&topic.name, topic.id, partition, batch.id, batch.epoch);
-        self.refused.hasher().hash_one(parts)
+        (topic.name.len() <= TopicName::LENGTH_MAX).then(|| self.refused.hasher().hash_one(parts))
     }
 }
 
@@ -124,6 +146,23 @@ mod tests {
         gaps.open(&topic, 0, batch(0));
         let held = [70, 80, 70, 80].map(|sequence| gaps.holds_back(&topic, 0, batch(sequence)));
         assert_eq!(held, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_late_acknowledgement_leaves_a_gap_open() {
+        let (mut gaps, topic) = (Gaps::default(), Topic::named("a".to_owned()));
+        gaps.open(&topic, 0, batch(5));
+        gaps.close(&topic, 0, batch(4));
+        assert!(gaps.is_open(&topic, 0, batch(6)));
+        gaps.close(&topic, 0, batch(6));
+        assert!(gaps.is_empty());
+    }
+
+    #[test]
+    fn impossible_names_have_no_gaps() {
+        let mut gaps = Gaps::default();
+        gaps.open(&Topic::named("a".repeat(250)), 0, batch(0));
+        assert!(gaps.is_empty());
     }
 
     #[test]

@@ -4,7 +4,9 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use highwater_kafka::error::codes::{INVALID_REQUIRED_ACKS, NONE, NOT_LEADER_OR_FOLLOWER};
+use highwater_kafka::error::codes::{
+    INVALID_REQUIRED_ACKS, NONE, NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER,
+};
 use highwater_kafka::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceResponse,
@@ -108,10 +110,7 @@ impl Translate for ProduceRequest {
             move |shared, result| {
                 let mut responses = translate(to, plan, &gaps, result);
                 for (topic, index) in held_back {
-                    // All clients retry after this code, and know that nothing was appended.
-                    let message = "an earlier batch of the producer was refused".to_owned();
-                    let refused = failed(index, NOT_LEADER_OR_FOLLOWER, Some(message));
-                    responses[topic].partition_responses.push(refused);
+                    responses[topic].partition_responses.push(behind_gap(index));
                 }
                 if !is_silent {
                     let mut response = response(responses);
@@ -145,20 +144,15 @@ fn hold_back(shared: &Shared, plan: &mut Plan<Bytes>, gaps: &mut Gaps) -> Vec<(u
     }
     let image = shared.metadata.image();
     plan.remove(|topic, index, records| {
-        let Some(batch) = producer(records).filter(|batch| gaps.holds_back(topic, index, *batch))
-        else {
+        if !producer(records).is_some_and(|batch| gaps.holds_back(topic, index, batch)) {
             return false;
-        };
+        }
         let key = topic
             .find(&image)
             .ok()
             .zip(known(index).map(PartitionId::new));
         let led = key.and_then(|key| shared.leader(key, None).ok());
-        let is_ordered = led.is_some_and(|led| led.log().notices_gap_before(records));
-        if is_ordered {
-            gaps.close(topic, index, batch);
-        }
-        !is_ordered
+        !led.is_some_and(|led| led.log().notices_gap_before(records))
     })
 }
 
@@ -187,7 +181,7 @@ fn moved(topics: &mut [TopicProduceResponse]) -> impl Iterator<Item = Moved<'_>>
     })
 }
 
-/// The results for the client. Records the refusals among them as gaps.
+/// The results for the client. Refusals open gaps, and acknowledgements close them.
 fn translate(
     to: Recipient,
     plan: Plan<Option<ProducerStamp>>,
@@ -220,11 +214,22 @@ fn translate(
         results,
         |index, batch, result| (of_partition(index, result), batch),
         |topic, partitions| {
+            let mut gaps = gaps.lock();
             let partitions = partitions.into_iter().map(|(response, batch)| {
-                if let Some(batch) = batch.filter(|_| response.error_code != NONE) {
-                    gaps.lock().open(&topic, response.index, batch);
+                let (Some(batch), index) = (batch, response.index) else {
+                    return response;
+                };
+                if response.error_code == NONE {
+                    gaps.close(&topic, index, batch);
+                    return response;
                 }
-                response
+                let is_behind_gap = response.error_code == OUT_OF_ORDER_SEQUENCE_NUMBER
+                    && gaps.is_open(&topic, index, batch);
+                gaps.open(&topic, index, batch);
+                match is_behind_gap {
+                    true => behind_gap(index),
+                    false => response,
+                }
             });
             let partitions = partitions.collect();
             of_topic(topic, partitions)
@@ -256,6 +261,12 @@ fn record_errors(result: &m::ProducePartitionResult) -> Vec<BatchIndexAndErrorMe
             batch_index_error_message: message.map(str::to_owned),
         })
         .collect()
+}
+
+/// All clients retry after this code, and know that nothing was appended.
+fn behind_gap(index: i32) -> PartitionProduceResponse {
+    let message = "an earlier batch of the producer was refused".to_owned();
+    failed(index, NOT_LEADER_OR_FOLLOWER, Some(message))
 }
 
 fn failed(index: i32, error_code: i16, error_message: Option<String>) -> PartitionProduceResponse {

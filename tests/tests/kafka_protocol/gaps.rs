@@ -2,7 +2,9 @@
 
 use highwater_broker::EmbeddedBroker;
 use highwater_kafka::api::encode_request;
-use highwater_kafka::error::codes::{NONE, NOT_LEADER_OR_FOLLOWER, UNKNOWN_TOPIC_OR_PARTITION};
+use highwater_kafka::error::codes::{
+    NONE, NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER, UNKNOWN_TOPIC_OR_PARTITION,
+};
 use highwater_kafka::messages::produce::{ProduceRequest, ProduceResponse};
 use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record_batch::{ProducerStamp, set_producer};
@@ -21,6 +23,15 @@ fn numbered(sequence: u32) -> ProduceRequest {
     };
     set_producer(&mut records, Some(stamp));
     produce(Uuid::nil(), 12, -1, &records.into())
+}
+
+/// Breaks the checksum of the first partition's batch.
+fn damaged(mut request: ProduceRequest) -> ProduceRequest {
+    let records = &mut request.topic_data[0].partition_data[0].records;
+    let mut bytes = records.take().unwrap().to_vec();
+    *bytes.last_mut().unwrap() ^= 1;
+    *records = Some(bytes.into());
+    request
 }
 
 fn outcome(response: &ProduceResponse) -> (i16, i64) {
@@ -46,6 +57,21 @@ async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
     broker.shutdown().await.unwrap();
 }
 
+/// Regression: after `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka began a new epoch, and wrote a batch again that had timed out.
+#[tokio::test]
+async fn a_batch_behind_a_refused_one_is_not_called_out_of_order() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    create(&mut client);
+    assert_eq!(outcome(&client.ask(&numbered(0), 12)), (NONE, 0));
+    assert_ne!(outcome(&client.ask(&damaged(numbered(1)), 12)).0, NONE);
+    // A producer that does not go back to the gap has really skipped numbers.
+    let errors = [2, 3, 2, 1, 2, 4].map(|sequence| outcome(&client.ask(&numbered(sequence), 12)).0);
+    let (retry, skipped) = (NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER);
+    assert_eq!(errors, [retry, retry, skipped, NONE, NONE, skipped]);
+    broker.shutdown().await.unwrap();
+}
+
 /// KafkaJS does not cope with a request of which only a part succeeds, so nothing is refused without need.
 #[tokio::test]
 async fn a_gap_that_another_connection_has_filled_holds_nothing_back() {
@@ -55,6 +81,8 @@ async fn a_gap_that_another_connection_has_filled_holds_nothing_back() {
     create(&mut other);
     assert_eq!(outcome(&other.ask(&numbered(0), 12)), (NONE, 0));
     assert_eq!(outcome(&client.ask(&numbered(1), 12)), (NONE, 1));
+    let skipped = outcome(&client.ask(&numbered(3), 12));
+    assert_eq!(skipped.0, OUT_OF_ORDER_SEQUENCE_NUMBER);
     broker.shutdown().await.unwrap();
 }
 
@@ -67,12 +95,9 @@ async fn a_batch_does_not_overtake_a_refusal_that_is_not_answered_yet() {
     let partitions = &mut first.topic_data[0].partition_data;
     partitions.push(partitions[0].clone());
     partitions[1].index = 1;
-    let mut damaged = partitions[0].records.take().unwrap().to_vec();
-    *damaged.last_mut().unwrap() ^= 1;
-    partitions[0].records = Some(damaged.into());
 
     let mut client = KafkaConnection::open(broker.kafka_address());
-    let frames = [(first, 1), (numbered(1), 2), (numbered(0), 3)];
+    let frames = [(damaged(first), 1), (numbered(1), 2), (numbered(0), 3)];
     let frames = frames.map(|(request, id)| encode_request(&request, 12, id, "test").concat());
     client.write(&frames.concat());
     let offsets = frames.map(|_| outcome(&client.receive::<ProduceRequest>(12)).1);
