@@ -12,7 +12,7 @@ mod abort_hanging;
 mod acknowledgement;
 pub(crate) mod cluster;
 #[cfg(test)]
-mod compacted_topic_tests;
+pub(crate) mod compacted_topic_tests;
 pub(crate) mod configs;
 pub(crate) mod controlled;
 pub(crate) mod coordinated;

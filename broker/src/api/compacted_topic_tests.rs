@@ -30,7 +30,7 @@ pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// Creates a topic with two partitions, and waits until they are led.
-pub(super) async fn create(shared: &Arc<Shared>, policy: &str) -> (TopicId, Vec<Arc<Partition>>) {
+pub(crate) async fn create(shared: &Arc<Shared>, policy: &str) -> (TopicId, Vec<Arc<Partition>>) {
     let configs = [
         ("cleanup.policy", policy),
         ("durability", "replicated"),

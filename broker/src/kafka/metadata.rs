@@ -21,6 +21,7 @@ use uuid::Uuid;
 use super::cluster::{Entrance, cluster_id, endpoints, node_number};
 use super::{Call, Handlers, Translate};
 use crate::api::Answer;
+use crate::shared::Shared;
 
 impl Translate for MetadataRequest {
     fn answer(mut self, call: Call<'_>) -> Answer {
@@ -67,10 +68,11 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
         });
         names.collect::<Vec<_>>()
     });
-    if request.allow_auto_topic_creation
-        && let Some(names) = &names
-    {
-        create_missing(handlers, names).await;
+    if let Some(names) = &names {
+        wait_for_new_topics(shared, names).await;
+        if request.allow_auto_topic_creation {
+            create_missing(handlers, names).await;
+        }
     }
     let brokers = endpoints(shared, &Entrance::of(&handlers.peer));
     let nodes: HashSet<i32> = brokers.iter().map(|broker| broker.node_id).collect();
@@ -96,6 +98,21 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
         controller_id: node_number(shared.node_id),
         topics,
         ..MetadataResponse::default()
+    }
+}
+
+/// The longest time for which a response waits until this broker has created the logs of new topics. Clients wait for 30 s.
+const LOGS_MAX: Duration = Duration::from_secs(10);
+
+/// Waits for topics that are in the metadata log, but not in the published image yet. A client may know them from another
+/// broker. If it leads a classic group and hears that they are unknown, it assigns nothing until its next refresh, minutes later.
+async fn wait_for_new_topics(shared: &Shared, names: &[String]) {
+    let (published, applied) = (shared.metadata.image(), shared.quorum.applied());
+    let is_new =
+        |name: &String| published.topic(name).is_none() && applied.image.topic(name).is_some();
+    if names.iter().any(is_new) {
+        let (mut index, wanted) = (shared.metadata.watch(), applied.index);
+        let _ = timeout(LOGS_MAX, index.wait_for(|index| *index >= wanted)).await;
     }
 }
 
@@ -209,5 +226,60 @@ fn described(topic: m::TopicMetadata, nodes: &HashSet<i32>) -> MetadataResponseT
             .map_or(Uuid::nil(), |id| Uuid::from_bytes(id.into_bytes())),
         partitions: partitions.collect(),
         ..MetadataResponseTopic::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Instant;
+
+    use bytes::Bytes;
+    use futures_util::FutureExt;
+    use highwater_kafka::api::{encode_request, read_response};
+    use highwater_kafka::messages::metadata::MetadataRequestTopic;
+
+    use super::*;
+    use crate::EmbeddedBroker;
+    use crate::api::Peer;
+    use crate::api::compacted_topic_tests::create;
+
+    /// Regression: the leader of a classic group assigned no partitions, and the group stayed idle without an error.
+    #[tokio::test]
+    async fn a_topic_whose_logs_are_being_created_is_not_unknown() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        let (index_before, before) = shared.metadata.with_index();
+        create(shared, "delete").await;
+        let (index, image) = shared.metadata.with_index();
+        shared.metadata.publish(index_before, before);
+
+        let request = MetadataRequest {
+            topics: Some(vec![MetadataRequestTopic {
+                name: Some("prices".to_owned()),
+                ..MetadataRequestTopic::default()
+            }]),
+            allow_auto_topic_creation: false,
+            ..MetadataRequest::default()
+        };
+        let frame = Bytes::from(encode_request(&request, 12, 0, "test").concat()).slice(4..);
+        let mut peer = Peer {
+            kafka_listener: Some(Arc::from("kafka")),
+            ..Peer::default()
+        };
+        let answer = crate::kafka::dispatch(shared, &mut peer, frame, Instant::now());
+        let Answer::Later(mut answer, _) = answer else {
+            panic!("{answer:?}");
+        };
+        let early = answer.as_mut().now_or_never();
+        shared.metadata.publish(index, image);
+        let answer = match early {
+            Some(answer) => answer,
+            None => answer.await,
+        };
+        let frame = Bytes::from(answer.into_slices().concat()).slice(4..);
+        let (_, response) = read_response::<MetadataRequest>(frame, 12, 100).unwrap();
+        assert_eq!(response.topics[0].error_code, NONE);
+        broker.shutdown().await.unwrap();
     }
 }
