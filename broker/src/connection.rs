@@ -274,6 +274,7 @@ impl Connection<'_> {
                 biased;
                 Some((response, bytes)) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     self.in_flight_bytes -= bytes;
+                    turn_bytes += response.held();
                     if let Err(end) = self.answer(response, bytes) {
                         let _ = self.outbox.write(&self.writer, self.shared);
                         return end;

@@ -159,12 +159,11 @@ async fn find_coordinators(
                 .collect()
         }
         Err(refusal) => {
+            // A message for each key would make the response fifty times as large as the request.
+            let mut message = Some(refusal.message);
             let keys = keys.into_iter();
-            keys.map(|key| {
-                let error = (code(refusal.code), Some(refusal.message.clone()));
-                coordinator(key, Err(error))
-            })
-            .collect()
+            keys.map(|key| coordinator(key, Err((code(refusal.code), message.take()))))
+                .collect()
         }
     };
     if !is_single {

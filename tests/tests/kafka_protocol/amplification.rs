@@ -1,6 +1,9 @@
 //! Small requests that once needed gigabytes, or had very large responses.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use highwater_broker::{EmbeddedBroker, free_loopback_addresses};
+use highwater_kafka::api::encode_request;
 use highwater_kafka::error::codes::INVALID_REQUEST;
 use highwater_kafka::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -9,9 +12,11 @@ use highwater_kafka::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest,
 };
 use highwater_kafka::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use highwater_kafka::messages::find_coordinator::FindCoordinatorRequest;
 use highwater_kafka::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
+use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_kafka::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use highwater_tests::broker_process::BrokerProcess;
 use highwater_tests::kafka_connection::KafkaConnection;
@@ -98,5 +103,55 @@ async fn repeated_entries_do_not_multiply_the_work() {
         client.ask(&change, 1).responses[0].error_code,
         INVALID_REQUEST
     );
+    broker.shutdown().await.unwrap();
+}
+
+/// Regression: only responses that were ready at once counted for a turn, so a few KB of requests held the thread for seconds.
+#[test]
+fn large_responses_end_the_turn_of_their_connection() {
+    const REQUESTS: usize = 600;
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_loopback_addresses(1).unwrap()[0];
+    let listeners = format!("kafka.listeners={address}");
+    let broker = BrokerProcess::start(dir.path(), &[&listeners, "network.threads=1"]);
+    RawClient::hello(broker.address()).create_topic_with(TOPIC, 1500, &[]);
+    let [mut greedy, mut modest] = [(); 2].map(|()| KafkaConnection::open(address));
+    let metadata = |topics| MetadataRequest {
+        topics,
+        ..MetadataRequest::default()
+    };
+    let frame = encode_request(&metadata(None), 12, 1, "test").concat();
+    let answered = AtomicUsize::new(0);
+    let mut turns = 0;
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| {
+            greedy.write(&frame.repeat(REQUESTS));
+            for _ in 0..REQUESTS {
+                greedy.frame().unwrap();
+                answered.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        let mut seen = 0;
+        while !reader.is_finished() {
+            modest.ask(&metadata(Some(Vec::new())), 12);
+            let before = std::mem::replace(&mut seen, answered.load(Ordering::Relaxed));
+            turns += usize::from(seen > before);
+        }
+    });
+    // A response has 39 KB, and a turn 1 MiB.
+    assert!(turns >= 8, "{turns} turns");
+}
+
+#[tokio::test]
+async fn too_many_coordinators_are_refused_without_a_message_for_each() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let request = FindCoordinatorRequest {
+        coordinator_keys: vec![String::new(); 10_000],
+        ..FindCoordinatorRequest::default()
+    };
+    let response = KafkaConnection::open(broker.kafka_address()).ask(&request, 4);
+    let refused = response.coordinators.iter();
+    assert!(refused.clone().all(|one| one.error_code == INVALID_REQUEST));
+    assert_eq!(refused.filter(|one| one.error_message.is_some()).count(), 1);
     broker.shutdown().await.unwrap();
 }
