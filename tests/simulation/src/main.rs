@@ -109,20 +109,19 @@ fn report(outcome: &Outcome, is_short: bool) {
 /// Enables the mutant with this name. Returns whether there is one.
 #[cfg(feature = "mutants")]
 fn break_rule(name: &str) -> bool {
+    use highwater_coordination::groups::mutant as groups;
     use highwater_coordination::mutant as coordination;
+    use highwater_coordination::transactions::mutant as transactions;
     use highwater_replica::mutant as replica;
     use highwater_storage::mutant as storage;
-    let decision = coordination::Mutant::ALL
-        .into_iter()
-        .find(|mutant| format!("{mutant:?}") == name);
-    let of_replica = replica::Mutant::ALL
-        .into_iter()
-        .find(|mutant| format!("{mutant:?}") == name);
-    let of_storage = storage::Mutant::ALL
-        .into_iter()
-        .find(|mutant| format!("{mutant:?}") == name);
-    coordination::switch_on(decision);
-    replica::switch_on(of_replica);
-    storage::switch_on(of_storage);
-    decision.is_some() || of_replica.is_some() || of_storage.is_some()
+    fn among<M: Copy + std::fmt::Debug>(name: &str, all: &[M], switch_on: fn(Option<M>)) -> bool {
+        let found = all.iter().find(|mutant| format!("{mutant:?}") == name);
+        switch_on(found.copied());
+        found.is_some()
+    }
+    among(name, &coordination::Mutant::ALL, coordination::switch_on)
+        || among(name, &groups::Mutant::ALL, groups::switch_on)
+        || among(name, &transactions::Mutant::ALL, transactions::switch_on)
+        || among(name, &replica::Mutant::ALL, replica::switch_on)
+        || among(name, &storage::Mutant::ALL, storage::switch_on)
 }

@@ -168,6 +168,8 @@ pub enum Focus {
     Transactions,
     /// Many transactions with the first protocol, with late messages, while their coordinators are cut off now and then.
     OlderTransactions,
+    /// Producers that share transactional ids, and whose responses get lost.
+    Rivals,
     /// Replicas that are taken away from brokers that are down, and given back.
     Exiles,
 }
@@ -291,6 +293,20 @@ impl Plan {
                     sync_ms: 3 + dice.below(10),
                     metadata_ms: 5,
                     cut_every: [0, 200, 600][dice.below(3) as usize],
+                    down_ms: 300,
+                    ..Faults::default()
+                };
+            }
+            Focus::Rivals => {
+                plan.coordinated = Coordinated::Transactions;
+                plan.coordinated_clients = 6;
+                plan.older_clients = 0;
+                plan.faulty_ms = 6000;
+                plan.faults = Faults {
+                    loss: 50,
+                    delay_ms: 2,
+                    sync_ms: 2,
+                    metadata_ms: 5,
                     down_ms: 300,
                     ..Faults::default()
                 };

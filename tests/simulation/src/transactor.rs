@@ -566,6 +566,9 @@ impl Cluster {
                     && let Some(deed) = before
                 {
                     self.oracle.on_ended(&id, deed, result, is_replaced);
+                    if is_replaced && (next.producer_id, next.epoch) != deed.0 {
+                        self.oracle.on_next_identity(&id, next);
+                    }
                     let Some((offset, keys)) = open.offsets else {
                         return false;
                     };

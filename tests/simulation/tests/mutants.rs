@@ -96,6 +96,12 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
         };
         unnoticed.extend(survivor(mutant, replica::switch_on, focus));
     }
+    // Markers are a response of their coordinator: with this mutant, they are sent before the decision is committed.
+    unnoticed.extend(survivor(
+        ReplicaMutant::AnsweredBeforeWatermark,
+        replica::switch_on,
+        Some(Focus::Transactions),
+    ));
     for (mutant, focus) in OF_STORAGE {
         unnoticed.extend(survivor(mutant, storage::switch_on, focus));
     }
@@ -103,11 +109,11 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
         unnoticed.extend(survivor(mutant, groups::switch_on, None));
     }
     for mutant in OF_TRANSACTIONS {
-        unnoticed.extend(survivor(
-            mutant,
-            transactions::switch_on,
-            Some(Focus::Transactions),
-        ));
+        let focus = match mutant {
+            TransactionMutant::ResultOutlivesProducer => Focus::Rivals,
+            _ => Focus::Transactions,
+        };
+        unnoticed.extend(survivor(mutant, transactions::switch_on, Some(focus)));
     }
     assert!(
         unnoticed.is_empty(),

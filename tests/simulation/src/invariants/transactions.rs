@@ -278,6 +278,14 @@ impl Oracle {
         *newest = identity.max(*newest);
     }
 
+    /// A producer got another identity at the end of a transaction. It must not be that of a producer that has replaced it.
+    pub(crate) fn on_next_identity(&mut self, id: &str, next: Identity) {
+        if self.decisions.newest.get(id) >= Some(&next) {
+            let what = format!("{id}: a replaced producer goes on as {next:?}");
+            self.broken_by_transaction("X5", what);
+        }
+    }
+
     /// Whether another producer has started with the id of this one.
     pub(crate) fn is_replaced(&self, id: &str, identity: Identity) -> bool {
         self.decisions.newest.get(id) > Some(&identity)
