@@ -72,6 +72,7 @@ pub(crate) use self::reply::Reply;
 use self::reply::Sender;
 pub(crate) use self::response::Response;
 pub(crate) use self::write_markers::write as write_markers;
+use crate::caller::Caller;
 use crate::kafka;
 use crate::shared::Shared;
 
@@ -107,6 +108,10 @@ pub(crate) struct Peer {
     pub(crate) remote: Option<SocketAddr>,
     /// The connection exceeds the limits: only another broker is accepted.
     pub(crate) is_beyond_limits: bool,
+    /// What the other end has proved about itself.
+    pub(crate) caller: Arc<Caller>,
+    /// The connection uses TLS.
+    pub(crate) is_encrypted: bool,
     /// Set by Hello.
     pub(crate) client: Option<Client>,
     /// Every fetch that new records wake holds a clone. Notified when other connections need the memory of these
@@ -143,6 +148,8 @@ impl Peer {
         Self {
             local: self.local,
             remote: self.remote,
+            caller: Arc::clone(&self.caller),
+            is_encrypted: self.is_encrypted,
             client: self.client.clone(),
             disk_turn: Arc::clone(&self.disk_turn),
             transactions: self.transactions,

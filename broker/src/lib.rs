@@ -28,6 +28,7 @@ mod admin;
 mod admin_backend;
 mod admission;
 mod api;
+mod caller;
 mod clock;
 mod cluster_client;
 mod cluster_tasks;

@@ -19,6 +19,8 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use thiserror::Error;
 
+use crate::security_image::SecurityImage;
+
 /// The cluster's state. Cheap to clone, because clones share the topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterImage {
@@ -31,6 +33,7 @@ pub struct ClusterImage {
     removed: BTreeSet<NodeId>,
     producer_id_next: ProducerId,
     deleted: Arc<DeletedTopics>,
+    security: SecurityImage,
 }
 
 impl Default for ClusterImage {
@@ -44,6 +47,7 @@ impl Default for ClusterImage {
             removed: BTreeSet::new(),
             producer_id_next: ProducerId::ZERO,
             deleted: Arc::default(),
+            security: SecurityImage::default(),
         }
     }
 }
@@ -268,6 +272,12 @@ impl ClusterImage {
     #[must_use]
     pub fn metadata_version(&self) -> MetadataVersion {
         self.metadata_version
+    }
+
+    /// Who is known, and who may do what.
+    #[must_use]
+    pub fn security(&self) -> &SecurityImage {
+        &self.security
     }
 
     /// The first producer id that has not been allocated.

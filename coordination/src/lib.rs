@@ -5,6 +5,7 @@
 //! clock, no async and no randomness, so that every decision can be tested alone and replayed.
 //!
 //! - [`cluster_image`] the state that results from the metadata log; changes only by applying a record
+//! - [`security_image`] its part about users and what they may do
 //! - [`controller`] commands in, records and a reply out
 //! - [`active_controller`] what the controller decides unasked: sessions, fencing, healing, balancing
 //! - [`partition_change`] the rules of in-sync replicas, eligible replicas and elections
@@ -55,5 +56,6 @@ pub mod quorum_members;
 pub mod reassignment;
 mod replica_sizes;
 pub mod safe_mode;
+pub mod security_image;
 pub mod shard;
 pub mod transactions;

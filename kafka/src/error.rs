@@ -37,7 +37,11 @@ pub mod codes {
     pub const UNKNOWN_MEMBER_ID: i16 = 25;
     pub const INVALID_SESSION_TIMEOUT: i16 = 26;
     pub const REBALANCE_IN_PROGRESS: i16 = 27;
+    pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+    pub const GROUP_AUTHORIZATION_FAILED: i16 = 30;
+    pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
     pub const INVALID_TIMESTAMP: i16 = 32;
+    pub const ILLEGAL_SASL_STATE: i16 = 34;
     pub const UNSUPPORTED_VERSION: i16 = 35;
     pub const TOPIC_ALREADY_EXISTS: i16 = 36;
     pub const INVALID_PARTITIONS: i16 = 37;
@@ -53,7 +57,9 @@ pub mod codes {
     pub const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
     pub const CONCURRENT_TRANSACTIONS: i16 = 51;
     pub const TRANSACTION_COORDINATOR_FENCED: i16 = 52;
+    pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
     pub const KAFKA_STORAGE_ERROR: i16 = 56;
+    pub const SASL_AUTHENTICATION_FAILED: i16 = 58;
     pub const NON_EMPTY_GROUP: i16 = 68;
     pub const GROUP_ID_NOT_FOUND: i16 = 69;
     pub const FENCED_LEADER_EPOCH: i16 = 74;
@@ -68,6 +74,7 @@ pub mod codes {
     pub const GROUP_SUBSCRIBED_TO_TOPIC: i16 = 86;
     pub const INVALID_RECORD: i16 = 87;
     pub const UNSTABLE_OFFSET_COMMIT: i16 = 88;
+    pub const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
     pub const PRODUCER_FENCED: i16 = 90;
     pub const UNKNOWN_TOPIC_ID: i16 = 100;
     pub const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
@@ -87,8 +94,8 @@ pub const FETCH: [i16; 12] = [
     OFFSET_OUT_OF_RANGE,
     UNKNOWN_TOPIC_OR_PARTITION,
     NOT_LEADER_OR_FOLLOWER,
-    9,  // REPLICA_NOT_AVAILABLE
-    29, // TOPIC_AUTHORIZATION_FAILED
+    9, // REPLICA_NOT_AVAILABLE
+    TOPIC_AUTHORIZATION_FAILED,
     KAFKA_STORAGE_ERROR,
     FENCED_LEADER_EPOCH,
     UNKNOWN_LEADER_EPOCH,
@@ -208,7 +215,8 @@ const fn in_fetch(error: ErrorCode, version: i16) -> i16 {
         | ErrorCode::NotLeader
         | ErrorCode::FencedLeaderEpoch
         | ErrorCode::UnknownLeaderEpoch
-        | ErrorCode::OffsetNotAvailable => general(error),
+        | ErrorCode::OffsetNotAvailable
+        | ErrorCode::NotAuthorized => general(error),
         error if is_transient(error) => NOT_LEADER_OR_FOLLOWER,
         _ => UNKNOWN_SERVER_ERROR,
     }
@@ -367,6 +375,11 @@ const fn general(error: ErrorCode) -> i16 {
         ErrorCode::ConcurrentTransactions => CONCURRENT_TRANSACTIONS,
         ErrorCode::TransactionNotFound => TRANSACTIONAL_ID_NOT_FOUND,
         ErrorCode::TransactionAbortable => TRANSACTION_ABORTABLE,
+
+        ErrorCode::AuthenticationRequired => ILLEGAL_SASL_STATE,
+        ErrorCode::AuthenticationFailed => SASL_AUTHENTICATION_FAILED,
+        ErrorCode::NotAuthorized => TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode::QuotaExceeded => THROTTLING_QUOTA_EXCEEDED,
 
         // Errors between brokers, bugs, and codes of newer builds.
         _ => UNKNOWN_SERVER_ERROR,

@@ -221,6 +221,15 @@ error_codes! {
     TransactionNotFound = 135, Fail;
     /// The transaction can only be aborted.
     TransactionAbortable = 136, Fail;
+
+    /// The client has to log in first.
+    AuthenticationRequired = 150, Fail;
+    /// The credentials are wrong, or have expired.
+    AuthenticationFailed = 151, Fail;
+    /// No rule allows the principal this operation, or a rule denies it.
+    NotAuthorized = 152, Fail;
+    /// A quota is used up; nothing was changed.
+    QuotaExceeded = 153, BackOff;
 }
 
 impl ErrorCode {

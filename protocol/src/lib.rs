@@ -9,6 +9,7 @@
 //! - [`metadata_record`] what the metadata log is made of; [`shard_record`] the format of the records of coordinators,
 //!   [`transaction_record`] those of transactions, [`group_record`] those of groups
 //! - [`partitioner`] which partition a key belongs to; [`internal_topics`] the topics of coordinators
+//! - [`principal`] who is at the other end of a connection
 //! - [`fuzzing`] what must hold of any bytes whatever
 //! - [`mutants`] rules that tests can break
 //!
@@ -36,6 +37,7 @@ pub mod metadata_record;
 pub mod metadata_version;
 pub mod mutants;
 pub mod partitioner;
+pub mod principal;
 pub mod record;
 pub mod record_batch;
 #[cfg(test)]

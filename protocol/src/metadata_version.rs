@@ -43,11 +43,14 @@ pub const APPEND_TIME: MetadataVersion = MetadataVersion::new(2);
 /// would place them itself.
 pub const ASSIGNED_REPLICAS: MetadataVersion = MetadataVersion::new(2);
 
+/// The version that introduces users, tokens, access rules and quotas.
+pub const SECURITY: MetadataVersion = MetadataVersion::new(3);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {
         lowest: MetadataVersion::FIRST,
-        highest: COMPACTION,
+        highest: SECURITY,
     };
 
     /// Whether the build can work with this version.
