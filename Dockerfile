@@ -20,6 +20,7 @@ COPY protocol/Cargo.toml protocol/
 COPY storage/Cargo.toml storage/
 COPY coordination/Cargo.toml coordination/
 COPY config/Cargo.toml config/
+COPY security/Cargo.toml security/
 COPY kafka/Cargo.toml kafka/
 COPY replica/Cargo.toml replica/
 COPY transport/Cargo.toml transport/
@@ -46,6 +47,7 @@ COPY protocol protocol
 COPY storage storage
 COPY coordination coordination
 COPY config config
+COPY security security
 COPY kafka kafka
 COPY replica replica
 COPY transport transport

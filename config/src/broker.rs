@@ -7,6 +7,7 @@ use highwater_protocol::ids::NodeId;
 
 use crate::error::ConfigErrors;
 use crate::relations::FRAME_OVERHEAD_BYTES;
+use crate::security::SecurityConfig;
 use crate::table::{Place, SETTINGS};
 use crate::topic::TopicConfig;
 
@@ -37,6 +38,8 @@ pub struct BrokerConfig {
     pub admin: AdminConfig,
     /// `kafka.*`
     pub kafka: KafkaConfig,
+    /// `security.*`
+    pub security: SecurityConfig,
     /// `log.*`
     pub log: LogConfig,
     /// `network.*`
@@ -295,6 +298,7 @@ impl Default for BrokerConfig {
                 advertised: Vec::new(),
                 creates_topics: Switch::Off,
             },
+            security: SecurityConfig::default(),
             log: LogConfig {
                 level: String::new(),
                 format: LogFormat::Text,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_protocol::ids::NodeId;
 
 use crate::broker::{LogFormat, Switch};
+use crate::security::SecurityMode;
 use crate::setting::Value;
 use crate::topic::{CleanupPolicy, CompressionPolicy, Durability, TimestampPolicy};
 use crate::units::Ratio;
@@ -148,6 +149,7 @@ macro_rules! word_field {
 }
 
 word_field!(Switch { On = "on", Off = "off" });
+word_field!(SecurityMode { Off = "off", Permissive = "permissive", On = "on" });
 word_field!(LogFormat { Text = "text", Json = "json" });
 word_field!(Durability { Synced = "synced", Replicated = "replicated" });
 word_field!(CleanupPolicy {

@@ -30,6 +30,7 @@ mod reference;
 mod reference_tests;
 mod refused;
 mod relations;
+mod security;
 mod setting;
 mod suggest;
 mod table;
@@ -48,6 +49,7 @@ pub use explain::{Explanation, explain};
 pub use load::{Flag, LoadOptions, Loaded, Origins, load, load_text};
 pub use origin::Origin;
 pub use reference::{reference_document, reference_file};
+pub use security::{SecurityConfig, SecurityMode};
 pub use setting::{Choice, Kind, Setting, ValueError};
 pub use table::{SETTINGS, find};
 pub use topic::{

@@ -144,6 +144,7 @@ const RECOMPRESSION: &str =
 
 const LOG_FORMATS: &[Choice] = &[word("text", &[]), word("json", &[])];
 const SWITCH: &[Choice] = &[word("on", &["true"]), word("off", &["false"])];
+const SECURITY_MODES: &[Choice] = &[word("off", &[]), word("permissive", &[]), word("on", &[])];
 const DURABILITIES: &[Choice] = &[word("synced", &[]), word("replicated", &[])];
 const CLEANUP_POLICIES: &[Choice] = &[
     word("delete", &["[delete]"]),
@@ -238,6 +239,9 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "admin.request.timeout" => broker admin.request_timeout, time(100, HOUR), "30s";
     "Time limit for an admin request, from its first byte to its response, and for an idle connection."
+
+    "security.mode" => broker security.mode, Kind::Choice(SECURITY_MODES), "auto", none "auto";
+    "Whether the broker is closed. off: plain text, and everybody who reaches a port may do everything. on: TLS only, and only for those who prove who they are. permissive: both kinds of clients are served on the same ports, for closing a running cluster. With auto it is off."
 
     "log.level" => broker log.level, Kind::LogFilter, "info";
     "Log level: off, error, warn, info, debug or trace, or a list such as info,highwater_storage=debug."

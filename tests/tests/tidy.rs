@@ -88,6 +88,7 @@ fn unsafe_code_is_in_the_mapping_module_alone() {
         "protocol",
         "coordination",
         "config",
+        "security",
         "replica",
         "transport",
         "client",
@@ -136,10 +137,18 @@ fn crates_depend_only_as_the_map_says() {
             ][..],
         ),
         ("highwater-kafka", &["highwater-protocol"][..]),
-        ("highwater-transport", &["highwater-protocol"][..]),
+        ("highwater-security", &["highwater-protocol"][..]),
+        (
+            "highwater-transport",
+            &["highwater-protocol", "highwater-security"][..],
+        ),
         (
             "highwater-client",
-            &["highwater-protocol", "highwater-transport"][..],
+            &[
+                "highwater-protocol",
+                "highwater-security",
+                "highwater-transport",
+            ][..],
         ),
         ("highwater-verify", &["highwater-client"][..]),
         ("highwater-rig", &["highwater-client"][..]),
@@ -153,6 +162,7 @@ fn crates_depend_only_as_the_map_says() {
                 "highwater-replica",
                 "highwater-kafka",
                 "highwater-transport",
+                "highwater-security",
             ][..],
         ),
         (
@@ -166,6 +176,7 @@ fn crates_depend_only_as_the_map_says() {
                 "highwater-protocol",
                 "highwater-verify",
                 "highwater-rig",
+                "highwater-security",
             ][..],
         ),
         (
