@@ -10,6 +10,7 @@
 
 mod abort_hanging;
 mod acknowledgement;
+mod authenticate;
 pub(crate) mod cluster;
 #[cfg(test)]
 mod compacted_topic_tests;
@@ -26,6 +27,7 @@ mod find_coordinator;
 mod gate;
 mod groups;
 mod hello;
+pub(crate) mod identities;
 mod init_producer_id;
 #[cfg(test)]
 mod kafka_fetch_tests;
@@ -74,6 +76,7 @@ pub(crate) use self::response::Response;
 pub(crate) use self::write_markers::write as write_markers;
 use crate::caller::Caller;
 use crate::kafka;
+use crate::login::Login;
 use crate::shared::Shared;
 
 /// How a request is answered.
@@ -114,6 +117,8 @@ pub(crate) struct Peer {
     pub(crate) is_encrypted: bool,
     /// Set by Hello.
     pub(crate) client: Option<Client>,
+    /// Its login, which sets `caller` when it is complete.
+    pub(crate) login: Login,
     /// Every fetch that new records wake holds a clone. Notified when other connections need the memory of these
     /// fetches.
     pub(crate) waiting_fetches: Arc<Notify>,
@@ -274,6 +279,9 @@ pub(crate) fn dispatch(
         correlation,
         received,
     };
+    if let Err(refusal) = gate::check_login(shared, api, peer) {
+        return Answer::Last(sender.refuse(api, shared, &refusal));
+    }
     if let Err(refusal) = gate::check(shared, api, peer.node_id()) {
         return Answer::Now(sender.refuse(api, shared, &refusal));
     }

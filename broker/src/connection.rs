@@ -32,6 +32,7 @@ use self::outbox::Outbox;
 use crate::admission::{Budget, FREE_BYTES, FREE_RESPONSE_BYTES, Reservation, Waiter};
 use crate::api::{self, Answer, Peer, Response};
 use crate::kafka;
+use crate::login;
 use crate::pace::{Direction, Pace};
 use crate::shared::Shared;
 use crate::slots::Slot;
@@ -78,6 +79,8 @@ enum End {
     Frame(FrameError),
     Refused,
     HandshakeTimeout,
+    /// The password of its login was changed, or its token has expired.
+    LoginEnded,
     IdleTimeout,
     /// The client sends a frame, or reads its responses, too slowly.
     TooSlow,
@@ -140,15 +143,12 @@ pub(crate) async fn serve(
         receiving: Pace::new(Direction::Receiving),
         half_closed: None,
         is_closing: false,
+        is_admitted: false,
         reader,
         writer,
         shared: &shared,
     };
-    if connection.peer.kafka_listener.is_some() {
-        // There is no handshake: the first request can be a large one.
-        let frame_bytes_max = shared.config.network.frame_bytes_max;
-        connection.inbox.accept(frame_bytes_max);
-    }
+    connection.admit();
     let end = connection.run().await;
     let (client, version) = match &connection.peer.client {
         Some(client) => (client.name.as_str(), client.version.as_str()),
@@ -218,6 +218,8 @@ struct Connection<'a> {
     half_closed: Option<Instant>,
     /// The last response is being sent; nothing more is read.
     is_closing: bool,
+    /// The client has said Hello if its protocol has that, and has logged in if it must.
+    is_admitted: bool,
 }
 
 impl Connection<'_> {
@@ -258,6 +260,9 @@ impl Connection<'_> {
             if turn_bytes >= TURN_BYTES {
                 turn_bytes = 0;
                 // With a client that never pauses, the branches below are never reached.
+                if let Some(end) = self.check_login() {
+                    return end;
+                }
                 if draining_since.is_none() && shared.draining.is_cancelled() {
                     draining_since = Some(Instant::now());
                     tick.as_mut()
@@ -274,6 +279,10 @@ impl Connection<'_> {
                 biased;
                 Some((response, bytes)) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     self.in_flight_bytes -= bytes;
+                    if let Some(caller) = self.peer.login.settle() {
+                        self.peer.caller = caller;
+                        self.admit();
+                    }
                     if let Err(end) = self.answer(response, bytes) {
                         let _ = self.outbox.write(&self.writer, self.shared);
                         return end;
@@ -371,9 +380,9 @@ impl Connection<'_> {
                 && self.peer.kafka_listener.is_none()
                 && let Some(client) = &self.peer.client
             {
-                self.inbox
-                    .accept(self.shared.config.network.frame_bytes_max);
-                if client.node_id.is_some() {
+                let is_broker = client.node_id.is_some();
+                self.admit();
+                if is_broker && self.is_admitted {
                     if let Some(pending) = self.slot.pending() {
                         pending.keep();
                     }
@@ -386,6 +395,34 @@ impl Connection<'_> {
         }
         self.inbox.after_frames(&self.budget);
         Ok(is_exhausted)
+    }
+
+    /// Sets the size limit of frames for what is known of the client. Kafka's protocol has no Hello: where no login is
+    /// required, the first request can be a large one.
+    fn admit(&mut self) {
+        if login::is_required(self.shared, &self.peer) {
+            self.inbox.accept(login::FRAME_BYTES_MAX);
+        } else if self.peer.client.is_some() || self.peer.kafka_listener.is_some() {
+            self.is_admitted = true;
+            let frame_bytes_max = self.shared.config.network.frame_bytes_max;
+            self.inbox.accept(frame_bytes_max);
+        }
+    }
+
+    /// Ends a connection whose client has not introduced itself in time, or whose login is over. Requests in flight get the
+    /// time until the next call: one of them may be the change of the password.
+    fn check_login(&mut self) -> Option<End> {
+        if (self.peer.client.is_none() || !self.is_admitted)
+            && self.opened.elapsed() >= self.shared.config.network.handshake_timeout
+        {
+            return Some(End::HandshakeTimeout);
+        }
+        if !self.peer.login.has_ended(self.shared) {
+            return None;
+        }
+        let is_idle = self.in_flight.is_empty() && self.outbox.is_empty();
+        let was_closing = std::mem::replace(&mut self.is_closing, true);
+        (is_idle || was_closing).then_some(End::LoginEnded)
     }
 
     /// The next request, if it may begin. The requests of a Kafka client have effects in their order, so each one waits for
@@ -450,6 +487,7 @@ impl Connection<'_> {
     fn may_read(&self) -> bool {
         let network = &self.shared.config.network;
         !self.is_closing
+            && !self.peer.login.is_pending()
             && self.half_closed.is_none()
             && (self.postponed.is_none() || self.in_flight.is_empty())
             && self.shortage.is_none()
@@ -459,11 +497,11 @@ impl Connection<'_> {
     }
 
     fn on_tick(&mut self) -> Option<End> {
+        if let Some(end) = self.check_login() {
+            return Some(end);
+        }
         let network = &self.shared.config.network;
         let quiet = self.last_heard.elapsed();
-        if self.peer.client.is_none() && self.opened.elapsed() >= network.handshake_timeout {
-            return Some(End::HandshakeTimeout);
-        }
         if self.in_flight.is_empty() && self.outbox.is_empty() && quiet >= network.idle_timeout {
             return Some(End::IdleTimeout);
         }

@@ -12,6 +12,7 @@
 mod brokers;
 mod creation_rate;
 mod description;
+mod identities;
 mod internal_topics;
 mod partitions;
 mod topics;
@@ -102,6 +103,7 @@ pub(crate) struct ControllerSettings {
     pub(crate) coordinators: highwater_config::CoordinatorConfig,
     /// Maximum size of a frame between brokers.
     pub(crate) frame_bytes_max: u32,
+    pub(crate) first_user_password_file: Option<std::path::PathBuf>,
 }
 
 impl ControllerSettings {

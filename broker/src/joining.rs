@@ -31,6 +31,7 @@ use crate::formation::Newcomer;
 use crate::identity::{Identity, Stage};
 use crate::lease::Lease;
 use crate::life::{BrokerEpochCell, Heartbeats};
+use crate::login::Logins;
 use crate::machine::{Limits, Machine};
 use crate::metadata::Metadata;
 use crate::metrics::Metrics;
@@ -193,6 +194,7 @@ impl Joining {
                 healing: config.healing.clone(),
                 coordinators: config.coordinators.clone(),
                 frame_bytes_max: config.network.frame_bytes_max,
+                first_user_password_file: config.login.first_user_password_file.clone(),
             },
             runtime.clone(),
         );
@@ -221,6 +223,7 @@ impl Joining {
             cluster_id: identity.cluster_id,
             node_id: identity.node_id,
             directory: engine.dir_id(),
+            logins: Logins::new(&config),
             incarnation,
             broker_epoch,
             listeners,

@@ -29,8 +29,10 @@ mod offsets;
 mod partitions;
 mod produce;
 mod producers;
+mod sasl;
 mod topics;
 mod transactions;
+mod users;
 mod versions;
 
 use std::sync::Arc;
@@ -91,6 +93,9 @@ pub(crate) fn dispatch(
     frame: Bytes,
     received: Instant,
 ) -> Answer {
+    if let Some(handshake) = peer.login.handshake.filter(|handshake| handshake.is_bare) {
+        return sasl::bare(shared, peer, handshake.mechanism, &frame);
+    }
     let Ok((start, rest)) = read_start(frame) else {
         return CLOSE;
     };
@@ -121,6 +126,9 @@ pub(crate) fn dispatch(
         }
         return CLOSE;
     };
+    if !sasl::allows(shared, peer, api) {
+        return CLOSE;
+    }
     let (client, body) = match read_client(api, start.version, rest, REQUEST_ELEMENTS_MAX) {
         Ok(read) => read,
         Err(error) => {

@@ -8,6 +8,7 @@ mod compaction;
 mod coordinators;
 mod histogram;
 mod kafka;
+mod logins;
 mod process;
 mod replication;
 mod scrape;
@@ -32,6 +33,7 @@ pub(crate) use self::compaction::CompactionCounters;
 pub(crate) use self::coordinators::CoordinatorMetrics;
 use self::histogram::DurationHistogram;
 use self::kafka::KafkaMetrics;
+use self::logins::LoginCounters;
 pub(crate) use self::replication::ReplicationCounters;
 pub(crate) use self::scrape::{
     ClusterScrape, CompactionScrape, ControllerScrape, CoordinatorScrape, DurationBuckets,
@@ -61,6 +63,7 @@ pub(crate) struct Metrics {
     coordinators: Arc<CoordinatorMetrics>,
     kafka: Arc<KafkaMetrics>,
     compaction: CompactionCounters,
+    logins: LoginCounters,
 }
 
 impl Metrics {
@@ -73,6 +76,7 @@ impl Metrics {
         let kafka = Arc::new(KafkaMetrics::new());
         registry.register_collector(Box::new(Arc::clone(&kafka)));
         let compaction = CompactionCounters::new(&mut registry);
+        let logins = LoginCounters::new(&mut registry);
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "The broker's version", build);
 
@@ -132,6 +136,7 @@ impl Metrics {
             coordinators,
             kafka,
             compaction,
+            logins,
         }
     }
 
@@ -148,6 +153,11 @@ impl Metrics {
     /// The metrics of clients with Kafka's protocol.
     pub(crate) fn kafka(&self) -> &KafkaMetrics {
         &self.kafka
+    }
+
+    /// The counters of logins.
+    pub(crate) fn logins(&self) -> &LoginCounters {
+        &self.logins
     }
 
     /// The counters of compaction.

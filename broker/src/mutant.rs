@@ -3,6 +3,12 @@
 highwater_protocol::mutants! {
     /// Messages of other quorum nodes reach openraft without validation, and invalid ones stop it.
     PeersBelieved,
+    /// A closed broker serves clients that have not logged in.
+    LoginNotRequired,
+    /// A connection outlives the password or the token with which it has logged in.
+    LoginNeverEnds,
+    /// An address may guess passwords as fast as it can connect.
+    GuessesNotLimited,
     /// A compacted topic accepts records without a key, which stay for ever.
     KeylessAccepted,
     /// A connection that says Hello as one broker may send requests in the name of another. A

@@ -188,6 +188,7 @@ impl Peers {
         let dialer = Dialer {
             name: "broker".into(),
             node_id: None,
+            credentials: None,
             cluster_id: None,
             connect_timeout: timeout,
             frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
@@ -303,6 +304,7 @@ impl Peers {
 
 fn dialer(me: NodeId, cluster: ClusterId, frame_bytes_max: u32) -> Dialer {
     Dialer {
+        credentials: None,
         name: format!("broker {me}").into(),
         node_id: Some(me),
         cluster_id: Some(cluster),

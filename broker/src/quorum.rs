@@ -69,6 +69,7 @@ use followers::Followers;
 use incoming::{InvalidMessage, Known};
 use leadership::{Watcher, in_contact};
 use log_store::LogStore;
+pub use log_store::RAFT_TOPIC;
 pub(crate) use log_store::{is_raft, raft_log_options, raft_partition};
 use network::Network;
 use proposals::Doubts;

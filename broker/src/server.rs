@@ -51,6 +51,7 @@ use crate::joining;
 use crate::kafka;
 use crate::life::Wish;
 use crate::listener;
+use crate::login;
 use crate::metrics::Metrics;
 use crate::network_thread::NetworkThread;
 use crate::readiness::{Phase, Readiness};
@@ -102,6 +103,9 @@ pub enum StartError {
     /// The cluster rejects this broker.
     #[error("the cluster rejected this broker: {0}")]
     Register(String),
+    /// The cluster has never had a user, and the password of the first one cannot be read.
+    #[error("security.first.user.password.file: {0}")]
+    FirstUser(String),
     /// Other brokers could not reach this one.
     #[error(
         "cluster.seeds is set and listen is {listen}, to which other brokers cannot connect; \
@@ -442,11 +446,13 @@ impl Control {
             admin,
         });
         control.cluster.join_cluster(&shared).await?;
+        login::first_user::wait(&shared).await?;
         let coordinators = CoordinatorTasks::start(&shared).map_err(StartError::Thread)?;
         control.coordinators = Some(coordinators);
         control.chores = vec![
             tokio::spawn(housekeeping::run(Arc::clone(&shared))),
             tokio::spawn(scrubber::run(Arc::clone(&shared))),
+            tokio::spawn(login::provider::keep_keys(Arc::clone(&shared))),
         ];
         shared.readiness.set(Phase::Serving);
         log_limits(&shared);

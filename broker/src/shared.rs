@@ -34,6 +34,7 @@ use crate::foreign::ForeignPeers;
 use crate::identity::Identity;
 use crate::lease::Lease;
 use crate::life::{BrokerEpochCell, Heartbeats};
+use crate::login::Logins;
 use crate::machine::Limits;
 use crate::metadata::Metadata;
 use crate::metrics::Metrics;
@@ -71,6 +72,7 @@ pub(crate) struct Shared {
     /// Fetch sessions of the followers.
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) disk_turns: DiskTurns,
+    pub(crate) logins: Logins,
     pub(crate) lease: Arc<Lease>,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) metrics: Arc<Metrics>,

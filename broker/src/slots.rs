@@ -132,7 +132,7 @@ impl Drop for Slot {
 
 /// The address for which a connection counts. With IPv6 that is the network of 64 bits: a single machine can use
 /// all of its addresses.
-fn origin(address: IpAddr) -> IpAddr {
+pub(crate) fn origin(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
             let network = u128::from(address) >> 64 << 64;

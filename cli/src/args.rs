@@ -22,8 +22,10 @@ use crate::node::NodeArgs;
 use crate::partition::PartitionArgs;
 use crate::produce::ProduceArgs;
 use crate::quorum::QuorumArgs;
+use crate::token::TokenArgs;
 use crate::topic::TopicArgs;
 use crate::txn::TxnArgs;
+use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 
 const EXAMPLES: &str = "\
@@ -73,6 +75,10 @@ pub(crate) enum Verb {
     Group(GroupArgs),
     /// Show transactions, and abort them
     Txn(TxnArgs),
+    /// Create, list, change and delete users
+    User(UserArgs),
+    /// Create, list and revoke tokens for the admin endpoint
+    Token(TokenArgs),
     /// Show the cluster: brokers, health, metadata quorum
     Cluster(ClusterArgs),
     /// Show, drain and remove single brokers
@@ -111,6 +117,8 @@ impl Verb {
             Self::Import(args) => args.output.json(),
             Self::Group(args) => args.output.json(),
             Self::Txn(args) => args.output.json(),
+            Self::User(args) => args.output.json(),
+            Self::Token(args) => args.output.json(),
             Self::Cluster(args) => args.output.json(),
             Self::Node(args) => args.output.json(),
             Self::Partition(args) => args.output.json(),
@@ -144,6 +152,8 @@ pub(crate) struct ConnectArgs {
     /// Time limit for a response, such as 500ms, 10s or 2m
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration, global = true)]
     pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) login: crate::login::LoginArgs,
 }
 
 /// Arguments for the output.

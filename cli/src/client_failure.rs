@@ -29,7 +29,10 @@ impl From<ConnectError> for Failure {
             ConnectError::InvalidAddress { .. } | ConnectError::NoSeeds => failure
                 .exit(Exit::Usage)
                 .hint("an address is HOST:PORT, such as -b 127.0.0.1:7171"),
-            ConnectError::AuthenticationNeeded { .. } => failure.exit(Exit::Denied),
+            ConnectError::AuthenticationNeeded { .. } => failure
+                .exit(Exit::Denied)
+                .hint("name a user with --user and --password-file"),
+            ConnectError::Login { .. } => failure.exit(Exit::Denied),
             ConnectError::Refused { code, .. } => failure.of_broker(*code),
             _ => failure,
         }
@@ -261,6 +264,11 @@ fn meaning(code: ErrorCode) -> (Exit, Option<&'static str>) {
             Exit::NotFound,
             Some("`highwater txn list` lists all transactional ids"),
         ),
+        ErrorCode::IdentityNotFound => (
+            Exit::NotFound,
+            Some("`highwater user list` and `highwater token list` show the names"),
+        ),
+        ErrorCode::AuthenticationFailed | ErrorCode::AuthenticationRequired => (Exit::Denied, None),
         ErrorCode::GroupNotEmpty => (
             Exit::Error,
             Some("`highwater group describe NAME --members` shows which clients to stop"),

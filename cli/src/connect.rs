@@ -36,7 +36,9 @@ impl Session {
 
 /// Connects to the first broker that responds.
 pub(crate) async fn connect(args: &ConnectArgs) -> Result<Client, Failure> {
-    let connecting = Client::builder()
+    let connecting = args
+        .login
+        .apply(Client::builder())?
         .seeds(&args.bootstrap)
         .client_name("highwater-cli")
         .request_timeout(args.timeout)

@@ -3,6 +3,7 @@
 mod coordinator_record;
 mod dump;
 mod findings;
+mod metadata_entry;
 mod segment_files;
 mod segment_reader;
 mod verify;

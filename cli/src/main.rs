@@ -31,6 +31,7 @@ mod health;
 mod import;
 mod interrupt;
 mod log;
+mod login;
 mod moment;
 mod node;
 mod output;
@@ -40,8 +41,10 @@ mod produce;
 mod progress;
 mod quorum;
 mod replicas;
+mod token;
 mod topic;
 mod txn;
+mod user;
 mod verify;
 
 use std::process::ExitCode;
@@ -89,6 +92,8 @@ fn run(verb: Verb) -> Outcome {
         Verb::Import(args) => block_on(import::run(&args)),
         Verb::Group(args) => block_on(group::run(&args)),
         Verb::Txn(args) => block_on(txn::run(&args)),
+        Verb::User(args) => block_on(user::run(&args)),
+        Verb::Token(args) => block_on(token::run(&args)),
         Verb::Cluster(args) => block_on(cluster::run(&args)),
         Verb::Node(args) => block_on(node::run(&args)),
         Verb::Partition(args) => block_on(partition::run(&args)),

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod groups;
+mod identities;
 mod offsets;
 mod topics;
 mod transactions;
@@ -21,6 +22,7 @@ pub use highwater_protocol::messages::{
     RaiseMetadataVersionResponse,
 };
 pub use highwater_protocol::transaction_record::TransactionState;
+pub use identities::UserChange;
 pub use transactions::{
     OpenTransaction, OpenTransactions, TransactionDescription, TransactionList,
 };

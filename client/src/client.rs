@@ -9,7 +9,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId, TopicName};
 use highwater_protocol::limits::FRAME_BYTES_MAX_LIMIT;
 use highwater_protocol::messages::{BrokerEndpoint, MetadataRequest, MetadataResponse};
-use highwater_transport::Dialer;
+use highwater_transport::{Credentials, Dialer};
 use tokio::time::Instant;
 
 use crate::admin::Admin;
@@ -63,6 +63,7 @@ impl fmt::Debug for Client {
 pub struct ClientBuilder {
     seeds: Vec<String>,
     client_name: String,
+    credentials: Option<Credentials>,
     connect_timeout: Duration,
     request_timeout: Duration,
     backoff: Backoff,
@@ -73,6 +74,7 @@ impl Default for ClientBuilder {
     fn default() -> Self {
         Self {
             seeds: Vec::new(),
+            credentials: None,
             client_name: "highwater-client".to_owned(),
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(30),
@@ -102,6 +104,12 @@ impl ClientBuilder {
     /// Name of this client in the brokers' logs. Default: `highwater-client`.
     pub fn client_name(mut self, name: impl Into<String>) -> Self {
         self.client_name = name.into();
+        self
+    }
+
+    /// What every connection logs in with. Default: none.
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = Some(credentials);
         self
     }
 
@@ -155,6 +163,7 @@ impl ClientBuilder {
             let dialer = Dialer {
                 name: self.client_name.into(),
                 node_id: None,
+                credentials: self.credentials,
                 cluster_id: self.cluster,
                 connect_timeout: self.connect_timeout,
                 frame_bytes_max: FRAME_BYTES_MAX_LIMIT,

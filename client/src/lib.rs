@@ -116,7 +116,7 @@ pub use admin::{
     MoveReason, NewTopic, OpenTransaction, OpenTransactions, PartitionDescription, PartitionName,
     PartitionOffset, PartitionOutcome, PlannedMove, QuorumDescription, QuorumMember,
     RaiseMetadataVersionResponse, ReplicaMove, TopicDescription, TransactionDescription,
-    TransactionList, TransactionState, TrimmedPartition,
+    TransactionList, TransactionState, TrimmedPartition, UserChange,
 };
 pub use client::{Client, ClientBuilder};
 pub use consumer::{
@@ -144,5 +144,10 @@ pub use highwater_protocol::ids::{
     Timestamp, TopicId, TopicName,
 };
 pub use highwater_protocol::messages::{Acks, Isolation, OffsetSpec};
+pub use highwater_protocol::messages::{
+    PasswordDescription, ScramHash, TokenDescription, UserDescription,
+};
 pub use highwater_protocol::record::{Headers, Record, RecordRef};
 pub use highwater_protocol::transaction_record::TransactionResult;
+pub use highwater_security::Secret;
+pub use highwater_transport::Credentials;

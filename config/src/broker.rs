@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_protocol::ids::NodeId;
 
 use crate::error::ConfigErrors;
+use crate::login::LoginConfig;
 use crate::relations::FRAME_OVERHEAD_BYTES;
 use crate::security::SecurityConfig;
 use crate::table::{Place, SETTINGS};
@@ -34,6 +35,8 @@ pub struct BrokerConfig {
     pub advertised_listen: Option<String>,
     /// `shutdown.timeout`: how long an orderly shutdown may take.
     pub shutdown_timeout: Duration,
+    /// `oidc.*`, and the settings of `security.*` about logins
+    pub login: LoginConfig,
     /// `admin.*`
     pub admin: AdminConfig,
     /// `kafka.*`
@@ -286,6 +289,7 @@ impl Default for BrokerConfig {
             listen: String::new(),
             advertised_listen: None,
             shutdown_timeout: Duration::ZERO,
+            login: LoginConfig::blank(),
             admin: AdminConfig {
                 listen: None,
                 hosts: Vec::new(),

@@ -24,6 +24,7 @@ mod explain;
 mod field;
 mod file;
 mod load;
+mod login;
 mod origin;
 mod reference;
 #[cfg(test)]
@@ -47,6 +48,7 @@ pub use environment::{ENVIRONMENT_PREFIX, variable};
 pub use error::{ConfigErrors, Fault};
 pub use explain::{Explanation, explain};
 pub use load::{Flag, LoadOptions, Loaded, Origins, load, load_text};
+pub use login::{LoginConfig, OidcConfig};
 pub use origin::Origin;
 pub use reference::{reference_document, reference_file};
 pub use security::{SecurityConfig, SecurityMode};

@@ -124,6 +124,7 @@ fn section_of(setting: &Setting) -> &'static str {
         Some("log") => "Logging",
         Some("security" | "tls") => "Security",
         Some("network") => "Network",
+        Some("oidc") => "Identity provider",
         Some("storage" | "compaction") => "Storage",
         Some("num" | "default") => "New topics",
         Some("replica" | "replication") => "Replication",

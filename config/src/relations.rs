@@ -52,6 +52,7 @@ pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
     let network = &config.network;
     let frame_max = u64::from(network.frame_bytes_max);
     topic(&config.topic_defaults, network.frame_bytes_max, faults);
+    config.login.check(faults);
     let mut relation = |keys, problem| faults.push(Fault::Relation { keys, problem });
 
     if network.connection_in_flight_bytes_max < frame_max {

@@ -240,6 +240,33 @@ pub static SETTINGS: &[Setting] = settings! {
     "admin.request.timeout" => broker admin.request_timeout, time(100, HOUR), "30s";
     "Time limit for an admin request, from its first byte to its response, and for an idle connection."
 
+    "oidc.issuer" => broker login.oidc.issuer, Kind::Text, "none", none "none";
+    "The identity provider whose tokens clients may log in with (OAUTHBEARER, only over TLS), exactly as the claim iss has it."
+
+    "oidc.audience" => broker login.oidc.audience, Kind::Text, "none", none "none";
+    "The name of this cluster at the provider. The claim aud of a token must contain it."
+
+    "oidc.keys.url" => broker login.oidc.keys_url, Kind::Text, "none", none "none";
+    "The HTTPS address of the provider's keys, its jwks_uri. They are read every five minutes, and at most once a minute for a token with an unknown key. While that fails, the last good keys stay in force."
+
+    "oidc.keys.file" => broker login.oidc.keys_file, Kind::Path, "none", none "none";
+    "A file with the provider's keys as a JSON Web Key Set, instead of `oidc.keys.url`. It is read every ten seconds."
+
+    "oidc.trust.file" => broker login.oidc.trust_file, Kind::Path, "/etc/ssl/certs/ca-certificates.crt";
+    "The certificate authorities that may vouch for `oidc.keys.url`, in PEM."
+
+    "oidc.principal.claim" => broker login.oidc.principal_claim, Kind::Text, "sub";
+    "The claim of a token with the name of the user. Users must not be able to choose its value at the provider."
+
+    "oidc.groups.claim" => broker login.oidc.groups_claim, Kind::Text, "none", none "none";
+    "The claim of a token with the groups of the user, which rules name as Group:NAME."
+
+    "security.first.user.password.file" => broker login.first_user_password_file, Kind::Path, "none", none "none";
+    "A file with the password of the administrator admin, whom the controller creates if the cluster has never had a user. Set it on all brokers. Afterwards the file is not read, and can be deleted."
+
+    "security.plain" => broker login.plain, Kind::Choice(SWITCH), "off";
+    "Whether clients may log in with PLAIN, which sends the password itself. It is only offered over TLS. SCRAM is always offered."
+
     "security.mode" => broker security.mode, Kind::Choice(SECURITY_MODES), "auto", none "auto";
     "Whether the broker is closed. off: plain text, and everybody who reaches a port may do everything. on: TLS only, and only for those who prove who they are. permissive: both kinds of clients are served on the same ports, for closing a running cluster. With auto it is off."
 

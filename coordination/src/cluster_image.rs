@@ -6,6 +6,8 @@
 //! that: records of an earlier incarnation of a broker, of a removed node or of an earlier state of a
 //! partition are ignored.
 
+mod error;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -17,8 +19,8 @@ use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{BrokerEndpoint, ConfigEntry, Listener};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
-use thiserror::Error;
 
+pub use self::error::ApplyError;
 use crate::security_image::SecurityImage;
 
 /// The cluster's state. Cheap to clone, because clones share the topics.
@@ -212,53 +214,6 @@ fn clients_among(listeners: &[Listener]) -> Option<&Listener> {
     listeners
         .iter()
         .find(|listener| listener.name == Listener::CLIENTS)
-}
-
-/// Why a record does not fit the image: the metadata log is damaged or from a newer version.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum ApplyError {
-    /// A record about a topic that was never created.
-    #[error("metadata record about unknown topic {id}")]
-    UnknownTopic {
-        /// The topic's id.
-        id: TopicId,
-    },
-    /// A record about a partition that the topic does not have.
-    #[error("metadata record about unknown partition {partition} of topic {topic}")]
-    UnknownPartition {
-        /// The topic.
-        topic: TopicName,
-        /// The partition.
-        partition: PartitionId,
-    },
-    /// A record about a node that never joined, or was removed.
-    #[error("metadata record about unknown node {node_id}")]
-    UnknownNode {
-        /// The node.
-        node_id: NodeId,
-    },
-    /// A broker that clients cannot connect to.
-    #[error("metadata record about node {node_id} without a listener for clients")]
-    NoListener {
-        /// The node.
-        node_id: NodeId,
-    },
-    /// Two existing topics with the same name.
-    #[error("metadata record creates topic {name} a second time under another id")]
-    NameTaken {
-        /// The name.
-        name: TopicName,
-    },
-    /// Fewer partitions than before, or more than there may be.
-    #[error("metadata record gives topic {topic} {total} partitions; it has {now}")]
-    Partitions {
-        /// The topic.
-        topic: TopicName,
-        /// Current number of partitions.
-        now: usize,
-        /// Number of partitions in the record.
-        total: u32,
-    },
 }
 
 impl ClusterImage {
@@ -516,6 +471,13 @@ impl ClusterImage {
                 (topic.replicas, topic.isr_min) = (*replicas, *isr_min);
                 Ok(())
             }
+            MetadataRecord::UserChanged { .. }
+            | MetadataRecord::UserDeleted { .. }
+            | MetadataRecord::TokenChanged { .. }
+            | MetadataRecord::LoginSecretChosen { .. } => {
+                self.security.apply_identity(record);
+                Ok(())
+            }
             MetadataRecord::MetadataVersionRaised { version } => {
                 self.metadata_version = self.metadata_version.max(*version);
                 Ok(())
@@ -581,6 +543,7 @@ impl ClusterImage {
             .chain(removed)
             .chain(brokers)
             .chain(topics)
+            .chain(self.security.identities().records())
             .collect()
     }
 

@@ -9,6 +9,7 @@
 //! - [`nodes`] membership in the cluster: its creation, joining, draining, removing
 //! - [`brokers`] the lifecycle of a broker: registration, heartbeats, fencing, shutdown
 //! - [`metadata_version`] newer formats for the cluster
+//! - [`identities`] users and tokens
 //! - [`isr`] proposals of leaders
 //! - [`election`] elections on request
 //! - [`moves`] moves of replicas
@@ -22,6 +23,7 @@ use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage
 
 pub mod brokers;
 pub mod election;
+pub mod identities;
 pub mod internal_topics;
 pub mod isr;
 mod listeners;

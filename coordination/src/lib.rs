@@ -40,6 +40,7 @@ pub mod controller;
 mod failure_domains;
 pub mod groups;
 pub mod healing;
+pub mod identities;
 pub mod image_changes;
 mod leader_spread;
 pub mod lease;

@@ -1,5 +1,33 @@
 //! The part of the cluster's state that says who is known and who may do what.
 
+use std::sync::Arc;
+
+use highwater_protocol::metadata_record::MetadataRecord;
+
+use crate::identities::Identities;
+
 /// Users, tokens and rules. Cheap to clone: every table is shared between clones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SecurityImage {}
+pub struct SecurityImage {
+    identities: Arc<Identities>,
+}
+
+impl SecurityImage {
+    /// The users and tokens.
+    #[must_use]
+    pub fn identities(&self) -> &Identities {
+        &self.identities
+    }
+
+    /// Whether the user of this name, without `User:`, may do everything.
+    #[must_use]
+    pub fn is_administrator(&self, name: &str) -> bool {
+        let user = self.identities.user(name);
+        user.is_some_and(|user| user.administrator)
+    }
+
+    /// Applies a record about users or tokens.
+    pub(crate) fn apply_identity(&mut self, record: &MetadataRecord) {
+        Arc::make_mut(&mut self.identities).apply(record);
+    }
+}

@@ -41,6 +41,7 @@ pub mod codes {
     pub const GROUP_AUTHORIZATION_FAILED: i16 = 30;
     pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
     pub const INVALID_TIMESTAMP: i16 = 32;
+    pub const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
     pub const ILLEGAL_SASL_STATE: i16 = 34;
     pub const UNSUPPORTED_VERSION: i16 = 35;
     pub const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -76,6 +77,9 @@ pub mod codes {
     pub const UNSTABLE_OFFSET_COMMIT: i16 = 88;
     pub const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
     pub const PRODUCER_FENCED: i16 = 90;
+    pub const RESOURCE_NOT_FOUND: i16 = 91;
+    pub const DUPLICATE_RESOURCE: i16 = 92;
+    pub const UNACCEPTABLE_CREDENTIAL: i16 = 93;
     pub const UNKNOWN_TOPIC_ID: i16 = 100;
     pub const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
     pub const FENCED_MEMBER_EPOCH: i16 = 110;
@@ -133,6 +137,12 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         | ApiKey::ListPartitionReassignments => match error {
             // librdkafka reports NOT_CONTROLLER to the application.
             ErrorCode::NotLeader => REQUEST_TIMED_OUT,
+            error => general(error),
+        },
+        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => general(error),
+        ApiKey::DescribeUserScramCredentials | ApiKey::AlterUserScramCredentials => match error {
+            ErrorCode::InvalidRequest => UNACCEPTABLE_CREDENTIAL,
+            ErrorCode::NotAuthorized => CLUSTER_AUTHORIZATION_FAILED,
             error => general(error),
         },
         ApiKey::InitProducerId
@@ -380,6 +390,8 @@ const fn general(error: ErrorCode) -> i16 {
         ErrorCode::AuthenticationFailed => SASL_AUTHENTICATION_FAILED,
         ErrorCode::NotAuthorized => TOPIC_AUTHORIZATION_FAILED,
         ErrorCode::QuotaExceeded => THROTTLING_QUOTA_EXCEEDED,
+        ErrorCode::IdentityNotFound => RESOURCE_NOT_FOUND,
+        ErrorCode::IdentityExists => DUPLICATE_RESOURCE,
 
         // Errors between brokers, bugs, and codes of newer builds.
         _ => UNKNOWN_SERVER_ERROR,

@@ -227,6 +227,9 @@ apis! {
     /// Get a producer id, for idempotent retries.
     InitProducerId = 12, versions 1..=1, InitProducerIdRequest => InitProducerIdResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
+    /// One step of a login.
+    Authenticate = 13, versions 1..=1, AuthenticateRequest => AuthenticateResponse,
+        asked by Clients, answered by AnyBroker, repeat Never, needs Hello;
     /// Find the ends of leader epochs.
     EndOfEpoch = 14, versions 1..=1, EndOfEpochRequest => EndOfEpochResponse,
         asked by Clients, answered by Leader, repeat Freely, needs Recovery;
@@ -346,4 +349,23 @@ apis! {
     /// Allow the cluster to use newer formats, which excludes older builds.
     RaiseMetadataVersion = 67, versions 1..=1, RaiseMetadataVersionRequest => RaiseMetadataVersionResponse,
         asked by Clients, answered by Controller, repeat Harmless, needs Hello;
+
+    /// Create a user, or change one.
+    AlterUser = 70, versions 1..=1, AlterUserRequest => AlterUserResponse,
+        asked by Clients, answered by Controller, repeat Harmless, needs Recovery;
+    /// Delete a user.
+    DeleteUser = 71, versions 1..=1, DeleteUserRequest => DeleteUserResponse,
+        asked by Clients, answered by Controller, repeat Never, needs Recovery;
+    /// List users.
+    DescribeUsers = 72, versions 1..=1, DescribeUsersRequest => DescribeUsersResponse,
+        asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
+    /// Create a token for the admin endpoint.
+    CreateToken = 73, versions 1..=1, CreateTokenRequest => CreateTokenResponse,
+        asked by Clients, answered by Controller, repeat Harmless, needs Recovery;
+    /// Revoke a token.
+    RevokeToken = 74, versions 1..=1, RevokeTokenRequest => RevokeTokenResponse,
+        asked by Clients, answered by Controller, repeat Never, needs Recovery;
+    /// List tokens.
+    DescribeTokens = 75, versions 1..=1, DescribeTokensRequest => DescribeTokensResponse,
+        asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
 }

@@ -230,6 +230,10 @@ error_codes! {
     NotAuthorized = 152, Fail;
     /// A quota is used up; nothing was changed.
     QuotaExceeded = 153, BackOff;
+    /// No user or token has this name.
+    IdentityNotFound = 158, Fail;
+    /// A user or token with this name exists.
+    IdentityExists = 159, Fail;
 }
 
 impl ErrorCode {

@@ -32,6 +32,7 @@ pub mod group_record;
 pub mod ids;
 pub mod internal_topics;
 pub mod limits;
+pub mod masked;
 pub mod messages;
 pub mod metadata_record;
 pub mod metadata_version;

@@ -33,3 +33,12 @@ const _: () = assert!(FRAME_BYTES_MAX_DEFAULT <= FRAME_BYTES_MAX_LIMIT);
 const _: () = assert!(PRODUCER_BATCH_BYTES_DEFAULT < BATCH_BYTES_MAX_DEFAULT);
 const _: () = assert!(BATCH_BYTES_MAX_DEFAULT < FRAME_BYTES_MAX_DEFAULT);
 const _: () = assert!(BATCH_BYTES_MAX_LIMIT < FRAME_BYTES_MAX_LIMIT);
+
+/// Longest name of a user or a token, in bytes.
+pub const USER_NAME_BYTES_MAX: usize = 256;
+
+/// Iterations of PBKDF2 for a password. RFC 7677 demands the lowest; the highest bounds what a login with PLAIN costs a broker.
+pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=65_536;
+
+/// Size of the salt of a password, in bytes.
+pub const SCRAM_SALT_BYTES: std::ops::RangeInclusive<usize> = 8..=256;

@@ -18,9 +18,10 @@ use thiserror::Error;
 use crate::codec::{ApiVersion, DecodeError, Decoder, Encoder, Wire, wire_struct};
 use crate::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataVersion, NodeId,
-    PartitionId, ProducerId, StartNumber, TopicId, TopicName,
+    PartitionId, ProducerId, StartNumber, Timestamp, TopicId, TopicName,
 };
-use crate::messages::{ConfigChange, ConfigEntry, Listener};
+use crate::masked::Masked;
+use crate::messages::{ConfigChange, ConfigEntry, Listener, PasswordKeys};
 use crate::metadata_version::MetadataVersions;
 
 /// Why bytes are not a metadata record that this build can apply.
@@ -323,6 +324,36 @@ metadata_records! { MetadataRecord
         replicas: u16,
         /// The new `min.insync.replicas`.
         isr_min: u16,
+    }
+    /// A user was created or changed. The record contains the complete state.
+    UserChanged = 16, since [3] {
+        /// The name, without `User:`.
+        name: String,
+        /// Whether the user may do everything.
+        administrator: bool,
+        /// At most one for each hash function.
+        passwords: Vec<PasswordKeys>,
+    }
+    /// A user was deleted, and its tokens were revoked.
+    UserDeleted = 17, since [3] {
+        /// The name, without `User:`.
+        name: String,
+    }
+    /// A token of the admin endpoint was created or revoked.
+    TokenChanged = 18, since [3] {
+        /// The name of the token.
+        name: String,
+        /// The user as whom the bearer acts.
+        user: String,
+        /// SHA-256 of the token; none: it is revoked.
+        digest: Option<Masked>,
+        /// The end of its validity; none: until it is revoked.
+        expires: Option<Timestamp>,
+    }
+    /// The cluster gets its first user.
+    LoginSecretChosen = 19, since [3] {
+        /// Random bytes, from which all brokers make the same salts for users that do not exist.
+        secret: Masked,
     }
 }
 

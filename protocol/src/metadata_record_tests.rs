@@ -91,6 +91,23 @@ fn sample(kind: u16, s: &mut Source) -> MetadataRecord {
             replicas: Sample::sample(s),
             isr_min: Sample::sample(s),
         },
+        16 => MetadataRecord::UserChanged {
+            name: Sample::sample(s),
+            administrator: Sample::sample(s),
+            passwords: Sample::sample(s),
+        },
+        17 => MetadataRecord::UserDeleted {
+            name: Sample::sample(s),
+        },
+        18 => MetadataRecord::TokenChanged {
+            name: Sample::sample(s),
+            user: Sample::sample(s),
+            digest: Sample::sample(s),
+            expires: Sample::sample(s),
+        },
+        19 => MetadataRecord::LoginSecretChosen {
+            secret: Sample::sample(s),
+        },
         other => panic!("no sample for kind {other}"),
     }
 }

@@ -7,9 +7,18 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::ids::NodeId;
+use crate::limits::USER_NAME_BYTES_MAX;
 
 /// The name that stands for clients that have not logged in. No user has it.
 pub const ANONYMOUS: &str = "ANONYMOUS";
+
+/// Whether a user may have this name. It must be safe to print, and must not stand for other clients in a rule.
+#[must_use]
+pub fn is_user_name(name: &str) -> bool {
+    (1..=USER_NAME_BYTES_MAX).contains(&name.len())
+        && !name.contains(char::is_control)
+        && !matches!(name, ANONYMOUS | "*")
+}
 
 /// An identity, written as Kafka writes it: `User:ANONYMOUS`, `User:alice`, `Node:3`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,6 +3,12 @@
 //! `ring` is the only provider. Nothing here uses a socket or a runtime.
 #![forbid(unsafe_code)]
 
+pub mod fuzzing;
+pub mod jwt;
+pub mod random;
+pub mod sasl;
+pub mod scram;
 mod secret;
+pub mod token;
 
 pub use secret::{Secret, SecretFileError};

@@ -219,6 +219,16 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
             "quorum::tests::invalid_messages::invalid_messages_are_rejected_and_the_node_continues",
             "quorum::tests::invalid_messages::a_damaged_snapshot_is_rejected_and_the_node_continues",
         ],
+        BrokerMutant::LoginNotRequired => {
+            &["login::tests::a_closed_broker_answers_a_stranger_nothing_but_hello_and_authenticate"]
+        }
+        BrokerMutant::LoginNeverEnds => &[
+            "login::tests::a_login_ends_with_its_password_and_belongs_to_one_user",
+            "login::tests::a_login_ends_with_its_token_unless_it_is_renewed",
+        ],
+        BrokerMutant::GuessesNotLimited => {
+            &["login::tests::guesses_are_limited_even_if_their_logins_began_together"]
+        }
         BrokerMutant::KeylessAccepted => {
             &["api::compacted_topic_tests::records_without_a_key_are_refused"]
         }

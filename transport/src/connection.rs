@@ -21,6 +21,7 @@ use highwater_protocol::frame::{
 use highwater_protocol::ids::{ClusterId, CorrelationId, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
 
 use crate::dialer::{Dialer, Greeting, Line, OnSilence, malformed};
@@ -102,7 +103,7 @@ impl fmt::Debug for TurnedAway {
 
 /// An open connection. Dropping the last handle closes it.
 pub struct Connection {
-    inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
 }
 
 /// State that handles and tasks share.
@@ -123,6 +124,8 @@ pub(crate) struct Inner {
     pub(crate) silent_since: Mutex<Option<Instant>>,
     pub(crate) silence_max: Duration,
     pub(crate) on_silence: Option<OnSilence>,
+    /// The task that logs in again before the token expires.
+    renewal: Mutex<Option<AbortHandle>>,
     /// Whether this end is a broker. Brokers answer other requests of brokers than of clients.
     pub(crate) is_broker: bool,
 }
@@ -169,6 +172,7 @@ impl Connection {
             silent_since: Mutex::new(None),
             silence_max: dialer.silence_max,
             on_silence: dialer.on_silence.clone(),
+            renewal: Mutex::new(None),
             is_broker: dialer.node_id.is_some(),
         });
         reader::spawn(&inner, line.incoming, line.receiver);
@@ -425,6 +429,16 @@ impl Inner {
         Ok((place, memory.map_err(ended)?))
     }
 
+    /// Ends the task together with the connection.
+    pub(crate) fn keep_renewal(&self, task: AbortHandle) {
+        let mut renewal = self.renewal.lock();
+        if self.pending.is_open() {
+            *renewal = Some(task);
+        } else {
+            task.abort();
+        }
+    }
+
     pub(crate) fn address(&self) -> &Arc<str> {
         &self.greeting.address
     }
@@ -455,6 +469,9 @@ impl Inner {
         let pending = self.pending.close(reason);
         self.places.close();
         self.unwritten_kib.close();
+        if let Some(renewal) = self.renewal.lock().take() {
+            renewal.abort();
+        }
         for entry in pending {
             (entry.completion)(Err(self.lost(reason, true)));
         }

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::connection::{Answer, Connection};
 use crate::error::{ConnectError, RequestError};
+use crate::login::Credentials;
 use crate::receiver::{ReceiveError, Receiver};
 use crate::stream::{Incoming, Outgoing, dial};
 
@@ -31,6 +32,8 @@ pub struct Dialer {
     pub name: Arc<str>,
     /// Node id of this end, if it is a broker.
     pub node_id: Option<NodeId>,
+    /// What this end logs in with.
+    pub credentials: Option<Credentials>,
     /// Brokers of other clusters are rejected.
     pub cluster_id: Option<ClusterId>,
     /// Time limit of one attempt, including Hello.
@@ -138,7 +141,11 @@ impl Dialer {
             other => foreign(other.to_string()),
         })?;
         let greeting = self.greet(address, hello)?;
-        Ok(Connection::start(greeting, line, self))
+        let connection = Connection::start(greeting, line, self);
+        if let Some(credentials) = &self.credentials {
+            credentials.log_in(&connection.inner, false).await?;
+        }
+        Ok(connection)
     }
 
     fn greet(&self, address: &Arc<str>, hello: HelloResponse) -> Result<Greeting, ConnectError> {
@@ -148,7 +155,7 @@ impl Dialer {
         {
             return Err(ConnectError::WrongCluster { address, expected });
         }
-        if !hello.auth_mechanisms.is_empty() {
+        if !hello.auth_mechanisms.is_empty() && self.credentials.is_none() {
             let mechanisms = hello.auth_mechanisms;
             return Err(ConnectError::AuthenticationNeeded {
                 address,

@@ -75,9 +75,18 @@ pub enum ConnectError {
         /// The broker at the address.
         found: NodeId,
     },
-    /// The broker requires authentication that this client does not support.
+    /// The client has given up its login.
+    #[error("cannot log in to {address}: {reason}")]
+    Login {
+        /// Address of the broker.
+        address: Arc<str>,
+        /// The reason.
+        reason: String,
+    },
+    /// The broker requires a login, and this client has no credentials.
     #[error(
-        "{address} requires authentication by one of {mechanisms:?}, which this client does not support"
+        "{address} requires a login ({}) or a certificate, and this client has neither",
+        mechanisms.join(", ")
     )]
     AuthenticationNeeded {
         /// Address of the broker.
@@ -107,6 +116,7 @@ impl ConnectError {
             | Self::InvalidAddress { .. }
             | Self::NotHighwater { .. }
             | Self::WrongCluster { .. }
+            | Self::Login { .. }
             | Self::AuthenticationNeeded { .. } => false,
         }
     }
@@ -129,6 +139,7 @@ impl ConnectError {
             Self::Refused { code, .. } => code.name(),
             Self::WrongCluster { .. } => "WrongCluster",
             Self::WrongNode { .. } => "WrongNode",
+            Self::Login { .. } => "LoginFailed",
             Self::AuthenticationNeeded { .. } => "AuthenticationNeeded",
             Self::UnknownBroker { .. } => "UnknownBroker",
         }

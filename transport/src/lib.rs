@@ -3,6 +3,7 @@
 //! ```text
 //! dialer         address -> stream -> Hello -> Connection; later also TLS and authentication
 //! stream         the byte stream of a connection: the only module that uses sockets
+//! login          SCRAM or a token, before the connection is handed out
 //! connection     sends requests and returns responses; limits the requests in flight
 //!   +- write_queue     requests are written by their senders, in one vectored write
 //!   +- receiver        splits the received bytes into frames
@@ -19,6 +20,7 @@ mod buffers;
 mod connection;
 mod dialer;
 mod error;
+mod login;
 mod pending;
 mod reader;
 mod receiver;
@@ -31,3 +33,4 @@ mod write_queue;
 pub use connection::{Answer, Completion, Connection, TurnedAway, Written};
 pub use dialer::{Dialer, OnSilence, ask};
 pub use error::{ConnectError, RequestError};
+pub use login::Credentials;

@@ -64,6 +64,7 @@ impl Broker {
 
 fn dialer() -> Dialer {
     Dialer {
+        credentials: None,
         name: "test".into(),
         node_id: None,
         cluster_id: None,

@@ -10,8 +10,29 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_replica::refusal::Refusal;
 
+use super::Peer;
+use crate::login;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
+
+/// Whether the state of the client's login allows this API. The connection ends after a refusal.
+pub(super) fn check_login(shared: &Shared, api: ApiKey, peer: &Peer) -> Result<(), Refusal> {
+    let message = match api {
+        ApiKey::Hello | ApiKey::Authenticate => return Ok(()),
+        _ if login::is_required(shared, peer) => {
+            format!("{api} needs a login or a client certificate: security.mode is on")
+        }
+        // The connection only looks at intervals. In between, a thief could undo the change of the password.
+        _ if api.answered_by() == AnsweredBy::Controller && peer.login.has_ended(shared) => {
+            "the password of this connection was changed, or its token has expired".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(Refusal {
+        code: ErrorCode::AuthenticationRequired,
+        message,
+    })
+}
 
 /// Whether this API may be used now by a peer that has said Hello, as the broker `node` or as a
 /// client.

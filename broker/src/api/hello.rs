@@ -5,6 +5,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse};
 
 use super::{Answer, Call, Client, Handle, Peer, Reply};
+use crate::login;
 use crate::shared::Shared;
 
 /// Clients' names and versions are cut to this length, because they are logged.
@@ -67,7 +68,11 @@ fn greet(
         in_flight_bytes_max: u32::try_from(network.connection_in_flight_bytes_max)
             .unwrap_or(u32::MAX),
         in_flight_requests_max: network.connection_in_flight_requests_max,
-        auth_mechanisms: Vec::new(),
+        // Older clients give up at any mechanism, so there are none for those who need not log in.
+        auth_mechanisms: match login::is_required(shared, peer) {
+            true => login::mechanism_names(shared, peer),
+            false => Vec::new(),
+        },
     };
     Answer::Now(reply.ok(shared, response))
 }

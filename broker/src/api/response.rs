@@ -53,6 +53,12 @@ impl Response {
         }
     }
 
+    /// The same response as the last one of its connection.
+    pub(crate) const fn and_close(mut self) -> Self {
+        self.closes = true;
+        self
+    }
+
     /// The response to a request that can be repeated.
     pub(super) fn repeatable(slices: Vec<Bytes>, correlation: CorrelationId) -> Self {
         Self {

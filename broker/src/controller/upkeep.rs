@@ -80,6 +80,7 @@ impl Controller {
             ticked.events.iter().for_each(log);
             next = ticked.next;
         }
+        self.keep_first_user().await;
         self.keep_members().await;
         Ok(())
     }

@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ const RAFT_LOG_NAME: &str = "__metadata";
 const READ_BYTES: usize = 1 << 20;
 
 /// A fixed id that is no valid v4 UUID.
-const RAFT_TOPIC: TopicId = TopicId::from_bytes(*b"highwater-raft\0\0");
+pub const RAFT_TOPIC: TopicId = TopicId::from_bytes(*b"highwater-raft\0\0");
 
 /// The partition with the Raft log of a generation of the quorum. The random part names it: two quorums that were
 /// recovered independently have the same number, and a node may have had a part in both.
@@ -167,6 +168,14 @@ pub(super) struct State {
     pub(super) committed: Option<LogId>,
 }
 
+/// Closes a directory of the metadata to the other users of the machine: it has the keys of passwords. Some file systems have
+/// no modes, which is no reason not to start.
+fn keep_private(dir: &Path) {
+    if let Err(error) = std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700)) {
+        tracing::warn!(dir = %dir.display(), %error, "other users may be able to read the metadata");
+    }
+}
+
 impl LogStore {
     /// Opens the store of node `me` for this generation of the quorum. The log must be open in the
     /// engine; `dir` has the state files. Missing files are detected by comparing them with each
@@ -199,6 +208,8 @@ impl LogStore {
                 return Err(LogStoreError::Lost(what.to_owned()));
             }
         };
+        keep_private(dir);
+        keep_private(log.dir());
         if let Some(purged) = purged {
             finish_purge(&log, purged)?;
         }

@@ -7,6 +7,7 @@
 
 use std::fmt;
 use std::fs::File;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -300,7 +301,8 @@ impl LostQuorum {
         let generation = self.identity.quorum.next(random());
         let image = recovered_image(&self.image, generation)?;
         let dir = raft_dir(&self.data_dir, generation);
-        std::fs::create_dir(&dir)?;
+        // The snapshot has the keys of passwords.
+        std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
         let last = LogId::new(
             // The new log starts with its own terms.
             CommittedLeaderId::new(0, raft_id(me)),

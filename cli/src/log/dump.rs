@@ -10,6 +10,7 @@ use highwater_protocol::record::{BatchRecords, RecordLimits, RecordRef};
 use serde_json::{Map, Value, json};
 
 use super::coordinator_record::{WrittenBy, decode};
+use super::metadata_entry;
 use super::segment_files::{self, failure};
 use super::segment_reader::{Found, FoundBatch, SegmentReader};
 use crate::exit::{Exit, Failure, Outcome};
@@ -19,7 +20,7 @@ use crate::output;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Files are only read. Damaged batches are shown as such; `highwater log verify` looks for everything
-that can be wrong.
+that can be wrong. Records of the metadata log are always decoded, without the keys of passwords.
 
 Examples:
   highwater log dump highwater-data
@@ -48,6 +49,7 @@ pub(super) fn run(args: &DumpArgs, json: bool) -> Outcome {
         json,
         records: args.records || args.decode.is_some(),
         decode: args.decode,
+        is_metadata: false,
         left: args.limit.unwrap_or(u64::MAX),
         damaged: false,
     };
@@ -78,6 +80,8 @@ struct Dump<W: Write> {
     json: bool,
     records: bool,
     decode: Option<WrittenBy>,
+    /// The present file belongs to the metadata log.
+    is_metadata: bool,
     /// Number of batches that may still be printed.
     left: u64,
     damaged: bool,
@@ -94,6 +98,7 @@ impl<W: Write> Dump<W> {
 
     fn file(&mut self, path: &Path) -> Result<(), Trouble> {
         let unreadable = |error: io::Error| Trouble::Input(failure(path, &error));
+        self.is_metadata = metadata_entry::is_in_metadata_log(path);
         let mut reader = SegmentReader::open(path).map_err(unreadable)?;
         if !self.json {
             writeln!(self.out, "{}", path.display())?;
@@ -187,7 +192,10 @@ impl<W: Write> Dump<W> {
                     return self.garbage(path, batch.position, &error.to_string());
                 }
             };
-            let decoded = self.decode.and_then(|by| decode(by, &record));
+            let decoded = match self.is_metadata {
+                true => Some(metadata_entry::describe(record.value.unwrap_or_default())),
+                false => self.decode.and_then(|by| decode(by, &record)),
+            };
             if let Some(mut decoded) = decoded {
                 decoded["offset"] = record.offset.get().into();
                 decoded["timestamp"] = record.timestamp.millis().into();

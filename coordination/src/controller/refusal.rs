@@ -9,6 +9,7 @@ use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICAS_PER_BROKER_M
 use highwater_protocol::metadata_version::UnknownMetadataVersion;
 use thiserror::Error;
 
+use super::identities::IdentityError;
 use super::internal_topics::CHANGEABLE;
 use crate::reassignment::ReassignmentError;
 
@@ -21,6 +22,9 @@ pub enum ControllerError {
     /// The topic name is not valid.
     #[error(transparent)]
     Name(#[from] TopicNameError),
+    /// A user or a token cannot be changed.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
     /// The topic belongs to coordinators.
     #[error(
         "topic {name} is internal: the cluster creates it, and it has the state of consumer groups or transactions"
@@ -391,6 +395,7 @@ impl ControllerError {
             Self::NotActive => ErrorCode::NotController,
             Self::Name(_) | Self::InternalTopic { .. } => ErrorCode::InvalidTopic,
             Self::NotInForce { .. } => ErrorCode::Unsupported,
+            Self::Identity(error) => error.code(),
             Self::Reassignment(error) => error.code(),
             Self::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
             Self::UnknownTopic { .. } | Self::UnknownPartition { .. } => {

@@ -41,7 +41,7 @@ wire_struct! {
         pub in_flight_bytes_max: u32;
         /// Maximum number of requests in flight on one connection.
         pub in_flight_requests_max: u32;
-        /// Supported authentication mechanisms; empty: there is no authentication.
+        /// The mechanisms of Authenticate if the client has to log in; empty if it need not, although it may.
         pub auth_mechanisms: Vec<String>;
     }
 }

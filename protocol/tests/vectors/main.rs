@@ -11,6 +11,7 @@
 mod batches;
 mod cluster_messages;
 mod group_messages;
+mod identity_messages;
 mod messages;
 mod metadata_records;
 mod transaction_messages;

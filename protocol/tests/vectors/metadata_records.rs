@@ -14,7 +14,7 @@ fn check(name: &str, record: &MetadataRecord) {
 }
 
 /// A record that a version of the metadata introduces.
-fn check_since(since: MetadataVersion, name: &str, record: &MetadataRecord) {
+pub(crate) fn check_since(since: MetadataVersion, name: &str, record: &MetadataRecord) {
     let file = vector(&format!("metadata_{name}_v1"));
     assert_eq!(&MetadataRecord::decode(file.clone()).unwrap(), record);
     assert_eq!(record.encode(since), Ok(file), "{name}");

@@ -1,0 +1,31 @@
+//! Authenticate: one step of a login.
+
+use std::sync::Arc;
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::AuthenticateRequest;
+use highwater_protocol::principal::Principal;
+
+use super::{Answer, Call, Handle};
+use crate::login;
+
+impl Handle for AuthenticateRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let (shared, reply) = (Arc::clone(call.shared), call.reply);
+        if matches!(call.peer.caller.principal, Principal::Node(_)) {
+            let message = "a connection with the certificate of a node cannot log in as a user";
+            return Answer::Last(reply.error(&shared, ErrorCode::AuthenticationFailed, message));
+        }
+        let step = match login::choose(&shared, call.peer, &self.mechanism) {
+            Ok(mechanism) => login::step(&shared, call.peer, mechanism, self.bytes),
+            Err(refusal) => return Answer::Last(reply.refuse(&shared, refusal)),
+        };
+        let answer = async move {
+            match step.await {
+                Ok(response) => reply.ok(&shared, response),
+                Err(refusal) => reply.refuse(&shared, refusal).and_close(),
+            }
+        };
+        Answer::Later(Box::pin(answer), call.held)
+    }
+}

@@ -1,0 +1,130 @@
+//! Changes of users and tokens, and the first administrator.
+
+use std::sync::Arc;
+
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::controller::identities::{
+    FIRST_USER, alter_user, create_first_user, create_token, delete_user, lacks_first_user,
+    revoke_token,
+};
+use highwater_protocol::masked::Masked;
+use highwater_protocol::messages::{
+    AlterUserRequest, AlterUserResponse, CreateTokenRequest, CreateTokenResponse,
+    DeleteUserRequest, DeleteUserResponse, RevokeTokenRequest, RevokeTokenResponse,
+};
+use highwater_replica::refusal::Refusal;
+use highwater_security::{random, scram};
+use tracing::{debug, info};
+
+use super::Controller;
+use crate::api::identities::{describe_token, describe_user};
+use crate::controller_client::{ControllerRequest, IsVisible};
+use crate::login::first_user::read_password;
+
+fn new_secret() -> Masked {
+    Masked::new(random::bytes::<32>())
+}
+
+impl Controller {
+    /// Gives a cluster that has never had a user its administrator. A failure is tried again at the next tick; the start of
+    /// the broker reports a file that cannot be read.
+    pub(super) async fn keep_first_user(self: &Arc<Self>) {
+        let file = self.settings.first_user_password_file.as_ref();
+        let Some(file) = file.filter(|_| lacks_first_user(&self.image())) else {
+            return;
+        };
+        let password = match read_password(file.clone()).await {
+            Ok(password) => password,
+            Err(error) => return debug!(error, "the first user is not created yet"),
+        };
+        let Ok(keys) = tokio::task::spawn_blocking(move || scram::new_keys(&password)).await else {
+            return;
+        };
+        let created =
+            self.change(move |now| Ok(create_first_user(now.image, keys, &new_secret())?));
+        match created.await {
+            Ok((true, _)) => info!(user = FIRST_USER, "created the first administrator"),
+            Ok((false, _)) => {}
+            Err(error) => debug!(%error, "the first user is not created yet"),
+        }
+    }
+}
+
+impl ControllerRequest for AlterUserRequest {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Result<AlterUserResponse, Refusal> {
+        let changed = controller.change(move |now| {
+            let decision = alter_user(now.image, &self, &new_secret())?;
+            Ok(decision.map(|user| describe_user(&self.name, &user)))
+        });
+        let (user, _) = changed.await?;
+        Ok(AlterUserResponse { user })
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<AlterUserResponse>> {
+        let set = self.set.clone();
+        Some(Box::new(move |response, image| {
+            let name = &response.user.name;
+            image
+                .security()
+                .identities()
+                .user(name)
+                .is_some_and(|user| {
+                    describe_user(name, user) == response.user
+                        && set.iter().all(|keys| user.passwords.contains(keys))
+                })
+        }))
+    }
+}
+
+impl ControllerRequest for DeleteUserRequest {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Result<DeleteUserResponse, Refusal> {
+        let deleted = controller.change(move |now| Ok(delete_user(now.image, &self.name)?));
+        let (tokens, _) = deleted.await?;
+        let tokens = u32::try_from(tokens).unwrap_or(u32::MAX);
+        Ok(DeleteUserResponse { tokens })
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<DeleteUserResponse>> {
+        let name = self.name.clone();
+        Some(Box::new(move |_, image| {
+            image.security().identities().user(&name).is_none()
+        }))
+    }
+}
+
+impl ControllerRequest for CreateTokenRequest {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Result<CreateTokenResponse, Refusal> {
+        let created = controller.change(move |now| {
+            let decision = create_token(now.image, &self)?;
+            Ok(decision.map(|token| describe_token(&self.name, &token)))
+        });
+        let (token, _) = created.await?;
+        Ok(CreateTokenResponse { token })
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<CreateTokenResponse>> {
+        let digest = self.digest.clone();
+        Some(Box::new(move |_, image| {
+            let identities = image.security().identities();
+            identities.token_by_digest(&digest).is_some()
+        }))
+    }
+}
+
+impl ControllerRequest for RevokeTokenRequest {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Result<RevokeTokenResponse, Refusal> {
+        let revoked = controller.change(move |now| {
+            let decision = revoke_token(now.image, &self.name)?;
+            Ok(decision.map(|token| describe_token(&self.name, &token)))
+        });
+        let (token, _) = revoked.await?;
+        Ok(RevokeTokenResponse { token })
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<RevokeTokenResponse>> {
+        let name = self.name.clone();
+        Some(Box::new(move |_, image| {
+            image.security().identities().token(&name).is_none()
+        }))
+    }
+}

@@ -1,0 +1,118 @@
+//! SaslHandshake and SaslAuthenticate: the logins of `login.rs` in Kafka's two framings.
+//!
+//! After version 0 of the handshake, the messages of the mechanism are frames without a header, and a refusal can only be
+//! the end of the connection. A handshake on a connection that has logged in begins the next login (KIP-368).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_kafka::api::ApiKey;
+use highwater_kafka::error::codes::{ILLEGAL_SASL_STATE, NONE, UNSUPPORTED_SASL_MECHANISM};
+use highwater_kafka::messages::sasl_authenticate::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse,
+};
+use highwater_kafka::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::frame::encode_frame;
+use highwater_protocol::masked::Masked;
+use highwater_security::sasl::Mechanism;
+
+use super::{Call, Translate};
+use crate::api::{Answer, Peer, Response};
+use crate::login::{self, Handshake};
+use crate::shared::Shared;
+
+/// Whether the state of the client's login allows a request. Kafka's protocol has no error for one that it does not allow.
+pub(super) fn allows(shared: &Shared, peer: &Peer, api: ApiKey) -> bool {
+    match api {
+        ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => true,
+        _ if login::is_required(shared, peer) => {
+            if let Some(remote) = peer.remote {
+                let reason = "it has not logged in; it needs security.protocol=SASL_SSL with a user, or a certificate";
+                shared.foreign.note(remote, &reason);
+            }
+            false
+        }
+        // The connection looks at intervals, which costs these two nothing.
+        ApiKey::Produce | ApiKey::Fetch => true,
+        _ => !peer.login.has_ended(shared),
+    }
+}
+
+impl Translate for SaslHandshakeRequest {
+    fn answer(self, call: Call<'_>) -> Answer {
+        let error_code = match login::choose(call.shared, call.peer, &self.mechanism) {
+            Ok(_) if call.peer.login.handshake.is_some() => ILLEGAL_SASL_STATE,
+            Ok(mechanism) => {
+                let is_bare = call.to.version == 0;
+                call.peer.login.handshake = Some(Handshake { mechanism, is_bare });
+                NONE
+            }
+            Err(_) => UNSUPPORTED_SASL_MECHANISM,
+        };
+        let response = SaslHandshakeResponse {
+            error_code,
+            mechanisms: login::mechanism_names(call.shared, call.peer),
+        };
+        let response = call.to.respond::<Self>(call.shared, &response);
+        Answer::Now(match error_code {
+            NONE => response,
+            _ => response.and_close(),
+        })
+    }
+}
+
+impl Translate for SaslAuthenticateRequest {
+    fn answer(self, call: Call<'_>) -> Answer {
+        let (shared, to) = (Arc::clone(call.shared), call.to);
+        let refuse = move |shared: &Shared, error_code, message| {
+            let response = SaslAuthenticateResponse {
+                error_code,
+                error_message: Some(message),
+                ..SaslAuthenticateResponse::default()
+            };
+            to.respond::<Self>(shared, &response).and_close()
+        };
+        let Some(Handshake { mechanism, .. }) = call.peer.login.handshake else {
+            let message = "a login begins with SaslHandshake".to_owned();
+            return Answer::Now(refuse(&shared, ILLEGAL_SASL_STATE, message));
+        };
+        let step = login::step(&shared, call.peer, mechanism, Masked::new(self.auth_bytes));
+        let answer = async move {
+            match step.await {
+                Ok(stepped) => {
+                    let lifetime = stepped.expires_in_ms.unwrap_or(0);
+                    let response = SaslAuthenticateResponse {
+                        error_code: NONE,
+                        error_message: None,
+                        auth_bytes: Bytes::copy_from_slice(stepped.bytes.expose()),
+                        // Java's clients multiply it into nanoseconds.
+                        session_lifetime_ms: i32::try_from(lifetime).unwrap_or(i32::MAX).into(),
+                    };
+                    to.respond::<Self>(&shared, &response)
+                }
+                // Clients give up after any error, and come back after a lost connection.
+                Err(refusal) if refusal.code == ErrorCode::Busy => Response::closing(),
+                Err(refusal) => refuse(&shared, to.code::<Self>(refusal.code), refusal.message),
+            }
+        };
+        Answer::Later(Box::pin(answer), call.held)
+    }
+}
+
+/// Answers a frame that is nothing but a message of the mechanism.
+pub(super) fn bare(
+    shared: &Arc<Shared>,
+    peer: &mut Peer,
+    mechanism: Mechanism,
+    frame: &[u8],
+) -> Answer {
+    let step = login::step(shared, peer, mechanism, Masked::new(frame));
+    let answer = async move {
+        match step.await {
+            Ok(stepped) => Response::new(encode_frame(|out| out.put_raw(stepped.bytes.expose()))),
+            Err(_) => Response::closing(),
+        }
+    };
+    Answer::Later(Box::pin(answer), frame.len())
+}

@@ -1,0 +1,124 @@
+//! Limits the guesses from an address: ten at once, then one a second.
+//!
+//! Accounts are never locked, because strangers could then lock them. For the same reason, a user who has logged in from
+//! an address has an allowance of its own there: a neighbour behind the same gateway cannot use it up with other names.
+
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::slots::origin;
+
+/// Failures that are allowed at once.
+const BURST: u32 = 10;
+
+/// The time after which one failure is forgiven.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum number of entries in each table.
+const ENTRIES_MAX: usize = 10_000;
+
+/// An address, and the hash of a user who has logged in from it.
+type Key = (IpAddr, Option<u64>);
+
+/// The recent failures of logins.
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    names: RandomState,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// When all failures will be forgiven.
+    forgiven: HashMap<Key, Instant>,
+    regulars: HashSet<Key>,
+}
+
+impl Failures {
+    /// Whether a login may be judged now.
+    pub(super) fn allows(&self, address: IpAddr, user: &str, now: Instant) -> bool {
+        let state = self.state.lock();
+        let forgiven = state.forgiven.get(&self.key(&state, address, user));
+        forgiven.is_none_or(|at| *at <= now + INTERVAL * (BURST - 1))
+    }
+
+    pub(super) fn failed(&self, address: IpAddr, user: &str, now: Instant) {
+        let mut state = self.state.lock();
+        let key = self.key(&state, address, user);
+        if state.forgiven.len() >= ENTRIES_MAX {
+            // Whoever has this many addresses gains little if half of them are forgotten.
+            let mut room = 0..ENTRIES_MAX / 2;
+            let forgiven = &mut state.forgiven;
+            forgiven.retain(|_, at| *at > now && room.next().is_some());
+        }
+        let at = state.forgiven.entry(key).or_insert(now);
+        *at = now.max(*at) + INTERVAL;
+    }
+
+    pub(super) fn succeeded(&self, address: IpAddr, user: &str) {
+        let key = (origin(address), Some(self.names.hash_one(user)));
+        let regulars = &mut self.state.lock().regulars;
+        if regulars.len() >= ENTRIES_MAX && !regulars.contains(&key) {
+            regulars.clear();
+        }
+        regulars.insert(key);
+    }
+
+    fn key(&self, state: &State, address: IpAddr, user: &str) -> Key {
+        let own = (origin(address), Some(self.names.hash_one(user)));
+        if state.regulars.contains(&own) {
+            own
+        } else {
+            (own.0, None)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of guesses that are judged at one moment.
+    fn guesses(failures: &Failures, address: &str, user: &str, now: Instant) -> usize {
+        let address = address.parse().unwrap();
+        let judged = (0..100).take_while(|_| failures.allows(address, user, now));
+        judged.map(|_| failures.failed(address, user, now)).count()
+    }
+
+    #[test]
+    fn an_address_has_ten_guesses_at_once_and_then_one_a_second() {
+        let (failures, now) = (Failures::default(), Instant::now());
+        assert_eq!(guesses(&failures, "2001:db8::1", "a", now), 10);
+        assert_eq!(guesses(&failures, "2001:db8::2", "b", now), 0);
+        assert_eq!(guesses(&failures, "2001:db9::1", "a", now), 10);
+        assert_eq!(guesses(&failures, "2001:db8::1", "a", now + INTERVAL), 1);
+        let later = now + INTERVAL * 1000;
+        assert_eq!(guesses(&failures, "2001:db8::1", "a", later), 10);
+    }
+
+    #[test]
+    fn a_neighbour_does_not_keep_out_a_user_who_has_logged_in_before() {
+        let (failures, now) = (Failures::default(), Instant::now());
+        failures.succeeded("10.0.0.1".parse().unwrap(), "alice");
+        assert_eq!(guesses(&failures, "10.0.0.1", "admin", now), 10);
+        failures.succeeded("10.0.0.1".parse().unwrap(), "alice");
+        assert_eq!(guesses(&failures, "10.0.0.1", "admin", now), 0);
+        assert_eq!(guesses(&failures, "10.0.0.1", "alice", now), 10);
+    }
+
+    #[test]
+    fn the_tables_are_bounded() {
+        let (failures, now) = (Failures::default(), Instant::now());
+        for number in 0..3 * ENTRIES_MAX as u32 {
+            let address = IpAddr::from(number.to_be_bytes());
+            failures.failed(address, "a", now);
+            failures.succeeded(address, "b");
+        }
+        let state = failures.state.lock();
+        assert!(state.forgiven.len().max(state.regulars.len()) <= ENTRIES_MAX);
+    }
+}

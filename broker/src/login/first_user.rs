@@ -1,0 +1,40 @@
+//! The first administrator of a cluster. The controller creates it (`controller/identities.rs`); a starting broker waits for
+//! that, so that its first client can log in.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use highwater_coordination::controller::identities::lacks_first_user;
+use highwater_security::Secret;
+use tracing::warn;
+
+use crate::server::StartError;
+use crate::shared::Shared;
+
+/// How long a start waits. A controller that has the setting needs one tick.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Reads the password on a blocking thread.
+pub(crate) async fn read_password(path: PathBuf) -> Result<Secret, String> {
+    match tokio::task::spawn_blocking(move || Secret::read(&path)).await {
+        Ok(read) => read.map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Waits until the cluster has had a user, if this broker is set to give it one. From then on the file is not needed.
+pub(crate) async fn wait(shared: &Shared) -> Result<(), StartError> {
+    let file = shared.config.login.first_user_password_file.as_ref();
+    let Some(file) = file.filter(|_| lacks_first_user(&shared.metadata.image())) else {
+        return Ok(());
+    };
+    let password = read_password(file.clone()).await;
+    password.map_err(StartError::FirstUser)?;
+    let has_user = |image: &_| !lacks_first_user(image);
+    if !shared.metadata.wait_for(has_user, WAIT_MAX).await {
+        warn!(
+            "the cluster has no user yet: the broker that is the controller needs security.first.user.password.file, too"
+        );
+    }
+    Ok(())
+}

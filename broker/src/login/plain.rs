@@ -1,0 +1,77 @@
+//! The passwords of PLAIN. Here the broker derives the keys, which takes milliseconds, and strangers can ask for it. So it is
+//! done on blocking threads, for two logins at a time, and a right password is remembered.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use highwater_protocol::masked::Masked;
+use highwater_protocol::messages::PasswordKeys;
+use highwater_security::scram::{fingerprint, is_password};
+use highwater_security::{Secret, random};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Derivations at the same time. A connection has at most one that waits.
+const DERIVATIONS_MAX: usize = 2;
+
+/// How long a right password is remembered.
+const REMEMBERED_FOR: Duration = Duration::from_secs(5 * 60);
+
+/// Checks passwords.
+#[derive(Debug)]
+pub(super) struct PlainPasswords {
+    turns: Arc<Semaphore>,
+    /// The key of the fingerprints.
+    secret: Masked,
+    /// Only users of the cluster get an entry.
+    right: Mutex<HashMap<String, (Secret, Instant)>>,
+}
+
+/// The right to derive keys.
+pub(super) struct Turn(#[expect(dead_code, reason = "it is held")] Option<OwnedSemaphorePermit>);
+
+impl PlainPasswords {
+    pub(super) fn new() -> Self {
+        Self {
+            turns: Arc::new(Semaphore::new(DERIVATIONS_MAX)),
+            secret: Masked::new(random::bytes::<32>()),
+            right: Mutex::default(),
+        }
+    }
+
+    /// Whether the password has recently been found to fit these keys.
+    pub(super) fn remembers(&self, user: &str, keys: &PasswordKeys, password: &Secret) -> bool {
+        let shown = fingerprint(self.secret.expose(), keys, password);
+        let right = self.right.lock();
+        let entry = right.get(user);
+        entry.is_some_and(|(known, since)| *known == shown && since.elapsed() < REMEMBERED_FOR)
+    }
+
+    /// Waits until keys may be derived.
+    pub(super) async fn turn(&self) -> Turn {
+        // The semaphore is never closed.
+        Turn(Arc::clone(&self.turns).acquire_owned().await.ok())
+    }
+
+    /// Whether the password fits the keys.
+    pub(super) async fn derive(
+        &self,
+        turn: Turn,
+        user: &str,
+        keys: &PasswordKeys,
+        password: Secret,
+    ) -> bool {
+        let shown = fingerprint(self.secret.expose(), keys, &password);
+        let keys = keys.clone();
+        // The thread holds the turn, because it goes on when the client hangs up.
+        let derived = tokio::task::spawn_blocking(move || (is_password(&keys, &password), turn));
+        let Ok((true, _)) = derived.await else {
+            return false;
+        };
+        let mut right = self.right.lock();
+        right.retain(|_, (_, since)| since.elapsed() < REMEMBERED_FOR);
+        right.insert(user.to_owned(), (shown, Instant::now()));
+        true
+    }
+}

@@ -1,0 +1,151 @@
+//! Users, and the tokens of the admin endpoint. Neither a password nor a token is sent: the client derives what the
+//! brokers keep.
+
+use highwater_protocol::ids::Timestamp;
+use highwater_protocol::messages::{
+    AlterUserRequest, CreateTokenRequest, DeleteUserRequest, DescribeTokensRequest,
+    DescribeUsersRequest, RevokeTokenRequest, ScramHash, TokenDescription, UserDescription,
+    UserPresence,
+};
+use highwater_security::{Secret, scram, token};
+
+use super::Admin;
+use crate::error::AdminError;
+
+/// A new user, or what changes for one. Whatever is not named stays as it is.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct UserChange {
+    name: String,
+    administrator: Option<bool>,
+    /// `Some(None)` removes it.
+    password: Option<Option<Secret>>,
+}
+
+impl UserChange {
+    /// The user of this name, without `User:`.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            administrator: None,
+            password: None,
+        }
+    }
+
+    /// Sets the password, for SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. Connections that have logged in with the old one are
+    /// closed.
+    pub fn password(mut self, password: impl Into<Secret>) -> Self {
+        self.password = Some(Some(password.into()));
+        self
+    }
+
+    /// Removes the password. Certificates and tokens of the user stay valid.
+    pub fn no_password(mut self) -> Self {
+        self.password = Some(None);
+        self
+    }
+
+    /// Whether the user may do everything.
+    pub fn administrator(mut self, is_administrator: bool) -> Self {
+        self.administrator = Some(is_administrator);
+        self
+    }
+
+    async fn into_request(self, presence: UserPresence) -> AlterUserRequest {
+        let (set, remove) = match self.password {
+            None => (Vec::new(), Vec::new()),
+            Some(None) => (Vec::new(), ScramHash::ALL.into()),
+            Some(Some(password)) => {
+                let keys = tokio::task::spawn_blocking(move || scram::new_keys(&password)).await;
+                (keys.expect("the runtime of this task runs"), Vec::new())
+            }
+        };
+        AlterUserRequest {
+            name: self.name,
+            presence,
+            administrator: self.administrator,
+            set,
+            remove,
+        }
+    }
+}
+
+impl Admin {
+    /// Creates a user.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `IdentityExists` if the name is taken.
+    pub async fn create_user(&self, user: UserChange) -> Result<UserDescription, AdminError> {
+        let request = user.into_request(UserPresence::Absent).await;
+        Ok(self.ask(&request, |_| None).await?.user)
+    }
+
+    /// Changes a user. Users may change their own password.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `IdentityNotFound`, or `PreconditionFailed` if no administrator would be left.
+    pub async fn alter_user(&self, change: UserChange) -> Result<UserDescription, AdminError> {
+        let request = change.into_request(UserPresence::Present).await;
+        Ok(self.ask(&request, |_| None).await?.user)
+    }
+
+    /// Deletes a user and revokes its tokens. Returns their number.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `IdentityNotFound`, or `PreconditionFailed` for the last administrator.
+    pub async fn delete_user(&self, name: impl Into<String>) -> Result<u32, AdminError> {
+        let request = DeleteUserRequest { name: name.into() };
+        Ok(self.ask(&request, |_| None).await?.tokens)
+    }
+
+    /// All users, by name.
+    ///
+    /// # Errors
+    /// [`AdminError`]
+    pub async fn list_users(&self) -> Result<Vec<UserDescription>, AdminError> {
+        let request = DescribeUsersRequest { names: None };
+        Ok(self.ask(&request, |_| None).await?.users)
+    }
+
+    /// Creates a token with which its bearer uses the admin endpoint as `user`. It cannot be shown again.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `IdentityExists` if the name is taken, `IdentityNotFound` if the user does not exist.
+    pub async fn create_token(
+        &self,
+        name: impl Into<String>,
+        user: impl Into<String>,
+        expires: Option<Timestamp>,
+    ) -> Result<Secret, AdminError> {
+        let token = token::generate();
+        let request = CreateTokenRequest {
+            name: name.into(),
+            user: user.into(),
+            digest: token::digest(token.expose()),
+            expires,
+        };
+        self.ask(&request, |_| None).await?;
+        Ok(token)
+    }
+
+    /// Revokes a token.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `IdentityNotFound`
+    pub async fn revoke_token(
+        &self,
+        name: impl Into<String>,
+    ) -> Result<TokenDescription, AdminError> {
+        let request = RevokeTokenRequest { name: name.into() };
+        Ok(self.ask(&request, |_| None).await?.token)
+    }
+
+    /// All tokens by name, including those that have expired.
+    ///
+    /// # Errors
+    /// [`AdminError`]
+    pub async fn list_tokens(&self) -> Result<Vec<TokenDescription>, AdminError> {
+        let request = DescribeTokensRequest { user: None };
+        Ok(self.ask(&request, |_| None).await?.tokens)
+    }
+}

@@ -1,0 +1,268 @@
+//! Creating, changing and deleting users and tokens. Who may ask for it is not decided here.
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::limits::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES, USER_NAME_BYTES_MAX};
+use highwater_protocol::masked::Masked;
+use highwater_protocol::messages::{
+    AlterUserRequest, CreateTokenRequest, PasswordKeys, ScramHash, UserPresence,
+};
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_version::SECURITY;
+use highwater_protocol::principal::is_user_name;
+use thiserror::Error;
+
+use super::{ControllerError, Decision};
+use crate::cluster_image::ClusterImage;
+use crate::identities::{Identities, Token, User};
+
+/// Maximum number of users, and of tokens. Every broker has them in memory.
+const ENTRIES_MAX: usize = 10_000;
+
+/// The name of the administrator that a cluster gets from `security.first.user.password.file`.
+pub const FIRST_USER: &str = "admin";
+
+/// The reason why a user or a token is not changed.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub enum IdentityError {
+    /// The name is not valid.
+    #[error(
+        "the name of a {0} has 1 to {USER_NAME_BYTES_MAX} bytes and no control characters, and is neither * nor ANONYMOUS"
+    )]
+    Name(&'static str),
+    /// The keys of a password, or the digest of a token, are not valid.
+    #[error("invalid credential: {0}")]
+    Credential(&'static str),
+    /// A user or a token does not exist.
+    #[error("{0} {1} does not exist")]
+    NotFound(&'static str, String),
+    /// A user or a token exists.
+    #[error("{0} {1} already exists")]
+    Exists(&'static str, String),
+    /// Nobody could administer the cluster from another machine afterwards.
+    #[error("user {0} is the last administrator: make another one first")]
+    LastAdministrator(String),
+    /// The table is full.
+    #[error("the cluster has {ENTRIES_MAX} {0}s, which is the limit: delete some first")]
+    TooMany(&'static str),
+}
+
+impl IdentityError {
+    pub(super) const fn code(&self) -> ErrorCode {
+        match self {
+            Self::Name(_) | Self::Credential(_) => ErrorCode::InvalidRequest,
+            Self::NotFound(..) => ErrorCode::IdentityNotFound,
+            Self::Exists(..) => ErrorCode::IdentityExists,
+            Self::LastAdministrator(_) | Self::TooMany(_) => ErrorCode::PreconditionFailed,
+        }
+    }
+}
+
+/// Creates or changes a user, and returns it. `secret` is random; the first user of a cluster stores it.
+///
+/// # Errors
+/// [`ControllerError::Identity`], [`ControllerError::NotInForce`]
+pub fn alter_user(
+    image: &ClusterImage,
+    request: &AlterUserRequest,
+    secret: &Masked,
+) -> Result<Decision<User>, ControllerError> {
+    let name = &request.name;
+    let identities = identities_for(image, "user", name)?;
+    check_passwords(request)?;
+    let before = identities.user(name);
+    let kept = |hash| {
+        before?
+            .password(hash)
+            .filter(|_| !request.remove.contains(&hash))
+    };
+    let password = |hash| {
+        let new = request.set.iter().find(|keys| keys.hash == hash);
+        new.or_else(|| kept(hash)).cloned()
+    };
+    let was_administrator = before.is_some_and(|user| user.administrator);
+    let after = User {
+        administrator: request.administrator.unwrap_or(was_administrator),
+        passwords: ScramHash::ALL.into_iter().filter_map(password).collect(),
+    };
+    // Salts are random, so the same passwords mean that the request is repeated.
+    let is_repeated = before == Some(&after) && request.set == after.passwords;
+    match (request.presence, before) {
+        (UserPresence::Absent, Some(_)) if !is_repeated => {
+            return Err(IdentityError::Exists("user", name.clone()).into());
+        }
+        (UserPresence::Present, None) => {
+            return Err(IdentityError::NotFound("user", name.clone()).into());
+        }
+        (_, None) if identities.users().len() >= ENTRIES_MAX => {
+            return Err(IdentityError::TooMany("user").into());
+        }
+        (_, Some(before)) if *before == after => return Ok(Decision::nothing(after)),
+        _ => {}
+    }
+    if !after.administrator {
+        check_not_last_administrator(identities, name)?;
+    }
+    let first = identities.secret().is_none().then(|| secret.clone());
+    let first = first.map(|secret| MetadataRecord::LoginSecretChosen { secret });
+    Ok(Decision {
+        records: first.into_iter().chain([after.record(name)]).collect(),
+        reply: after,
+    })
+}
+
+/// Whether the cluster can have users and has never had one.
+#[must_use]
+pub fn lacks_first_user(image: &ClusterImage) -> bool {
+    image.metadata_version() >= SECURITY && image.security().identities().secret().is_none()
+}
+
+/// Creates the administrator [`FIRST_USER`] if the cluster [lacks its first user](lacks_first_user), and returns whether it
+/// did. So an administrator that was deleted, or got another password, does not come back with the old one.
+///
+/// # Errors
+/// [`ControllerError::Identity`] if the keys are not valid.
+pub fn create_first_user(
+    image: &ClusterImage,
+    passwords: Vec<PasswordKeys>,
+    secret: &Masked,
+) -> Result<Decision<bool>, ControllerError> {
+    if !lacks_first_user(image) {
+        return Ok(Decision::nothing(false));
+    }
+    let request = AlterUserRequest {
+        name: FIRST_USER.to_owned(),
+        presence: UserPresence::Absent,
+        administrator: Some(true),
+        set: passwords,
+        remove: Vec::new(),
+    };
+    Ok(alter_user(image, &request, secret)?.map(|_| true))
+}
+
+/// Deletes a user. Returns the number of its tokens, which are revoked with it.
+///
+/// # Errors
+/// [`ControllerError::Identity`], [`ControllerError::NotInForce`]
+pub fn delete_user(image: &ClusterImage, name: &str) -> Result<Decision<usize>, ControllerError> {
+    let identities = identities_for(image, "user", name)?;
+    if identities.user(name).is_none() {
+        return Err(IdentityError::NotFound("user", name.to_owned()).into());
+    }
+    check_not_last_administrator(identities, name)?;
+    let tokens = identities.tokens().filter(|(_, one)| *one.user == *name);
+    let name = name.to_owned();
+    Ok(Decision {
+        reply: tokens.count(),
+        records: vec![MetadataRecord::UserDeleted { name }],
+    })
+}
+
+/// Stores a token, and returns it.
+///
+/// # Errors
+/// [`ControllerError::Identity`], [`ControllerError::NotInForce`]
+pub fn create_token(
+    image: &ClusterImage,
+    request: &CreateTokenRequest,
+) -> Result<Decision<Token>, ControllerError> {
+    let name = &request.name;
+    identities_for(image, "user", &request.user)?;
+    let identities = identities_for(image, "token", name)?;
+    let token = Token {
+        user: request.user.as_str().into(),
+        digest: request.digest.clone(),
+        expires: request.expires,
+    };
+    let refusal = match identities.token(name) {
+        Some(same) if *same == token => return Ok(Decision::nothing(token)),
+        Some(_) => IdentityError::Exists("token", name.clone()),
+        None if identities.user(&token.user).is_none() => {
+            IdentityError::NotFound("user", request.user.clone())
+        }
+        None if token.digest.expose().len() != ScramHash::Sha256.key_bytes() => {
+            IdentityError::Credential("the digest of a token has 32 bytes")
+        }
+        None if identities.token_by_digest(&token.digest).is_some() => {
+            IdentityError::Credential("another token has this digest")
+        }
+        None if identities.tokens().len() >= ENTRIES_MAX => IdentityError::TooMany("token"),
+        None => {
+            return Ok(Decision {
+                records: vec![token.record(name)],
+                reply: token,
+            });
+        }
+    };
+    Err(refusal.into())
+}
+
+/// Revokes a token, and returns it.
+///
+/// # Errors
+/// [`ControllerError::Identity`], [`ControllerError::NotInForce`]
+pub fn revoke_token(image: &ClusterImage, name: &str) -> Result<Decision<Token>, ControllerError> {
+    let token = identities_for(image, "token", name)?.token(name);
+    let token = token.ok_or_else(|| IdentityError::NotFound("token", name.to_owned()))?;
+    let revoked = MetadataRecord::TokenChanged {
+        name: name.to_owned(),
+        user: token.user.to_string(),
+        digest: None,
+        expires: token.expires,
+    };
+    Ok(Decision {
+        records: vec![revoked],
+        reply: token.clone(),
+    })
+}
+
+/// The identities, if the cluster can have a user or token of this name.
+fn identities_for<'a>(
+    image: &'a ClusterImage,
+    kind: &'static str,
+    name: &str,
+) -> Result<&'a Identities, ControllerError> {
+    if image.metadata_version() < SECURITY {
+        return Err(ControllerError::NotInForce {
+            what: "users and tokens",
+            since: SECURITY,
+            in_force: image.metadata_version(),
+        });
+    }
+    if !is_user_name(name) {
+        return Err(IdentityError::Name(kind).into());
+    }
+    Ok(image.security().identities())
+}
+
+fn check_passwords(request: &AlterUserRequest) -> Result<(), IdentityError> {
+    for (place, keys) in request.set.iter().enumerate() {
+        let sizes = [&keys.stored_key, &keys.server_key].map(|key| key.expose().len());
+        let is_twice = request.remove.contains(&keys.hash)
+            || request.set[..place].iter().any(|one| one.hash == keys.hash);
+        let reason = if is_twice {
+            "a mechanism is named twice"
+        } else if !SCRAM_ITERATIONS.contains(&keys.iterations) {
+            "a password has 4096 to 65536 iterations"
+        } else if !SCRAM_SALT_BYTES.contains(&keys.salt.expose().len()) {
+            "a salt has 8 to 256 bytes"
+        } else if sizes != [keys.hash.key_bytes(); 2] {
+            "the keys do not have the size of their hash function"
+        } else {
+            continue;
+        };
+        return Err(IdentityError::Credential(reason));
+    }
+    Ok(())
+}
+
+fn check_not_last_administrator(identities: &Identities, name: &str) -> Result<(), IdentityError> {
+    let administrators = identities.users().filter(|(_, user)| user.administrator);
+    if administrators.map(|(name, _)| name).eq([name]) {
+        return Err(IdentityError::LastAdministrator(name.to_owned()));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[path = "identities_tests.rs"]
+mod tests;

@@ -1,0 +1,159 @@
+//! The users and tokens of a cluster.
+//!
+//! Every record has the whole state of its user or token, so applying it twice is harmless.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_protocol::ids::Timestamp;
+use highwater_protocol::masked::Masked;
+use highwater_protocol::messages::{PasswordKeys, ScramHash};
+use highwater_protocol::metadata_record::MetadataRecord;
+
+/// Users and tokens, by name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Identities {
+    secret: Option<Masked>,
+    users: BTreeMap<Arc<str>, Arc<User>>,
+    tokens: BTreeMap<Arc<str>, Arc<Token>>,
+    /// The names of the tokens.
+    by_digest: BTreeMap<Masked, Arc<str>>,
+}
+
+/// A user. One without passwords has a certificate, tokens, or an account at an identity provider.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct User {
+    /// Whether the user may do everything.
+    pub administrator: bool,
+    /// At most one for each hash function, in the order of [`ScramHash::ALL`].
+    pub passwords: Vec<PasswordKeys>,
+}
+
+/// A bearer token of the admin endpoint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Token {
+    /// The user as whom the bearer acts. It exists.
+    pub user: Arc<str>,
+    /// SHA-256 of the token. No other token has it.
+    pub digest: Masked,
+    /// The end of its validity.
+    pub expires: Option<Timestamp>,
+}
+
+impl User {
+    /// The password for a hash function.
+    #[must_use]
+    pub fn password(&self, hash: ScramHash) -> Option<&PasswordKeys> {
+        self.passwords.iter().find(|keys| keys.hash == hash)
+    }
+
+    pub(crate) fn record(&self, name: &str) -> MetadataRecord {
+        MetadataRecord::UserChanged {
+            name: name.to_owned(),
+            administrator: self.administrator,
+            passwords: self.passwords.clone(),
+        }
+    }
+}
+
+impl Token {
+    pub(crate) fn record(&self, name: &str) -> MetadataRecord {
+        MetadataRecord::TokenChanged {
+            name: name.to_owned(),
+            user: self.user.to_string(),
+            digest: Some(self.digest.clone()),
+            expires: self.expires,
+        }
+    }
+}
+
+impl Identities {
+    /// The secret from which the salts of unknown users are made. `None` if the cluster has never had a user.
+    #[must_use]
+    pub fn secret(&self) -> Option<&Masked> {
+        self.secret.as_ref()
+    }
+
+    /// The user of this name.
+    #[must_use]
+    pub fn user(&self, name: &str) -> Option<&User> {
+        self.users.get(name).map(AsRef::as_ref)
+    }
+
+    /// All users, by name.
+    pub fn users(&self) -> impl ExactSizeIterator<Item = (&str, &User)> {
+        self.users.iter().map(|(name, user)| (&**name, &**user))
+    }
+
+    /// The token of this name.
+    #[must_use]
+    pub fn token(&self, name: &str) -> Option<&Token> {
+        self.tokens.get(name).map(AsRef::as_ref)
+    }
+
+    /// The token with this digest, and its name. It may have expired.
+    #[must_use]
+    pub fn token_by_digest(&self, digest: &Masked) -> Option<(&str, &Token)> {
+        let name = self.by_digest.get(digest)?;
+        Some((name, self.token(name)?))
+    }
+
+    /// All tokens, by name.
+    pub fn tokens(&self) -> impl ExactSizeIterator<Item = (&str, &Token)> {
+        self.tokens.iter().map(|(name, token)| (&**name, &**token))
+    }
+
+    /// Applies a record about users or tokens.
+    pub(crate) fn apply(&mut self, record: &MetadataRecord) {
+        match record {
+            MetadataRecord::LoginSecretChosen { secret } => self.secret = Some(secret.clone()),
+            MetadataRecord::UserChanged {
+                name,
+                administrator,
+                passwords,
+            } => {
+                let user = User {
+                    administrator: *administrator,
+                    passwords: passwords.clone(),
+                };
+                self.users.insert(name.as_str().into(), Arc::new(user));
+            }
+            MetadataRecord::UserDeleted { name } => {
+                self.users.remove(name.as_str());
+                self.tokens.retain(|_, token| *token.user != **name);
+                let tokens = &self.tokens;
+                self.by_digest.retain(|_, name| tokens.contains_key(name));
+            }
+            MetadataRecord::TokenChanged {
+                name,
+                user,
+                digest,
+                expires,
+            } => {
+                if let Some(old) = self.tokens.remove(name.as_str()) {
+                    self.by_digest.remove(&old.digest);
+                }
+                if let Some(digest) = digest {
+                    let name: Arc<str> = name.as_str().into();
+                    let token = Token {
+                        user: user.as_str().into(),
+                        digest: digest.clone(),
+                        expires: *expires,
+                    };
+                    self.by_digest.insert(digest.clone(), Arc::clone(&name));
+                    self.tokens.insert(name, Arc::new(token));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Records that rebuild all of it.
+    pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        let secret = self.secret.clone();
+        let secret = secret.map(|secret| MetadataRecord::LoginSecretChosen { secret });
+        let users = self.users().map(|(name, user)| user.record(name));
+        let tokens = self.tokens().map(|(name, token)| token.record(name));
+        secret.into_iter().chain(users).chain(tokens)
+    }
+}

@@ -1,0 +1,152 @@
+//! The tokens of an identity provider: JSON Web Tokens (RFC 7519), signed with one of its published keys.
+//!
+//! The key decides the algorithm, and the token only has to name the same. So `none` and HMAC, with which a token could
+//! choose how it is checked, do not exist here. Nothing of the claims is read before the signature is verified.
+
+mod keys;
+#[cfg(test)]
+mod tests;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use highwater_protocol::ids::Timestamp;
+use serde_json::{Map, Value};
+use thiserror::Error;
+
+pub use self::keys::{KeySet, KeySetError};
+
+/// Size limit of a token.
+const TOKEN_BYTES_MAX: usize = 16 << 10;
+
+/// By how much the clocks of a broker and of the provider may differ.
+pub const CLOCK_SKEW_MS: i64 = 30_000;
+
+/// What a token has to say.
+#[derive(Debug, Clone, Copy)]
+pub struct Expected<'a> {
+    /// `iss`
+    pub issuer: &'a str,
+    /// One of `aud`.
+    pub audience: &'a str,
+    /// The claim with the name of the user.
+    pub principal_claim: &'a str,
+    /// The claim with the groups of the user.
+    pub groups_claim: Option<&'a str>,
+}
+
+/// What a valid token says.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Claims {
+    /// The name of the user.
+    pub user: String,
+    /// The groups of the user.
+    pub groups: Vec<String>,
+    /// `exp`
+    pub expires: Timestamp,
+}
+
+/// The reason why a token is refused. It contains nothing of the token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TokenError {
+    /// It is not a signed JSON Web Token of at most 16 KiB.
+    #[error("the token is not a signed JSON Web Token of at most 16 KiB")]
+    Malformed,
+    /// The provider may have a new key.
+    #[error("the provider has published no key with the id and the algorithm of the token")]
+    UnknownKey,
+    /// It was changed, or signed by somebody else.
+    #[error("the signature of the token is wrong")]
+    Signature,
+    /// It comes from another provider.
+    #[error("iss of the token is not oidc.issuer")]
+    Issuer,
+    /// It is meant for another service.
+    #[error("aud of the token does not contain oidc.audience")]
+    Audience,
+    /// `exp` is over, or missing.
+    #[error("the token has expired, or has no exp")]
+    Expired,
+    /// `nbf` or `iat` is in the future.
+    #[error("the token is not valid yet; compare the clocks of broker and provider")]
+    NotYet,
+    /// It names no user.
+    #[error("the token has no text in the claim oidc.principal.claim")]
+    NoPrincipal,
+}
+
+/// Checks a token.
+///
+/// # Errors
+/// [`TokenError`]
+pub fn verify(
+    token: &str,
+    keys: &KeySet,
+    expected: &Expected<'_>,
+    now: Timestamp,
+) -> Result<Claims, TokenError> {
+    if token.len() > TOKEN_BYTES_MAX {
+        return Err(TokenError::Malformed);
+    }
+    let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
+    let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
+    let header = object(header)?;
+    // `crit` names extensions that must be understood, and none is.
+    let (Some(algorithm), None) = (text(&header, "alg"), header.get("crit")) else {
+        return Err(TokenError::Malformed);
+    };
+    let signature = decode(signature).ok_or(TokenError::Malformed)?;
+    let id = text(&header, "kid");
+    keys.verify(id, algorithm, signed.as_bytes(), &signature)?;
+    check_claims(&object(claims)?, expected, now.millis())
+}
+
+fn check_claims(
+    claims: &Map<String, Value>,
+    expected: &Expected<'_>,
+    now_ms: i64,
+) -> Result<Claims, TokenError> {
+    if text(claims, "iss") != Some(expected.issuer) {
+        return Err(TokenError::Issuer);
+    }
+    if !texts(claims.get("aud")).any(|audience| audience == expected.audience) {
+        return Err(TokenError::Audience);
+    }
+    // The cast saturates.
+    let millis = |name| Some((claims.get(name)?.as_f64()? * 1000.0) as i64);
+    let expires = millis("exp").filter(|end| now_ms.saturating_sub(CLOCK_SKEW_MS) < *end);
+    let expires = expires.ok_or(TokenError::Expired)?;
+    if millis("nbf").max(millis("iat")) > Some(now_ms.saturating_add(CLOCK_SKEW_MS)) {
+        return Err(TokenError::NotYet);
+    }
+    let user = text(claims, expected.principal_claim).ok_or(TokenError::NoPrincipal)?;
+    let groups = expected.groups_claim.and_then(|name| claims.get(name));
+    Ok(Claims {
+        user: user.to_owned(),
+        groups: texts(groups).map(str::to_owned).collect(),
+        expires: Timestamp::from_millis(expires),
+    })
+}
+
+fn decode(part: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(part).ok()
+}
+
+fn object(part: &str) -> Result<Map<String, Value>, TokenError> {
+    let parsed = decode(part).and_then(|json| serde_json::from_slice(&json).ok());
+    parsed.ok_or(TokenError::Malformed)
+}
+
+fn text<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
+    object.get(name)?.as_str()
+}
+
+/// A claim that is a text or a list of texts.
+fn texts(claim: Option<&Value>) -> impl Iterator<Item = &str> {
+    let values = match claim {
+        Some(Value::Array(values)) => values.as_slice(),
+        Some(value) => std::slice::from_ref(value),
+        None => &[],
+    };
+    values.iter().filter_map(Value::as_str)
+}

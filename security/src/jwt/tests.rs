@@ -1,0 +1,108 @@
+//! Tests of tokens. Those in `vectors/` were signed by PyJWT, with keys that were then thrown away.
+
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use serde_json::json;
+
+use super::*;
+
+const NOW: i64 = 1_800_000_000;
+
+const EXPECTED: Expected<'static> = Expected {
+    issuer: "https://idp.example",
+    audience: "highwater",
+    principal_claim: "sub",
+    groups_claim: Some("groups"),
+};
+
+fn encode(bytes: impl AsRef<[u8]>) -> String {
+    URL_SAFE_NO_PAD.encode(bytes)
+}
+
+fn pair(seed: u8) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).unwrap()
+}
+
+fn signed(seed: u8, header: &Value, claims: &Value) -> String {
+    let signed = [header, claims].map(|part| encode(part.to_string()));
+    let signed = signed.join(".");
+    format!("{signed}.{}", encode(pair(seed).sign(signed.as_bytes())))
+}
+
+fn check(token: &str) -> Result<Claims, TokenError> {
+    let key =
+        json!({"kty": "OKP", "crv": "Ed25519", "kid": "k", "x": encode(pair(1).public_key())});
+    let keys = KeySet::parse(json!({"keys": [key]}).to_string().as_bytes()).unwrap();
+    verify(token, &keys, &EXPECTED, Timestamp::from_millis(NOW * 1000))
+}
+
+fn claims() -> Value {
+    json!({"iss": EXPECTED.issuer, "aud": ["other", "highwater"], "sub": "alice", "exp": NOW + 60})
+}
+
+#[test]
+fn tokens_of_another_implementation_are_accepted_unless_they_were_changed() {
+    let keys = KeySet::parse(include_bytes!("../../vectors/jwks.json")).unwrap();
+    let now = Timestamp::from_millis(NOW * 1000);
+    let tokens: Vec<_> = include_str!("../../vectors/tokens.txt").lines().collect();
+    assert_eq!(tokens.len(), 4, "one for each algorithm");
+    for token in tokens {
+        let expected = Claims {
+            user: "alice".to_owned(),
+            groups: vec!["billing".to_owned()],
+            expires: Timestamp::from_millis(4_000_000_000_000),
+        };
+        assert_eq!(verify(token, &keys, &EXPECTED, now), Ok(expected));
+        let mut parts: Vec<_> = token.split('.').map(str::to_owned).collect();
+        parts[1] = encode(claims().to_string());
+        let changed = verify(&parts.join("."), &keys, &EXPECTED, now);
+        assert_eq!(changed, Err(TokenError::Signature));
+    }
+}
+
+#[test]
+fn a_token_cannot_choose_its_algorithm_or_its_key() {
+    let good = json!({"alg": "EdDSA", "kid": "k"});
+    assert!(check(&signed(1, &good, &claims())).is_ok());
+    assert!(check(&signed(1, &json!({"alg": "EdDSA"}), &claims())).is_ok());
+    let foreign = check(&signed(2, &good, &claims()));
+    assert_eq!(foreign, Err(TokenError::Signature));
+    for header in [
+        json!({"alg": "none", "kid": "k"}),
+        json!({"alg": "HS256", "kid": "k"}),
+        json!({"alg": "EdDSA", "kid": "other"}),
+    ] {
+        let token = signed(1, &header, &claims());
+        assert_eq!(check(&token), Err(TokenError::UnknownKey), "{header}");
+        let unsigned = &token[..=token.rfind('.').unwrap()];
+        assert_eq!(check(unsigned), Err(TokenError::UnknownKey), "{header}");
+    }
+    let critical = signed(1, &json!({"alg": "EdDSA", "crit": ["b64"]}), &claims());
+    assert_eq!(check(&critical), Err(TokenError::Malformed));
+    let symmetric = br#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#;
+    assert_eq!(KeySet::parse(symmetric), Err(KeySetError));
+}
+
+#[test]
+fn every_claim_is_checked() {
+    for (name, value, expected) in [
+        ("iss", json!("https://evil"), Err(TokenError::Issuer)),
+        ("iss", Value::Null, Err(TokenError::Issuer)),
+        ("aud", json!("highwater"), Ok(())),
+        ("aud", json!("other"), Err(TokenError::Audience)),
+        ("aud", Value::Null, Err(TokenError::Audience)),
+        ("exp", json!(NOW - 29), Ok(())),
+        ("exp", json!(NOW - 30), Err(TokenError::Expired)),
+        ("exp", Value::Null, Err(TokenError::Expired)),
+        ("exp", json!(1e300), Ok(())),
+        ("nbf", json!(NOW + 30), Ok(())),
+        ("nbf", json!(NOW + 31), Err(TokenError::NotYet)),
+        ("iat", json!(NOW + 31), Err(TokenError::NotYet)),
+        ("sub", json!(7), Err(TokenError::NoPrincipal)),
+        ("x", json!("x".repeat(1 << 20)), Err(TokenError::Malformed)),
+    ] {
+        let mut claims = claims();
+        claims[name] = value;
+        let checked = check(&signed(1, &json!({"alg": "EdDSA"}), &claims));
+        assert_eq!(checked.map(|_| ()), expected, "{name}");
+    }
+}

@@ -1,0 +1,18 @@
+//! Bearer tokens of the admin endpoint. They have 256 random bits, so an unsalted digest gives nothing away.
+
+use highwater_protocol::masked::Masked;
+use ring::digest::SHA256;
+
+use crate::{Secret, random};
+
+/// A new token. Its prefix lets scanners of repositories and logs find it.
+#[must_use]
+pub fn generate() -> Secret {
+    Secret::new(format!("hwt_{}", random::text::<32>()))
+}
+
+/// What brokers keep of a token. Digests need not be compared in constant time: whoever learns one still has no token.
+#[must_use]
+pub fn digest(token: &str) -> Masked {
+    Masked::new(ring::digest::digest(&SHA256, token.as_bytes()))
+}

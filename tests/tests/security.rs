@@ -1,0 +1,7 @@
+//! Encryption, identity and permissions, with brokers in this process. The modules share one binary, because linking is slow.
+#![allow(clippy::unwrap_used)] // In a test, a panic is the report.
+
+#[path = "security/login.rs"]
+mod login;
+#[path = "security/login_kafka.rs"]
+mod login_kafka;
