@@ -242,7 +242,9 @@ fn connections_to_brokers_are_opened_in_one_place() {
             .iter()
             .any(|name| path.starts_with(format!("{name}/src")));
         let is_test = path.to_string_lossy().contains("tests");
-        if is_library && !is_test && text.contains("TcpStream::connect") {
+        // It connects to the identity provider.
+        let is_other = path == Path::new("broker/src/login/https.rs");
+        if is_library && !is_test && !is_other && text.contains("TcpStream::connect") {
             opening.push(path);
         }
     }
