@@ -73,9 +73,10 @@ RUN groupadd --gid 7171 highwater \
     && install -d -o highwater -g highwater -m 0750 /var/lib/highwater
 COPY --from=build /usr/local/bin/highwater /usr/local/bin/
 # In a container the loopback address reaches nobody; what is published on the host decides who may
-# connect. No port has authentication. Kafka's clients connect again to the address that the broker tells them: the
+# connect, because the broker is open unless it runs with `--secure`. Kafka's clients connect again to the address that the broker tells them: the
 # published port of the host.
 ENV HIGHWATER_DATA_DIR=/var/lib/highwater \
+    HIGHWATER_SECURITY_MODE=off \
     HIGHWATER_LISTEN=0.0.0.0:7171 \
     HIGHWATER_ADMIN_LISTEN=0.0.0.0:7180 \
     HIGHWATER_KAFKA_LISTENERS=0.0.0.0:9092 \

@@ -47,6 +47,7 @@ x-broker: &broker
     start_period: 2m
 
 x-environment: &environment
+  HIGHWATER_SECURITY_MODE: "off"
   HIGHWATER_CLUSTER_SEEDS: broker1:7171,broker2:7172,broker3:7173
   HIGHWATER_ADMIN_LISTEN: 0.0.0.0:7180
 

@@ -4,19 +4,22 @@
 //! brokers restart with new addresses: they look for each other at the old ones, and without a
 //! leader none can register. So a broker without a leader also asks its seeds for their node ids
 //! and for the controller. An address found in this way is valid until the node registers again.
-//! controller they know. What it finds so is good until the node registers again.
+//!
+//! Unless its security is off, a broker uses the listeners for brokers. In `permissive` it also tries every other address
+//! of a node, which may have changed its mode and cannot register before it is reached.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_config::SecurityMode;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
 use parking_lot::RwLock;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::peers::{AddressBook, Peers};
+use crate::peers::AddressBook;
 use crate::quorum::Applied;
 use crate::shared::Shared;
 
@@ -27,15 +30,17 @@ const DISCOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// `host:port` of every node.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Addresses {
+    mode: SecurityMode,
     known: RwLock<Known>,
 }
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Addresses from the metadata.
+    /// Addresses from the metadata: the listeners for clients, and those for brokers.
     registered: BTreeMap<NodeId, Place>,
+    for_brokers: BTreeMap<NodeId, String>,
     /// Addresses at which nodes have responded, with the broker epoch that was registered at that
     /// time.
     found: BTreeMap<NodeId, Place>,
@@ -54,19 +59,41 @@ impl Known {
         self.registered.get(&node).and_then(|place| place.epoch)
     }
 
-    fn address(&self, node: NodeId) -> Option<String> {
+    /// The addresses of a node, the best first.
+    fn addresses(&self, node: NodeId, mode: SecurityMode) -> impl Iterator<Item = &String> {
         let found = self.found.get(&node);
         let found = found.filter(|found| found.epoch == self.epoch(node));
-        let place = found.or_else(|| self.registered.get(&node));
-        place.map(|place| place.address.clone())
+        let found = found.map(|place| &place.address);
+        let for_clients = self.registered.get(&node).map(|place| &place.address);
+        let for_brokers = self.for_brokers.get(&node);
+        let all = match mode {
+            SecurityMode::Off => [found.or(for_clients), None, None],
+            SecurityMode::Permissive => [for_brokers, found, for_clients],
+            SecurityMode::On => [found.or(for_brokers), None, None],
+        };
+        all.into_iter().flatten()
     }
 }
 
 impl Addresses {
+    pub(crate) fn new(mode: SecurityMode) -> Arc<Self> {
+        let known = RwLock::default();
+        Arc::new(Self { mode, known })
+    }
+
+    /// Further addresses at which a node may be.
+    pub(crate) fn besides(&self, node: NodeId, tried: &str) -> Vec<String> {
+        let known = self.known.read();
+        let others = known.addresses(node, self.mode).skip(1);
+        let mut others: Vec<_> = others.filter(|other| *other != tried).cloned().collect();
+        others.dedup();
+        others
+    }
+
     /// The address book that connections to other brokers use.
     pub(crate) fn book(self: &Arc<Self>) -> AddressBook {
         let this = Arc::clone(self);
-        Arc::new(move |node| this.known.read().address(node))
+        Arc::new(move |node| this.known.read().addresses(node, this.mode).next().cloned())
     }
 
     /// The controller that a seed named. Only used while this broker has no leader.
@@ -103,7 +130,12 @@ impl Addresses {
             })
             .collect();
         if self.known.read().registered != now {
-            self.known.write().registered = now;
+            let for_brokers = applied.image.brokers().filter_map(|(node, broker)| {
+                let listener = broker.for_brokers()?;
+                Some((node, address(&listener.host, listener.port)))
+            });
+            let mut known = self.known.write();
+            (known.registered, known.for_brokers) = (now, for_brokers.collect());
         }
     }
 
@@ -138,7 +170,7 @@ pub(crate) async fn search(shared: &Shared) {
         if shared.quorum.leader().is_none() && !seeds.is_empty() {
             let asked = seeds
                 .iter()
-                .map(|seed| Peers::call_at(seed, &request, DISCOVER_TIMEOUT));
+                .map(|seed| shared.dialing.call_at(seed, &request, DISCOVER_TIMEOUT));
             let answers = futures_util::future::join_all(asked).await;
             let answers: Vec<_> = seeds
                 .iter()
@@ -195,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_node_is_where_it_answered_until_it_registers_again() {
-        let addresses = Arc::new(Addresses::default());
+        let addresses = Addresses::new(SecurityMode::Off);
         let book = addresses.book();
         let of = |node| book(NodeId::new(node));
         addresses.known.write().registered = registered(&[(2, 5, "old2:1"), (3, 6, "old3:1")]);

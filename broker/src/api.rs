@@ -33,10 +33,12 @@ mod init_producer_id;
 mod kafka_fetch_tests;
 mod list_offsets;
 mod metadata;
+mod nodes;
 mod open_transactions;
 mod produce;
 mod producer_turns;
 mod raft;
+mod reload_certificates;
 mod replica_logs;
 #[cfg(test)]
 mod replication_tests;
@@ -48,6 +50,7 @@ mod transactions;
 mod verification;
 mod write_markers;
 
+use std::any::Any;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -282,6 +285,9 @@ pub(crate) fn dispatch(
     if let Err(refusal) = gate::check_login(shared, api, peer) {
         return Answer::Last(sender.refuse(api, shared, &refusal));
     }
+    if let Err(refusal) = nodes::check_request(shared, peer, api) {
+        return Answer::Last(sender.refuse(api, shared, &refusal));
+    }
     if let Err(refusal) = gate::check(shared, api, peer.node_id()) {
         return Answer::Now(sender.refuse(api, shared, &refusal));
     }
@@ -326,6 +332,13 @@ impl Incoming<'_> {
         };
         if let Some(named) = request.sender()
             && let Err(refusal) = gate::check_sender(peer.node_id(), named)
+        {
+            return Answer::Now(sender.refuse(api, shared, &refusal));
+        }
+        // A broker that forwards the request has checked it.
+        if let Some(joining) = (&request as &dyn Any).downcast_ref::<m::JoinClusterRequest>()
+            && peer.node_id().is_none()
+            && let Err(refusal) = nodes::check_claim(shared, peer, joining.node_id)
         {
             return Answer::Now(sender.refuse(api, shared, &refusal));
         }

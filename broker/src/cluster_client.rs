@@ -50,7 +50,13 @@ impl ClusterClient {
         let addresses = shared.addresses.book();
         Self {
             me,
-            peers: Peers::as_client(me, cluster, addresses, runtime.clone()),
+            peers: Peers::as_client(
+                me,
+                cluster,
+                addresses,
+                shared.dialing.clone(),
+                runtime.clone(),
+            ),
             metadata: Arc::clone(&shared.metadata),
         }
     }

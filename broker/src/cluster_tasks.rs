@@ -328,7 +328,7 @@ async fn watch_quorum(shared: &Arc<Shared>) {
             end(shared, "its metadata log failed; see the broker's log");
             return;
         }
-        given_up = until_given_up(seeds, &shared.identity, shared.incarnation) => given_up,
+        given_up = until_given_up(&shared.dialing, seeds, &shared.identity, shared.incarnation) => given_up,
     };
     match given_up {
         GivenUp::For(newer) => {

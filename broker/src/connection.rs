@@ -10,6 +10,7 @@
 mod in_flight;
 mod inbox;
 mod outbox;
+mod wire;
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,16 +22,21 @@ use futures_util::FutureExt;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::FrameError;
 use highwater_protocol::ids::CorrelationId;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest, Ready};
+use highwater_protocol::principal::Principal;
+use highwater_security::tls::FIRST_BYTE;
+use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tracing::debug;
 
 use self::in_flight::InFlight;
 use self::inbox::Inbox;
 use self::outbox::Outbox;
+use self::wire::{Reader, Wire, Writer};
 use crate::admission::{Budget, FREE_BYTES, FREE_RESPONSE_BYTES, Reservation, Waiter};
 use crate::api::{self, Answer, Peer, Response};
+use crate::caller::Caller;
+use crate::certificates::Credential;
+use crate::handshake::linger;
 use crate::kafka;
 use crate::login;
 use crate::pace::{Direction, Pace};
@@ -60,9 +66,6 @@ const SHORT_TICK: Duration = Duration::from_millis(500);
 /// A client that has closed its side gets the responses that are ready within this time.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
 
-/// Time for the client to read the last response before the socket is closed.
-const LINGER_MAX: Duration = Duration::from_millis(200);
-
 /// During shutdown, requests that clients have already sent are still handled if they arrive within
 /// this time.
 const DRAIN_GRACE: Duration = Duration::from_millis(20);
@@ -81,6 +84,8 @@ enum End {
     HandshakeTimeout,
     /// The password of its login was changed, or its token has expired.
     LoginEnded,
+    /// The certificate of the other end no longer counts.
+    Distrusted(String),
     IdleTimeout,
     /// The client sends a frame, or reads its responses, too slowly.
     TooSlow,
@@ -96,6 +101,8 @@ enum End {
 pub(crate) enum Dialect {
     /// Highwater's own.
     Native,
+    /// Highwater's own, through the listener for brokers.
+    Brokers,
     /// Kafka's, through the listener with this name.
     Kafka(Arc<str>),
 }
@@ -103,16 +110,30 @@ pub(crate) enum Dialect {
 /// Serves a connection until it ends.
 pub(crate) async fn serve(
     shared: Arc<Shared>,
-    mut stream: TcpStream,
+    stream: TcpStream,
     address: SocketAddr,
     dialect: Dialect,
     slot: &Slot,
 ) {
     let share = slot.share();
     let local = stream.local_addr().ok();
-    let (reader, writer) = stream.split();
+    let opened = Instant::now();
+    let Some(wire) = Wire::open(&shared, stream, address, &dialect, slot).await else {
+        return;
+    };
+    let principal = wire.principal();
+    let is_node = matches!(principal, Principal::Node(_));
+    if let Some(pending) = slot.pending().filter(|_| is_node) {
+        pending.release();
+    }
+    let Wire {
+        mut stream,
+        encryption,
+        credential,
+    } = wire;
+    let (reader, writer) = wire::split(&mut stream, encryption.as_deref());
     let kafka_listener = match dialect {
-        Dialect::Native => None,
+        Dialect::Native | Dialect::Brokers => None,
         // Its own copy: requests count references to it, and would otherwise contend for the counter.
         Dialect::Kafka(listener) => Some(Arc::from(&*listener)),
     };
@@ -131,11 +152,17 @@ pub(crate) async fn serve(
         peer: Peer {
             local,
             remote: Some(address),
-            is_beyond_limits: slot.pending().is_some(),
+            is_beyond_limits: slot.pending().is_some() && !is_node,
+            is_encrypted: encryption.is_some(),
+            caller: Arc::new(Caller {
+                principal,
+                ..Caller::default()
+            }),
             kafka_listener,
             ..Peer::default()
         },
-        opened: Instant::now(),
+        credential,
+        opened,
         last_heard: Instant::now(),
         received: 0,
         frames_seen: 0,
@@ -155,6 +182,14 @@ pub(crate) async fn serve(
         None => ("", ""),
     };
     match &end {
+        End::Frame(FrameError::TooLarge { length, .. })
+            if length.to_be_bytes()[..2] == [FIRST_BYTE, 3] =>
+        {
+            shared
+                .foreign
+                .note(address, &"it uses TLS, but security.mode is off");
+        }
+        End::Distrusted(reason) => shared.foreign.note(address, reason),
         End::Frame(error) => {
             let reason = format!("it does not use the protocol of this port: {error}");
             shared.foreign.note(address, &reason);
@@ -162,23 +197,13 @@ pub(crate) async fn serve(
         End::Io(error) => debug!(%address, client, version, %error, "connection failed"),
         other => debug!(%address, client, version, end = ?other, "connection ended"),
     }
+    if let Some(encryption) = &encryption {
+        encryption.close(&stream);
+    }
     if matches!(end, End::Frame(_) | End::Refused | End::Draining) {
         // On the heap: its buffer would otherwise be part of every open connection.
         Box::pin(linger(&mut stream)).await;
     }
-}
-
-/// Closes our side and reads for another moment. Closing a socket with unread bytes resets the
-/// connection, and the client could lose the last responses.
-async fn linger(stream: &mut TcpStream) {
-    let close = async {
-        stream.shutdown().await?;
-        let mut rest = [0; 4096];
-        while stream.read(&mut rest).await? > 0 {}
-        io::Result::Ok(())
-    };
-    // The connection is closed in any case.
-    let _ = tokio::time::timeout(LINGER_MAX, close).await;
 }
 
 struct Connection<'a> {
@@ -186,8 +211,10 @@ struct Connection<'a> {
     slot: &'a Slot,
     /// The budget from which this connection reserves memory.
     budget: Budget,
-    reader: ReadHalf<'a>,
-    writer: WriteHalf<'a>,
+    reader: Reader<'a>,
+    writer: Writer<'a>,
+    /// The certificate of the other end.
+    credential: Option<Credential>,
     inbox: Inbox,
     outbox: Outbox,
     in_flight: InFlight,
@@ -260,7 +287,7 @@ impl Connection<'_> {
             if turn_bytes >= TURN_BYTES {
                 turn_bytes = 0;
                 // With a client that never pauses, the branches below are never reached.
-                if let Some(end) = self.check_login() {
+                if let Some(end) = self.distrust().or_else(|| self.check_login()) {
                     return end;
                 }
                 if draining_since.is_none() && shared.draining.is_cancelled() {
@@ -297,7 +324,7 @@ impl Connection<'_> {
                     }
                     Err(error) => return End::Io(error),
                 },
-                ready = self.writer.writable(), if !self.outbox.is_empty() => {
+                ready = self.writer.socket.writable(), if !self.outbox.is_empty() => {
                     if let Err(error) = ready {
                         return End::Io(error);
                     }
@@ -468,7 +495,7 @@ impl Connection<'_> {
     /// Adjusts the reservation to the memory in use, without waiting.
     fn adjust_reservation(&mut self) {
         let postponed = self.postponed.as_ref().map_or(0, Bytes::len);
-        self.try_reserve(self.in_flight_bytes + self.outbox.held + postponed);
+        self.try_reserve(self.in_flight_bytes + self.outbox.held + self.writer.held() + postponed);
     }
 
     fn try_reserve(&mut self, bytes: usize) -> bool {
@@ -496,8 +523,16 @@ impl Connection<'_> {
             && (self.outbox.bytes as u64) < network.connection_in_flight_bytes_max
     }
 
+    fn distrust(&mut self) -> Option<End> {
+        let checked = self
+            .credential
+            .as_mut()?
+            .check(self.shared.certificates.as_ref()?);
+        checked.err().map(End::Distrusted)
+    }
+
     fn on_tick(&mut self) -> Option<End> {
-        if let Some(end) = self.check_login() {
+        if let Some(end) = self.distrust().or_else(|| self.check_login()) {
             return Some(end);
         }
         let network = &self.shared.config.network;
@@ -513,7 +548,7 @@ impl Connection<'_> {
         }
         if self.postponed.is_some() && self.half_closed.is_none() {
             // Nothing is read, which would find out that the client is gone.
-            let readable = self.reader.ready(Interest::READABLE).now_or_never();
+            let readable = self.reader.socket.ready(Interest::READABLE).now_or_never();
             if readable.is_some_and(|ready| ready.is_ok_and(Ready::is_read_closed)) {
                 self.half_closed = Some(Instant::now());
             }

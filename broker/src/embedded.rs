@@ -250,6 +250,9 @@ impl EmbeddedBroker {
             let (name, _) = KafkaConfig::split(listener);
             *listener = format!("{name}://{address}");
         }
+        if let Some(address) = running.broker_address() {
+            self.config.tls.broker_listen = Some(address.to_string());
+        }
         self.config.listen = running.address().to_string();
         Some(running)
     }

@@ -31,13 +31,15 @@ use highwater_protocol::messages::{
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_transport::RequestError;
 use thiserror::Error;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
+use crate::certificates::Certificates;
+use crate::handshake::{self, Port};
 use crate::identity::{Identity, Stage};
-use crate::peers::Peers;
+use crate::peers::Dialing;
 use crate::succession::{Successor, look_for_successor, newest};
 
 /// Time limit for the response of a seed.
@@ -114,6 +116,15 @@ pub enum FormationError {
     Refused(String),
 }
 
+/// The listeners at which other brokers ask a newcomer.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Asked<'a> {
+    /// The listener for clients, unless security is on.
+    pub(crate) plain: Option<&'a TcpListener>,
+    /// The listener for brokers, unless it is off.
+    pub(crate) secured: Option<(&'a TcpListener, &'a Arc<Certificates>)>,
+}
+
 /// A broker that does not belong to a cluster yet.
 #[derive(Debug, Clone)]
 pub(crate) struct Newcomer {
@@ -124,6 +135,7 @@ pub(crate) struct Newcomer {
     /// The addresses at which other brokers reach this one.
     pub(crate) listeners: Vec<Listener>,
     pub(crate) metadata_versions: MetadataVersions,
+    pub(crate) dialing: Dialing,
 }
 
 impl Newcomer {
@@ -132,7 +144,7 @@ impl Newcomer {
     ///
     /// # Errors
     /// [`FormationError`] if waiting does not help.
-    pub(crate) async fn settle(&self, listener: &TcpListener) -> Result<Identity, FormationError> {
+    pub(crate) async fn settle(&self, asked: Asked<'_>) -> Result<Identity, FormationError> {
         if self.seeds.is_empty() {
             return Ok(self.form());
         }
@@ -146,7 +158,7 @@ impl Newcomer {
         };
         tokio::select! {
             identity = self.find_cluster() => identity,
-            never = answer_peers(listener, &me) => match never {},
+            never = answer_peers(asked, &me) => match never {},
         }
     }
 
@@ -157,7 +169,7 @@ impl Newcomer {
     /// [`FormationError`] if waiting does not help.
     pub(crate) async fn rejoin(
         &self,
-        listener: &TcpListener,
+        asked: Asked<'_>,
         own: &Identity,
     ) -> Result<Identity, FormationError> {
         let me = DiscoverResponse {
@@ -171,7 +183,8 @@ impl Newcomer {
         };
         let joining = async {
             loop {
-                let newer = look_for_successor(&self.seeds, own, self.incarnation).await?;
+                let newer =
+                    look_for_successor(&self.dialing, &self.seeds, own, self.incarnation).await?;
                 if let Some(Successor { quorum, through }) = newer
                     && let Some(identity) = self.join(&through, quorum).await?
                 {
@@ -182,7 +195,7 @@ impl Newcomer {
         };
         tokio::select! {
             identity = joining => identity,
-            never = answer_peers(listener, &me) => match never {},
+            never = answer_peers(asked, &me) => match never {},
         }
     }
 
@@ -199,7 +212,7 @@ impl Newcomer {
     async fn find_cluster(&self) -> Result<Identity, FormationError> {
         let mut reported: Option<Instant> = None;
         loop {
-            let found = self.discover().await;
+            let (found, refusals) = self.discover().await;
             let waits_for = match self.judge(&found)? {
                 Next::Form => {
                     info!(seeds = ?self.seeds, "no seed belongs to a cluster; this broker is the first seed and forms one");
@@ -214,30 +227,36 @@ impl Newcomer {
             if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
                 reported = Some(Instant::now());
                 info!(seeds = ?self.seeds, "looking for a cluster: waiting for {waits_for}");
+                for error in refusals {
+                    warn!(%error, "a seed is there, but does not accept this broker");
+                }
             }
             tokio::time::sleep(ROUND_PAUSE).await;
         }
     }
 
-    async fn discover(&self) -> Vec<Option<DiscoverResponse>> {
+    /// The response of each seed, and the errors that waiting does not cure.
+    async fn discover(&self) -> (Vec<Option<DiscoverResponse>>, Vec<RequestError>) {
         let request = DiscoverRequest {
             incarnation: self.incarnation,
         };
         let asked = self
             .seeds
             .iter()
-            .map(|seed| Peers::call_at(seed, &request, DISCOVER_TIMEOUT));
+            .map(|seed| self.dialing.call_at(seed, &request, DISCOVER_TIMEOUT));
         let mut found = Vec::with_capacity(self.seeds.len());
+        let mut refusals = Vec::new();
         for answer in futures_util::future::join_all(asked).await {
             match answer {
                 Ok(answer) => found.push(Some(answer)),
                 Err(error) => {
                     debug!(%error, "a seed does not respond");
                     found.push(None);
+                    refusals.extend((!error.is_retriable()).then_some(error));
                 }
             }
         }
-        found
+        (found, refusals)
     }
 
     fn judge(&self, found: &[Option<DiscoverResponse>]) -> Result<Next, FormationError> {
@@ -301,7 +320,7 @@ impl Newcomer {
             listeners: self.listeners.clone(),
             metadata_versions: self.metadata_versions.clone(),
         };
-        match Peers::call_at(through, &request, JOIN_TIMEOUT).await {
+        match self.dialing.call_at(through, &request, JOIN_TIMEOUT).await {
             Ok(JoinClusterResponse {
                 cluster_id,
                 node_id,
@@ -338,7 +357,22 @@ enum Next {
 
 /// Answers Discover until this broker belongs to a cluster, and all other requests with `Busy`.
 /// Never returns.
-async fn answer_peers(listener: &TcpListener, me: &DiscoverResponse) -> Infallible {
+async fn answer_peers(asked: Asked<'_>, me: &DiscoverResponse) -> Infallible {
+    let (secured, certificates) = asked.secured.unzip();
+    tokio::select! {
+        never = answer_at(asked.plain, None, me) => never,
+        never = answer_at(secured, certificates, me) => never,
+    }
+}
+
+async fn answer_at(
+    listener: Option<&TcpListener>,
+    certificates: Option<&Arc<Certificates>>,
+    me: &DiscoverResponse,
+) -> Infallible {
+    let Some(listener) = listener else {
+        return std::future::pending().await;
+    };
     let asking = Arc::new(Semaphore::new(ASKING_MAX));
     loop {
         let Ok(permit) = Arc::clone(&asking).acquire_owned().await else {
@@ -346,10 +380,11 @@ async fn answer_peers(listener: &TcpListener, me: &DiscoverResponse) -> Infallib
         };
         match listener.accept().await {
             Ok((stream, _)) => {
-                let me = me.clone();
+                let (me, certificates) = (me.clone(), certificates.cloned());
                 tokio::spawn(async move {
                     // The peer repeats a failed request.
-                    let _ = tokio::time::timeout(QUIET_MAX, answer(stream, &me)).await;
+                    let answering = answer_peer(stream, certificates.as_deref(), &me);
+                    let _ = tokio::time::timeout(QUIET_MAX, answering).await;
                     drop(permit);
                 });
             }
@@ -361,7 +396,26 @@ async fn answer_peers(listener: &TcpListener, me: &DiscoverResponse) -> Infallib
     }
 }
 
-async fn answer(mut stream: TcpStream, me: &DiscoverResponse) -> std::io::Result<()> {
+async fn answer_peer(
+    stream: TcpStream,
+    certificates: Option<&Certificates>,
+    me: &DiscoverResponse,
+) -> std::io::Result<()> {
+    let Some(certificates) = certificates else {
+        return answer(stream, me).await;
+    };
+    if !handshake::begins_with_tls(&stream).await? {
+        handshake::refuse_plain_text(stream, Port::Brokers).await;
+    } else if let Ok((stream, _)) = handshake::accept(certificates, stream, Port::Brokers).await {
+        answer(stream, me).await?;
+    }
+    Ok(())
+}
+
+async fn answer(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    me: &DiscoverResponse,
+) -> std::io::Result<()> {
     let mut reader = FrameReader::new(FRAME_BYTES_MAX);
     let mut received = BytesMut::new();
     loop {
@@ -370,6 +424,7 @@ async fn answer(mut stream: TcpStream, me: &DiscoverResponse) -> std::io::Result
                 for slice in reply(frame, me) {
                     stream.write_all(&slice).await?;
                 }
+                stream.flush().await?;
             }
             Ok(None) => {
                 if stream.read_buf(&mut received).await? == 0 {

@@ -10,6 +10,7 @@ fn newcomer(seeds: &[&str]) -> Newcomer {
         incarnation: IncarnationId::random(),
         listeners: vec![Listener::for_clients("127.0.0.1", 1)],
         metadata_versions: MetadataVersions::KNOWN,
+        dialing: Dialing::default(),
     }
 }
 

@@ -13,13 +13,13 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::topic_settings::TopicSettings;
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::addresses::Addresses;
 use crate::admission::Budgets;
 use crate::api::DiskTurns;
+use crate::certificates::Certificates;
 use crate::clock::Clock;
 use crate::cluster_tasks::ClusterTasks;
 use crate::controller::{Controller, ControllerSettings};
@@ -27,7 +27,7 @@ use crate::controller_client::ControllerClient;
 use crate::coordinators::Coordinators;
 use crate::disk_space::DiskSpace;
 use crate::foreign::ForeignPeers;
-use crate::formation::Newcomer;
+use crate::formation::{Asked, Newcomer};
 use crate::identity::{Identity, Stage};
 use crate::lease::Lease;
 use crate::life::{BrokerEpochCell, Heartbeats};
@@ -36,7 +36,7 @@ use crate::machine::{Limits, Machine};
 use crate::metadata::Metadata;
 use crate::metrics::Metrics;
 use crate::opening::{Directory, advertised};
-use crate::peers::Peers;
+use crate::peers::{Dialing, Peers};
 use crate::producer_ids::{ProducerIdBlock, ProducerIds};
 use crate::quorum::{Quorum, QuorumOptions, SNAPSHOT_ENTRIES, raft_dir};
 use crate::readiness::Readiness;
@@ -51,8 +51,9 @@ const PRODUCER_IDS_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Joining {
     pub(crate) config: BrokerConfig,
     pub(crate) address: SocketAddr,
-    /// The listeners for clients with Kafka's protocol.
-    pub(crate) kafka: Vec<Listener>,
+    /// The listeners for brokers, and for clients with Kafka's protocol.
+    pub(crate) others: Vec<Listener>,
+    pub(crate) certificates: Option<Arc<Certificates>>,
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) metadata_versions: MetadataVersions,
@@ -65,9 +66,9 @@ pub(crate) struct Joined {
 }
 
 impl Joining {
-    pub(crate) async fn join(self, listener: &TcpListener) -> Result<Joined, StartError> {
+    pub(crate) async fn join(self, asked: Asked<'_>) -> Result<Joined, StartError> {
         let mut listeners = vec![advertised(&self.config, self.address)];
-        listeners.extend(self.kafka.iter().cloned());
+        listeners.extend(self.others.iter().cloned());
         let opening = self.config.clone();
         let directory = tokio::task::spawn_blocking(move || Directory::open(&opening))
             .await
@@ -83,11 +84,12 @@ impl Joining {
             incarnation,
             listeners: listeners.clone(),
             metadata_versions: self.metadata_versions.clone(),
+            dialing: Dialing::new(self.certificates.clone()),
         };
         let identity = match directory.identity {
             Some(own) => {
                 let seeds = &self.config.seeds;
-                let newer = look_for_successor(seeds, &own, incarnation).await?;
+                let newer = look_for_successor(&newcomer.dialing, seeds, &own, incarnation).await?;
                 match newer.map(|newer| newer.quorum).or(own.successor) {
                     None => own,
                     Some(newer) => {
@@ -98,7 +100,7 @@ impl Joining {
                         );
                         self.readiness
                             .waits_for("joining the new quorum of its cluster");
-                        let identity = newcomer.rejoin(listener, &own).await?;
+                        let identity = newcomer.rejoin(asked, &own).await?;
                         identity.write(&self.config.data_dir)?;
                         identity
                     }
@@ -106,7 +108,7 @@ impl Joining {
             }
             None => {
                 self.readiness.waits_for("looking for its cluster");
-                let identity = newcomer.settle(listener).await?;
+                let identity = newcomer.settle(asked).await?;
                 identity.write(&self.config.data_dir)?;
                 info!(node = %identity.node_id, cluster = %identity.cluster_id, stage = ?identity.stage, "this broker belongs to a cluster");
                 identity
@@ -137,15 +139,21 @@ impl Joining {
             readiness,
             metrics,
             metadata_versions,
-            kafka: _,
+            certificates,
+            others: _,
         } = self;
         let engine = directory.engine;
         let runtime = tasks.runtime();
-        let addresses = Arc::new(Addresses::default());
+        let addresses = Addresses::new(config.security_mode());
+        let dialing = Dialing {
+            certificates: certificates.clone(),
+            addresses: Some(Arc::clone(&addresses)),
+        };
         let peers = Peers::new(
             identity.node_id,
             identity.quorum_id(),
             addresses.book(),
+            dialing.clone(),
             runtime.clone(),
         );
         let options = QuorumOptions {
@@ -233,6 +241,8 @@ impl Joining {
             engine,
             quorum,
             addresses,
+            certificates,
+            dialing,
             controller,
             producer_ids,
             fetch_sessions: FetchSessions::default(),

@@ -15,6 +15,7 @@
 //! - `coordinators`: the coordinators of consumer groups and transactions on this broker; `markers`: writes the ends of
 //!   transactions
 //! - `peers`, `addresses`: connections to other brokers
+//! - `certificates`: what TLS presents and trusts; `handshake`: TLS for accepted connections
 //! - `slots`, `pending`: limits of connections; `admission`: memory limits; `housekeeping`: periodic work;
 //!   `scrubber`: search for damage; `compactor`: key compaction; `clock`: the only clock
 //! - `admin`: the HTTP endpoint; `metrics`: its metrics; `mutant`: rules that tests break on
@@ -29,6 +30,7 @@ mod admin_backend;
 mod admission;
 mod api;
 mod caller;
+mod certificates;
 mod clock;
 mod cluster_client;
 mod cluster_tasks;
@@ -43,6 +45,7 @@ mod embedded_cluster;
 mod foreign;
 mod formation;
 mod group_watch;
+mod handshake;
 mod housekeeping;
 mod identity;
 mod isr_proposer;
@@ -73,7 +76,10 @@ mod server;
 mod shared;
 mod slots;
 mod succession;
+#[cfg(test)]
+mod tls_tests;
 
+pub use certificates::{CertificateError, EXPIRY_WARNING_DAYS, load_certificates};
 pub use embedded::{EmbeddedBroker, EmbeddedError};
 pub use embedded_cluster::EmbeddedCluster;
 pub use formation::FormationError;

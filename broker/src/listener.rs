@@ -74,11 +74,7 @@ pub(crate) async fn accept(
                 continue;
             }
         };
-        // Beyond the limits, only other brokers may stay, and they do not speak Kafka's protocol.
-        let slot = slots.take(address.ip());
-        let slot =
-            slot.filter(|slot| slot.pending().is_none() || matches!(dialect, Dialect::Native));
-        let Some(slot) = slot else {
+        let Some(slot) = slots.take(address.ip(), &dialect) else {
             debug!(%address, "connection refused: too many connections, in total or from this address");
             shared.metrics.connection_refused();
             continue;

@@ -12,6 +12,7 @@ mod logins;
 mod process;
 mod replication;
 mod scrape;
+mod tls;
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub(crate) use self::scrape::{
     ClusterScrape, CompactionScrape, ControllerScrape, CoordinatorScrape, DurationBuckets,
     GroupScrape, PartitionScrape, Scrape, StorageScrape, TransactionScrape, UnstableScrape,
 };
+pub(crate) use self::tls::TlsMetrics;
 
 /// Prefix of all names except those of the process, which all programs have.
 const PREFIX: &str = "highwater";
@@ -64,6 +66,7 @@ pub(crate) struct Metrics {
     kafka: Arc<KafkaMetrics>,
     compaction: CompactionCounters,
     logins: LoginCounters,
+    tls: Arc<TlsMetrics>,
 }
 
 impl Metrics {
@@ -77,6 +80,7 @@ impl Metrics {
         registry.register_collector(Box::new(Arc::clone(&kafka)));
         let compaction = CompactionCounters::new(&mut registry);
         let logins = LoginCounters::new(&mut registry);
+        let tls = Arc::new(TlsMetrics::new(&mut registry));
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "The broker's version", build);
 
@@ -137,6 +141,7 @@ impl Metrics {
             kafka,
             compaction,
             logins,
+            tls,
         }
     }
 
@@ -158,6 +163,11 @@ impl Metrics {
     /// The counters of logins.
     pub(crate) fn logins(&self) -> &LoginCounters {
         &self.logins
+    }
+
+    /// The metrics of TLS.
+    pub(crate) fn tls(&self) -> &Arc<TlsMetrics> {
+        &self.tls
     }
 
     /// The counters of compaction.

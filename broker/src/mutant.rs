@@ -19,4 +19,12 @@ highwater_protocol::mutants! {
     VotesForTheAsking,
     /// A batch of a Kafka client is appended although the one before was refused, which the client then reports as delivered.
     RefusedBatchOvertaken,
+    /// A client of a closed cluster is taken for a broker because its Hello says so.
+    BrokerByItsWord,
+    /// The certificate of one node is good for every node id.
+    NodeNameNotChecked,
+    /// A node that was removed from the cluster still speaks as a broker.
+    RemovedNodeHeard,
+    /// A connection outlives the end or the revocation of its certificate.
+    CertificateCheckedOnce,
 }

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use highwater_config::BrokerConfig;
+use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::QuorumGeneration;
-use highwater_protocol::messages::Listener;
+use highwater_protocol::messages::{Listener, ListenerSecurity};
 use highwater_replica::reconcile::OpenedPartition;
 use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::{
@@ -155,11 +155,43 @@ pub(crate) fn open_partitions(
     Ok(opened)
 }
 
-/// The address that a broker which listens on `address` advertises to clients and other brokers.
+/// The address that a broker which listens on `address` advertises to clients, and to brokers without certificates.
 pub(crate) fn advertised(config: &BrokerConfig, address: SocketAddr) -> Listener {
     let advertised = config.advertised_listen.as_deref();
     let (host, port) = reachable(&config.listen, advertised, address);
-    Listener::for_clients(host, port)
+    Listener {
+        security: security_for_clients(config),
+        ..Listener::for_clients(host, port)
+    }
+}
+
+/// The protection of the listeners for clients.
+pub(crate) fn security_for_clients(config: &BrokerConfig) -> ListenerSecurity {
+    match config.security_mode() {
+        SecurityMode::Off => ListenerSecurity::Plaintext,
+        SecurityMode::Permissive => ListenerSecurity::Either,
+        SecurityMode::On => ListenerSecurity::Tls,
+    }
+}
+
+/// The listener for brokers, which is bound to `address`. `clients` is the listener for clients.
+pub(crate) fn advertised_to_brokers(
+    config: &BrokerConfig,
+    address: SocketAddr,
+    clients: &Listener,
+) -> Listener {
+    let advertised = config.tls.broker_advertised.as_deref();
+    let (mut host, port) = reachable(&config.broker_listen(), advertised, address);
+    let has_own_host = config.tls.broker_listen.is_some() && !address.ip().is_unspecified();
+    if advertised.is_none() && !has_own_host {
+        host.clone_from(&clients.host);
+    }
+    Listener {
+        name: Listener::BROKERS.to_owned(),
+        host,
+        port,
+        security: ListenerSecurity::MutualTls,
+    }
 }
 
 /// Where clients reach a socket that is bound to `address`, from the configured addresses to listen on and to advertise.

@@ -6,6 +6,7 @@
 //! after a failure. While a broker cannot be reached, calls to it fail at once; after a short pause, a single attempt
 //! is made to reconnect.
 
+mod dialing;
 #[cfg(test)]
 pub(crate) mod test_broker;
 #[cfg(test)]
@@ -16,14 +17,17 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_protocol::api_key::{ApiKey, Needs, Request};
+use highwater_protocol::api_key::{ApiKey, Request};
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
-use highwater_transport::{ConnectError, Connection, Dialer, RequestError, ask};
+use highwater_transport::{ConnectError, Connection, Dialer, RequestError};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+pub(crate) use self::dialing::Dialing;
+use self::dialing::Opened;
 
 /// Addresses of the nodes, as `host:port`. Looked up for every call, so that a node may move.
 pub(crate) type AddressBook = Arc<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
@@ -61,6 +65,7 @@ impl Lane {
 /// Connections to the other brokers.
 pub(crate) struct Peers {
     dialer: Dialer,
+    dialing: Dialing,
     addresses: AddressBook,
     runtime: Handle,
     links: Mutex<HashMap<(NodeId, Lane), Link>>,
@@ -75,7 +80,7 @@ impl fmt::Debug for Peers {
 }
 
 /// The outcome of an attempt to connect, and its time.
-type Attempt = Option<(Result<Arc<Connection>, RequestError>, Instant)>;
+type Attempt = Option<(Result<Arc<Opened>, RequestError>, Instant)>;
 
 /// The state of a connection to a node.
 enum Link {
@@ -87,8 +92,8 @@ enum Link {
         failures: u32,
         attempt: watch::Receiver<Attempt>,
     },
-    /// Connected since this time.
-    Up(Arc<Connection>, Instant),
+    /// Connected since this time, when the node had this address.
+    Up(Arc<Opened>, Instant, String),
     /// The last attempt failed. There is no other one before `retry_at`.
     Down {
         error: RequestError,
@@ -110,9 +115,17 @@ impl Peers {
         me: NodeId,
         cluster: ClusterId,
         addresses: AddressBook,
+        dialing: Dialing,
         runtime: Handle,
     ) -> Arc<Self> {
-        Self::with_frame_limit(me, cluster, addresses, runtime, FRAME_BYTES_MAX_DEFAULT)
+        Self::with_frame_limit(
+            me,
+            cluster,
+            addresses,
+            dialing,
+            runtime,
+            FRAME_BYTES_MAX_DEFAULT,
+        )
     }
 
     /// As [`Self::new`], but the brokers take this one for a client, and let it use the APIs for clients.
@@ -120,13 +133,14 @@ impl Peers {
         me: NodeId,
         cluster: ClusterId,
         addresses: AddressBook,
+        dialing: Dialing,
         runtime: Handle,
     ) -> Arc<Self> {
         let dialer = Dialer {
             node_id: None,
             ..dialer(me, cluster, FRAME_BYTES_MAX_DEFAULT)
         };
-        Self::with_dialer(dialer, addresses, runtime)
+        Self::with_dialer(dialer, addresses, dialing, runtime)
     }
 
     /// As [`Self::new`], with a limit on the size of an answer in bytes.
@@ -134,15 +148,27 @@ impl Peers {
         me: NodeId,
         cluster: ClusterId,
         addresses: AddressBook,
+        dialing: Dialing,
         runtime: Handle,
         frame_bytes_max: u32,
     ) -> Arc<Self> {
-        Self::with_dialer(dialer(me, cluster, frame_bytes_max), addresses, runtime)
+        Self::with_dialer(
+            dialer(me, cluster, frame_bytes_max),
+            addresses,
+            dialing,
+            runtime,
+        )
     }
 
-    fn with_dialer(dialer: Dialer, addresses: AddressBook, runtime: Handle) -> Arc<Self> {
+    fn with_dialer(
+        dialer: Dialer,
+        addresses: AddressBook,
+        dialing: Dialing,
+        runtime: Handle,
+    ) -> Arc<Self> {
         Arc::new(Self {
             dialer,
+            dialing,
             addresses,
             runtime,
             links: Mutex::new(HashMap::new()),
@@ -166,36 +192,6 @@ impl Peers {
         let lane = Lane::of(R::API);
         let connecting = self.connection(node, lane, deadline, timeout);
         let connection = connecting.await?;
-        let left = deadline.saturating_duration_since(Instant::now());
-        connection.call(request, left).await
-    }
-
-    /// Sends a request to an address, whichever node is there, on a connection of its own. For Discover and
-    /// JoinCluster.
-    ///
-    /// # Errors
-    /// [`RequestError`]
-    pub(crate) async fn call_at<R: Request>(
-        address: &str,
-        request: &R,
-        timeout: Duration,
-    ) -> Result<R::Response, RequestError> {
-        let address = Arc::from(address);
-        if R::API.needs() == Needs::Nothing {
-            return ask(&address, request, timeout).await;
-        }
-        let deadline = Instant::now() + timeout;
-        let dialer = Dialer {
-            name: "broker".into(),
-            node_id: None,
-            credentials: None,
-            cluster_id: None,
-            connect_timeout: timeout,
-            frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
-            silence_max: SILENCE_MAX,
-            on_silence: None,
-        };
-        let connection = dialer.open(&address).await?;
         let left = deadline.saturating_duration_since(Instant::now());
         connection.call(request, left).await
     }
@@ -242,7 +238,8 @@ impl Peers {
         let link = links.entry((node, lane)).or_insert(Link::Idle);
         link.settle();
         let failures = match link {
-            Link::Up(connection, since) if **connection.address() == *address => {
+            Link::Up(opened, since, at) if at == address && self.dialing.trusts(opened) => {
+                let connection = &opened.connection;
                 if connection.is_live() {
                     return Next::Ready(Arc::clone(connection));
                 }
@@ -268,7 +265,7 @@ impl Peers {
                 }
                 *failures
             }
-            // Idle, or the node has another address now.
+            // Idle, or the node has another address now, or its certificate no longer counts.
             _ => 0,
         };
         let attempt = self.start_attempt(node, address);
@@ -287,11 +284,11 @@ impl Peers {
 
     fn start_attempt(&self, node: NodeId, address: &str) -> watch::Receiver<Attempt> {
         let (sender, attempt) = watch::channel(None);
-        let dialer = self.dialer.clone();
-        let address = Arc::from(address);
+        let (dialer, dialing) = (self.dialer.clone(), self.dialing.clone());
+        let address = address.to_owned();
         // The tasks of a connection run on the runtime on which it is opened.
         self.runtime.spawn(async move {
-            let opened = open(&dialer, &address, node).await;
+            let opened = dialing.open(&dialer, &address, node).await;
             if let Err(error) = &opened {
                 tracing::debug!(%node, %error, "no connection to another broker");
             }
@@ -312,26 +309,8 @@ fn dialer(me: NodeId, cluster: ClusterId, frame_bytes_max: u32) -> Dialer {
         frame_bytes_max,
         silence_max: SILENCE_MAX,
         on_silence: None,
+        tls: None,
     }
-}
-
-/// Connects, and checks that the expected node answers: a message of Raft or replication that reached another node
-/// would break their guarantees.
-async fn open(
-    dialer: &Dialer,
-    address: &Arc<str>,
-    expected: NodeId,
-) -> Result<Connection, ConnectError> {
-    let connection = dialer.open(address).await?;
-    let found = connection.node_id();
-    if found != expected {
-        return Err(ConnectError::WrongNode {
-            address: Arc::clone(address),
-            expected,
-            found,
-        });
-    }
-    Ok(connection)
 }
 
 impl Link {
@@ -347,7 +326,7 @@ impl Link {
         };
         let done = attempt.borrow().clone();
         match done {
-            Some((Ok(connection), at)) => *self = Self::Up(connection, at),
+            Some((Ok(opened), at)) => *self = Self::Up(opened, at, std::mem::take(address)),
             Some((Err(error), at)) => {
                 let pause = BACKOFF_MIN * 2u32.saturating_pow((*failures).min(8));
                 *self = Self::Down {

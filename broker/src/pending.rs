@@ -109,6 +109,11 @@ impl Pending {
         }
     }
 
+    /// The connection has proved that it is a broker's: it may stay, and no longer counts.
+    pub(crate) fn release(&self) {
+        self.all.list.lock().connections.remove(&self.id);
+    }
+
     /// Cancelled when the connection must end.
     pub(crate) fn close(&self) -> CancellationToken {
         self.close.clone()
@@ -117,7 +122,7 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.all.list.lock().connections.remove(&self.id);
+        self.release();
     }
 }
 

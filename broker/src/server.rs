@@ -29,7 +29,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use highwater_config::BrokerConfig;
+use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::metadata_version::MetadataVersions;
 use thiserror::Error;
@@ -40,11 +40,12 @@ use tracing::{error, info, warn};
 
 use crate::admin;
 use crate::admin_backend::Backend;
+use crate::certificates::{CertificateError, Certificates};
 use crate::cluster_tasks::ClusterTasks;
 use crate::compactor::Compactor;
 use crate::connection::Dialect;
 use crate::coordinators::CoordinatorTasks;
-use crate::formation::FormationError;
+use crate::formation::{Asked, FormationError};
 use crate::housekeeping::{self, Checkpoints, checkpoint_high_watermarks};
 use crate::identity::IdentityError;
 use crate::joining;
@@ -54,6 +55,7 @@ use crate::listener;
 use crate::login;
 use crate::metrics::Metrics;
 use crate::network_thread::NetworkThread;
+use crate::opening::{advertised, advertised_to_brokers};
 use crate::readiness::{Phase, Readiness};
 use crate::scrubber;
 use crate::shared::Shared;
@@ -65,6 +67,9 @@ pub enum StartError {
     /// The configuration contradicts itself.
     #[error(transparent)]
     Config(#[from] highwater_config::ConfigErrors),
+    /// The certificate files are unusable.
+    #[error(transparent)]
+    Certificates(#[from] CertificateError),
     /// The broker cannot listen on an address.
     #[error("cannot listen on {address} ({key}): {source}")]
     Listen {
@@ -163,6 +168,7 @@ pub struct RunningBroker {
 struct Started {
     address: SocketAddr,
     admin_address: Option<SocketAddr>,
+    broker_address: Option<SocketAddr>,
     kafka_addresses: Vec<SocketAddr>,
     node_id: NodeId,
     cluster_id: ClusterId,
@@ -189,6 +195,7 @@ impl Broker {
         known: MetadataVersions,
     ) -> Result<RunningBroker, StartError> {
         config.validate()?;
+        config.check_mode_is_chosen()?;
         let (ending, ending_seen) = watch::channel(None);
         let (report, reported) = oneshot::channel();
         let control = std::thread::Builder::new()
@@ -215,6 +222,21 @@ impl RunningBroker {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.started.address
+    }
+
+    /// The address for other brokers, unless security is off.
+    #[must_use]
+    pub fn broker_address(&self) -> Option<SocketAddr> {
+        self.started.broker_address
+    }
+
+    /// Reads the certificate files now, and returns whether they have changed. Blocks.
+    ///
+    /// # Errors
+    /// [`CertificateError`], which is also logged. The earlier files stay in force.
+    pub fn reload_certificates(&self) -> Result<bool, CertificateError> {
+        let certificates = self.started.shared.certificates.as_ref();
+        certificates.ok_or(CertificateError::Off)?.reload()
     }
 
     /// The address of the admin endpoint, if there is one.
@@ -371,13 +393,19 @@ struct Control {
 impl Control {
     /// Starts everything. Parts that must be shut down are stored in `control` as soon as they run.
     async fn start(
-        config: BrokerConfig,
+        mut config: BrokerConfig,
         known: MetadataVersions,
         control: &mut Option<Self>,
     ) -> Result<Started, StartError> {
         let began = Instant::now();
         let readiness = Arc::new(Readiness::new());
         let metrics = Arc::new(Metrics::new());
+        let certificates = Certificates::load(&config, Arc::clone(metrics.tls()))?;
+        if let Some(certificates) = &certificates {
+            config.node_id = Some(certificates.node());
+            // It ends with this runtime.
+            tokio::spawn(Arc::clone(certificates).watch(config.tls.reload_interval));
+        }
         // Bind the addresses first, so that a port in use is reported before a long recovery.
         let listener = listener::bind(&config.listen, config.network.accept_backlog)
             .await
@@ -397,22 +425,28 @@ impl Control {
             source,
         })?;
         let kafka_addresses: Vec<_> = kafka.iter().map(|listener| listener.address).collect();
+        let mut others: Vec<_> = kafka.iter().map(|kafka| kafka.registered.clone()).collect();
+        let (for_brokers, broker_address) = bind_for_brokers(&config).await?.unzip();
+        let for_clients = advertised(&config, address);
+        others.extend(broker_address.map(|at| advertised_to_brokers(&config, at, &for_clients)));
+        let asked = Asked {
+            plain: (config.security_mode() != SecurityMode::On).then_some(&listener),
+            secured: for_brokers.as_ref().zip(certificates.as_ref()),
+        };
         let backend = Arc::new(Backend::new(Arc::clone(&readiness), Arc::clone(&metrics)));
-        let admin = start_admin(&config, &backend).await?;
+        let admin = start_admin(&config, &backend, certificates.clone()).await?;
         let admin_address = admin.as_ref().map(admin::AdminServer::address);
 
         let node = joining::Joining {
             config,
             address,
-            kafka: kafka
-                .iter()
-                .map(|listener| listener.registered.clone())
-                .collect(),
+            others,
+            certificates: certificates.clone(),
             readiness,
             metrics,
             metadata_versions: known,
         };
-        let joined = match node.join(&listener).await {
+        let joined = match node.join(asked).await {
             Ok(joined) => joined,
             Err(error) => {
                 if let Some(admin) = admin {
@@ -432,7 +466,9 @@ impl Control {
             .map(|index| NetworkThread::start(index, Arc::clone(&shared), stop_network.clone()))
             .collect::<Result<Vec<_>, _>>()
             .map_err(StartError::Thread)?;
-        let mut doors = vec![(listener, Dialect::Native)];
+        // Brokers first: earlier doors are served first.
+        let mut doors = Vec::from_iter(for_brokers.map(|listener| (listener, Dialect::Brokers)));
+        doors.push((listener, Dialect::Native));
         doors.extend(kafka.into_iter().map(|listener| listener.door));
         let acceptor = tokio::spawn(listener::accept(Arc::clone(&shared), doors, threads));
         let control = control.insert(Self {
@@ -460,12 +496,14 @@ impl Control {
         control.compactor = Some(Compactor::start(&shared).map_err(StartError::Thread)?);
         info!(
             node = %shared.node_id, cluster = %shared.cluster_id, %address,
+            security = %shared.config.security_mode(), brokers = ?broker_address,
             admin = ?admin_address, kafka = ?kafka_addresses, data_dir = %shared.config.data_dir.display(),
             start_ms = began.elapsed().as_millis() as u64, "broker serves clients"
         );
         Ok(Started {
             address,
             admin_address,
+            broker_address,
             kafka_addresses,
             node_id: shared.node_id,
             cluster_id: shared.cluster_id,
@@ -611,9 +649,24 @@ fn log_limits(shared: &Shared) {
     );
 }
 
+async fn bind_for_brokers(
+    config: &BrokerConfig,
+) -> Result<Option<(TcpListener, SocketAddr)>, StartError> {
+    if config.security_mode() == SecurityMode::Off {
+        return Ok(None);
+    }
+    let listen = config.broker_listen();
+    let listener = listener::bind(&listen, config.network.accept_backlog)
+        .await
+        .map_err(listen_error("broker.listen", &listen))?;
+    let address = local_address(&listener, "broker.listen", &listen)?;
+    Ok(Some((listener, address)))
+}
+
 async fn start_admin(
     config: &BrokerConfig,
     backend: &Arc<Backend>,
+    certificates: Option<Arc<Certificates>>,
 ) -> Result<Option<admin::AdminServer>, StartError> {
     let Some(listen) = &config.admin.listen else {
         return Ok(None);
@@ -631,7 +684,7 @@ async fn start_admin(
     admin
         .hosts
         .extend(machine.split_whitespace().map(str::to_owned));
-    let server = admin::AdminServer::start(listener, backend, &admin)
+    let server = admin::AdminServer::start(listener, backend, &admin, certificates)
         .map_err(listen_error("admin.listen", listen))?;
     Ok(Some(server))
 }

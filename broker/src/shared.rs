@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::addresses::Addresses;
 use crate::admission::Budgets;
 use crate::api::DiskTurns;
+use crate::certificates::Certificates;
 use crate::clock::Clock;
 use crate::controller::Controller;
 use crate::controller_client::ControllerClient;
@@ -38,7 +39,7 @@ use crate::login::Logins;
 use crate::machine::Limits;
 use crate::metadata::Metadata;
 use crate::metrics::Metrics;
-use crate::peers::Peers;
+use crate::peers::{Dialing, Peers};
 use crate::producer_ids::ProducerIds;
 use crate::quorum::Quorum;
 use crate::readiness::{Phase, Readiness};
@@ -62,6 +63,9 @@ pub(crate) struct Shared {
     pub(crate) engine: Arc<Engine>,
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) addresses: Arc<Addresses>,
+    /// `None` if security is off.
+    pub(crate) certificates: Option<Arc<Certificates>>,
+    pub(crate) dialing: Dialing,
     pub(crate) controller: Arc<Controller>,
     pub(crate) controller_client: Arc<ControllerClient>,
     pub(crate) metadata: Arc<Metadata>,
@@ -155,10 +159,17 @@ impl Shared {
     /// ever, and get no records of the leader's other partitions either.
     pub(crate) fn bulk_peers(&self) -> impl FnOnce(&Handle) -> Arc<Peers> + use<> {
         let (me, cluster) = (self.node_id, self.identity.quorum_id());
-        let addresses = self.addresses.book();
+        let (addresses, dialing) = (self.addresses.book(), self.dialing.clone());
         let answer_bytes_max = self.config.network.frame_bytes_max + BATCH_BYTES_MAX_LIMIT;
         move |runtime| {
-            Peers::with_frame_limit(me, cluster, addresses, runtime.clone(), answer_bytes_max)
+            Peers::with_frame_limit(
+                me,
+                cluster,
+                addresses,
+                dialing,
+                runtime.clone(),
+                answer_bytes_max,
+            )
         }
     }
 

@@ -3,17 +3,25 @@
 //! A connection takes a slot before it has said Hello. If all slots are taken, a few more connections are accepted as
 //! pending (`pending.rs`): a broker of the cluster may stay, a client is refused. So clients cannot lock other
 //! brokers out.
+//!
+//! Connections to the listener for brokers take no slot. They are pending until they have shown the certificate of a node.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use highwater_config::SecurityMode;
 use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::admission::Share;
+use crate::connection::Dialect;
 use crate::pending::{Pending, PendingConnections};
 use crate::shared::Shared;
+
+/// Maximum number of TLS handshakes of one address that are in progress. Further ones wait.
+const HANDSHAKES_MAX: usize = 32;
 
 /// The connection slots of a broker.
 #[derive(Debug)]
@@ -36,6 +44,7 @@ struct Origin {
     connections: usize,
     /// The part of the clients' memory budget that the address can reserve.
     share: Share,
+    handshakes: Arc<Semaphore>,
 }
 
 /// Counts one open connection until it is dropped.
@@ -44,6 +53,8 @@ pub(crate) struct Slot {
     slots: Arc<Slots>,
     origin: IpAddr,
     share: Share,
+    /// `None` for a pending connection, of which there are few.
+    handshakes: Option<Arc<Semaphore>>,
     pending: Option<Pending>,
 }
 
@@ -57,14 +68,22 @@ impl Slots {
     }
 
     /// Takes a slot for a connection from this address. Returns `None` if the connection must be closed.
-    pub(crate) fn take(self: &Arc<Self>, address: IpAddr) -> Option<Slot> {
+    pub(crate) fn take(self: &Arc<Self>, address: IpAddr, dialect: &Dialect) -> Option<Slot> {
         let (shared, origin) = (&self.shared, origin(address));
-        let share = self.taken.lock().take(shared, origin);
-        let (share, pending) = match share {
-            Some(share) => (share, None),
+        let (taken, may_be_broker) = match dialect {
+            Dialect::Brokers => (None, true),
+            Dialect::Native => (
+                self.taken.lock().take(shared, origin),
+                shared.config.security_mode() != SecurityMode::On,
+            ),
+            Dialect::Kafka(_) => (self.taken.lock().take(shared, origin), false),
+        };
+        let (share, handshakes, pending) = match taken {
+            Some((share, handshakes)) => (share, Some(handshakes), None),
+            None if !may_be_broker => return None,
             None => {
                 let pending = self.pending.register(origin)?;
-                (shared.budgets.clients.share(), Some(pending))
+                (shared.budgets.clients.share(), None, Some(pending))
             }
         };
         shared.connections.fetch_add(1, Ordering::AcqRel);
@@ -73,27 +92,29 @@ impl Slots {
             slots: Arc::clone(self),
             origin,
             share,
+            handshakes,
             pending,
         })
     }
 }
 
 impl Taken {
-    /// Returns the address's share, or `None` if the limits allow no further connection.
-    fn take(&mut self, shared: &Shared, origin: IpAddr) -> Option<Share> {
+    /// Returns the address's share and its turns for handshakes, or `None` if the limits allow no further connection.
+    fn take(&mut self, shared: &Shared, origin: IpAddr) -> Option<(Share, Arc<Semaphore>)> {
         if self.total >= shared.limits.connections_max {
             return None;
         }
         let of_origin = self.by_origin.entry(origin).or_insert_with(|| Origin {
             connections: 0,
             share: shared.budgets.clients.share(),
+            handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
         });
         if of_origin.connections >= shared.limits.connections_per_ip_max {
             return None;
         }
         of_origin.connections += 1;
         self.total += 1;
-        Some(of_origin.share.clone())
+        Some((of_origin.share.clone(), Arc::clone(&of_origin.handshakes)))
     }
 
     fn release(&mut self, origin: IpAddr) {
@@ -111,6 +132,11 @@ impl Slot {
     /// The part of the clients' memory budget that this connection's address can reserve.
     pub(crate) fn share(&self) -> &Share {
         &self.share
+    }
+
+    /// Waits until this connection's address may begin another TLS handshake.
+    pub(crate) async fn handshake_turn(&self) -> Option<SemaphorePermit<'_>> {
+        self.handshakes.as_ref()?.acquire().await.ok()
     }
 
     /// Set if the connection exceeds the limits.

@@ -13,7 +13,7 @@ use tracing::warn;
 
 use crate::formation::FormationError;
 use crate::identity::Identity;
-use crate::peers::Peers;
+use crate::peers::Dialing;
 
 /// Longest time for which an unresponsive seed delays the start of a broker that already belongs to
 /// a cluster.
@@ -80,6 +80,7 @@ pub(crate) fn newest<'a>(
 /// # Errors
 /// [`FormationError::OtherCluster`], [`FormationError::TwoQuorums`].
 pub(crate) async fn look_for_successor(
+    dialing: &Dialing,
     seeds: &[String],
     own: &Identity,
     incarnation: IncarnationId,
@@ -87,7 +88,7 @@ pub(crate) async fn look_for_successor(
     let request = DiscoverRequest { incarnation };
     let asked = seeds
         .iter()
-        .map(|seed| Peers::call_at(seed, &request, ASK_TIMEOUT));
+        .map(|seed| dialing.call_at(seed, &request, ASK_TIMEOUT));
     let answers = futures_util::future::join_all(asked).await;
     let mut found = Vec::with_capacity(seeds.len());
     for (seed, answer) in seeds.iter().zip(answers) {
@@ -109,6 +110,7 @@ pub(crate) async fn look_for_successor(
 
 /// Waits until the seeds show that this broker's quorum was replaced. Without seeds it never returns.
 pub(crate) async fn until_given_up(
+    dialing: &Dialing,
     seeds: &[String],
     own: &Identity,
     incarnation: IncarnationId,
@@ -116,7 +118,7 @@ pub(crate) async fn until_given_up(
     let mut was_logged = false;
     loop {
         tokio::time::sleep(ASK_INTERVAL).await;
-        match look_for_successor(seeds, own, incarnation).await {
+        match look_for_successor(dialing, seeds, own, incarnation).await {
             Ok(Some(successor)) => return GivenUp::For(successor),
             Ok(None) => {}
             Err(error @ FormationError::TwoQuorums { .. }) => return GivenUp::Contested(error),

@@ -1,6 +1,7 @@
 //! The command line of `highwater`. The arguments of each verb are in its module.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ColorChoice, Parser, Subcommand, ValueEnum};
@@ -22,6 +23,7 @@ use crate::node::NodeArgs;
 use crate::partition::PartitionArgs;
 use crate::produce::ProduceArgs;
 use crate::quorum::QuorumArgs;
+use crate::security::SecurityArgs;
 use crate::token::TokenArgs;
 use crate::topic::TopicArgs;
 use crate::txn::TxnArgs;
@@ -87,6 +89,8 @@ pub(crate) enum Verb {
     Partition(PartitionArgs),
     /// Give every broker its share of the replicas
     Balance(BalanceArgs),
+    /// Make, check, renew and revoke the certificates of a cluster
+    Security(SecurityArgs),
     /// Ask a broker whether it is ready, for health checks
     Health(HealthArgs),
     /// Start a new metadata quorum after the old one was lost permanently, offline
@@ -123,6 +127,7 @@ impl Verb {
             Self::Node(args) => args.output.json(),
             Self::Partition(args) => args.output.json(),
             Self::Balance(args) => args.output.json(),
+            Self::Security(args) => args.output.json(),
             Self::Verify(args) => args.output.json(),
             Self::Conformance(args) => args.output.json(),
             Self::Log(args) => args.output.json(),
@@ -138,20 +143,51 @@ impl Verb {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Common options")]
 pub(crate) struct ConnectArgs {
-    /// A broker of the cluster; with several, they are tried in turn
+    /// A broker of the cluster; with several, they are tried in turn [default: those of client.toml, or 127.0.0.1:7171]
     #[arg(
         short = 'b',
         long = "bootstrap",
         value_name = "HOST:PORT",
         env = "HIGHWATER_BOOTSTRAP",
         value_delimiter = ',',
-        default_value = "127.0.0.1:7171",
         global = true
     )]
     pub(crate) bootstrap: Vec<String>,
     /// Time limit for a response, such as 500ms, 10s or 2m
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration, global = true)]
     pub(crate) timeout: Duration,
+    /// Addresses and credentials of the cluster [default: ~/.config/highwater/client.toml, if it exists]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HIGHWATER_CLIENT_CONFIG",
+        global = true
+    )]
+    pub(crate) client_config: Option<PathBuf>,
+    /// Use TLS, and trust the authorities in this file
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HIGHWATER_CLIENT_TLS_TRUST_FILE",
+        global = true
+    )]
+    pub(crate) tls_trust: Option<String>,
+    /// The certificate of the user
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HIGHWATER_CLIENT_TLS_CERTIFICATE_FILE",
+        global = true
+    )]
+    pub(crate) tls_certificate: Option<String>,
+    /// The key of that certificate
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HIGHWATER_CLIENT_TLS_KEY_FILE",
+        global = true
+    )]
+    pub(crate) tls_key: Option<String>,
     #[command(flatten)]
     pub(crate) login: crate::login::LoginArgs,
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use highwater_broker::{Broker, abort_on_panic};
-use highwater_config::{BrokerConfig, Flag, LoadOptions, LogFormat, load};
+use highwater_config::{BrokerConfig, Flag, LoadOptions, Loaded, LogFormat, SecurityMode, load};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
@@ -13,6 +13,7 @@ use crate::args;
 use crate::config::fault_lines;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
+use crate::security::{Secured, secure};
 
 /// Arguments of `highwater broker`.
 #[derive(Debug, Args)]
@@ -21,12 +22,13 @@ Settings come from the file, then HIGHWATER_… variables, then --set, then the 
 comes later wins. `highwater config explain` lists them all.
 
 On SIGTERM or Ctrl-C the broker stops in order and leaves a clean marker; a second signal ends it at
-once, and the next start recovers the logs. Log lines go to stderr; when the broker serves, stdout
+once, and the next start recovers the logs. SIGHUP reads the certificates again, if there are any.
+Log lines go to stderr; when the broker serves, stdout
 gets one line: `highwater broker ID ready: client HOST:PORT admin HOST:PORT data DIR`.
 
 Examples:
   highwater broker
-  highwater broker --data-dir /var/lib/highwater --listen 0.0.0.0:7171
+  highwater broker --data-dir /var/lib/highwater --listen 0.0.0.0:7171 --secure
   highwater broker --config highwater.toml --set retention.ms=3d --set log.format=json
   highwater broker --listen 127.0.0.1:0 --admin 127.0.0.1:0      any free ports")]
 pub(crate) struct BrokerArgs {
@@ -48,6 +50,9 @@ pub(crate) struct BrokerArgs {
     /// A broker of the cluster to join; can be repeated
     #[arg(long, value_name = "HOST:PORT")]
     seed: Vec<String>,
+    /// Close a single broker: make certificates in the data directory, and set security.mode to on
+    #[arg(long)]
+    secure: bool,
     /// Any setting; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -89,7 +94,29 @@ impl BrokerArgs {
 /// signals.
 pub(crate) fn run(args: &BrokerArgs) -> Outcome {
     abort_on_panic();
-    let loaded = load(&args.load_options()?).map_err(|errors| {
+    let mut options = args.load_options()?;
+    let mut secured = None;
+    if args.secure {
+        // The certificates depend on the directory and the addresses, which are only known after a first look.
+        let mut first = options.clone();
+        first.sets.push("security.mode=off".to_owned());
+        let made = secured.insert(secure(&checked(&first)?.config)?);
+        options.sets.extend(made.settings());
+    }
+    let loaded = checked(&options)?;
+    start_logging(&loaded.config)?;
+    for warning in &loaded.warnings {
+        tracing::warn!("{warning}");
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
+    runtime.block_on(serve(loaded.config, secured))
+}
+
+fn checked(options: &LoadOptions) -> Result<Loaded, Failure> {
+    load(options).map_err(|errors| {
         let faults = fault_lines(&errors);
         for fault in &faults {
             output::note(format_args!("fault: {fault}"));
@@ -101,21 +128,17 @@ pub(crate) fn run(args: &BrokerArgs) -> Outcome {
             format!("the configuration has {number}"),
         )
         .hint("`highwater config explain KEY` describes a setting")
-    })?;
-    start_logging(&loaded.config)?;
-    for warning in &loaded.warnings {
-        tracing::warn!("{warning}");
-    }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(serve(loaded.config))
+    })
 }
 
-async fn serve(config: BrokerConfig) -> Outcome {
+async fn serve(config: BrokerConfig, secured: Option<Secured>) -> Outcome {
     // Before the start, so that a signal during a long recovery does not kill the process.
     let mut signals = StopSignals::new()?;
+    // Without certificates, a broker ends with its terminal like other programs.
+    let has_certificates = config.security_mode() != SecurityMode::Off;
+    let mut hangups = has_certificates
+        .then(|| listen(SignalKind::hangup()))
+        .transpose()?;
     let data_dir = config.data_dir.clone();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
@@ -124,7 +147,7 @@ async fn serve(config: BrokerConfig) -> Outcome {
         "highwater broker is starting"
     );
     let broker = tokio::select! {
-        started = Broker::start(config) => started.map_err(|error| {
+        started = Broker::start(config.clone()) => started.map_err(|error| {
             Failure::new(Exit::Error, "start_failed", format!("the broker did not start: {}", chain(&error)))
         })?,
         name = signals.next() => {
@@ -132,6 +155,13 @@ async fn serve(config: BrokerConfig) -> Outcome {
             return Ok(Exit::Ok);
         }
     };
+    if let Some(secured) = secured {
+        let file = secured.announce(&config, broker.address())?;
+        tracing::info!(
+            "for the administrator: export HIGHWATER_CLIENT_CONFIG={}",
+            file.display()
+        );
+    }
     let admin = match broker.admin_address() {
         Some(address) => address.to_string(),
         None => "off".to_owned(),
@@ -142,7 +172,17 @@ async fn serve(config: BrokerConfig) -> Outcome {
         broker.address(),
         data_dir.display(),
     ))?;
-    let name = signals.next().await;
+    let name = loop {
+        tokio::select! {
+            name = signals.next() => break name,
+            Some(()) = async { hangups.as_mut()?.recv().await } => {
+                // The broker logs what has changed or failed.
+                if matches!(broker.reload_certificates(), Ok(false)) {
+                    tracing::info!("SIGHUP: the certificates have not changed");
+                }
+            }
+        }
+    };
     tracing::info!("{name}: shutting down cleanly; a second signal ends the broker at once");
     let shutdown = tokio::select! {
         result = broker.shutdown() => result,
@@ -165,6 +205,10 @@ async fn serve(config: BrokerConfig) -> Outcome {
     }
 }
 
+fn listen(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|error| Failure::error(format!("cannot handle signals: {error}")))
+}
+
 /// SIGTERM and SIGINT.
 struct StopSignals {
     terminate: Signal,
@@ -173,9 +217,6 @@ struct StopSignals {
 
 impl StopSignals {
     fn new() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| Failure::error(format!("cannot handle signals: {error}")))
-        };
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
@@ -250,6 +291,7 @@ mod tests {
             admin: None,
             node_id: None,
             seed: Vec::new(),
+            secure: false,
             set: Vec::new(),
         };
         assert!(run(&args).is_err());

@@ -32,7 +32,9 @@ impl From<ConnectError> for Failure {
             ConnectError::AuthenticationNeeded { .. } => failure
                 .exit(Exit::Denied)
                 .hint("name a user with --user and --password-file"),
-            ConnectError::Login { .. } => failure.exit(Exit::Denied),
+            ConnectError::Login { .. } | ConnectError::Tls { .. } => failure.exit(Exit::Denied),
+            ConnectError::Refused { code: ErrorCode::AuthenticationRequired, .. } => failure.exit(Exit::Denied)
+                .hint("name a client.toml with --client-config or HIGHWATER_CLIENT_CONFIG, or use --tls-trust"),
             ConnectError::Refused { code, .. } => failure.of_broker(*code),
             _ => failure,
         }

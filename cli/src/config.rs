@@ -72,7 +72,13 @@ fn run_check(args: &CheckArgs, json: bool) -> Outcome {
     let mut options = LoadOptions::from_process(args.file.clone());
     options.sets.clone_from(&args.set);
     let (faults, warnings) = match load(&options) {
-        Ok(loaded) => (Vec::new(), loaded.warnings),
+        Ok(loaded) => {
+            let unchosen = loaded.config.check_mode_is_chosen().err();
+            (
+                unchosen.iter().flat_map(fault_lines).collect(),
+                loaded.warnings,
+            )
+        }
         Err(errors) => (fault_lines(&errors), Vec::new()),
     };
     if json {
@@ -196,6 +202,12 @@ pub(crate) fn first_sentence(doc: &str) -> &str {
     doc.split_once(". ")
         .map_or(doc, |(first, _)| first)
         .trim_end_matches('.')
+}
+
+/// The configuration that a broker would have with this file and this environment.
+pub(crate) fn of_broker(file: Option<PathBuf>) -> Result<highwater_config::BrokerConfig, Failure> {
+    let loaded = load(&LoadOptions::from_process(file));
+    Ok(loaded.map_err(|errors| failure(&errors))?.config)
 }
 
 /// Each error on its own line.

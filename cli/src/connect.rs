@@ -1,8 +1,10 @@
 //! The connection to the cluster.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::path::PathBuf;
+use std::time::Duration;
 
-use highwater_client::{Admin, Client};
+use highwater_client::{Admin, Client, ClientConfig, ClientConfigError, ClientSettings};
 
 use crate::args::{ConnectArgs, OutputArgs};
 use crate::exit::{Exit, Failure, Failures};
@@ -34,24 +36,68 @@ impl Session {
     }
 }
 
+impl ConnectArgs {
+    /// The file, overridden by the environment and the flags.
+    pub(crate) fn config(&self) -> Result<ClientConfig, Failure> {
+        let failure = |error: ClientConfigError| {
+            Failure::new(Exit::Error, "invalid_client_config", error.to_string())
+        };
+        let mut settings = match self.client_config.clone().or_else(usual_file) {
+            Some(path) => ClientSettings::read(&path).map_err(failure)?,
+            None => ClientSettings::default(),
+        };
+        for (key, value) in [
+            ("tls.trust.file", &self.tls_trust),
+            ("tls.certificate.file", &self.tls_certificate),
+            ("tls.key.file", &self.tls_key),
+        ]
+        .into_iter()
+        .chain(self.login.settings())
+        {
+            if let Some(value) = value {
+                settings.set(key, value);
+            }
+        }
+        let mut config = settings.load().map_err(failure)?;
+        if !self.bootstrap.is_empty() {
+            config.bootstrap.clone_from(&self.bootstrap);
+        } else if config.bootstrap.is_empty() {
+            config.bootstrap.push("127.0.0.1:7171".to_owned());
+        }
+        Ok(config)
+    }
+}
+
+fn usual_file() -> Option<PathBuf> {
+    let of = |variable| std::env::var_os(variable).map(PathBuf::from);
+    let dir = of("XDG_CONFIG_HOME").or_else(|| Some(of("HOME")?.join(".config")))?;
+    Some(dir.join("highwater/client.toml")).filter(|file| file.exists())
+}
+
 /// Connects to the first broker that responds.
 pub(crate) async fn connect(args: &ConnectArgs) -> Result<Client, Failure> {
-    let connecting = args
-        .login
-        .apply(Client::builder())?
-        .seeds(&args.bootstrap)
+    connect_with(&args.config()?, args.timeout).await
+}
+
+/// The same with another configuration than that of the arguments.
+pub(crate) async fn connect_with(
+    config: &ClientConfig,
+    timeout: Duration,
+) -> Result<Client, Failure> {
+    let connecting = Client::builder()
+        .config(config.clone())
         .client_name("highwater-cli")
-        .request_timeout(args.timeout)
+        .request_timeout(timeout)
         .connect();
-    match tokio::time::timeout(args.timeout, connecting).await {
+    match tokio::time::timeout(timeout, connecting).await {
         Ok(client) => Ok(client?),
         Err(_) => Err(Failure::new(
             Exit::Timeout,
             "ConnectTimedOut",
             format!(
                 "no response from {} within {}",
-                args.bootstrap.join(", "),
-                highwater_config::units::format_duration(args.timeout)
+                config.bootstrap.join(", "),
+                highwater_config::units::format_duration(timeout)
             ),
         )
         .hint("is a broker running? start one with `highwater broker`")),

@@ -1,11 +1,6 @@
 //! What a command logs in with. Secrets are named by their files: process lists and histories show arguments.
 
-use std::path::PathBuf;
-
 use clap::Args;
-use highwater_client::{ClientBuilder, Credentials, Secret};
-
-use crate::exit::Failure;
 
 /// Arguments for the login.
 #[derive(Debug, Clone, Args)]
@@ -25,7 +20,7 @@ pub(crate) struct LoginArgs {
         env = "HIGHWATER_CLIENT_PASSWORD_FILE",
         global = true
     )]
-    password_file: Option<PathBuf>,
+    password_file: Option<String>,
     /// Log in with the identity provider's token in this file, which is read again before the token expires
     #[arg(
         long,
@@ -33,27 +28,16 @@ pub(crate) struct LoginArgs {
         env = "HIGHWATER_CLIENT_OIDC_TOKEN_FILE",
         global = true
     )]
-    oidc_token_file: Option<PathBuf>,
+    oidc_token_file: Option<String>,
 }
 
 impl LoginArgs {
-    /// Gives a client the credentials, if there are any.
-    pub(crate) fn apply(&self, client: ClientBuilder) -> Result<ClientBuilder, Failure> {
-        let read = |file| Secret::read(file).map_err(|error| Failure::error(error.to_string()));
-        let credentials = match (&self.user, &self.password_file, &self.oidc_token_file) {
-            (None, None, None) => return Ok(client),
-            (Some(user), Some(file), None) => Credentials::password(user, read(file)?),
-            (None, None, Some(file)) => {
-                read(file)?;
-                let file = file.clone();
-                Credentials::token(move || Secret::read(&file).map_err(std::io::Error::other))
-            }
-            _ => {
-                let message =
-                    "a login needs either --user and --password-file, or --oidc-token-file";
-                return Err(Failure::usage(message));
-            }
-        };
-        Ok(client.credentials(credentials))
+    /// The arguments under their names in `client.toml`.
+    pub(crate) const fn settings(&self) -> [(&'static str, &Option<String>); 3] {
+        [
+            ("user", &self.user),
+            ("password.file", &self.password_file),
+            ("oidc.token.file", &self.oidc_token_file),
+        ]
     }
 }

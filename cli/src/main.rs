@@ -41,6 +41,7 @@ mod produce;
 mod progress;
 mod quorum;
 mod replicas;
+mod security;
 mod token;
 mod topic;
 mod txn;
@@ -98,6 +99,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::Node(args) => block_on(node::run(&args)),
         Verb::Partition(args) => block_on(partition::run(&args)),
         Verb::Balance(args) => block_on(balance::run(&args)),
+        Verb::Security(args) => block_on(security::run(&args)),
         Verb::Health(args) => block_on(health::run(&args)),
         Verb::Quorum(args) => block_on(quorum::run(&args)),
         Verb::Verify(args) => block_on(verify::run(&args)),

@@ -38,6 +38,9 @@ struct RecoverArgs {
     /// The data directory of a stopped broker
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
+    /// The broker's configuration file, for the certificate with which the other nodes are asked
+    #[arg(short = 'c', long, value_name = "FILE", env = "HIGHWATER_CONFIG")]
+    config: Option<PathBuf>,
     /// Start the new quorum. Metadata that this node had not received is lost, and committed records may be
     #[arg(long)]
     accept_metadata_loss: bool,
@@ -61,7 +64,10 @@ async fn run_recover(args: &RecoverArgs, json: bool) -> Outcome {
     let (voters, nodes) = (lost.voters().to_vec(), lost.nodes());
     let damage = lost.damage().map(str::to_owned);
     if args.accept_metadata_loss && !args.force {
-        lost.check_lost().await.map_err(|error| failure(&error))?;
+        let config = crate::config::of_broker(args.config.clone())?;
+        lost.check_lost(&config)
+            .await
+            .map_err(|error| failure(&error))?;
     }
     let generation = if args.accept_metadata_loss {
         Some(lost.recover().map_err(|error| failure(&error))?)

@@ -19,7 +19,7 @@ use crate::error::AdminError;
 pub use groups::{GroupDescription, GroupList, GroupMember, GroupPosition};
 pub use highwater_protocol::messages::{
     GroupEngine, GroupState, ListedGroup, ListedTransaction, Listener, ListenerSecurity,
-    RaiseMetadataVersionResponse,
+    RaiseMetadataVersionResponse, ReloadCertificatesResponse,
 };
 pub use highwater_protocol::transaction_record::TransactionState;
 pub use identities::UserChange;

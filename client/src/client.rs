@@ -9,11 +9,13 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId, TopicName};
 use highwater_protocol::limits::FRAME_BYTES_MAX_LIMIT;
 use highwater_protocol::messages::{BrokerEndpoint, MetadataRequest, MetadataResponse};
+use highwater_security::tls::ClientTls;
 use highwater_transport::{Credentials, Dialer};
 use tokio::time::Instant;
 
 use crate::admin::Admin;
 use crate::brokers::Brokers;
+use crate::config::ClientConfig;
 use crate::consumer::ConsumerBuilder;
 use crate::coordinators::Coordinators;
 use crate::error::{ConnectError, RequestError};
@@ -63,23 +65,23 @@ impl fmt::Debug for Client {
 pub struct ClientBuilder {
     seeds: Vec<String>,
     client_name: String,
-    credentials: Option<Credentials>,
     connect_timeout: Duration,
     request_timeout: Duration,
     backoff: Backoff,
     cluster: Option<ClusterId>,
+    config: ClientConfig,
 }
 
 impl Default for ClientBuilder {
     fn default() -> Self {
         Self {
             seeds: Vec::new(),
-            credentials: None,
             client_name: "highwater-client".to_owned(),
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(30),
             backoff: Backoff::default(),
             cluster: None,
+            config: ClientConfig::installed(),
         }
     }
 }
@@ -109,7 +111,7 @@ impl ClientBuilder {
 
     /// What every connection logs in with. Default: none.
     pub fn credentials(mut self, credentials: Credentials) -> Self {
-        self.credentials = Some(credentials);
+        self.config.credentials = Some(credentials);
         self
     }
 
@@ -131,6 +133,19 @@ impl ClientBuilder {
         self
     }
 
+    /// Uses TLS. Default: plain text.
+    pub fn tls(mut self, tls: ClientTls) -> Self {
+        self.config.tls = Some(tls);
+        self
+    }
+
+    /// Takes everything that a `client.toml` says, in place of an earlier [`Self::tls`] and [`Self::credentials`]. Default: the configuration of
+    /// [`ClientConfig::install`], if there is one.
+    pub fn config(mut self, config: ClientConfig) -> Self {
+        self.config = config;
+        self
+    }
+
     /// Rejects any other cluster. Default: the cluster of the seed that responds first.
     pub fn expect_cluster(mut self, cluster: ClusterId) -> Self {
         self.cluster = Some(cluster);
@@ -144,7 +159,10 @@ impl ClientBuilder {
     ///
     /// # Cancel safety
     /// Dropping the future aborts the attempt without side effects.
-    pub async fn connect(self) -> Result<Client, ConnectError> {
+    pub async fn connect(mut self) -> Result<Client, ConnectError> {
+        if self.seeds.is_empty() {
+            self.seeds = self.config.bootstrap;
+        }
         if self.seeds.is_empty() {
             return Err(ConnectError::NoSeeds);
         }
@@ -163,12 +181,16 @@ impl ClientBuilder {
             let dialer = Dialer {
                 name: self.client_name.into(),
                 node_id: None,
-                credentials: self.credentials,
+                credentials: self.config.credentials,
                 cluster_id: self.cluster,
                 connect_timeout: self.connect_timeout,
                 frame_bytes_max: FRAME_BYTES_MAX_LIMIT,
                 silence_max: SILENCE_MAX.min(self.request_timeout),
                 on_silence: Some(successor::search(Weak::clone(core))),
+                tls: self
+                    .config
+                    .tls
+                    .map(|tls| Arc::new(move || tls.config()) as _),
             };
             ClientCore {
                 brokers: Brokers::new(seeds, dialer, self.backoff),

@@ -97,6 +97,7 @@
 mod admin;
 mod brokers;
 mod client;
+mod config;
 mod consumer;
 mod coordinators;
 mod error;
@@ -115,10 +116,11 @@ pub use admin::{
     GroupPosition, GroupState, ListedGroup, ListedTransaction, Listener, ListenerSecurity,
     MoveReason, NewTopic, OpenTransaction, OpenTransactions, PartitionDescription, PartitionName,
     PartitionOffset, PartitionOutcome, PlannedMove, QuorumDescription, QuorumMember,
-    RaiseMetadataVersionResponse, ReplicaMove, TopicDescription, TransactionDescription,
-    TransactionList, TransactionState, TrimmedPartition, UserChange,
+    RaiseMetadataVersionResponse, ReloadCertificatesResponse, ReplicaMove, TopicDescription,
+    TransactionDescription, TransactionList, TransactionState, TrimmedPartition, UserChange,
 };
 pub use client::{Client, ClientBuilder};
+pub use config::{ClientConfig, ClientConfigError, ClientSettings};
 pub use consumer::{
     AssignedPartitions, Commit, Consumer, ConsumerBuilder, PartitionLag, Rebalance,
     RevokedPartitions,
@@ -150,4 +152,5 @@ pub use highwater_protocol::messages::{
 pub use highwater_protocol::record::{Headers, Record, RecordRef};
 pub use highwater_protocol::transaction_record::TransactionResult;
 pub use highwater_security::Secret;
+pub use highwater_security::tls::{ClientTls, KeyFiles, TlsFileError};
 pub use highwater_transport::Credentials;

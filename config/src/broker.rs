@@ -8,7 +8,7 @@ use highwater_protocol::ids::NodeId;
 use crate::error::ConfigErrors;
 use crate::login::LoginConfig;
 use crate::relations::FRAME_OVERHEAD_BYTES;
-use crate::security::SecurityConfig;
+use crate::security::{SecurityConfig, TlsConfig};
 use crate::table::{Place, SETTINGS};
 use crate::topic::TopicConfig;
 
@@ -43,6 +43,8 @@ pub struct BrokerConfig {
     pub kafka: KafkaConfig,
     /// `security.*`
     pub security: SecurityConfig,
+    /// `tls.*`, `broker.*`
+    pub tls: TlsConfig,
     /// `log.*`
     pub log: LogConfig,
     /// `network.*`
@@ -303,6 +305,7 @@ impl Default for BrokerConfig {
                 creates_topics: Switch::Off,
             },
             security: SecurityConfig::default(),
+            tls: TlsConfig::default(),
             log: LogConfig {
                 level: String::new(),
                 format: LogFormat::Text,

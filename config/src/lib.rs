@@ -51,7 +51,9 @@ pub use load::{Flag, LoadOptions, Loaded, Origins, load, load_text};
 pub use login::{LoginConfig, OidcConfig};
 pub use origin::Origin;
 pub use reference::{reference_document, reference_file};
-pub use security::{SecurityConfig, SecurityMode};
+pub use security::{
+    BROKER_PORT, CertificateName, ClientCertificates, SecurityConfig, SecurityMode, TlsConfig,
+};
 pub use setting::{Choice, Kind, Setting, ValueError};
 pub use table::{SETTINGS, find};
 pub use topic::{

@@ -148,7 +148,8 @@ impl Builder {
                 });
                 continue;
             }
-            self.put(setting, &entry.key, entry.value, origin);
+            let value = beside(path, setting, entry.value);
+            self.put(setting, &entry.key, value, origin);
         }
     }
 
@@ -290,6 +291,19 @@ impl Builder {
             origins: self.origins,
             warnings,
         })
+    }
+}
+
+/// The files that a configuration file names are relative to it, so that they can be copied together.
+fn beside(path: &Path, setting: &Setting, raw: Raw) -> Raw {
+    match (raw, path.parent()) {
+        (Raw::Text(text), Some(dir))
+            if setting.key.ends_with(".file")
+                && matches!(setting.parse(setting.key, &text), Ok(Value::Text(_))) =>
+        {
+            Raw::Text(dir.join(text).to_string_lossy().into_owned())
+        }
+        (raw, _) => raw,
     }
 }
 

@@ -122,7 +122,7 @@ fn section_of(setting: &Setting) -> &'static str {
     match setting.key.split('.').next() {
         Some("admin") => "Admin HTTP endpoint",
         Some("log") => "Logging",
-        Some("security" | "tls") => "Security",
+        Some("security" | "broker" | "tls") => "Security",
         Some("network") => "Network",
         Some("oidc") => "Identity provider",
         Some("storage" | "compaction") => "Storage",

@@ -194,7 +194,7 @@ fn explain_knows_names_aliases_and_variables() {
         explain("ssl.keystore.location")
             .unwrap_err()
             .to_string()
-            .contains("not supported yet")
+            .contains("security.mode")
     );
 }
 

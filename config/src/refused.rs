@@ -10,7 +10,8 @@ const THROTTLED: &str = "every replica that catches up is held to `replication.c
 const FOLLOWER_READS: &str = "consumers read from leaders only; remove the setting";
 const REPLICA_TIMES: &str =
     "time limits between brokers follow from `cluster.session.timeout`; remove the setting";
-const SECURITY: &str = "TLS and authentication are not supported yet; listen on a loopback address or a private network";
+const SECURITY: &str =
+    "security has other settings here: see `security.mode`, and docs/SECURITY.md";
 const TIERED: &str = "tiered storage is not supported yet; remove the setting";
 const CONSENSUS: &str =
     "every broker keeps the metadata; `cluster.seeds` and `cluster.voters` say who votes";
@@ -132,7 +133,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("controller.quorum.election.backoff.max.ms", ELECTIONS),
     (
         "controller.listener.names",
-        "brokers and clients use the same listener: `listen`",
+        "brokers use `broker.listen`, or `listen` while security is off",
     ),
     ("process.roles", CONSENSUS),
     ("zookeeper.", CONSENSUS),

@@ -8,6 +8,7 @@ use crate::address;
 use crate::broker::{BrokerConfig, KafkaConfig};
 use crate::error::{ConfigErrors, Fault};
 use crate::origin::Origin;
+use crate::security::{self, SecurityMode};
 use crate::setting::{Setting, Value, ValueError};
 use crate::table::{Place, SETTINGS};
 use crate::topic::{Durability, TopicConfig};
@@ -149,6 +150,7 @@ pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
         );
     }
     kafka(config, faults);
+    security::check_mode(config, faults);
 }
 
 /// The addresses that clients with Kafka's protocol are told. Those that lead nowhere are refused, because such a client
@@ -182,7 +184,9 @@ fn kafka(config: &BrokerConfig, faults: &mut Vec<Fault>) {
     for (listener, number) in listeners.into_iter().zip(0..) {
         let (name, address) = KafkaConfig::split(listener);
         // `listen` has a name as well, under which the brokers find it.
-        if name == Listener::CLIENTS || names[..number].iter().any(|other| other == name) {
+        let is_secured = config.security_mode() != SecurityMode::Off;
+        let is_taken = name == Listener::CLIENTS || is_secured && name == Listener::BROKERS;
+        if is_taken || names[..number].iter().any(|other| other == name) {
             refuse(format!("another listener has the name {name}"));
         }
         let is_told = |told: &String| KafkaConfig::split(told).0 == name;
@@ -241,17 +245,19 @@ pub(crate) fn topic(config: &TopicConfig, frame_max: u32, faults: &mut Vec<Fault
 pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     let topic = &config.topic_defaults;
-    if !is_loopback(&config.listen) {
+    let is_open = config.security_mode() != SecurityMode::On;
+    if is_open && !is_loopback(&config.listen) {
         warnings.push(format!(
-            "`listen` is {}: there is no authentication yet, everyone who can reach the port can read and write",
+            "`listen` is {}: there is no authentication unless `security.mode` is on, everyone who can reach the port can read and write",
             config.listen
         ));
     }
     if let Some(admin) = &config.admin.listen
+        && is_open
         && !is_loopback(admin)
     {
         warnings.push(format!(
-            "`admin.listen` is {admin}: it has no authentication, everyone who can reach the port can delete topics"
+            "`admin.listen` is {admin}: it has no authentication unless `security.mode` is on, everyone who can reach the port can delete topics"
         ));
     }
     let told = config.advertised_listen.as_ref().unwrap_or(&config.listen);
@@ -321,7 +327,7 @@ fn is_kafka_local(kafka: &KafkaConfig) -> bool {
     !listeners.is_empty() && listeners.iter().all(told)
 }
 
-fn is_loopback(address: &str) -> bool {
+pub(crate) fn is_loopback(address: &str) -> bool {
     let host = address::host(address);
     host == "localhost"
         || host
@@ -329,7 +335,7 @@ fn is_loopback(address: &str) -> bool {
             .is_ok_and(|address| address.is_loopback())
 }
 
-fn is_wildcard(address: &str) -> bool {
+pub(crate) fn is_wildcard(address: &str) -> bool {
     address::host(address)
         .parse::<std::net::IpAddr>()
         .is_ok_and(|address| address.is_unspecified())

@@ -1,12 +1,70 @@
 //! The settings of encryption and identity, typed.
 
-use crate::broker::BrokerConfig;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::address;
+use crate::broker::{BrokerConfig, KafkaConfig};
+use crate::error::{ConfigErrors, Fault};
+use crate::relations::{is_loopback, is_wildcard};
+
+/// The port of the listener for brokers, unless `broker.listen` has another one.
+pub const BROKER_PORT: u16 = 7175;
 
 /// Who gets in, and how.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SecurityConfig {
     /// `security.mode`; `None`: not set. [`BrokerConfig::security_mode`] is the mode in force.
     pub mode: Option<SecurityMode>,
+}
+
+/// The certificates of a broker, and its listener for other brokers. Nothing of it is used while security is off.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TlsConfig {
+    /// `broker.listen`; `None`: see [`BrokerConfig::broker_listen`].
+    pub broker_listen: Option<String>,
+    /// `broker.advertised.listen`; `None`: the host that clients are told.
+    pub broker_advertised: Option<String>,
+    /// `broker.tls.certificate.file`
+    pub node_certificate: Option<PathBuf>,
+    /// `broker.tls.key.file`
+    pub node_key: Option<PathBuf>,
+    /// `broker.tls.trust.file`
+    pub node_trust: Option<PathBuf>,
+    /// `tls.certificate.file`; `None`: that of the node.
+    pub certificate: Option<PathBuf>,
+    /// `tls.key.file`
+    pub key: Option<PathBuf>,
+    /// `tls.trust.file`; `None`: clients are not asked for certificates.
+    pub user_trust: Option<PathBuf>,
+    /// `tls.crl.file`
+    pub revocations: Option<PathBuf>,
+    /// `tls.client.certificates`
+    pub client_certificates: ClientCertificates,
+    /// `tls.principal`
+    pub principal: CertificateName,
+    /// `tls.reload.interval`
+    pub reload_interval: Duration,
+}
+
+/// Whether clients need a certificate.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ClientCertificates {
+    /// They may show one.
+    #[default]
+    Accepted,
+    /// They must.
+    Demanded,
+}
+
+/// The part of a client's certificate that names the user.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum CertificateName {
+    /// The common name.
+    #[default]
+    CommonName,
+    /// The URI among the alternative names.
+    SanUri,
 }
 
 /// How closed a broker is.
@@ -25,5 +83,122 @@ impl BrokerConfig {
     #[must_use]
     pub fn security_mode(&self) -> SecurityMode {
         self.security.mode.unwrap_or(SecurityMode::Off)
+    }
+
+    /// A broker is either closed, or its configuration says that it is open. [`load`](crate::load) does not check this, because
+    /// tools read the configuration of a broker that gets its mode from `--secure`.
+    ///
+    /// # Errors
+    /// There is no `security.mode`, and an address that other machines can reach.
+    pub fn check_mode_is_chosen(&self) -> Result<(), ConfigErrors> {
+        let open = self.beyond_loopback();
+        let open = open.first().filter(|_| self.security.mode.is_none());
+        ConfigErrors::check(Vec::from_iter(open.map(|(key, address)| Fault::Relation {
+            keys: &["security.mode"],
+            problem: format!(
+                "`{key}` is {address}, so other machines could read, write and delete everything. Either close the \
+                 broker, with `highwater broker --secure` or, for a cluster, `highwater security init`; or say that \
+                 it is open, with `--set security.mode=off`"
+            ),
+        })))
+    }
+
+    /// The address of the listener for brokers. By default it has the host of `listen`, and any free port if that has.
+    #[must_use]
+    pub fn broker_listen(&self) -> String {
+        let default = || match self.listen.rsplit_once(':').unwrap_or_default() {
+            (host, "0") => format!("{host}:0"),
+            (host, _) => format!("{host}:{BROKER_PORT}"),
+        };
+        self.tls.broker_listen.clone().unwrap_or_else(default)
+    }
+
+    /// The settings with an address that other machines can reach, and that address.
+    #[must_use]
+    pub fn beyond_loopback(&self) -> Vec<(&'static str, &str)> {
+        let kafka = self.kafka.listeners.iter().flatten();
+        let kafka = kafka.map(|listener| ("kafka.listeners", KafkaConfig::split(listener).1));
+        let admin = self.admin.listen.as_deref();
+        let all = [("listen", self.listen.as_str())].into_iter();
+        let all = all
+            .chain(admin.map(|admin| ("admin.listen", admin)))
+            .chain(kafka);
+        all.filter(|(_, address)| !is_loopback(address)).collect()
+    }
+
+    /// The hosts under which this broker is reached, as far as the settings say: what its certificate has to name.
+    #[must_use]
+    pub fn hosts(&self) -> Vec<String> {
+        let own = self.advertised_listen.as_ref().unwrap_or(&self.listen);
+        let kafka = self.kafka.listeners.iter().flatten().map(|listener| {
+            let is_its =
+                |told: &&String| KafkaConfig::split(told).0 == KafkaConfig::split(listener).0;
+            KafkaConfig::split(
+                self.kafka
+                    .advertised
+                    .iter()
+                    .find(is_its)
+                    .unwrap_or(listener),
+            )
+            .1
+        });
+        let all = [own.as_str()].into_iter().chain(kafka);
+        let mut hosts: Vec<_> = all
+            .filter(|at| !is_wildcard(at))
+            .map(|at| address::host(at).to_owned())
+            .collect();
+        hosts.sort_unstable();
+        hosts.dedup();
+        hosts
+    }
+}
+
+/// The mode has the files that it needs.
+pub(crate) fn check_mode(config: &BrokerConfig, faults: &mut Vec<Fault>) {
+    let mut refuse = |keys, problem: String| faults.push(Fault::Relation { keys, problem });
+    let tls = &config.tls;
+    match config.security.mode {
+        Some(SecurityMode::Off) => {}
+        None => {
+            if tls.node_certificate.is_some() || tls.certificate.is_some() {
+                let problem =
+                    "there is a certificate, which would not be used; set on, permissive or off";
+                refuse(&["security.mode"], problem.to_owned());
+            }
+        }
+        Some(mode) => {
+            if tls.node_certificate.is_none() || tls.node_key.is_none() || tls.node_trust.is_none()
+            {
+                refuse(
+                    &[
+                        "security.mode",
+                        "broker.tls.certificate.file",
+                        "broker.tls.key.file",
+                        "broker.tls.trust.file",
+                    ],
+                    format!(
+                        "the mode {mode} needs all three files; `highwater security init` makes them"
+                    ),
+                );
+            }
+            if tls.certificate.is_some() != tls.key.is_some() {
+                let problem = "a certificate and its key belong together; set both or none";
+                refuse(
+                    &["tls.certificate.file", "tls.key.file"],
+                    problem.to_owned(),
+                );
+            }
+            if tls.client_certificates == ClientCertificates::Demanded && tls.user_trust.is_none() {
+                let problem = "certificates are demanded, but no authority is trusted";
+                refuse(
+                    &["tls.client.certificates", "tls.trust.file"],
+                    problem.to_owned(),
+                );
+            }
+            if let Some(address) = tls.broker_advertised.as_ref().filter(|at| is_wildcard(at)) {
+                let problem = format!("{address} is a wildcard, no broker can connect to it");
+                refuse(&["broker.advertised.listen"], problem);
+            }
+        }
     }
 }

@@ -145,6 +145,8 @@ const RECOMPRESSION: &str =
 const LOG_FORMATS: &[Choice] = &[word("text", &[]), word("json", &[])];
 const SWITCH: &[Choice] = &[word("on", &["true"]), word("off", &["false"])];
 const SECURITY_MODES: &[Choice] = &[word("off", &[]), word("permissive", &[]), word("on", &[])];
+const CLIENT_CERTIFICATES: &[Choice] = &[word("accepted", &[]), word("demanded", &[])];
+const CERTIFICATE_NAMES: &[Choice] = &[word("common-name", &[]), word("san-uri", &[])];
 const DURABILITIES: &[Choice] = &[word("synced", &[]), word("replicated", &[])];
 const CLEANUP_POLICIES: &[Choice] = &[
     word("delete", &["[delete]"]),
@@ -204,7 +206,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Directory of all data of the broker. It is created if it is missing, locked while the broker runs, and must not be shared between brokers."
 
     "listen" => broker listen, Kind::Address { port_zero: true }, "127.0.0.1:7171";
-    "Address for clients and other brokers. The default accepts connections only from this machine, because there is no authentication yet; 0.0.0.0:7171 accepts them from everywhere. Port 0 uses any free port."
+    "Address for clients, and for other brokers while security is off. The default accepts connections only from this machine; 0.0.0.0:7171 accepts them from everywhere, and needs a `security.mode`. Port 0 uses any free port."
 
     "advertised.listen" => broker advertised_listen, Kind::Address { port_zero: false }, "auto",
         none "auto";
@@ -268,7 +270,43 @@ pub static SETTINGS: &[Setting] = settings! {
     "Whether clients may log in with PLAIN, which sends the password itself. It is only offered over TLS. SCRAM is always offered."
 
     "security.mode" => broker security.mode, Kind::Choice(SECURITY_MODES), "auto", none "auto";
-    "Whether the broker is closed. off: plain text, and everybody who reaches a port may do everything. on: TLS only, and only for those who prove who they are. permissive: both kinds of clients are served on the same ports, for closing a running cluster. With auto it is off."
+    "Whether the broker is closed. off: plain text, and everybody who reaches a port may do everything. on: TLS only, and only for those who prove who they are. permissive: both kinds of clients are served on the same ports, for closing a running cluster. With auto it is off on loopback addresses, and a broker with any other address does not start."
+
+    "broker.listen" => broker tls.broker_listen, Kind::Address { port_zero: true }, "auto", none "auto";
+    "Address for other brokers, which need the certificate of a node. With auto it is port 7175 on the host of `listen`. With `security.mode = on`, `cluster.seeds` has to name these addresses. With off there is no such listener."
+
+    "broker.advertised.listen" => broker tls.broker_advertised, Kind::Address { port_zero: false }, "auto", none "auto";
+    "Address to which other brokers connect, if it differs from `broker.listen`. With auto it is that address; if that is a wildcard, it has the host of `advertised.listen`."
+
+    "broker.tls.certificate.file" => broker tls.node_certificate, Kind::Path, "none", none "none";
+    "PEM file with the certificate of this node, for servers and clients, with the URI highwater://DOMAIN/node/ID among its names. It decides the node id. In a configuration file, the paths of all settings that end in `.file` are relative to that file."
+
+    "broker.tls.key.file" => broker tls.node_key, Kind::Path, "none", none "none";
+    "PEM file with the key of `broker.tls.certificate.file`. A key that all users of the machine can read is refused."
+
+    "broker.tls.trust.file" => broker tls.node_trust, Kind::Path, "none", none "none";
+    "PEM file with the authorities that sign nodes. Whoever gets a certificate from one of them can become a broker."
+
+    "tls.certificate.file" => broker tls.certificate, Kind::Path, "auto", none "auto";
+    "PEM file with the certificate for clients and the admin endpoint, for example of a public authority. It must name the hosts that clients are told. With auto it is `broker.tls.certificate.file`."
+
+    "tls.key.file" => broker tls.key, Kind::Path, "auto", none "auto";
+    "PEM file with the key of `tls.certificate.file`."
+
+    "tls.trust.file" => broker tls.user_trust, Kind::Path, "none", none "none";
+    "PEM file with the authorities that sign the certificates of users; none of them may be in `broker.tls.trust.file`. With none, clients are not asked for certificates."
+
+    "tls.crl.file" => broker tls.revocations, Kind::Path, "none", none "none";
+    "PEM file with lists of revoked certificates, of nodes and of users. Connections with a revoked certificate are refused, and open ones are closed."
+
+    "tls.client.certificates" => broker tls.client_certificates, Kind::Choice(CLIENT_CERTIFICATES), "accepted";
+    "Whether clients that use TLS may show a certificate, or must. The admin endpoint never demands one."
+
+    "tls.principal" => broker tls.principal, Kind::Choice(CERTIFICATE_NAMES), "common-name";
+    "The part of a client's certificate that is the name of its user: the common name, or the only URI among its alternative names, such as a SPIFFE id."
+
+    "tls.reload.interval" => broker tls.reload_interval, time(10, DAY), "10s";
+    "Interval at which all files of certificates are read again. SIGHUP and `highwater security reload` do it at once. Files that are unusable change nothing."
 
     "log.level" => broker log.level, Kind::LogFilter, "info";
     "Log level: off, error, warn, info, debug or trace, or a list such as info,highwater_storage=debug."
@@ -313,7 +351,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "A connection without a request for this time is closed. Clients connect again when they need to."
 
     "network.handshake.timeout" => broker network.handshake_timeout, time(100, HOUR), "10s";
-    "Time limit for the Hello of a new connection, so that silent connections do not use up the limit of connections."
+    "Time limit for TLS and the Hello of a new connection, so that silent connections do not use up the limit of connections."
 
     "storage.recovery.threads" => broker storage.recovery_threads, number(1, 1024), "auto", none "auto",
         aliases ["num.recovery.threads.per.data.dir"];

@@ -182,13 +182,22 @@ impl BrokerImage {
         &self.listeners
     }
 
-    /// Where clients and other brokers connect.
+    /// Where clients connect, and brokers without certificates.
     ///
     /// # Panics
     /// Never: a record without such a listener is not applied.
     #[must_use]
     pub fn for_clients(&self) -> &Listener {
         clients_among(&self.listeners).expect("a broker without a listener for clients is refused")
+    }
+
+    /// Where other brokers connect with their certificates; `None` if its security is off.
+    #[must_use]
+    pub fn for_brokers(&self) -> Option<&Listener> {
+        let mut listeners = self.listeners.iter();
+        listeners.find(|listener| {
+            listener.security == highwater_protocol::messages::ListenerSecurity::MutualTls
+        })
     }
 
     /// The broker's address for clients.

@@ -368,4 +368,8 @@ apis! {
     /// List tokens.
     DescribeTokens = 75, versions 1..=1, DescribeTokensRequest => DescribeTokensResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
+
+    /// Read the certificate files of one broker again.
+    ReloadCertificates = 82, versions 1..=1, ReloadCertificatesRequest => ReloadCertificatesResponse,
+        asked by Clients, answered by AnyBroker, repeat Harmless, needs Hello;
 }

@@ -97,7 +97,7 @@ pub struct Encoder {
 }
 
 /// Byte strings up to this size are cheaper to copy than to carry as a slice of their own.
-const SHARE_BYTES_MIN: usize = 2048;
+pub const SHARE_BYTES_MIN: usize = 2048;
 
 /// Whether an [`Encoder`] carries a byte string as a slice of its own instead of copying it.
 #[must_use]

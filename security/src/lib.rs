@@ -5,10 +5,12 @@
 
 pub mod fuzzing;
 pub mod jwt;
+pub mod pki;
 pub mod random;
 pub mod sasl;
 pub mod scram;
 mod secret;
+pub mod tls;
 pub mod token;
 
 pub use secret::{Secret, SecretFileError};

@@ -229,6 +229,27 @@ impl Map {
     }
 }
 
+/// Loads the pages of bytes that may be part of a map, immediately before this process reads them. A page that the kernel
+/// has dropped and cannot read again is an error here, and would be a `SIGBUS` there.
+///
+/// # Errors
+/// The error of the disk; the bytes must not be accessed then.
+pub fn load_pages(bytes: &[u8]) -> io::Result<()> {
+    // SAFETY: the call has no preconditions.
+    let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    let lead = bytes.as_ptr().addr() % page.unsigned_abs() as usize;
+    let start = bytes.as_ptr().wrapping_sub(lead).cast_mut().cast();
+    // SAFETY: this advice changes neither memory nor mappings, whatever the range is.
+    if unsafe { libc::madvise(start, lead + bytes.len(), libc::MADV_POPULATE_READ) } == 0 {
+        return Ok(());
+    }
+    match io::Error::last_os_error() {
+        // Kernels before 5.14.
+        error if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
+        error => Err(error),
+    }
+}
+
 impl fmt::Debug for Map {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Map")

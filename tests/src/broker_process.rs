@@ -87,7 +87,8 @@ impl BrokerProcess {
         settings: &[&str],
     ) -> Self {
         let launch = Launch::new(binary(), listen, data_dir);
-        let launch = launch.settings(settings).behind(prefix);
+        let security = crate::secured::settings(highwater_rig::node_of(0), listen, &[]);
+        let launch = launch.settings(security).settings(settings).behind(prefix);
         let started = highwater_rig::BrokerProcess::start(&launch, &Cleanup::default());
         Self(started.unwrap_or_else(|error| panic!("{error}")))
     }

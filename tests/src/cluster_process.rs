@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use highwater_broker::free_loopback_addresses;
-use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan};
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, node_of};
 use tempfile::TempDir;
 
 use crate::broker_process::{binary, refused};
 use crate::namespaces::Namespaces;
+use crate::secured;
 
 /// Timeouts that are short enough for a test, and long enough for a busy machine.
 pub const QUICK: &[&str] = &[
@@ -127,7 +128,8 @@ impl ClusterProcess {
             .map(|(index, launch)| {
                 std::fs::create_dir(launch.data_dir()).expect("a directory");
                 let prefix = prepare(index, launch.data_dir());
-                launch.behind(&prefix)
+                let security = secured::settings(node_of(index), launch.listen(), listen);
+                launch.settings(security).behind(&prefix)
             });
         let cluster = Cluster::start(launches.collect(), &Cleanup::default());
         Self {
@@ -263,7 +265,8 @@ impl ClusterProcess {
         };
         let id = u32::try_from(index + 1).expect("few brokers");
         let launch = plan.launch(id, &free_addresses(1)[0]);
-        let added = self.cluster.add(launch);
+        let security = secured::settings(node_of(index), launch.listen(), plan.seeds);
+        let added = self.cluster.add(launch.settings(security));
         added.unwrap_or_else(|error| panic!("{error}"))
     }
 

@@ -5,7 +5,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_client::ClientTls;
 use highwater_kafka::api::{Request, encode_request, read_response};
+use rustls::{ClientConnection, Stream};
 
 /// Time limit for every response.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -14,6 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct KafkaConnection {
     stream: TcpStream,
+    tls: Option<Box<ClientConnection>>,
     sent: i32,
     answered: i32,
 }
@@ -28,8 +31,30 @@ impl KafkaConnection {
             .expect("the time is not zero");
         Self {
             stream,
+            tls: None,
             sent: 0,
             answered: 0,
+        }
+    }
+
+    /// Uses TLS, whose handshake is part of the first request.
+    #[must_use]
+    pub fn with_tls(mut self, tls: &ClientTls) -> Self {
+        let host = self
+            .stream
+            .peer_addr()
+            .expect("it is connected")
+            .ip()
+            .into();
+        let tls = ClientConnection::new(tls.config(), host).expect("a usable configuration");
+        self.tls = Some(Box::new(tls));
+        self
+    }
+
+    fn read_exact(&mut self, bytes: &mut [u8]) -> std::io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => Stream::new(&mut **tls, &mut self.stream).read_exact(bytes),
+            None => self.stream.read_exact(bytes),
         }
     }
 
@@ -42,7 +67,11 @@ impl KafkaConnection {
 
     /// Sends bytes as they are.
     pub fn write(&mut self, bytes: &[u8]) {
-        self.stream.write_all(bytes).expect("the broker reads");
+        let written = match &mut self.tls {
+            Some(tls) => Stream::new(&mut **tls, &mut self.stream).write_all(bytes),
+            None => self.stream.write_all(bytes),
+        };
+        written.expect("the broker reads");
     }
 
     /// The next response, which must belong to the oldest request without one.
@@ -70,9 +99,9 @@ impl KafkaConnection {
     /// The next frame without its length; `None` if the broker has closed the connection.
     pub fn frame(&mut self) -> Option<Bytes> {
         let mut length = [0; 4];
-        self.stream.read_exact(&mut length).ok()?;
+        self.read_exact(&mut length).ok()?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        self.stream.read_exact(&mut frame).ok()?;
+        self.read_exact(&mut frame).ok()?;
         Some(frame.into())
     }
 }

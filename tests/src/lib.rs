@@ -14,6 +14,7 @@ pub mod namespaces;
 pub mod raw;
 pub mod rot;
 pub mod scene;
+pub mod secured;
 pub mod small_disk;
 pub mod transactions;
 pub mod workload;

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use highwater_client::ClientTls;
 use highwater_protocol::api_key::Request;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::codec::{ApiVersion, Decoder};
@@ -23,7 +24,10 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::record::records_ref;
 use highwater_protocol::record_batch::{Batches, verify_batch};
+use rustls::{ClientConnection, Stream};
 use socket2::{Domain, Protocol, Socket, Type};
+
+use crate::secured::{admin, switched_on};
 
 /// Time limit that no response of a working broker reaches.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,6 +49,7 @@ fn read<R: Request>(code: ErrorCode, body: Decoder) -> Result<R::Response, Refus
 #[derive(Debug)]
 pub struct RawClient {
     stream: TcpStream,
+    tls: Option<Box<ClientConnection>>,
     next: u32,
 }
 
@@ -70,7 +75,48 @@ impl RawClient {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
-        Ok(Self { stream, next: 1 })
+        let client = Self {
+            stream,
+            tls: None,
+            next: 1,
+        };
+        match switched_on().and_then(|secured| secured.client(&admin()).tls) {
+            Some(tls) => client.with_tls(&tls),
+            None => Ok(client),
+        }
+    }
+
+    /// Uses TLS, whose handshake is part of the first request.
+    ///
+    /// # Errors
+    /// Those of the socket.
+    pub fn with_tls(mut self, tls: &ClientTls) -> io::Result<Self> {
+        let host = self.stream.peer_addr()?.ip().into();
+        let tls = ClientConnection::new(tls.config(), host).map_err(io::Error::other)?;
+        self.tls = Some(Box::new(tls));
+        Ok(self)
+    }
+
+    fn read_exact(&mut self, bytes: &mut [u8]) -> io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => Stream::new(&mut **tls, &mut self.stream).read_exact(bytes),
+            None => self.stream.read_exact(bytes),
+        }
+    }
+
+    /// Sends bytes as they are.
+    ///
+    /// # Errors
+    /// Those of the socket.
+    pub fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => {
+                let mut stream = Stream::new(&mut **tls, &mut self.stream);
+                stream.write_all(bytes)?;
+                stream.flush()
+            }
+            None => self.stream.write_all(bytes),
+        }
     }
 
     /// Connects from another address of this machine. The kernel's receive buffer of the connection
@@ -167,7 +213,7 @@ impl RawClient {
         self
     }
 
-    /// The socket.
+    /// The socket, below TLS.
     pub fn stream(&mut self) -> &mut TcpStream {
         &mut self.stream
     }
@@ -236,7 +282,7 @@ impl RawClient {
         let correlation = CorrelationId::new(self.next);
         self.next += 1;
         for slice in encode_request(request, newest::<R>(), correlation) {
-            self.stream.write_all(&slice)?;
+            self.write_all(&slice)?;
         }
         Ok(correlation)
     }
@@ -388,9 +434,9 @@ impl RawClient {
     /// Those of the socket, including a closed connection.
     pub fn receive(&mut self) -> io::Result<((CorrelationId, ErrorCode), Decoder)> {
         let mut length = [0; 4];
-        self.stream.read_exact(&mut length)?;
+        self.read_exact(&mut length)?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        self.stream.read_exact(&mut frame)?;
+        self.read_exact(&mut frame)?;
         let mut input = Decoder::new(Bytes::from(frame));
         let header = decode_response_header(&mut input)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -403,7 +449,11 @@ impl RawClient {
     /// When it does not within the time limit.
     pub fn until_closed(&mut self) -> Vec<u8> {
         let mut said = Vec::new();
-        match self.stream.read_to_end(&mut said) {
+        let read = match &mut self.tls {
+            Some(tls) => Stream::new(&mut **tls, &mut self.stream).read_to_end(&mut said),
+            None => self.stream.read_to_end(&mut said),
+        };
+        match read {
             Ok(_) => said,
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => said,
             Err(error) => panic!("the broker did not close the connection: {error}"),

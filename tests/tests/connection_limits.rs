@@ -169,9 +169,12 @@ async fn a_large_frame_before_hello_is_rejected() {
 /// broker.
 #[tokio::test]
 async fn a_broker_on_all_addresses_is_where_the_client_reached_it() {
-    let broker = EmbeddedBroker::start_with(|config| config.listen = "0.0.0.0:0".to_owned())
-        .await
-        .unwrap();
+    let broker = EmbeddedBroker::start_with(|config| {
+        config.listen = "0.0.0.0:0".to_owned();
+        config.security.mode = Some(highwater_config::SecurityMode::Off);
+    })
+    .await
+    .unwrap();
     let port = broker.address().port();
     for host in [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 0, 2)] {
         let mut client = RawClient::hello(SocketAddr::from((host, port)));

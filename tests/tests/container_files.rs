@@ -117,6 +117,7 @@ fn every_variable_of_the_services_is_a_setting_with_a_good_value() {
         let config = load(&options)
             .unwrap_or_else(|errors| panic!("{name}: {errors}"))
             .config;
+        config.check_mode_is_chosen().unwrap();
         assert_eq!(config.node_id.unwrap().get() as usize, number + 1);
         let advertised = config.advertised_listen.unwrap();
         assert_eq!(config.seeds[number], advertised, "{name} is a seed");

@@ -238,6 +238,16 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::SenderNotChecked => {
             &["api::replication_tests::a_follower_that_lies_commits_nothing_beyond_what_is_there"]
         }
+        BrokerMutant::BrokerByItsWord => {
+            &["tls_tests::neither_a_stranger_nor_a_user_speaks_as_a_broker"]
+        }
+        BrokerMutant::NodeNameNotChecked => &["tls_tests::a_node_speaks_only_for_itself"],
+        BrokerMutant::RemovedNodeHeard => {
+            &["tls_tests::a_removed_node_is_refused_with_its_valid_certificate"]
+        }
+        BrokerMutant::CertificateCheckedOnce => {
+            &["tls_tests::a_connection_ends_with_its_certificate"]
+        }
         BrokerMutant::VotesForTheAsking => {
             &["quorum::tests::members::a_node_that_does_not_store_the_log_gets_no_vote"]
         }

@@ -284,7 +284,10 @@ async fn a_quorum_that_is_not_lost_is_given_up_only_by_force_and_then_for_good()
     produce(cluster.addresses(), "early-").await;
     cluster.stop(0).await.unwrap();
     let lost = LostQuorum::read(cluster.broker(0).data_dir()).unwrap();
-    let refused = lost.check_lost().await.unwrap_err();
+    let refused = lost
+        .check_lost(&highwater_config::BrokerConfig::default())
+        .await
+        .unwrap_err();
     assert!(
         matches!(
             refused,
@@ -302,7 +305,10 @@ async fn a_quorum_that_is_not_lost_is_given_up_only_by_force_and_then_for_good()
     until_ended(&cluster, 2, "its quorum was replaced").await;
     cluster.stop(1).await.unwrap();
     let lost = LostQuorum::read(cluster.broker(1).data_dir()).unwrap();
-    let refused = lost.check_lost().await.unwrap_err();
+    let refused = lost
+        .check_lost(&highwater_config::BrokerConfig::default())
+        .await
+        .unwrap_err();
     assert!(
         matches!(refused, QuorumRecoveryError::RecoveredAlready { node, .. } if node.get() == 1),
         "{refused}"

@@ -5,3 +5,7 @@
 mod login;
 #[path = "security/login_kafka.rs"]
 mod login_kafka;
+#[path = "security/rotation.rs"]
+mod rotation;
+#[path = "security/tls.rs"]
+mod tls;

@@ -191,6 +191,12 @@ impl Connection {
         self.inner.greeting.node_id
     }
 
+    /// The certificates of the broker, its own first; none without TLS.
+    #[must_use]
+    pub fn certificates(&self) -> &[rustls::pki_types::CertificateDer<'static>] {
+        &self.inner.greeting.chain
+    }
+
     /// The address that it was opened with.
     #[must_use]
     pub fn address(&self) -> &Arc<str> {

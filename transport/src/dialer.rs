@@ -13,17 +13,22 @@ use highwater_protocol::frame::{decode_response_header, encode_request};
 use highwater_protocol::ids::{ClusterId, CorrelationId, NodeId};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
 use highwater_protocol::messages::{ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse};
+use rustls::ClientConfig;
 use tokio::time::timeout;
 
 use crate::connection::{Answer, Connection};
+use crate::encryption::tls_failure;
 use crate::error::{ConnectError, RequestError};
 use crate::login::Credentials;
 use crate::receiver::{ReceiveError, Receiver};
-use crate::stream::{Incoming, Outgoing, dial};
+use crate::stream::{Chain, Incoming, Outgoing, dial};
 
 /// Called with a broker that has stopped responding, once for each silence. Runs in the read task
 /// of the connection, so it must be short and must not block.
 pub type OnSilence = Arc<dyn Fn(NodeId) + Send + Sync>;
+
+/// Returns the configuration of TLS for a new connection, so that certificates can change.
+pub type Tls = Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>;
 
 /// Opens connections with the identity of this end and the requirements for the other one.
 #[derive(Clone)]
@@ -44,6 +49,8 @@ pub struct Dialer {
     pub silence_max: Duration,
     /// Called when a broker has stopped responding, before the connection is given up.
     pub on_silence: Option<OnSilence>,
+    /// `None`: plain text.
+    pub tls: Option<Tls>,
 }
 
 impl fmt::Debug for Dialer {
@@ -64,6 +71,7 @@ pub(crate) struct Greeting {
     pub(crate) node_id: NodeId,
     pub(crate) frame_bytes_max: usize,
     pub(crate) requests_max: usize,
+    pub(crate) chain: Chain,
     /// For each API that both sides know, the highest common version.
     versions: Vec<(ApiKey, ApiVersion)>,
 }
@@ -98,15 +106,12 @@ impl Dialer {
     }
 
     async fn connect(&self, address: &Arc<str>) -> Result<Connection, ConnectError> {
-        let io = |source| ConnectError::Io {
-            address: Arc::clone(address),
-            source: Arc::new(source),
-        };
+        let io = |source| failed(address, source);
         let foreign = |reason: String| ConnectError::NotHighwater {
             address: Arc::clone(address),
             reason,
         };
-        let mut line = Line::open(address, self.frame_bytes_max)
+        let mut line = Line::open(address, self.tls.as_ref(), self.frame_bytes_max)
             .await
             .map_err(io)?;
         let hello = HelloRequest {
@@ -140,7 +145,7 @@ impl Dialer {
             RequestError::MalformedAnswer { source, .. } => foreign(source.to_string()),
             other => foreign(other.to_string()),
         })?;
-        let greeting = self.greet(address, hello)?;
+        let greeting = self.greet(address, hello, std::mem::take(&mut line.chain))?;
         let connection = Connection::start(greeting, line, self);
         if let Some(credentials) = &self.credentials {
             credentials.log_in(&connection.inner, false).await?;
@@ -148,7 +153,12 @@ impl Dialer {
         Ok(connection)
     }
 
-    fn greet(&self, address: &Arc<str>, hello: HelloResponse) -> Result<Greeting, ConnectError> {
+    fn greet(
+        &self,
+        address: &Arc<str>,
+        hello: HelloResponse,
+        chain: Chain,
+    ) -> Result<Greeting, ConnectError> {
         let address = Arc::clone(address);
         if let Some(expected) = self.cluster_id
             && expected != hello.cluster_id
@@ -168,6 +178,7 @@ impl Dialer {
             node_id: hello.node_id,
             frame_bytes_max: hello.frame_bytes_max as usize,
             requests_max: (hello.in_flight_requests_max as usize).max(1),
+            chain,
             versions: hello.apis.iter().filter_map(common_version).collect(),
         })
     }
@@ -180,21 +191,24 @@ impl Dialer {
 /// [`RequestError`]
 pub async fn ask<R: Request>(
     address: &Arc<str>,
+    tls: Option<&Tls>,
     request: &R,
     time: Duration,
 ) -> Result<R::Response, RequestError> {
     debug_assert_eq!(R::API.needs(), Needs::Nothing);
     let asking = async {
-        let line = Line::open(address, FRAME_BYTES_MAX_DEFAULT).await;
-        let mut line = line.map_err(|source| ConnectError::Io {
-            address: Arc::clone(address),
-            source: Arc::new(source),
-        })?;
+        let line = Line::open(address, tls, FRAME_BYTES_MAX_DEFAULT).await;
+        let mut line = line.map_err(|source| failed(address, source))?;
         let frame = line.exchange(request).await;
-        let frame = frame.map_err(|error| RequestError::ConnectionLost {
-            address: Arc::clone(address),
-            reason: error.to_string().into(),
-            sent: true,
+        let frame = frame.map_err(|error| match error {
+            ReceiveError::Io(error) if tls_failure(&error).is_some() => {
+                failed(address, error).into()
+            }
+            error => RequestError::ConnectionLost {
+                address: Arc::clone(address),
+                reason: error.to_string().into(),
+                sent: true,
+            },
         })?;
         read_answer::<R>(address, frame)
     };
@@ -207,20 +221,34 @@ pub async fn ask<R: Request>(
     })
 }
 
+/// With TLS 1.3 a client learns only from its first read that its certificate was refused.
+fn failed(address: &Arc<str>, source: io::Error) -> ConnectError {
+    let address = Arc::clone(address);
+    match tls_failure(&source) {
+        Some(reason) => ConnectError::Tls { address, reason },
+        None => ConnectError::Io {
+            address,
+            source: Arc::new(source),
+        },
+    }
+}
+
 /// A stream with one request in flight at a time.
 pub(crate) struct Line {
     pub(crate) incoming: Incoming,
     pub(crate) outgoing: Outgoing,
     pub(crate) receiver: Receiver,
+    chain: Chain,
 }
 
 impl Line {
-    async fn open(address: &str, frame_bytes_max: u32) -> io::Result<Self> {
-        let (incoming, outgoing) = dial(address).await?;
+    async fn open(address: &str, tls: Option<&Tls>, frame_bytes_max: u32) -> io::Result<Self> {
+        let (incoming, outgoing, chain) = dial(address, tls.map(|config| config())).await?;
         Ok(Self {
             incoming,
             outgoing,
             receiver: Receiver::new(frame_bytes_max as usize),
+            chain,
         })
     }
 

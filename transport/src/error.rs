@@ -47,6 +47,14 @@ pub enum ConnectError {
         /// Description of its response.
         reason: String,
     },
+    /// One end refuses the certificate of the other, or the other end does not use TLS.
+    #[error("no TLS connection to {address}: {reason}")]
+    Tls {
+        /// Address of the other end.
+        address: Arc<str>,
+        /// The reason.
+        reason: String,
+    },
     /// The broker refused the handshake.
     #[error("{address} refused the connection: {message} ({code})")]
     Refused {
@@ -115,6 +123,7 @@ impl ConnectError {
             Self::NoSeeds
             | Self::InvalidAddress { .. }
             | Self::NotHighwater { .. }
+            | Self::Tls { .. }
             | Self::WrongCluster { .. }
             | Self::Login { .. }
             | Self::AuthenticationNeeded { .. } => false,
@@ -136,6 +145,7 @@ impl ConnectError {
             Self::Io { .. } => "ConnectFailed",
             Self::TimedOut { .. } => "ConnectTimedOut",
             Self::NotHighwater { .. } => "NotHighwater",
+            Self::Tls { .. } => "TlsFailed",
             Self::Refused { code, .. } => code.name(),
             Self::WrongCluster { .. } => "WrongCluster",
             Self::WrongNode { .. } => "WrongNode",

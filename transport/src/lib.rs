@@ -1,8 +1,9 @@
 //! Connections to brokers, for clients and for brokers.
 //!
 //! ```text
-//! dialer         address -> stream -> Hello -> Connection; later also TLS and authentication
-//! stream         the byte stream of a connection: the only module that uses sockets
+//! dialer         address -> stream -> TLS -> Hello -> login -> Connection
+//! stream         the byte stream of a connection: the only module that opens sockets
+//! encryption     TLS on a socket; brokers use it for the connections that they accept, too
 //! login          SCRAM or a token, before the connection is handed out
 //! connection     sends requests and returns responses; limits the requests in flight
 //!   +- write_queue     requests are written by their senders, in one vectored write
@@ -19,6 +20,7 @@
 mod buffers;
 mod connection;
 mod dialer;
+mod encryption;
 mod error;
 mod login;
 mod pending;
@@ -31,6 +33,7 @@ mod tests;
 mod write_queue;
 
 pub use connection::{Answer, Completion, Connection, TurnedAway, Written};
-pub use dialer::{Dialer, OnSilence, ask};
+pub use dialer::{Dialer, OnSilence, Tls, ask};
+pub use encryption::{CIPHERTEXT_BYTES_MAX, Encryption, tls_failure};
 pub use error::{ConnectError, RequestError};
 pub use login::Credentials;

@@ -1,18 +1,23 @@
 //! The byte stream of a connection, in both directions.
 //!
-//! The other modules use only [`Incoming`] and [`Outgoing`], so encryption can be added in this
-//! file alone: between [`dial`] and the two halves.
+//! The other modules use only [`Incoming`] and [`Outgoing`], and do not know whether the bytes are encrypted.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use rustls::ClientConfig;
+use rustls::pki_types::{CertificateDer, ServerName};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio_rustls::TlsConnector;
+
+use crate::encryption::Encryption;
 
 /// The kernel closes a connection when sent bytes are not acknowledged for this long.
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(10);
@@ -22,22 +27,47 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
 /// The bytes from the broker.
 #[derive(Debug)]
-pub(crate) struct Incoming(OwnedReadHalf);
+pub(crate) struct Incoming(OwnedReadHalf, Option<Arc<Encryption>>);
 
 /// The bytes to the broker.
 #[derive(Debug)]
-pub(crate) struct Outgoing(OwnedWriteHalf);
+pub(crate) struct Outgoing(OwnedWriteHalf, Option<Arc<Encryption>>);
+
+/// The certificates of the other end, its own first; none without TLS.
+pub(crate) type Chain = Vec<CertificateDer<'static>>;
 
 /// Opens a stream to `HOST:PORT`. Resolves the name at every attempt.
-pub(crate) async fn dial(address: &str) -> io::Result<(Incoming, Outgoing)> {
+pub(crate) async fn dial(
+    address: &str,
+    tls: Option<Arc<ClientConfig>>,
+) -> io::Result<(Incoming, Outgoing, Chain)> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
     // Best effort: the time limits of requests detect a dead peer too, but later.
     let _ = socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX));
     let _ = socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_AFTER));
+    let (stream, encryption, chain) = match tls {
+        None => (stream, None, Vec::new()),
+        Some(config) => {
+            let connecting = TlsConnector::from(config).connect(host_of(address)?, stream);
+            let (stream, tls) = connecting.await?.into_inner();
+            let chain = tls.peer_certificates().unwrap_or_default().to_vec();
+            (stream, Some(Arc::new(Encryption::new(tls))), chain)
+        }
+    };
     let (incoming, outgoing) = stream.into_split();
-    Ok((Incoming(incoming), Outgoing(outgoing)))
+    Ok((
+        Incoming(incoming, encryption.clone()),
+        Outgoing(outgoing, encryption),
+        chain,
+    ))
+}
+
+fn host_of(address: &str) -> io::Result<ServerName<'static>> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
 impl AsyncRead for Incoming {
@@ -47,16 +77,22 @@ impl AsyncRead for Incoming {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
+        match &mut *self {
+            Self(socket, None) => Pin::new(socket).poll_read(cx, buffer),
+            Self(socket, Some(encryption)) => encryption.poll_read(socket, cx, buffer),
+        }
     }
 }
 
 impl Outgoing {
     /// Writes as many bytes as the socket accepts without waiting; [`io::ErrorKind::WouldBlock`] if
-    /// there is no room.
+    /// there is no room. The next call must then begin with the same bytes.
     #[inline]
     pub(crate) fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.0.try_write_vectored(slices)
+        match &self.1 {
+            None => self.0.try_write_vectored(slices),
+            Some(encryption) => encryption.try_write(self.0.as_ref(), slices, || Ok(())),
+        }
     }
 
     /// Writes a whole frame. Must be called before any other write.

@@ -9,6 +9,7 @@
 //! responses.
 
 mod allowed_hosts;
+mod entrance;
 mod error;
 mod groups;
 mod routes;

@@ -1,12 +1,13 @@
 //! Accepts connections to the admin endpoint, and limits their number (`slots.rs`), size and time.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::response::IntoResponse;
 use highwater_config::AdminConfig;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -20,9 +21,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::AdminBackend;
+use super::entrance::Entrance;
 use super::routes;
 use super::slots::Slots;
 use super::timed_stream::TimedStream;
+use crate::certificates::Certificates;
 
 /// Maximum size of a request head.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -54,6 +57,7 @@ impl AdminServer {
         listener: TcpListener,
         backend: Arc<dyn AdminBackend>,
         config: &AdminConfig,
+        certificates: Option<Arc<Certificates>>,
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let acceptor = Acceptor {
@@ -61,6 +65,7 @@ impl AdminServer {
             router: routes::router(backend, config, address.ip()),
             slots: Slots::new(config.connections_max),
             timeout: config.request_timeout,
+            certificates,
             stop: CancellationToken::new(),
         };
         let stop = acceptor.stop.clone();
@@ -97,6 +102,7 @@ struct Acceptor {
     listener: TcpListener,
     router: Router,
     slots: Arc<Slots>,
+    certificates: Option<Arc<Certificates>>,
     timeout: Duration,
     stop: CancellationToken,
 }
@@ -138,32 +144,48 @@ impl Acceptor {
         }
     }
 
-    async fn accept(&self) -> io::Result<(TcpStream, IpAddr)> {
+    async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, address) = self.listener.accept().await?;
         stream.set_nodelay(true)?;
-        Ok((stream, address.ip()))
+        Ok((stream, address))
     }
 
     fn connection(
         &self,
         stream: TcpStream,
-        address: IpAddr,
+        address: SocketAddr,
     ) -> Option<impl Future<Output = ()> + Send + 'static> {
         let (stop, timeout) = (self.stop.clone(), self.timeout);
-        let (slot, close) = self.slots.register(address)?;
+        let (slot, close) = self.slots.register(address.ip())?;
         let slots = Arc::clone(&self.slots);
         let router = TowerToHyperService::new(self.router.clone());
-        let service = service_fn(move |request: Request<Incoming>| {
+        let opening = Entrance::open(stream, address, self.certificates.clone());
+        let serve = move |entrance: &Entrance, mut request: Request<Incoming>| {
+            let admitted = entrance.admit();
+            request.extensions_mut().insert(entrance.visitor.clone());
             let (router, slots, slot) = (router.clone(), Arc::clone(&slots), Arc::clone(&slot));
             async move {
                 let is_health_check = routes::is_health_check(request.uri().path());
+                if !is_health_check && let Err(refused) = admitted {
+                    return Ok(refused.into_response());
+                }
                 if !is_health_check && !slots.take(&slot, timeout).await {
                     return Ok(routes::no_free_slot());
                 }
                 router.call(request).await
             }
-        });
+        };
         Some(async move {
+            let (stream, entrance) = tokio::select! {
+                biased;
+                opened = tokio::time::timeout(timeout.min(HEAD_TIMEOUT), opening) => match opened {
+                    Ok(Some(opened)) => opened,
+                    Ok(None) | Err(_) => return,
+                },
+                () = stop.cancelled() => return,
+                () = close.cancelled() => return,
+            };
+            let service = service_fn(move |request| serve(&entrance, request));
             let stream = TokioIo::new(TimedStream::new(stream, timeout));
             let mut connection = pin!(
                 http1::Builder::new()

@@ -74,7 +74,8 @@ impl Served {
         change(&mut config);
         let backend = Arc::new(FakeBackend::default());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let server = AdminServer::start(listener, Arc::clone(&backend) as Arc<_>, &config).unwrap();
+        let server =
+            AdminServer::start(listener, Arc::clone(&backend) as Arc<_>, &config, None).unwrap();
         Self { server, backend }
     }
 

@@ -1,23 +1,32 @@
 //! Discover: how a starting broker finds its cluster.
 
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
+use highwater_protocol::principal::Principal;
 
 use super::{Answer, Call, Handle};
 use crate::shared::Shared;
 
 impl Handle for DiscoverRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
-        let found = discover(call.shared);
+        let found = discover(
+            call.shared,
+            matches!(call.peer.caller.principal, Principal::Node(_)),
+        );
         call.now(found)
     }
 }
 
-fn discover(shared: &Shared) -> DiscoverResponse {
+/// A node that has shown its certificate is told where the controller accepts it.
+fn discover(shared: &Shared, is_node: bool) -> DiscoverResponse {
     let image = &shared.quorum.applied().image;
-    let controller = shared
-        .quorum
-        .leader()
-        .and_then(|node_id| Some(image.broker(node_id)?.endpoint(node_id)));
+    let controller = shared.quorum.leader().and_then(|node_id| {
+        let broker = image.broker(node_id)?;
+        let mut endpoint = broker.endpoint(node_id);
+        if let Some(listener) = broker.for_brokers().filter(|_| is_node) {
+            (endpoint.host, endpoint.port) = (listener.host.clone(), listener.port);
+        }
+        Some(endpoint)
+    });
     DiscoverResponse {
         incarnation: shared.incarnation,
         directory: shared.directory,

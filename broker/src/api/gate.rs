@@ -2,8 +2,8 @@
 //! broker.
 //!
 //! A broker may send reports only about itself, that is, about the node that it named in Hello.
-//! There is no authentication yet; these checks catch mistakes, delayed messages and messages on
-//! the wrong connection.
+//! With security on, `nodes.rs` has proved that name; otherwise these checks only catch mistakes,
+//! delayed messages and messages on the wrong connection.
 
 use highwater_protocol::api_key::{AnsweredBy, ApiKey, AskedBy, Needs};
 use highwater_protocol::error_code::ErrorCode;

@@ -31,6 +31,11 @@ fn greet(
         let message = "the client does not use the Highwater protocol";
         return Answer::Last(reply.error(shared, ErrorCode::MalformedRequest, message));
     }
+    if request.node_id.is_some()
+        && let Err(refusal) = super::nodes::check_claim(shared, peer, request.node_id)
+    {
+        return Answer::Last(reply.refuse(shared, refusal));
+    }
     // Brokers name their quorum, because an abandoned quorum of the same cluster has other
     // metadata.
     let own = match request.node_id {

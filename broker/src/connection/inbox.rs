@@ -6,8 +6,8 @@ use std::io;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol::frame::{FrameError, FrameReader};
 use tokio::io::AsyncReadExt;
-use tokio::net::tcp::ReadHalf;
 
+use super::wire::Reader;
 use crate::admission::{Budget, FREE_BYTES, Reservation, Share};
 use crate::shared::Shared;
 
@@ -104,7 +104,7 @@ impl Inbox {
     pub(super) async fn fill(
         &mut self,
         budget: &Budget,
-        reader: &mut ReadHalf<'_>,
+        reader: &mut Reader<'_>,
     ) -> io::Result<usize> {
         self.make_room(budget).await;
         self.read(reader).await
@@ -112,7 +112,7 @@ impl Inbox {
 
     /// Reads the available bytes, but not beyond the end of a frame in progress, so that the buffer
     /// of a large frame never contains the start of the next one.
-    async fn read(&mut self, reader: &mut ReadHalf<'_>) -> io::Result<usize> {
+    async fn read(&mut self, reader: &mut Reader<'_>) -> io::Result<usize> {
         let room = match self.frames.announced() {
             Some(_) => self
                 .frames

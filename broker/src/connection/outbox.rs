@@ -5,8 +5,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::net::tcp::WriteHalf;
 
+use super::wire::Writer;
 use crate::api::Response;
 use crate::shared::Shared;
 
@@ -65,7 +65,7 @@ impl Outbox {
     }
 
     /// Writes as much as the socket accepts now.
-    pub(super) fn write(&mut self, writer: &WriteHalf<'_>, shared: &Shared) -> io::Result<()> {
+    pub(super) fn write(&mut self, writer: &Writer<'_>, shared: &Shared) -> io::Result<()> {
         while !self.slices.is_empty() {
             let mut vector = [io::IoSlice::new(&[]); WRITE_SLICES_MAX];
             let mut count = 0;

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use highwater_config::{BrokerConfig, KafkaConfig};
-use highwater_protocol::messages::{Listener, ListenerSecurity};
+use highwater_protocol::messages::Listener;
 use tracing::warn;
 
 use crate::connection::Dialect;
 use crate::listener::{self, Door};
-use crate::opening::reachable;
+use crate::opening::{reachable, security_for_clients};
 
 /// A listener, with the address that clients are told.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Vec<KafkaListener>, (S
                 name: name.to_owned(),
                 host,
                 port,
-                security: ListenerSecurity::Plaintext,
+                security: security_for_clients(config),
             },
         });
     }

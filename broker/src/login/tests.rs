@@ -136,8 +136,7 @@ async fn set_password(broker: &EmbeddedBroker, user: &str, password: &str) {
 
 #[tokio::test]
 async fn a_closed_broker_answers_a_stranger_nothing_but_hello_and_authenticate() {
-    let broker = EmbeddedBroker::start_with(|config| config.security.mode = Some(SecurityMode::On));
-    let broker = broker.await.unwrap();
+    let broker = crate::tls_tests::Closed::start().await.broker;
     let others = ApiKey::ALL.iter();
     for api in others.filter(|api| !matches!(api, ApiKey::Hello | ApiKey::Authenticate)) {
         for node_id in [None, Some(broker.running().node_id())] {

@@ -48,7 +48,7 @@ async fn echoing(cluster: ClusterId) -> TestBroker {
 fn peers_at(cluster: ClusterId, address: std::net::SocketAddr) -> Arc<Peers> {
     let address = address.to_string();
     let book: AddressBook = Arc::new(move |node| (node == OTHER).then(|| address.clone()));
-    Peers::new(ME, cluster, book, Handle::current())
+    Peers::new(ME, cluster, book, Dialing::default(), Handle::current())
 }
 
 async fn until(what: &str, mut condition: impl FnMut() -> bool) {
@@ -353,7 +353,7 @@ async fn a_node_that_is_down_fails_at_once_and_is_not_stormed() {
     assert!(attempts <= pauses + 1, "{attempts} in {pauses} pauses");
 
     let nobody: AddressBook = Arc::new(|_| None);
-    let peers = Peers::new(ME, cluster, nobody, Handle::current());
+    let peers = Peers::new(ME, cluster, nobody, Dialing::default(), Handle::current());
     let error = peers.call(OTHER, &probe(1), PATIENCE).await;
     let error = error.expect_err("nobody is there");
     assert!(
@@ -375,7 +375,7 @@ async fn a_node_that_moved_is_followed() {
     let place = Arc::clone(&moved);
     let book: AddressBook =
         Arc::new(move |_| Some(addresses[place.load(Ordering::SeqCst) as usize].clone()));
-    let peers = Peers::new(ME, cluster, book, Handle::current());
+    let peers = Peers::new(ME, cluster, book, Dialing::default(), Handle::current());
     assert!(peers.call(OTHER, &probe(1), PATIENCE).await.is_ok());
     assert_eq!((before.hellos(), after.hellos()), (1, 0));
     moved.store(1, Ordering::SeqCst);
@@ -423,7 +423,9 @@ async fn one_question_to_whoever_is_there() {
     let cluster = ClusterId::random();
     let broker = echoing(cluster).await;
     let address = broker.address.to_string();
-    let response = Peers::call_at(&address, &probe(5), PATIENCE).await;
+    let response = Dialing::default()
+        .call_at(&address, &probe(5), PATIENCE)
+        .await;
     assert_eq!(response.expect("an answer").term, 5);
     assert_eq!(broker.hellos(), 1);
     broker.stop();
@@ -431,7 +433,9 @@ async fn one_question_to_whoever_is_there() {
         std::net::TcpStream::connect(broker.address).is_err()
     })
     .await;
-    let error = Peers::call_at(&address, &probe(5), PATIENCE).await;
+    let error = Dialing::default()
+        .call_at(&address, &probe(5), PATIENCE)
+        .await;
     let error = error.expect_err("nobody is there");
     assert!(
         matches!(error, RequestError::Connect(ConnectError::Io { .. })),

@@ -9,13 +9,15 @@ use std::fmt;
 use std::fs::File;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use highwater_config::BrokerConfig;
 use highwater_coordination::cluster_image::{ApplyError, ClusterImage};
 use highwater_coordination::controller::{NumbersSkipped, recovered_image};
 use highwater_protocol::ids::{ClusterId, IncarnationId, NodeId, QuorumGeneration};
-use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
+use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse, ListenerSecurity};
 use highwater_protocol::metadata_version::{MetadataVersions, UnknownMetadataVersion};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader};
 use highwater_storage::layout::{SegmentFileKind, SegmentName, parse_segment_name};
@@ -29,8 +31,9 @@ use super::state_machine::apply_records;
 use super::types::{
     Entry, LogId, Member, Membership, SnapshotMeta, StoredMembership, node_id, raft_id,
 };
+use crate::certificates::Certificates;
 use crate::identity::{Identity, IdentityError, Stage, give_to_owner_of};
-use crate::peers::Peers;
+use crate::peers::Dialing;
 
 /// Time limit for the response of a node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,6 +87,14 @@ pub enum QuorumRecoveryError {
         /// Its address.
         address: String,
     },
+    /// The certificates with which the other nodes are asked.
+    #[error(transparent)]
+    Certificates(#[from] crate::CertificateError),
+    /// The other nodes would seem lost, because they do not answer strangers.
+    #[error(
+        "the other nodes answer only with the certificate of this one; name its configuration file with --config"
+    )]
+    NoCertificate,
     /// A snapshot cannot be read or written.
     #[error("{0}")]
     Snapshot(String),
@@ -237,22 +248,31 @@ impl LostQuorum {
     }
 
     /// Asks the other nodes, at the addresses that this node knows, whether the quorum is lost. Nodes that do not
-    /// respond count as lost.
+    /// respond count as lost. `config` has the certificate for a cluster whose security is not off.
     ///
     /// # Errors
     /// [`QuorumRecoveryError::NotLost`], [`QuorumRecoveryError::RecoveredAlready`]
-    pub async fn check_lost(&self) -> Result<(), QuorumRecoveryError> {
+    pub async fn check_lost(&self, config: &BrokerConfig) -> Result<(), QuorumRecoveryError> {
+        let dialing = Dialing::new(Certificates::load(config, Arc::default())?);
+        let is_secured = dialing.certificates.is_some();
+        let mut brokers = self.image.brokers();
+        if !is_secured
+            && brokers.any(|(_, broker)| broker.for_clients().security == ListenerSecurity::Tls)
+        {
+            return Err(QuorumRecoveryError::NoCertificate);
+        }
         let me = self.identity.node_id;
         let request = DiscoverRequest {
             incarnation: IncarnationId::random(),
         };
         let others = self.image.brokers().filter(|(node, _)| *node != me);
         let asked = others.map(|(node, broker)| {
-            let at = broker.for_clients();
-            let address = format!("{}:{}", at.host, at.port);
-            let request = &request;
+            let at = broker.for_brokers().filter(|_| is_secured);
+            let at = at.unwrap_or_else(|| broker.for_clients());
+            let address = crate::addresses::address(&at.host, at.port);
+            let (request, dialing) = (&request, &dialing);
             async move {
-                let answer = Peers::call_at(&address, request, ASK_TIMEOUT).await;
+                let answer = dialing.call_at(&address, request, ASK_TIMEOUT).await;
                 (node, address, answer.ok())
             }
         });

@@ -131,6 +131,9 @@ pub(crate) struct WorkloadArgs {
     /// Durability of the topic that is created
     #[arg(long, default_value = "replicated")]
     pub(crate) durability: DurabilityArg,
+    /// Use TLS: the brokers run with security.mode = on, and the limits are those of bare TLS streams
+    #[arg(long, conflicts_with = "bootstrap")]
+    pub(crate) tls: bool,
     /// Touch and release a few GiB before each measured run, so that the cost of fresh memory in a
     /// virtual machine is not measured; `--warm=false` turns this off
     #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1,

@@ -30,7 +30,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Fills the topic once, then alternates between limit and reader.
 pub(crate) fn measure_consume(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<WorkloadReport> {
-    let scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
+    let scratch = Scratch::of(args, cleanup)?;
     let target = Target::open(args, &scratch, cleanup)?;
     let topic = target.open_topic(args)?;
     let filled = load_and_check(&plan_of(args, &target), &topic)?;

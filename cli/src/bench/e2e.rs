@@ -51,7 +51,7 @@ pub(crate) fn measure_e2e(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<Work
         }),
         ..args.clone()
     };
-    let scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
+    let scratch = Scratch::of(args, cleanup)?;
     let target = Target::open(args, &scratch, cleanup)?;
     let mut runs = Vec::new();
     for _ in 0..args.repeat {

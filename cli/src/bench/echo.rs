@@ -1,19 +1,19 @@
 //! A TCP echo between two processes: what no request and response over loopback can beat.
 
-use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
 use crate::bench::latency::Latencies;
 use crate::bench::peer::{Peer, Role, patterned_bytes};
+use crate::bench::scratch::Scratch;
 
 /// First exchanges that are not counted: connection windows and caches are cold.
 const UNCOUNTED: u32 = 200;
 
 /// Round trips of `bytes` bytes, one at a time.
-pub(crate) fn echo(bytes: usize, duration: Duration) -> Result<Latencies> {
-    let mut peer = Peer::start(Role::Echo, bytes as u64, None)?;
+pub(crate) fn echo(scratch: &Scratch, bytes: usize, duration: Duration) -> Result<Latencies> {
+    let mut peer = Peer::start(scratch, Role::Echo, bytes as u64, None)?;
     peer.go()?;
     let message = patterned_bytes(bytes);
     let mut answer = vec![0; bytes];

@@ -76,7 +76,9 @@ impl Limit {
                 PIPELINE_BYTES,
                 DURATION,
             )?),
-            Limit::Echo => one_at_a_time(&echo::echo(record_bytes, DURATION)?, record_bytes),
+            Limit::Echo => {
+                one_at_a_time(&echo::echo(scratch, record_bytes, DURATION)?, record_bytes)
+            }
             Limit::Fdatasync => one_at_a_time(
                 &disk::fdatasync(scratch, record_bytes, DURATION)?,
                 record_bytes,

@@ -37,7 +37,7 @@ pub(crate) struct LimitsReport {
 
 /// Measures every limit once per run, in turn, and reports the median of each.
 pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<LimitsReport> {
-    let scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
+    let scratch = Scratch::of(args, cleanup)?;
     let duration = args.duration.unwrap_or(DURATION_EACH);
     let record_bytes = usize::try_from(args.size)?;
     let before_each = || {
@@ -49,8 +49,8 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
     let (mut echoes, mut syncs) = (Vec::new(), Vec::new());
     for _ in 0..args.repeat {
         before_each();
-        rates[0].push(pipelines::loopback(1, PIPELINE_BYTES)?);
-        rates[1].push(pipelines::loopback(2, PIPELINE_BYTES)?);
+        rates[0].push(pipelines::loopback(&scratch, 1, PIPELINE_BYTES)?);
+        rates[1].push(pipelines::loopback(&scratch, 2, PIPELINE_BYTES)?);
         rates[2].push(disk::memcpy(duration / 4));
         before_each();
         rates[3].push(disk::sequential_write(&scratch, PIPELINE_BYTES)?);
@@ -63,7 +63,7 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
         rates[5].push(pipelines::sink(&scratch, PIPELINE_BYTES)?);
         before_each();
         rates[6].push(pipelines::source(&scratch, PIPELINE_BYTES)?);
-        echoes.push(echo::echo(record_bytes, duration)?.percentiles());
+        echoes.push(echo::echo(&scratch, record_bytes, duration)?.percentiles());
         syncs.push(disk::fdatasync(&scratch, record_bytes, duration)?.percentiles());
     }
     let middle = |index: usize| {

@@ -44,6 +44,7 @@ mod report;
 mod result;
 mod scratch;
 mod target;
+mod tls;
 mod transactions;
 mod warm;
 

@@ -24,5 +24,9 @@ pub(crate) fn start(
         seeds: &listen,
         settings,
     };
-    Ok(Cluster::start(plan.launches(), cleanup)?)
+    let launches = match scratch.tls() {
+        Some(certificates) => crate::bench::tls::close(certificates, plan.launches())?,
+        None => plan.launches(),
+    };
+    Ok(Cluster::start(launches, cleanup)?)
 }

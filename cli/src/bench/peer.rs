@@ -16,6 +16,9 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use highwater_storage::map::Map;
 
+use crate::bench::scratch::Scratch;
+use crate::bench::tls::{self, Stream};
+
 /// Bytes that are handed to the kernel at once; fits into the second level cache.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,6 +35,9 @@ pub(crate) struct PeerArgs {
     bytes: u64,
     #[arg(long)]
     file: Option<PathBuf>,
+    /// The directory of the certificates
+    #[arg(long)]
+    tls: Option<PathBuf>,
 }
 
 /// Task of the child.
@@ -47,8 +53,12 @@ pub(crate) enum Role {
 
 /// Runs as the child. A connection that the parent closed is the normal end.
 pub(crate) fn run_peer(args: &PeerArgs) -> Result<()> {
-    let mut stream = TcpStream::connect(args.connect).context("the bench is gone")?;
-    stream.set_nodelay(true)?;
+    let socket = TcpStream::connect(args.connect).context("the bench is gone")?;
+    socket.set_nodelay(true)?;
+    let mut stream = match &args.tls {
+        Some(certificates) => tls::connect(certificates, socket)?,
+        None => Box::new(socket),
+    };
     let map = match &args.file {
         Some(path) => {
             let context = || format!("mapping {}", path.display());
@@ -64,7 +74,7 @@ pub(crate) fn run_peer(args: &PeerArgs) -> Result<()> {
             .map_or(Ok(()), |map| send_file(&mut stream, map)),
         Role::Echo => echo(&mut stream, args.bytes),
     });
-    match outcome {
+    match outcome.and_then(|()| stream.flush()) {
         Ok(()) => Ok(()),
         Err(error) if parent_is_done(error.kind()) => Ok(()),
         Err(error) => Err(error).context("peer of the bench"),
@@ -78,7 +88,7 @@ fn parent_is_done(kind: ErrorKind) -> bool {
     )
 }
 
-fn send(stream: &mut TcpStream, bytes: u64) -> io::Result<()> {
+fn send(stream: &mut dyn Stream, bytes: u64) -> io::Result<()> {
     let buffer = patterned_bytes(CHUNK_BYTES);
     let mut left = bytes;
     while left > 0 {
@@ -98,14 +108,14 @@ fn mapped(path: &Path, bytes: u64) -> Result<Arc<Map>> {
     Ok(map)
 }
 
-fn send_file(stream: &mut TcpStream, map: &Map) -> io::Result<()> {
+fn send_file(stream: &mut dyn Stream, map: &Map) -> io::Result<()> {
     for start in (0..map.length()).step_by(CHUNK_BYTES) {
         stream.write_all(map.bytes(start..map.length().min(start + CHUNK_BYTES)))?;
     }
     Ok(())
 }
 
-fn echo(stream: &mut TcpStream, bytes: u64) -> io::Result<()> {
+fn echo(stream: &mut dyn Stream, bytes: u64) -> io::Result<()> {
     let mut message = vec![0; usize::try_from(bytes).map_err(io::Error::other)?];
     loop {
         stream.read_exact(&mut message)?;
@@ -128,15 +138,19 @@ pub(crate) fn patterned_bytes(length: usize) -> Vec<u8> {
 }
 
 /// The child and the connection to it. The child is killed when this is dropped.
-#[derive(Debug)]
 pub(crate) struct Peer {
     child: Child,
-    stream: TcpStream,
+    stream: Box<dyn Stream>,
 }
 
 impl Peer {
     /// Starts the child and waits until it is connected. It waits for [`Peer::go`].
-    pub(crate) fn start(role: Role, bytes: u64, file: Option<&Path>) -> Result<Peer> {
+    pub(crate) fn start(
+        scratch: &Scratch,
+        role: Role,
+        bytes: u64,
+        file: Option<&Path>,
+    ) -> Result<Peer> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let program = std::env::current_exe().context("finding the bench's own executable")?;
         let role = role.to_possible_value().context("every role has a name")?;
@@ -147,11 +161,18 @@ impl Peer {
         if let Some(file) = file {
             command.arg("--file").arg(file);
         }
+        if let Some(certificates) = scratch.tls() {
+            command.arg("--tls").arg(certificates);
+        }
         let mut child = command
             .stdin(Stdio::null())
             .spawn()
             .context("starting the peer process")?;
-        match accept_from(&listener, &mut child) {
+        let accepted = accept_from(&listener, &mut child).and_then(|socket| match scratch.tls() {
+            Some(certificates) => tls::accept(certificates, socket),
+            None => Ok(Box::new(socket) as Box<dyn Stream>),
+        });
+        match accepted {
             Ok(stream) => Ok(Peer { child, stream }),
             Err(error) => {
                 // The child is useless without a connection; it may have ended already.
@@ -168,8 +189,8 @@ impl Peer {
     }
 
     /// The connection to the child.
-    pub(crate) fn stream(&mut self) -> &mut TcpStream {
-        &mut self.stream
+    pub(crate) fn stream(&mut self) -> &mut dyn Stream {
+        &mut *self.stream
     }
 }
 

@@ -11,7 +11,7 @@
 //! `sendfile` at 1.5 to 1.9, so `source` uses the map.
 
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -22,10 +22,10 @@ use crate::bench::peer::{CHUNK_BYTES, Peer, Role, patterned_bytes};
 use crate::bench::scratch::Scratch;
 
 /// Bytes per second of `streams` loopback connections from as many processes.
-pub(crate) fn loopback(streams: u32, bytes: u64) -> Result<f64> {
+pub(crate) fn loopback(scratch: &Scratch, streams: u32, bytes: u64) -> Result<f64> {
     let bytes_each = bytes / u64::from(streams.max(1));
     let mut peers = (0..streams)
-        .map(|_| Peer::start(Role::Send, bytes_each, None))
+        .map(|_| Peer::start(scratch, Role::Send, bytes_each, None))
         .collect::<Result<Vec<Peer>>>()?;
     let start = Instant::now();
     thread::scope(|scope| {
@@ -46,7 +46,7 @@ pub(crate) fn loopback(streams: u32, bytes: u64) -> Result<f64> {
 /// Bytes per second of one loopback stream received into a fresh, allocated file.
 pub(crate) fn sink(scratch: &Scratch, bytes: u64) -> Result<f64> {
     let file = scratch.allocated_file("sink", bytes)?;
-    let mut peer = Peer::start(Role::Send, bytes, None)?;
+    let mut peer = Peer::start(scratch, Role::Send, bytes, None)?;
     let start = Instant::now();
     receive(&mut peer, bytes, |chunk, position| {
         file.write_all_at(chunk, position)
@@ -61,7 +61,12 @@ pub(crate) fn sink(scratch: &Scratch, bytes: u64) -> Result<f64> {
 pub(crate) fn source(scratch: &Scratch, bytes: u64) -> Result<f64> {
     let file = scratch.allocated_file("source", bytes)?;
     fill(&file, bytes)?;
-    let mut peer = Peer::start(Role::SendFile, bytes, Some(&scratch.path("source")))?;
+    let mut peer = Peer::start(
+        scratch,
+        Role::SendFile,
+        bytes,
+        Some(&scratch.path("source")),
+    )?;
     let start = Instant::now();
     receive(&mut peer, bytes, |_, _| Ok(()))?;
     let elapsed = start.elapsed();

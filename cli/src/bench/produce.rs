@@ -20,7 +20,7 @@ const DURATION: Duration = Duration::from_secs(10);
 
 /// Measures limit and workload alternately and reports the medians.
 pub(crate) fn measure_produce(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<WorkloadReport> {
-    let scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
+    let scratch = Scratch::of(args, cleanup)?;
     let target = Target::open(args, &scratch, cleanup)?;
     let limit = Limit::of_produce(args);
     let mut runs = Vec::new();

@@ -115,6 +115,9 @@ pub(crate) fn print_workload(report: &WorkloadReport, json: bool) -> Result<()> 
         report.durability,
         report.compression,
     );
+    if report.tls {
+        notes.push_str("All connections use TLS, also those of the limit.\n");
+    }
     if let Some(ratio) = report.latency_ratio {
         notes.push_str(&format!(
             "Latency against {}: p50 {:.2}x, p99 {:.2}x.\n",

@@ -56,6 +56,8 @@ pub(crate) struct WorkloadReport {
     pub(crate) acks: &'static str,
     pub(crate) durability: &'static str,
     pub(crate) compression: String,
+    /// Whether the workload used TLS, and so did the limit if it has a connection.
+    pub(crate) tls: bool,
     pub(crate) rate: Option<u64>,
     pub(crate) in_flight: Option<u32>,
     pub(crate) runs: usize,
@@ -116,6 +118,7 @@ impl WorkloadReport {
             acks: crate::acks::name(args.acks),
             durability: args.durability.name(),
             compression: args.compression.to_string(),
+            tls: args.tls,
             rate: args.rate,
             in_flight: args.in_flight,
             runs: runs.len(),

@@ -8,10 +8,13 @@ use highwater_rig::Cleanup;
 use rustix::fs::{FallocateFlags, fallocate};
 use tempfile::TempDir;
 
+use crate::bench::args::WorkloadArgs;
+
 /// A new directory that is removed when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Scratch {
     directory: TempDir,
+    tls: Option<PathBuf>,
 }
 
 impl Scratch {
@@ -24,7 +27,23 @@ impl Scratch {
             .tempdir_in(parent)
             .with_context(|| format!("making a directory in {}", parent.display()))?;
         cleanup.add_directory(directory.path().to_owned());
-        Ok(Scratch { directory })
+        Ok(Scratch {
+            directory,
+            tls: None,
+        })
+    }
+
+    /// The directory of a workload, with certificates if it uses TLS.
+    pub(crate) fn of(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<Scratch> {
+        let mut scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
+        scratch.tls = args.tls.then(|| scratch.path("pki"));
+        scratch.tls().map(crate::bench::tls::set_up).transpose()?;
+        Ok(scratch)
+    }
+
+    /// The directory of the certificates, if brokers and limits use TLS.
+    pub(crate) fn tls(&self) -> Option<&Path> {
+        self.tls.as_deref()
     }
 
     /// The path of a file in the directory.

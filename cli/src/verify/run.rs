@@ -17,7 +17,7 @@ use super::faults::{Fault, FaultKind, Faults};
 use super::report;
 use super::topic::{self, Topics};
 use crate::args::{ConnectArgs, parse_assignment, parse_duration};
-use crate::connect::connect;
+use crate::connect::connect_with;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::output;
@@ -248,16 +248,19 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
         Some(count) => Some(Brokers::start("verify", count, &args.set, &cleanup)?),
         None => None,
     };
-    let mut connect_args = connect_args.clone();
-    if let Some(brokers) = &brokers {
-        connect_args.bootstrap = brokers.seeds();
+    let mut config = highwater_client::ClientConfig::default();
+    match &brokers {
+        Some(brokers) => config.bootstrap = brokers.seeds(),
+        None => config = connect_args.config()?,
     }
-    let client = connect(&connect_args).await?;
+    // For the many clients of the workload.
+    config.clone().install();
+    let client = connect_with(&config, connect_args.timeout).await?;
     let topics = topic::create(&client.admin(), args, seed).await?;
     output::note(format_args!("topic {}, seed {seed}", topics.stream));
     let cluster = Cluster {
         client,
-        seeds: connect_args.bootstrap,
+        seeds: config.bootstrap,
     };
     let verdict = judge(args, &cluster, &topics, seed, brokers.as_mut(), interrupt).await;
     let is_evidence = !matches!(&verdict, Ok(verdict) if verdict.outcome != Judged::Invalid);

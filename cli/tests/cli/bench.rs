@@ -52,6 +52,13 @@ const WORKLOAD_FIELDS: [&str; 10] = [
 ];
 
 #[test]
+fn with_tls_the_brokers_and_the_limit_are_encrypted() {
+    let report = bench(&["consume", "--tls", "--records", "2000"]);
+    has_numbers(&report, &WORKLOAD_FIELDS);
+    assert_eq!(report["tls"], true);
+}
+
+#[test]
 fn produce_reports_what_was_acknowledged() {
     let report = bench(&[
         "produce",

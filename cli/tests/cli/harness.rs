@@ -19,6 +19,8 @@ pub(crate) fn highwater() -> Command {
             command.env_remove(name);
         }
     }
+    // Not the `client.toml` of whoever runs the tests.
+    command.env("XDG_CONFIG_HOME", "/nonexistent");
     command.env("NO_COLOR", "1").stdin(Stdio::null());
     command
 }
@@ -204,6 +206,13 @@ impl Broker {
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         let status = head.split(' ').nth(1).unwrap();
         (status.parse().unwrap(), body.to_owned())
+    }
+
+    /// Sends SIGHUP.
+    pub(crate) fn hang_up(&self) {
+        let pid = self.process.as_ref().unwrap().pid().cast_signed();
+        let pid = rustix::process::Pid::from_raw(pid).unwrap();
+        rustix::process::kill_process(pid, rustix::process::Signal::HUP).unwrap();
     }
 
     /// The data directory.

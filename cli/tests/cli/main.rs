@@ -16,6 +16,7 @@ mod import;
 mod naive_client;
 mod offline;
 mod produce;
+mod security;
 mod topics;
 mod transaction_client;
 mod transactions;

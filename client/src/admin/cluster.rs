@@ -6,7 +6,7 @@ use highwater_protocol::messages::{BalanceAction, ElectionKind};
 
 use super::{
     Admin, BalanceStatus, ClusterDescription, Election, PartitionName, PartitionOutcome,
-    QuorumDescription, RaiseMetadataVersionResponse, ReplicaMove,
+    QuorumDescription, RaiseMetadataVersionResponse, ReloadCertificatesResponse, ReplicaMove,
 };
 use crate::error::AdminError;
 
@@ -71,6 +71,25 @@ impl Admin {
     ) -> Result<RaiseMetadataVersionResponse, AdminError> {
         let request = m::RaiseMetadataVersionRequest { version };
         Ok(self.core.ask_any(&request).await?)
+    }
+
+    /// Makes one broker read its certificate files now.
+    ///
+    /// # Errors
+    /// [`AdminError`]: the broker does not respond, or the files are unusable and the earlier ones stay in force.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the files may be read nevertheless.
+    pub async fn reload_certificates(
+        &self,
+        node: NodeId,
+    ) -> Result<ReloadCertificatesResponse, AdminError> {
+        if self.core.brokers.live(node).is_none() {
+            // For its address.
+            self.core.look_up_topics(Some(Vec::new())).await?;
+        }
+        let request = m::ReloadCertificatesRequest { reserved: false };
+        Ok(self.core.ask(node, &request).await?)
     }
 
     /// Begins to move everything off a node and keeps new replicas away, or ends that. Returns how

@@ -39,8 +39,8 @@ fn all_faults_of_all_layers_are_reported_at_once() {
             ),
             format!("{at}:5: `network.threads`: \"0\" is out of range; allowed is 1 to 1024"),
             format!(
-                "{at}:8: `ssl.keystore.location`: TLS and authentication are not supported yet; \
-                 listen on a loopback address or a private network"
+                "{at}:8: `ssl.keystore.location`: security has other settings here: \
+                 see `security.mode`, and docs/SECURITY.md"
             ),
             "environment variable HIGHWATER_LISTEN: `listen`: \"7171\" is not an address: \
              the port is missing; write host:port"
@@ -142,7 +142,7 @@ fn settings_that_do_not_work_are_refused_not_ignored() {
         ("controller.quorum.voters", "`cluster.voters`"),
         ("controller.listener.names", "`listen`"),
         ("process.roles", "`cluster.voters`"),
-        ("sasl.enabled.mechanisms", "not supported yet"),
+        ("sasl.enabled.mechanisms", "`security.mode`"),
         ("remote.storage.enable", "tiered storage"),
         ("offsets.topic.num.partitions", "groups.partitions"),
     ] {
@@ -243,6 +243,33 @@ fn values_must_fit_together() {
     }
     // Two on port 0 get two ports.
     load_sets(&["listen=127.0.0.1:0", "admin.listen=127.0.0.1:0"]).unwrap();
+}
+
+#[test]
+fn an_address_beyond_loopback_needs_a_mode() {
+    for open in [
+        "listen=0.0.0.0:7171",
+        "admin.listen=[::]:7180",
+        "kafka.listeners=db.example:9092",
+    ] {
+        let config = load_sets(&[open]).unwrap().config;
+        let error = config.check_mode_is_chosen().unwrap_err().to_string();
+        assert!(
+            error.contains("--secure") && error.contains("security.mode=off"),
+            "{error}"
+        );
+        let config = load_sets(&[open, "security.mode=off"]).unwrap().config;
+        config.check_mode_is_chosen().unwrap();
+    }
+    let config = load_sets(&["listen=127.0.0.2:1"]).unwrap().config;
+    config.check_mode_is_chosen().unwrap();
+    for (set, words) in [
+        ("security.mode=on", "needs all three files"),
+        ("tls.certificate.file=a", "would not be used"),
+    ] {
+        let errors = messages(&load_sets(&[set]).unwrap_err());
+        assert!(errors[0].contains(words), "{errors:?}");
+    }
 }
 
 #[test]

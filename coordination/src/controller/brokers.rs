@@ -16,7 +16,7 @@ use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage
 use crate::mutant::{self, Mutant};
 use crate::partition_change::{PartitionChange, Standings};
 
-use super::listeners::check_listeners;
+use super::listeners::{check_listeners, check_security};
 use super::metadata_version::check_build;
 use super::{ControllerError, Decision, changes_of, registered_broker};
 
@@ -123,6 +123,7 @@ pub fn register_broker(
     }
     check_build(image, &request.metadata_versions)?;
     check_listeners(&request.listeners)?;
+    check_security(image, &request.listeners)?;
     let highest = image
         .brokers()
         .filter_map(|(_, broker)| broker.epoch())

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use highwater_protocol::messages::Listener;
+use highwater_protocol::messages::{Listener, ListenerSecurity};
+use highwater_protocol::metadata_version::SECURITY;
 
 use super::ControllerError;
+use crate::cluster_image::ClusterImage;
 
 /// Most listeners of a broker.
 const LISTENERS_MAX: usize = 16;
@@ -33,6 +35,24 @@ pub(super) fn check_listeners(listeners: &[Listener]) -> Result<(), ControllerEr
         return refused("none is named `clients`");
     }
     Ok(())
+}
+
+/// Refuses listeners with TLS while older builds may be members: they could not read the record.
+pub(super) fn check_security(
+    image: &ClusterImage,
+    listeners: &[Listener],
+) -> Result<(), ControllerError> {
+    let in_force = image.metadata_version();
+    let is_plain = |listener: &Listener| listener.security == ListenerSecurity::Plaintext;
+    // A new cluster gets the newest version with its first node.
+    if in_force >= SECURITY || image.cluster_id().is_none() || listeners.iter().all(is_plain) {
+        return Ok(());
+    }
+    Err(ControllerError::NotInForce {
+        what: "brokers whose security.mode is not off",
+        since: SECURITY,
+        in_force,
+    })
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use crate::cluster_image::{ClusterImage, PartitionImage};
 use crate::partition_change::{PartitionChange, Standings};
 
-use super::listeners::check_listeners;
+use super::listeners::{check_listeners, check_security};
 use super::metadata_version::check_build;
 use super::moves::replicas_without_move;
 use super::{ControllerError, Decision, changes_of};
@@ -125,6 +125,7 @@ fn joined(
     }
     check_build(image, &request.metadata_versions)?;
     check_listeners(&request.listeners)?;
+    check_security(image, &request.listeners)?;
     let joined = MetadataRecord::NodeJoined {
         node_id,
         directory,

@@ -8,6 +8,12 @@ wire_enum! {
     pub enum ListenerSecurity {
         /// Neither encrypted nor authenticated.
         Plaintext = 0,
+        /// Only TLS.
+        Tls = 1,
+        /// TLS and plain text, told apart by the first byte.
+        Either = 2,
+        /// Only TLS, and only with the certificate of a node.
+        MutualTls = 3,
     }
 }
 
@@ -26,8 +32,12 @@ wire_struct! {
 }
 
 impl Listener {
-    /// Name of the listener for clients, which every broker has. Other brokers connect to it too.
+    /// Name of the listener for clients, which every broker has. Other brokers connect to it too, unless there is
+    /// one for them.
     pub const CLIENTS: &'static str = "clients";
+
+    /// Name of the listener for other brokers, which a broker has unless its security is off.
+    pub const BROKERS: &'static str = "brokers";
 
     /// The listener for clients, without encryption and authentication.
     #[must_use]

@@ -540,6 +540,16 @@ fn balance() {
 }
 
 #[test]
+fn reload_certificates() {
+    let request = ReloadCertificatesRequest { reserved: false };
+    let response = ReloadCertificatesResponse {
+        changed: true,
+        expires: highwater_protocol::ids::Timestamp::from_millis(1_800_000_000_000),
+    };
+    check(82, &request, &response);
+}
+
+#[test]
 fn raise_metadata_version() {
     let request = RaiseMetadataVersionRequest { version: None };
     let response = RaiseMetadataVersionResponse {

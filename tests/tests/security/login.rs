@@ -1,37 +1,38 @@
 //! Logins with Highwater's own protocol, and the users behind them.
 
-use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::{
-    Client, ConnectError, Credentials, ErrorCode, NewTopic, ScramHash, Secret, UserChange,
+    Client, ConnectError, Credentials, ErrorCode, NewTopic, ScramHash, UserChange,
 };
 use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{AuthenticateRequest, MetadataRequest};
 use highwater_security::scram::ClientStart;
 use highwater_tests::raw::RawClient;
-use tempfile::TempDir;
+use highwater_tests::secured::{PASSWORD, Secured};
 
 /// The password of `admin`.
-pub(crate) const FIRST: &str = "first password";
+pub(crate) const FIRST: &str = PASSWORD;
 
 /// The files that brokers need to be closed.
-pub(crate) struct Files(TempDir);
+pub(crate) struct Files(pub(crate) Secured);
 
 impl Files {
     pub(crate) fn new() -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let password = dir.path().join("password");
-        Secret::from(FIRST).write(&password).unwrap();
-        Self(dir)
+        Self(Secured::default())
     }
 
     pub(crate) fn configure(&self, config: &mut BrokerConfig, mode: SecurityMode) {
-        config.security.mode = Some(mode);
-        config.login.first_user_password_file = Some(self.0.path().join("password"));
+        self.0.configure(config, mode);
+    }
+
+    /// A connection with TLS that has said Hello.
+    fn stranger(&self, broker: &EmbeddedBroker) -> RawClient {
+        let raw = RawClient::connect(broker.address()).unwrap();
+        raw.with_tls(&self.0.trust()).unwrap().greeted()
     }
 
     pub(crate) async fn broker(&self, mode: SecurityMode) -> EmbeddedBroker {
@@ -45,7 +46,11 @@ impl Files {
         credentials: Credentials,
     ) -> Result<Client, ConnectError> {
         let builder = Client::builder().seed(broker.address().to_string());
-        builder.credentials(credentials).connect().await
+        builder
+            .tls(self.0.trust())
+            .credentials(credentials)
+            .connect()
+            .await
     }
 
     pub(crate) async fn administrator(&self, broker: &EmbeddedBroker) -> Client {
@@ -74,7 +79,8 @@ fn scram(raw: &mut RawClient, user: &str, password: &str) -> (String, Result<(),
 async fn the_first_administrator_makes_users_who_outlast_a_restart() {
     let files = Files::new();
     let mut broker = files.broker(SecurityMode::On).await;
-    let stranger = Client::connect(broker.address().to_string()).await;
+    let stranger = Client::builder().seed(broker.address().to_string());
+    let stranger = stranger.tls(files.0.trust()).connect().await;
     assert_eq!(stranger.unwrap_err().code(), "AuthenticationNeeded");
 
     let client = files.administrator(&broker).await;
@@ -131,17 +137,17 @@ async fn a_stranger_gets_small_frames_and_little_time() {
         config.network.handshake_timeout = Duration::from_secs(1);
     });
     let broker = broker.await.unwrap();
-    let mut large = RawClient::hello(broker.address());
-    large.stream().write_all(&[0, 0, 0x40, 1]).unwrap();
+    let mut large = files.stranger(&broker);
+    large.write_all(&[0, 0, 0x40, 1]).unwrap();
     assert_eq!(large.receive().unwrap().0.1, ErrorCode::FrameTooLarge);
 
-    let mut curious = RawClient::hello(broker.address());
+    let mut curious = files.stranger(&broker);
     let refused = curious.call(&MetadataRequest { topics: None }).unwrap_err();
     assert_eq!(refused.code, ErrorCode::AuthenticationRequired);
     assert!(curious.until_closed().is_empty());
 
     let began = Instant::now();
-    assert!(RawClient::hello(broker.address()).until_closed().is_empty());
+    assert!(files.stranger(&broker).until_closed().is_empty());
     assert!(began.elapsed() < Duration::from_secs(20));
 }
 

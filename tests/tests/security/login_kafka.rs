@@ -46,7 +46,7 @@ fn log_in(kafka: &mut KafkaConnection, version: i16, password: &str) -> Result<(
 async fn both_framings_log_in_and_nothing_else_is_answered_before() {
     let files = Files::new();
     let broker = files.broker(SecurityMode::On).await;
-    let open = || KafkaConnection::open(broker.kafka_address());
+    let open = || KafkaConnection::open(broker.kafka_address()).with_tls(&files.0.trust());
     for (version, refusal) in [(0, -1), (1, SASL_AUTHENTICATION_FAILED)] {
         let mut kafka = open();
         assert_eq!(log_in(&mut kafka, version, "wrong"), Err(refusal));

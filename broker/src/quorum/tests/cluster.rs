@@ -127,7 +127,13 @@ impl Cluster {
             addresses.get(&other).filter(|_| !is_cut).cloned()
         });
         let runtime = tokio::runtime::Handle::current();
-        let peers = Peers::new(id, self.id, addresses, runtime);
+        let peers = Peers::new(
+            id,
+            self.id,
+            addresses,
+            crate::peers::Dialing::default(),
+            runtime,
+        );
         let quorum = Quorum::start(QuorumOptions {
             node: id,
             cluster: self.id,

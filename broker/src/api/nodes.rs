@@ -1,0 +1,72 @@
+//! Who may speak as a broker: with `security.mode = on` only the owner of that node's certificate, which only the listener
+//! for brokers accepts. Everything else relies on the node that Hello has named (`gate.rs`), so this is where it is proved.
+
+use highwater_config::SecurityMode;
+use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::principal::Principal;
+use highwater_replica::refusal::Refusal;
+
+use super::Peer;
+use crate::mutant::{Mutant, is_on};
+use crate::shared::Shared;
+
+/// Checks that a peer is the node that it names, in Hello or to join the cluster. `None` asks for any id.
+pub(super) fn check_claim(
+    shared: &Shared,
+    peer: &Peer,
+    named: Option<NodeId>,
+) -> Result<(), Refusal> {
+    match (&peer.caller.principal, shared.config.security_mode()) {
+        (Principal::Node(own), _) if named == Some(*own) || is_on(Mutant::NodeNameNotChecked) => {
+            Ok(())
+        }
+        (Principal::Node(own), _) => Err(Refusal {
+            code: ErrorCode::NotAuthorized,
+            message: format!("the certificate of node {own} is not valid for another node"),
+        }),
+        (_, SecurityMode::On) if !is_on(Mutant::BrokerByItsWord) => Err(not_a_broker()),
+        (_, SecurityMode::Permissive) => {
+            shared.metrics.tls().unverified_brokers.inc();
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks every request; the connection ends after a refusal.
+///
+/// Raft does not ask whether a sender is a member, so a removed node could lead the metadata with its certificate. It gets
+/// only as far as its registration, whose refusal tells its operator what has happened.
+pub(super) fn check_request(shared: &Shared, peer: &Peer, api: ApiKey) -> Result<(), Refusal> {
+    match (&peer.caller.principal, api) {
+        (Principal::Node(_), ApiKey::Hello | ApiKey::Discover | ApiKey::RegisterBroker) => Ok(()),
+        (Principal::Node(node), _)
+            if shared.quorum.applied().image.was_removed(*node)
+                && !is_on(Mutant::RemovedNodeHeard) =>
+        {
+            Err(Refusal {
+                code: ErrorCode::NodeRefused,
+                message: format!(
+                    "node {node} was removed from the cluster, and its id cannot be used again"
+                ),
+            })
+        }
+        (Principal::Node(_), _) => Ok(()),
+        (_, ApiKey::Discover | ApiKey::JoinCluster)
+            if shared.config.security_mode() == SecurityMode::On =>
+        {
+            Err(not_a_broker())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn not_a_broker() -> Refusal {
+    Refusal {
+        code: ErrorCode::NotAuthorized,
+        message: "brokers connect to broker.listen, with the certificate of their node; cluster.seeds has to name that port"
+            .to_owned(),
+    }
+}

@@ -1,0 +1,42 @@
+//! ReloadCertificates: reads the certificate files now.
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::Timestamp;
+use highwater_protocol::messages::{ReloadCertificatesRequest, ReloadCertificatesResponse};
+use highwater_replica::refusal::Refusal;
+
+use super::{Answer, Call, Handle};
+use crate::certificates::{CertificateError, Certificates};
+
+impl Handle for ReloadCertificatesRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let certificates = call.shared.certificates.clone();
+        let turn = std::sync::Arc::clone(&call.peer.disk_turn);
+        call.later(async move {
+            // One connection occupies one thread at most.
+            let _turn = turn.lock().await;
+            let reloaded = tokio::task::spawn_blocking(move || reload(certificates.as_deref()));
+            let refusal = |code, error: &dyn std::error::Error| Refusal {
+                code,
+                message: error.to_string(),
+            };
+            match reloaded.await {
+                Ok(reloaded) => {
+                    reloaded.map_err(|error| refusal(ErrorCode::PreconditionFailed, &error))
+                }
+                Err(error) => Err(refusal(ErrorCode::Internal, &error)),
+            }
+        })
+    }
+}
+
+fn reload(
+    certificates: Option<&Certificates>,
+) -> Result<ReloadCertificatesResponse, CertificateError> {
+    let certificates = certificates.ok_or(CertificateError::Off)?;
+    let changed = certificates.reload()?;
+    let set = certificates.in_force();
+    let seconds = set.tls.expiries.iter().map(|expiry| expiry.at).min();
+    let expires = Timestamp::from_millis(seconds.unwrap_or(0).saturating_mul(1000));
+    Ok(ReloadCertificatesResponse { changed, expires })
+}

@@ -1,0 +1,53 @@
+//! `highwater security reload`
+
+use serde_json::json;
+
+use crate::connect::Session;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::moment::format_timestamp;
+use crate::output;
+
+/// Asks every broker that runs, also after one has failed.
+pub(super) async fn run(session: &Session) -> Outcome {
+    let admin = session.admin();
+    let (mut results, mut failed) = (Vec::new(), 0);
+    for broker in admin.describe_cluster().await?.brokers {
+        let node = broker.node_id;
+        let (result, line) = match admin.reload_certificates(node).await {
+            Ok(reloaded) => {
+                let state = if reloaded.changed {
+                    "new files are in force"
+                } else {
+                    "the files are in force already"
+                };
+                (
+                    json!({ "node_id": node.get(), "changed": reloaded.changed, "expires_ms": reloaded.expires.millis() }),
+                    format!(
+                        "{state}; valid until {}",
+                        format_timestamp(reloaded.expires)
+                    ),
+                )
+            }
+            Err(error) => {
+                failed += 1;
+                (
+                    json!({ "node_id": node.get(), "error": error.to_string() }),
+                    error.to_string(),
+                )
+            }
+        };
+        if !session.json {
+            output::print(format_args!("node {node}: {line}\n"))?;
+        }
+        results.push(result);
+    }
+    if session.json {
+        output::print_json(&results)?;
+    }
+    if failed > 0 {
+        let message = format!("{} did not reload", output::count(failed, "broker"));
+        return Err(Failure::new(Exit::Error, "not_reloaded", message)
+            .hint("a broker keeps its earlier files until the new ones are usable"));
+    }
+    Ok(Exit::Ok)
+}

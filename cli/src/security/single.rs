@@ -1,0 +1,88 @@
+//! `highwater broker --secure`: one broker that makes and renews its own certificates, in `security/` of its data directory.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use highwater_client::NodeId;
+use highwater_config::BrokerConfig;
+use highwater_security::pki::{Holder, Pki, YEAR};
+use highwater_security::tls::{Facts, now};
+
+use super::directory::{self, Node};
+use crate::exit::Failure;
+
+/// A start renews certificates that have less than this many seconds left.
+const RENEWED_WITHIN: i64 = 180 * 24 * 3600;
+
+/// The certificates of a single broker.
+#[derive(Debug)]
+pub(crate) struct Secured {
+    pki: Pki,
+    node: NodeId,
+}
+
+/// Makes what is missing for a broker with this configuration.
+pub(crate) fn secure(config: &BrokerConfig) -> Result<Secured, Failure> {
+    if !config.seeds.is_empty() {
+        return Err(
+            Failure::usage("--secure is for a broker without cluster.seeds")
+                .hint("`highwater security init` makes the certificates of a cluster"),
+        );
+    }
+    let mut hosts = config.hosts();
+    let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    hosts.extend(machine.split_whitespace().map(str::to_owned));
+    hosts.push("localhost".to_owned());
+    hosts.sort_unstable();
+    hosts.dedup();
+    let id = config.node_id.unwrap_or(NodeId::new(1));
+    let node = [Node { id, hosts }];
+    let dir = config.data_dir.join("security");
+    let pki = match Pki::open(&dir) {
+        Ok(pki) => pki,
+        Err(_) => directory::init(&dir, None, &node, YEAR)?,
+    };
+    let facts = |holder: &Holder| Facts::read(&pki.key_files(holder).certificate).ok();
+    let has_hosts = |facts: Facts| node[0].hosts.iter().all(|host| facts.hosts.contains(host));
+    if !facts(&Holder::Node(id)).is_some_and(has_hosts) {
+        directory::issue(&pki, &node, &[], YEAR)?;
+    }
+    let ends_soon =
+        |holder| facts(&holder).is_some_and(|facts| facts.not_after - now() < RENEWED_WITHIN);
+    if ends_soon(Holder::Node(id))
+        || ends_soon(directory::admin()) && !pki.is_revoked(&directory::admin())?
+    {
+        pki.renew(YEAR)?;
+    }
+    Ok(Secured { pki, node: id })
+}
+
+impl Secured {
+    /// The settings that close the broker, each `KEY=VALUE`.
+    pub(crate) fn settings(&self) -> Vec<String> {
+        let password = self
+            .pki
+            .dir_of(&directory::admin())
+            .join(directory::PASSWORD_FILE);
+        let files = self.pki.settings(self.node).into_iter();
+        let files = files.chain([("security.first.user.password.file", password)]);
+        let files = files.map(|(key, path)| format!("{key}={}", path.display()));
+        // The broker is the only one that connects there.
+        let others = ["security.mode=on", "broker.listen=127.0.0.1:0"];
+        files.chain(others.map(str::to_owned)).collect()
+    }
+
+    /// Writes the `client.toml` of the administrator for the address at which the broker listens, and returns its path.
+    pub(crate) fn announce(
+        &self,
+        config: &BrokerConfig,
+        address: SocketAddr,
+    ) -> Result<PathBuf, Failure> {
+        let host = config.listen.rsplit_once(':').map(|(host, _)| host);
+        let host = host.filter(|_| !address.ip().is_unspecified());
+        let own = format!("{}:{}", host.unwrap_or("localhost"), address.port());
+        let bootstrap = [config.advertised_listen.clone().unwrap_or(own)];
+        directory::write_client_file(&self.pki, &directory::admin(), &bootstrap, true)?;
+        Ok(self.pki.dir_of(&directory::admin()).join("client.toml"))
+    }
+}

@@ -1,0 +1,145 @@
+//! `highwater security`, `broker --secure` and `client.toml`.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use highwater_broker::free_loopback_addresses;
+use highwater_rig::{Cleanup, Cluster, Launch};
+
+use crate::harness::{Broker, Run, highwater, run, run_command};
+
+/// Runs a command with nothing but a `client.toml`.
+#[track_caller]
+fn as_user(dir: &Path, line: &str, input: &[u8]) -> Run {
+    let mut command = highwater();
+    command
+        .args(line.split(' '))
+        .env("HIGHWATER_CLIENT_CONFIG", dir.join("client.toml"));
+    run_command(&mut command, input)
+}
+
+#[test]
+fn a_secure_broker_needs_one_flag_and_its_clients_one_variable() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut broker = Broker::start_in(dir.path(), &["--secure", "--set", "tls.reload.interval=1d"]);
+    let (pki, admin) = (
+        dir.path().join("security"),
+        dir.path().join("security/user-admin"),
+    );
+    let error = broker.run(&["topic", "list"]).fails(4);
+    assert!(
+        error.contains("needs TLS") && error.contains("--client-config"),
+        "{error}"
+    );
+    as_user(&admin, "topic create orders", b"").ok();
+    as_user(&admin, "produce orders", b"hello\n").ok();
+    as_user(&admin, "security check", b"").ok();
+
+    let by_password = dir.path().join("security/user-admin/by-password.toml");
+    let text = "tls.trust.file = 'nodes-ca.pem'\nuser = 'admin'\npassword.file = 'password'";
+    std::fs::write(&by_password, text).unwrap();
+    broker
+        .run(&[
+            "topic",
+            "list",
+            "--client-config",
+            by_password.to_str().unwrap(),
+        ])
+        .ok();
+
+    let pki = pki.to_str().unwrap();
+    run(&["security", "issue", "--dir", pki, "--for-user", "eve"]).ok();
+    run(&["security", "revoke", "--dir", pki, "--for-user", "eve"]).ok();
+    broker.hang_up();
+    let (began, eve) = (Instant::now(), dir.path().join("security/user-eve"));
+    while !as_user(&eve, &format!("topic list -b {}", broker.address), b"")
+        .stderr
+        .contains("revoked")
+    {
+        assert!(
+            began.elapsed() < Duration::from_secs(60),
+            "SIGHUP has no effect"
+        );
+    }
+
+    broker.stop();
+    let _broker = Broker::start_in(dir.path(), &["--secure"]);
+    assert_eq!(
+        as_user(&admin, "consume orders -o start -e", b"").ok(),
+        "hello\n"
+    );
+}
+
+#[test]
+fn the_files_of_init_make_a_closed_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let pki = dir.path().join("pki");
+    let (text, admin) = (pki.to_str().unwrap(), pki.join("user-admin"));
+    let hosts = free_loopback_addresses(3).unwrap();
+    let hosts = || hosts.iter().map(std::net::SocketAddr::ip).zip(1..);
+    let mut init = highwater();
+    init.args(["security", "init", "--dir", text]);
+    init.args(hosts().map(|(host, id)| format!("--node={id}={host}")));
+    run_command(&mut init, b"").ok();
+    assert!(
+        run_command(&mut init, b"")
+            .fails(1)
+            .contains("has authorities already")
+    );
+
+    let launches = hosts().map(|(host, id)| {
+        let config = pki.join(format!("node-{id}/highwater.toml"));
+        run(&["security", "check", "--config", config.to_str().unwrap()]).ok();
+        let program = Path::new(env!("CARGO_BIN_EXE_highwater"));
+        Launch::new(
+            program,
+            &format!("{host}:7171"),
+            &dir.path().join(format!("data-{id}")),
+        )
+        .arguments(["--config".into(), config])
+        .log_to(&dir.path().join(format!("log-{id}")))
+    });
+    let _cluster = Cluster::start(launches.collect(), &Cleanup::default()).unwrap();
+    as_user(&admin, "cluster health --wait healthy", b"").ok();
+    as_user(&admin, "topic create orders -r 3", b"").ok();
+    as_user(&admin, "produce orders", b"hello\n").ok();
+    assert_eq!(
+        as_user(&admin, "security check", b"")
+            .ok()
+            .matches("mode on")
+            .count(),
+        3
+    );
+
+    run(&["security", "check", "--dir", text]).ok();
+    run(&["security", "renew", "--dir", text, "--lifetime", "10d"]).ok();
+    assert_eq!(run(&["security", "check", "--dir", text]).status, 2);
+    assert_eq!(
+        as_user(&admin, "security reload", b"").ok().lines().count(),
+        3
+    );
+    std::fs::write(pki.join("node-2/node.pem"), "").unwrap();
+    let reloaded = as_user(&admin, "security reload", b"");
+    assert!(
+        reloaded.status == 1 && reloaded.stdout.contains("node-2/node.pem"),
+        "{reloaded:?}"
+    );
+    assert_eq!(
+        as_user(&admin, "consume orders -o start -e", b"").ok(),
+        "hello\n"
+    );
+}
+
+#[test]
+fn an_open_broker_is_a_finding() {
+    let checked = Broker::start().run(&["security", "check"]);
+    assert!(
+        checked.status == 2 && checked.stdout.contains("it is open"),
+        "{checked:?}"
+    );
+    let checked = run(&["config", "check", "--set", "listen=0.0.0.0:7171"]);
+    assert!(
+        checked.status == 2 && checked.stdout.contains("--secure"),
+        "{checked:?}"
+    );
+}

@@ -1,0 +1,112 @@
+//! From certificate files to configurations of rustls.
+//!
+//! ```text
+//! files     PEM files, read as one set
+//! facts     what a certificate says: its node or user, and its end
+//! nodes     the check of a node's certificate, the same in both directions
+//! broker    everything that a broker presents and trusts
+//! client    the same for a client
+//! ```
+//!
+//! TLS 1.3 and 1.2, with the ciphers that rustls offers. Sessions are never resumed: connections live long, and a resumed
+//! session would skip the check against the lists of revoked certificates.
+
+mod broker;
+mod client;
+mod facts;
+mod files;
+mod nodes;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+use rustls::{AlertDescription, CertificateError, InvalidMessage};
+use thiserror::Error;
+
+pub use self::broker::{BrokerFiles, BrokerTls, ClientCertificates, Expiry, UserName};
+pub use self::client::ClientTls;
+pub use self::facts::{Facts, NodeName};
+pub use self::files::KeyFiles;
+use crate::SecretFileError;
+
+/// The first byte of a TLS connection. As the start of a first request in plain text it would announce 369 MB.
+pub const FIRST_BYTE: u8 = 0x16;
+
+/// Reason why a set of certificate files cannot be used.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum TlsFileError {
+    /// The file of a private key.
+    #[error(transparent)]
+    Key(#[from] SecretFileError),
+    /// Any other problem.
+    #[error("{}: {problem}", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        problem: String,
+    },
+}
+
+impl TlsFileError {
+    pub(crate) fn of(path: &Path, problem: impl std::fmt::Display) -> Self {
+        let problem = problem.to_string();
+        let path = path.to_owned();
+        Self::File { path, problem }
+    }
+}
+
+/// The time against which certificates are checked, in seconds since 1970.
+#[must_use]
+pub fn now() -> i64 {
+    rustls_pki_types::UnixTime::now().as_secs().cast_signed()
+}
+
+// Deprecated for its lack of a post-quantum key exchange, which docs/SECURITY.md names among the limits.
+#[allow(deprecated)]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+fn refusal(reason: String) -> rustls::Error {
+    let reason: Box<dyn std::error::Error + Send + Sync> = reason.into();
+    CertificateError::Other(rustls::OtherError(reason.into())).into()
+}
+
+/// A failure of TLS in words that lead to its cause.
+#[must_use]
+pub fn explain(error: &rustls::Error) -> String {
+    use AlertDescription as Alert;
+    use rustls::Error::{AlertReceived, InvalidCertificate};
+    let words = match error {
+        rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+            "the other end does not use TLS; is its security.mode off?"
+        }
+        rustls::Error::NoCertificatesPresented => "it has shown no certificate, and needs one",
+        InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "the certificate is not signed by an authority in the trust file"
+        }
+        InvalidCertificate(CertificateError::Revoked) => "the certificate is revoked",
+        InvalidCertificate(CertificateError::Other(reason)) => return reason.to_string(),
+        InvalidCertificate(other) => return other.to_string(),
+        AlertReceived(Alert::CertificateRequired) => "the other end demands a client certificate",
+        AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
+            "the other end does not trust the authority of our certificate"
+        }
+        AlertReceived(Alert::CertificateExpired) => {
+            "the other end says that our certificate has expired, or is not valid yet"
+        }
+        AlertReceived(Alert::CertificateRevoked) => {
+            "the other end says that our certificate is revoked"
+        }
+        AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown) => {
+            "the other end refuses our certificate; its log has the reason"
+        }
+        other => return other.to_string(),
+    };
+    words.to_owned()
+}

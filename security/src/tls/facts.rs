@@ -1,0 +1,111 @@
+//! What a certificate says. Nothing here checks who signed it.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::Path;
+
+use highwater_protocol::ids::NodeId;
+use x509_parser::extensions::GeneralName;
+
+use super::TlsFileError;
+use super::files::Reading;
+
+/// The name of a broker in its certificate: the URI `highwater://DOMAIN/node/ID`.
+///
+/// The domain stands for the cluster, whose id does not exist yet when the certificates are made.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeName {
+    /// Brokers accept each other only if it is the same.
+    pub domain: String,
+    /// The node id.
+    pub node: NodeId,
+}
+
+impl NodeName {
+    fn parse(uri: &str) -> Option<Self> {
+        let (domain, node) = uri.strip_prefix("highwater://")?.split_once("/node/")?;
+        let node = u32::try_from(node.parse::<i32>().ok()?).ok()?;
+        let (domain, node) = (domain.to_owned(), NodeId::new(node));
+        let name = Self { domain, node };
+        // One spelling for each name.
+        (name.to_string() == uri).then_some(name)
+    }
+}
+
+impl fmt::Display for NodeName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "highwater://{}/node/{}", self.domain, self.node)
+    }
+}
+
+/// The contents of a certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// The common name, if there is exactly one.
+    pub common_name: Option<String>,
+    /// The URIs among its alternative names.
+    pub uris: Vec<String>,
+    /// The host names and addresses among them.
+    pub hosts: Vec<String>,
+    /// The serial number.
+    pub serial: Vec<u8>,
+    /// Start of its validity, in seconds since 1970.
+    pub not_before: i64,
+    /// End of its validity, in seconds since 1970.
+    pub not_after: i64,
+}
+
+impl Facts {
+    /// Reads a certificate in DER; `None` if it is none.
+    #[must_use]
+    pub fn of(certificate: &[u8]) -> Option<Self> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+        let common_names: Vec<_> = certificate.subject().iter_common_name().collect();
+        let mut facts = Self {
+            common_name: match common_names[..] {
+                [name] => name.as_str().ok().map(str::to_owned),
+                _ => None,
+            },
+            uris: Vec::new(),
+            hosts: Vec::new(),
+            serial: certificate.raw_serial().to_vec(),
+            not_before: certificate.validity().not_before.timestamp(),
+            not_after: certificate.validity().not_after.timestamp(),
+        };
+        let names = certificate.subject_alternative_name().ok()?;
+        for name in names.iter().flat_map(|names| &names.value.general_names) {
+            match name {
+                GeneralName::URI(uri) => facts.uris.push((*uri).to_owned()),
+                GeneralName::DNSName(host) => facts.hosts.push((*host).to_owned()),
+                GeneralName::IPAddress(bytes) => {
+                    let short = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+                    let address = short.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+                    facts
+                        .hosts
+                        .extend(address.map(|address| address.to_string()));
+                }
+                _ => {}
+            }
+        }
+        Some(facts)
+    }
+
+    /// Reads the first certificate of a PEM file.
+    ///
+    /// # Errors
+    /// [`TlsFileError`]
+    pub fn read(path: &Path) -> Result<Self, TlsFileError> {
+        Self::in_file(path, &Reading::new().certificates(path)?[0])
+    }
+
+    pub(super) fn in_file(path: &Path, certificate: &[u8]) -> Result<Self, TlsFileError> {
+        Self::of(certificate).ok_or_else(|| TlsFileError::of(path, "a certificate is damaged"))
+    }
+
+    /// The node, if the certificate names exactly one.
+    #[must_use]
+    pub fn node(&self) -> Option<NodeName> {
+        let mut names = self.uris.iter().filter_map(|uri| NodeName::parse(uri));
+        names.next().filter(|_| names.next().is_none())
+    }
+}

@@ -1,0 +1,108 @@
+//! PEM files. Each is read once for a set, so that the digest of the set is that of what was parsed.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ring::digest::{Context, SHA256};
+use rustls::RootCertStore;
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+
+use super::{TlsFileError, provider};
+use crate::Secret;
+
+/// Size of the largest file, in bytes: a list of 300,000 revoked certificates.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// A certificate and its private key, as PEM files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyFiles {
+    /// The certificate, followed by those of intermediate authorities.
+    pub certificate: PathBuf,
+    /// The key: ECDSA, Ed25519, or RSA with at least 2048 bits. It must not be encrypted.
+    pub key: PathBuf,
+}
+
+/// Reads the files of one set.
+pub(super) struct Reading(Context);
+
+impl Reading {
+    pub(super) fn new() -> Self {
+        Self(Context::new(&SHA256))
+    }
+
+    /// Differs for sets whose certificates or lists differ. A key can change only with its certificate.
+    pub(super) fn digest(self) -> Vec<u8> {
+        self.0.finish().as_ref().to_vec()
+    }
+
+    fn all<T: PemObject>(&mut self, path: &Path, what: &str) -> Result<Vec<T>, TlsFileError> {
+        let mut bytes = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+            .map_err(|error| TlsFileError::of(path, error))?;
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(TlsFileError::of(path, "it is larger than 16 MiB"));
+        }
+        self.0.update(&(bytes.len() as u64).to_be_bytes());
+        self.0.update(&bytes);
+        match T::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>() {
+            Ok(all) if all.is_empty() => {
+                Err(TlsFileError::of(path, format!("it has no {what} in PEM")))
+            }
+            Ok(all) => Ok(all),
+            Err(_) => Err(TlsFileError::of(path, "its PEM is damaged or cut off")),
+        }
+    }
+
+    /// At least one certificate.
+    pub(super) fn certificates(
+        &mut self,
+        path: &Path,
+    ) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
+        self.all(path, "certificate")
+    }
+
+    pub(super) fn revocations(
+        &mut self,
+        path: &Path,
+    ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsFileError> {
+        self.all(path, "certificate revocation list")
+    }
+
+    /// A chain of certificates, and the key that fits the first.
+    pub(super) fn certified_key(
+        &mut self,
+        files: &KeyFiles,
+    ) -> Result<Arc<CertifiedKey>, TlsFileError> {
+        let chain = self.certificates(&files.certificate)?;
+        let text = Secret::read(&files.key)?;
+        // The error of the parser could quote the key.
+        let key = PrivateKeyDer::from_pem_slice(text.expose().as_bytes())
+            .map_err(|_| TlsFileError::of(&files.key, "it has no unencrypted key in PEM"))?;
+        match CertifiedKey::from_der(chain, key, &provider()) {
+            Ok(certified) => Ok(Arc::new(certified)),
+            Err(error) => {
+                let certificate = files.certificate.display();
+                let problem = format!("it is not a usable key of {certificate}: {error}");
+                Err(TlsFileError::of(&files.key, problem))
+            }
+        }
+    }
+}
+
+/// The authorities of the trust file at `path`.
+pub(super) fn roots(
+    path: &Path,
+    authorities: &[CertificateDer<'static>],
+) -> Result<Arc<RootCertStore>, TlsFileError> {
+    let mut roots = RootCertStore::empty();
+    for authority in authorities {
+        let added = roots.add(authority.clone());
+        added.map_err(|error| TlsFileError::of(path, error))?;
+    }
+    Ok(Arc::new(roots))
+}

@@ -1,0 +1,148 @@
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::principal::Principal;
+use rustls_pki_types::CertificateDer;
+use tempfile::TempDir;
+
+use super::files::Reading;
+use super::*;
+use crate::pki::{Holder, Pki, Rotation, YEAR, end_of};
+
+const ONE: NodeId = NodeId::new(1);
+const TWO: Holder = Holder::Node(NodeId::new(2));
+
+fn alice() -> Holder {
+    Holder::User("alice".to_owned())
+}
+
+fn pki() -> (TempDir, Pki) {
+    let dir = tempfile::tempdir().unwrap();
+    let pki = Pki::create(dir.path(), Some("shop")).unwrap();
+    let hosts = ["db.example", "10.0.0.1"].map(str::to_owned);
+    for holder in [Holder::Node(ONE), TWO, alice()] {
+        pki.issue(&holder, &hosts, end_of(&holder, YEAR)).unwrap();
+    }
+    (dir, pki)
+}
+
+fn chain(pki: &Pki, holder: &Holder) -> Vec<CertificateDer<'static>> {
+    let path = pki.key_files(holder).certificate;
+    Reading::new().certificates(&path).unwrap()
+}
+
+fn load(pki: &Pki) -> BrokerTls {
+    BrokerTls::load(&pki.broker_files(ONE)).unwrap()
+}
+
+fn why<T: std::fmt::Debug>(result: Result<T, rustls::Error>) -> String {
+    explain(&result.unwrap_err())
+}
+
+#[test]
+fn a_user_is_no_node_and_a_node_no_user() {
+    let (_dir, pki) = pki();
+    let tls = load(&pki);
+    assert_eq!(tls.name.to_string(), "highwater://shop/node/1");
+    assert_eq!(tls.node_of(&chain(&pki, &TWO)), Ok(NodeId::new(2)));
+    let user = tls.user_of(&chain(&pki, &alice()));
+    assert_eq!(user, Ok(Principal::User("alice".into())));
+    assert!(why(tls.node_of(&chain(&pki, &alice()))).contains("not signed by"));
+    assert!(why(tls.user_of(&chain(&pki, &TWO))).contains("not signed by"));
+}
+
+#[test]
+fn a_node_of_another_domain_is_refused_although_its_authority_is_trusted() {
+    let (dir, pki) = pki();
+    fs::write(dir.path().join("ca/domain"), "bank").unwrap();
+    let other = Pki::open(dir.path()).unwrap();
+    other.issue(&TWO, &[], end_of(&TWO, YEAR)).unwrap();
+    let refused = why(load(&pki).node_of(&chain(&other, &TWO)));
+    assert!(refused.contains("domain \"bank\""), "{refused}");
+}
+
+#[test]
+fn revoking_covers_earlier_certificates_and_is_not_undone_by_renewing() {
+    let (_dir, pki) = pki();
+    let first = chain(&pki, &TWO);
+    pki.renew(YEAR).unwrap();
+    assert!(load(&pki).node_of(&first).is_ok());
+    assert_eq!(pki.revoke(&TWO).unwrap(), 2);
+    assert_eq!(pki.renew(YEAR).unwrap(), [Holder::Node(ONE), alice()]);
+    for chain in [first, chain(&pki, &TWO)] {
+        assert!(why(load(&pki).node_of(&chain)).contains("revoked"));
+    }
+    let facts = Facts::read(&pki.key_files(&Holder::Node(ONE)).certificate).unwrap();
+    assert_eq!(facts.hosts, ["db.example", "10.0.0.1"]);
+}
+
+#[test]
+fn each_step_of_a_new_authority_works_with_the_step_before() {
+    let (_dir, pki) = pki();
+    assert!(pki.rotate(Rotation::Use, YEAR).is_err());
+    let (first, first_user) = (chain(&pki, &TWO), chain(&pki, &alice()));
+    for step in [Rotation::Add, Rotation::Use, Rotation::Drop] {
+        let (before, node, user) = (load(&pki), chain(&pki, &TWO), chain(&pki, &alice()));
+        pki.rotate(step, YEAR).unwrap();
+        let after = load(&pki);
+        assert!(!before.is_same(&after) && after.is_same(&load(&pki)));
+        assert!(after.node_of(&node).is_ok() && after.user_of(&user).is_ok());
+        assert!(before.node_of(&chain(&pki, &TWO)).is_ok());
+        assert!(before.user_of(&chain(&pki, &alice())).is_ok());
+    }
+    assert!(load(&pki).node_of(&first).is_err() && load(&pki).user_of(&first_user).is_err());
+}
+
+#[test]
+fn the_certificates_of_nodes_end_a_week_apart() {
+    let (_dir, pki) = pki();
+    let end = |holder| Facts::of(&chain(&pki, holder)[0]).unwrap().not_after;
+    assert!(end(&TWO) - end(&Holder::Node(ONE)) >= 7 * 24 * 3600);
+}
+
+#[test]
+fn a_broken_set_is_refused_with_its_file() {
+    let (dir, pki) = pki();
+    let (_other_dir, other) = self::pki();
+    let good = pki.broker_files(ONE);
+    let refused = |change: &dyn Fn(&mut BrokerFiles), words: &str| {
+        let mut files = good.clone();
+        change(&mut files);
+        let error = BrokerTls::load(&files).unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    };
+    refused(
+        &|files| files.node.key = pki.key_files(&TWO).key,
+        "node-2/node.key: it is not a usable key",
+    );
+    refused(
+        &|files| files.node = pki.key_files(&alice()),
+        "names no node",
+    );
+    refused(
+        &|files| files.node = other.key_files(&TWO),
+        "would refuse it",
+    );
+    refused(
+        &|files| files.user_trust = Some(files.node_trust.clone()),
+        "two authorities",
+    );
+    refused(
+        &|files| files.revocations = Some(files.node_trust.clone()),
+        "no certificate revocation list",
+    );
+    let cut = dir.path().join("cut.pem");
+    fs::write(&cut, &fs::read(&good.node.certificate).unwrap()[..200]).unwrap();
+    refused(
+        &|files| files.node.certificate = cut.clone(),
+        "cut.pem: its PEM is damaged",
+    );
+    pki.issue(&TWO, &[], SystemTime::now() - Duration::from_secs(5))
+        .unwrap();
+    refused(
+        &|files| files.server = Some(pki.key_files(&TWO)),
+        "has expired",
+    );
+    assert!(why(load(&pki).node_of(&chain(&pki, &TWO))).contains("expired"));
+}

@@ -1,0 +1,161 @@
+//! Certificates for tests, and the switch that closes every broker process of a test.
+//!
+//! With `HIGHWATER_TEST_SECURITY=on` the brokers of [`ClusterProcess`](crate::cluster_process::ClusterProcess) and
+//! [`BrokerProcess`](crate::broker_process::BrokerProcess) run with `security.mode = on`, and all clients of the test process
+//! use TLS and the certificate of the administrator. Embedded brokers stay open, so tests that have one fail.
+//! `.ci/secured` names the tests that run this way.
+
+use std::path::Path;
+use std::sync::{Mutex, OnceLock};
+
+use highwater_client::{ClientConfig, ClientTls, NodeId, Secret};
+use highwater_config::{BROKER_PORT, BrokerConfig, SecurityMode};
+use highwater_security::pki::{Holder, Pki, YEAR, end_of};
+use tempfile::TempDir;
+
+/// A directory of certificates, with those of the user `admin`. Failures panic.
+#[derive(Debug)]
+pub struct Secured {
+    /// The directory.
+    pub pki: Pki,
+    dir: TempDir,
+    /// The number of certificates of nodes so far. Locked while one is made.
+    issued: Mutex<u32>,
+}
+
+/// The password of the user `admin`.
+pub const PASSWORD: &str = "first password";
+
+/// The user that may do everything.
+#[must_use]
+pub fn admin() -> Holder {
+    Holder::User("admin".to_owned())
+}
+
+impl Default for Secured {
+    fn default() -> Self {
+        let dir = tempfile::Builder::new()
+            .prefix("highwater-pki-")
+            .tempdir()
+            .expect("a directory");
+        let pki = Pki::create(dir.path(), Some("test")).expect("authorities");
+        let secured = Self {
+            pki,
+            dir,
+            issued: Mutex::new(0),
+        };
+        secured.issue(&admin(), "");
+        let written = Secret::from(PASSWORD).write(&secured.dir().join("password"));
+        written.expect("a file");
+        secured
+    }
+}
+
+impl Secured {
+    /// Makes a certificate for a year; that of a node names the host of `address`.
+    pub fn issue(&self, holder: &Holder, address: &str) {
+        let hosts = [host_of(address).to_owned()];
+        let issued = self.pki.issue(holder, &hosts, end_of(holder, YEAR));
+        issued.expect("a certificate");
+    }
+
+    /// What a client with the certificate of a holder needs.
+    #[must_use]
+    pub fn client(&self, holder: &Holder) -> ClientConfig {
+        let mut config = ClientConfig::default();
+        config.tls = Some(self.pki.client_tls(holder).expect("it has a certificate"));
+        config
+    }
+
+    /// TLS for a client without a certificate.
+    #[must_use]
+    pub fn trust(&self) -> ClientTls {
+        let trust = self.pki.dir_of(&admin()).join("nodes-ca.pem");
+        ClientTls::from_files(trust, None).expect("it has a certificate")
+    }
+
+    /// Gives an embedded broker a certificate and a mode.
+    pub fn configure(&self, config: &mut BrokerConfig, mode: SecurityMode) {
+        let node = config.node_id.unwrap_or(NodeId::new(1));
+        let _turn = self.issued.lock().expect("nothing has panicked");
+        self.issue(&Holder::Node(node), &config.listen);
+        let files = self.pki.broker_files(node);
+        config.tls.node_certificate = Some(files.node.certificate);
+        config.tls.node_key = Some(files.node.key);
+        config.tls.node_trust = Some(files.node_trust);
+        config.tls.user_trust = files.user_trust;
+        config.tls.revocations = files.revocations;
+        config.security.mode = Some(mode);
+        config.login.first_user_password_file = Some(self.dir().join("password"));
+        if mode == SecurityMode::On {
+            config.seeds = for_brokers(&config.seeds);
+        }
+    }
+
+    /// The settings that close a broker process, each `KEY=VALUE`.
+    #[must_use]
+    pub fn settings(&self, node: NodeId, listen: &str, seeds: &[String]) -> Vec<String> {
+        let mut issued = self.issued.lock().expect("nothing has panicked");
+        *issued += 1;
+        self.issue(&Holder::Node(node), listen);
+        // Copies, because other tests have a node with this id, too.
+        let copy = |(key, path): (&str, std::path::PathBuf)| {
+            let own = self.dir().join(format!("{issued}-{key}"));
+            std::fs::copy(path, &own).expect("a copy");
+            format!("{key}={}", own.display())
+        };
+        let mut settings: Vec<_> = self.pki.settings(node).into_iter().map(copy).collect();
+        settings.push("security.mode=on".to_owned());
+        settings.push(format!(
+            "security.first.user.password.file={}",
+            self.dir().join("password").display()
+        ));
+        settings.push(match seeds {
+            [] => "broker.listen=127.0.0.1:0".to_owned(),
+            seeds => format!("cluster.seeds={}", for_brokers(seeds).join(",")),
+        });
+        settings
+    }
+
+    /// The directory.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+}
+
+/// The listeners for brokers that belong to these addresses for clients.
+#[must_use]
+pub fn for_brokers(addresses: &[String]) -> Vec<String> {
+    let hosts = addresses.iter().map(|address| host_of(address));
+    hosts.map(|host| format!("{host}:{BROKER_PORT}")).collect()
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
+/// The certificates of this process, if the switch is on.
+///
+/// # Panics
+/// When the variable has another value than `on`.
+#[must_use]
+pub fn switched_on() -> Option<&'static Secured> {
+    static SECURED: OnceLock<Option<Secured>> = OnceLock::new();
+    let secured = SECURED.get_or_init(|| {
+        let value = std::env::var_os("HIGHWATER_TEST_SECURITY")?;
+        assert_eq!(value, "on", "HIGHWATER_TEST_SECURITY");
+        let secured = Secured::default();
+        secured.client(&admin()).install();
+        Some(secured)
+    });
+    secured.as_ref()
+}
+
+/// The security settings of a broker process. They name the mode, because brokers in namespaces are not on loopback.
+pub(crate) fn settings(node: NodeId, listen: &str, seeds: &[String]) -> Vec<String> {
+    match switched_on() {
+        Some(secured) => secured.settings(node, listen, seeds),
+        None => vec!["security.mode=off".to_owned()],
+    }
+}
