@@ -9,7 +9,7 @@
 //! of a node, which may have changed its mode and cannot register before it is reached.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use highwater_config::SecurityMode;
@@ -32,6 +32,7 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 /// `host:port` of every node.
 #[derive(Debug)]
 pub(crate) struct Addresses {
+    applied: OnceLock<watch::Receiver<Arc<Applied>>>,
     mode: SecurityMode,
     known: RwLock<Known>,
 }
@@ -69,7 +70,7 @@ impl Known {
         let all = match mode {
             SecurityMode::Off => [found.or(for_clients), None, None],
             SecurityMode::Permissive => [for_brokers, found, for_clients],
-            SecurityMode::On => [found.or(for_brokers), None, None],
+            SecurityMode::On => [found, for_brokers, None],
         };
         all.into_iter().flatten()
     }
@@ -78,7 +79,17 @@ impl Known {
 impl Addresses {
     pub(crate) fn new(mode: SecurityMode) -> Arc<Self> {
         let known = RwLock::default();
-        Arc::new(Self { mode, known })
+        Arc::new(Self {
+            applied: OnceLock::new(),
+            mode,
+            known,
+        })
+    }
+
+    /// Whether the metadata says that a node was removed from the cluster.
+    pub(crate) fn was_removed(&self, node: NodeId) -> bool {
+        let applied = self.applied.get();
+        applied.is_some_and(|applied| applied.borrow().image.was_removed(node))
     }
 
     /// Further addresses at which a node may be.
@@ -107,6 +118,7 @@ impl Addresses {
         runtime: &Handle,
         mut applied: watch::Receiver<Arc<Applied>>,
     ) {
+        self.applied.get_or_init(|| applied.clone());
         self.take_over(&applied.borrow_and_update());
         let this = Arc::clone(self);
         runtime.spawn(async move {

@@ -33,7 +33,7 @@ mod init_producer_id;
 mod kafka_fetch_tests;
 mod list_offsets;
 mod metadata;
-mod nodes;
+pub(crate) mod nodes;
 mod open_transactions;
 mod produce;
 mod producer_turns;

@@ -33,6 +33,7 @@ use self::inbox::Inbox;
 use self::outbox::Outbox;
 use self::wire::{Reader, Wire, Writer};
 use crate::admission::{Budget, FREE_BYTES, FREE_RESPONSE_BYTES, Reservation, Waiter};
+use crate::api::nodes::is_removed;
 use crate::api::{self, Answer, Peer, Response};
 use crate::caller::Caller;
 use crate::certificates::Credential;
@@ -122,7 +123,7 @@ pub(crate) async fn serve(
         return;
     };
     let principal = wire.principal();
-    let is_node = matches!(principal, Principal::Node(_));
+    let is_node = matches!(principal, Principal::Node(_)) && !is_removed(&shared, &principal);
     if let Some(pending) = slot.pending().filter(|_| is_node) {
         pending.release();
     }
@@ -427,7 +428,9 @@ impl Connection<'_> {
     /// Sets the size limit of frames for what is known of the client. Kafka's protocol has no Hello: where no login is
     /// required, the first request can be a large one.
     fn admit(&mut self) {
-        if login::is_required(self.shared, &self.peer) {
+        if login::is_required(self.shared, &self.peer)
+            || is_removed(self.shared, &self.peer.caller.principal)
+        {
             self.inbox.accept(login::FRAME_BYTES_MAX);
         } else if self.peer.client.is_some() || self.peer.kafka_listener.is_some() {
             self.is_admitted = true;
@@ -524,6 +527,11 @@ impl Connection<'_> {
     }
 
     fn distrust(&mut self) -> Option<End> {
+        if is_removed(self.shared, &self.peer.caller.principal) {
+            return Some(End::Distrusted(
+                "its node was removed from the cluster".to_owned(),
+            ));
+        }
         let checked = self
             .credential
             .as_mut()?

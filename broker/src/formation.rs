@@ -33,13 +33,13 @@ use highwater_transport::RequestError;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tracing::{debug, info, warn};
 
 use crate::certificates::Certificates;
 use crate::handshake::{self, Port};
 use crate::identity::{Identity, Stage};
 use crate::peers::Dialing;
+use crate::pending::PendingConnections;
 use crate::succession::{Successor, look_for_successor, newest};
 
 /// Time limit for the response of a seed.
@@ -373,19 +373,20 @@ async fn answer_at(
     let Some(listener) = listener else {
         return std::future::pending().await;
     };
-    let asking = Arc::new(Semaphore::new(ASKING_MAX));
+    let asking = PendingConnections::new(ASKING_MAX);
     loop {
-        let Ok(permit) = Arc::clone(&asking).acquire_owned().await else {
-            return std::future::pending().await;
-        };
         match listener.accept().await {
-            Ok((stream, _)) => {
+            Ok((stream, address)) => {
+                let Some(pending) = asking.register(crate::slots::origin(address.ip())) else {
+                    tokio::task::yield_now().await;
+                    continue;
+                };
                 let (me, certificates) = (me.clone(), certificates.cloned());
                 tokio::spawn(async move {
                     // The peer repeats a failed request.
                     let answering = answer_peer(stream, certificates.as_deref(), &me);
-                    let _ = tokio::time::timeout(QUIET_MAX, answering).await;
-                    drop(permit);
+                    let answering = tokio::time::timeout(QUIET_MAX, answering);
+                    pending.close().run_until_cancelled(answering).await;
                 });
             }
             Err(error) => {
@@ -412,7 +413,7 @@ async fn answer_peer(
     Ok(())
 }
 
-async fn answer(
+pub(crate) async fn answer(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     me: &DiscoverResponse,
 ) -> std::io::Result<()> {

@@ -4,7 +4,6 @@
 //! second. A limit on the handshakes in progress would let a few slow strangers keep everybody out; there is one only for each
 //! address (`slots.rs`).
 
-use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +15,7 @@ use highwater_security::tls::FIRST_BYTE;
 use highwater_transport::tls_failure;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -27,15 +27,12 @@ use crate::certificates::{Certificates, Credential};
 const INTERVAL: Duration = Duration::from_millis(1);
 const BURST: u32 = 32;
 
-/// A connection that would wait longer for its turn is closed, so that a flood has no lasting effect.
-const WAIT_MAX: Duration = Duration::from_secs(5);
-
 /// Time for the other end to read the last bytes before the socket is closed.
 const LINGER_MAX: Duration = Duration::from_millis(200);
 
 thread_local! {
     /// The next turn for each [`Port`], so that clients cannot delay brokers.
-    static TURNS: [Cell<Option<Instant>>; 3] = const { [const { Cell::new(None) }; 3] };
+    static TURNS: [Arc<Mutex<Option<Instant>>>; 3] = Default::default();
 }
 
 /// The kind of a listener.
@@ -49,7 +46,7 @@ pub(crate) enum Port {
 /// The reason why there is no TLS connection.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The other end is gone, or this broker has too many handshakes.
+    /// The other end is gone.
     Lost,
     /// TLS has failed, for a reason that an operator wants to know.
     Refused(String),
@@ -70,12 +67,7 @@ pub(crate) async fn accept(
     stream: TcpStream,
     port: Port,
 ) -> Result<(TlsStream<TcpStream>, Option<Credential>), Failure> {
-    let now = Instant::now();
-    let turn = TURNS.with(|turns| next_turn(&turns[port as usize], now));
-    let turn = turn.ok_or(Failure::Lost)?;
-    if turn > now {
-        sleep_until(turn).await;
-    }
+    take_turn(&TURNS.with(|turns| Arc::clone(&turns[port as usize]))).await;
     let set = certificates.in_force();
     let config = Arc::clone(match port {
         Port::Clients => &set.tls.for_clients,
@@ -103,13 +95,17 @@ pub(crate) async fn accept(
     Ok((stream, credential.transpose().map_err(refused)?))
 }
 
-fn next_turn(next: &Cell<Option<Instant>>, now: Instant) -> Option<Instant> {
+/// Waits in the order of arrival. Nothing is reserved ahead: a connection that is closed while it waits delays nobody, so
+/// the wait is bounded by the connections that a listener keeps open.
+async fn take_turn(next: &Mutex<Option<Instant>>) {
+    let mut next = next.lock().await;
+    let now = Instant::now();
     let earliest = now.checked_sub(INTERVAL * (BURST - 1)).unwrap_or(now);
-    let turn = next.get().map_or(earliest, |next| next.max(earliest));
-    (turn <= now + WAIT_MAX).then(|| {
-        next.set(Some(turn + INTERVAL));
-        turn
-    })
+    let turn = next.map_or(earliest, |next| next.max(earliest));
+    if turn > now {
+        sleep_until(turn).await;
+    }
+    *next = Some(turn + INTERVAL);
 }
 
 /// Tells a client of Highwater's own protocol that it has to use TLS, and ends the connection.
@@ -145,13 +141,19 @@ pub(crate) async fn linger(stream: &mut TcpStream) {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_flood_of_handshakes_is_spread_over_time_and_then_refused() {
-        let (next, now) = (Cell::new(None), Instant::now() + WAIT_MAX);
-        let turns: Vec<_> = (0..100_000).map_while(|_| next_turn(&next, now)).collect();
-        assert_eq!(turns.iter().filter(|turn| **turn <= now).count(), 32);
-        assert_eq!(turns.len(), 32 + 5000);
-        let later = now + WAIT_MAX + INTERVAL;
-        assert_eq!(next_turn(&next, later), Some(later));
+    #[tokio::test(start_paused = true)]
+    async fn handshakes_are_spread_over_time_and_abandoned_ones_delay_nobody() {
+        let (next, began) = (Mutex::new(None), Instant::now());
+        for _ in 0..BURST + 100 {
+            take_turn(&next).await;
+        }
+        assert!(began.elapsed() >= INTERVAL * 100);
+        for _ in 0..10_000 {
+            futures_util::FutureExt::now_or_never(take_turn(&next));
+        }
+        tokio::task::yield_now().await;
+        let began = Instant::now();
+        take_turn(&next).await;
+        assert!(began.elapsed() <= INTERVAL * 3);
     }
 }

@@ -258,8 +258,43 @@ async fn a_removed_node_is_refused_with_its_valid_certificate() {
     controller.call(removal, DEADLINE).await.unwrap();
     for node in [node, closed.open(address, &two, Some(TWO)).await.unwrap()] {
         let refused = node.call(&probe, DEADLINE).await.unwrap_err();
-        assert_eq!(refused.broker_code(), Some(ErrorCode::NodeRefused));
+        // The periodic check may have closed it before.
+        assert!(
+            refused
+                .broker_code()
+                .is_none_or(|code| code == ErrorCode::NodeRefused)
+        );
         until_closed(&node).await;
+    }
+
+    // As a seed, it is not believed either; neither is one that answers in the name of another.
+    let dialing = &closed.broker.running().shared().dialing;
+    for (holder, words) in [(TWO, "was removed"), (ONE, "answers as node 7")] {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let seed = listener.local_addr().unwrap().to_string();
+        let tls = highwater_security::tls::BrokerTls::load(&closed.pki.broker_files(holder));
+        let acceptor = tokio_rustls::TlsAcceptor::from(tls.unwrap().for_brokers);
+        let incarnation = IncarnationId::random();
+        let lie = highwater_protocol::messages::DiscoverResponse {
+            incarnation,
+            directory: DirectoryId::random(),
+            cluster_id: Some(closed.broker.running().cluster_id()),
+            node_id: Some(if holder == TWO { TWO } else { NodeId::new(7) }),
+            controller: None,
+            quorum: highwater_protocol::ids::QuorumGeneration::ZERO.next(1),
+        };
+        tokio::spawn(async move {
+            let stream = acceptor.accept(listener.accept().await?.0).await?;
+            crate::formation::answer(stream, &lie).await
+        });
+        let request = DiscoverRequest { incarnation };
+        assert_says(
+            &dialing
+                .call_at(&seed, &request, DEADLINE)
+                .await
+                .unwrap_err(),
+            words,
+        );
     }
 }
 

@@ -303,16 +303,32 @@ impl Pki {
             Rotation::Add => self.create_authorities("-next")?,
             Rotation::Use => {
                 for kind in KINDS {
-                    let present = self.authority(kind, "");
-                    present.rename(&self.authority(kind, "-old"))?;
-                    self.authority(kind, "-next").rename(&present)?;
+                    // An interrupted step may have done this.
+                    let [present, next, old] = AGES.map(|age| self.authority(kind, age));
+                    if !old.exists() {
+                        present.rename(&old)?;
+                    }
+                    if next.exists() {
+                        next.rename(&present)?;
+                    }
                 }
                 self.renew(lifetime)?;
             }
             Rotation::Drop => {
-                for kind in KINDS {
-                    self.authority(kind, "-old").remove()?;
+                for holder in self.holders()? {
+                    let is_renewed = self
+                        .authority(holder.kind(), "")
+                        .vouches_for(&holder.to_string())?;
+                    if !is_renewed && !self.is_revoked(&holder)? {
+                        return Err(PkiError::Refused(format!(
+                            "{holder} has no certificate of the new authority; run `highwater security renew` first"
+                        )));
+                    }
                 }
+                let old = KINDS.map(|kind| self.authority(kind, "-old"));
+                old.iter()
+                    .filter(|old| old.exists())
+                    .try_for_each(Authority::remove)?;
             }
         }
         self.hand_out_trust(&self.holders()?)

@@ -185,7 +185,7 @@ impl Dialer {
 }
 
 /// Sends a request that is allowed before Hello, on a separate stream, to any broker at the
-/// address.
+/// address. Returns its certificates too.
 ///
 /// # Errors
 /// [`RequestError`]
@@ -194,7 +194,7 @@ pub async fn ask<R: Request>(
     tls: Option<&Tls>,
     request: &R,
     time: Duration,
-) -> Result<R::Response, RequestError> {
+) -> Result<(R::Response, Chain), RequestError> {
     debug_assert_eq!(R::API.needs(), Needs::Nothing);
     let asking = async {
         let line = Line::open(address, tls, FRAME_BYTES_MAX_DEFAULT).await;
@@ -210,7 +210,7 @@ pub async fn ask<R: Request>(
                 sent: true,
             },
         })?;
-        read_answer::<R>(address, frame)
+        Ok((read_answer::<R>(address, frame)?, line.chain))
     };
     timeout(time, asking).await.unwrap_or_else(|_| {
         Err(RequestError::TimedOut {

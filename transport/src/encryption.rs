@@ -20,6 +20,11 @@ pub const CIPHERTEXT_BYTES_MAX: usize = 128 << 10;
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 128 << 10;
 
+/// Ciphertext costs its length, and plain text earns this many times its own, up to the maximum: enough for records of one
+/// byte. Without it, records that carry nothing, such as updates of the key, would keep a read busy for ever.
+const CREDIT_PER_BYTE: usize = 64;
+const CREDIT_MAX: usize = 2 * READ_BYTES_MAX;
+
 thread_local! {
     /// Ciphertext between a read and its decryption. It belongs to the thread, so idle connections have no such buffer.
     static RECEIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES_MAX]);
@@ -37,6 +42,7 @@ struct State {
     /// Bytes of plain text that are encrypted, and that the socket has not accepted completely.
     unreported: usize,
     has_ended: bool,
+    credit: usize,
 }
 
 /// The error of TLS inside an error of I/O, in words; `None` if it is one of the socket.
@@ -56,6 +62,7 @@ impl Encryption {
             surplus: VecDeque::new(),
             unreported: 0,
             has_ended: false,
+            credit: CREDIT_MAX,
         }))
     }
 
@@ -141,6 +148,7 @@ impl State {
                     Ok(plain) => {
                         let (taken, all) = (put(plain, buffer), plain.len());
                         self.surplus.extend(&plain[taken..]);
+                        self.credit = CREDIT_MAX.min(self.credit + all * CREDIT_PER_BYTE);
                         reader.consume(all);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -150,7 +158,13 @@ impl State {
             if ciphertext.is_empty() {
                 return Ok(());
             }
-            self.tls.read_tls(&mut ciphertext)?;
+            let read = self.tls.read_tls(&mut ciphertext)?;
+            self.credit = self.credit.checked_sub(read).ok_or_else(|| {
+                io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "the other end sends records without data",
+                )
+            })?;
             let processed = self.tls.process_new_packets();
             processed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         }

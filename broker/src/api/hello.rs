@@ -58,6 +58,9 @@ fn greet(
         let message = "too many connections, in total or from this address";
         return Answer::Last(reply.error(shared, ErrorCode::Busy, message));
     }
+    if request.node_id.is_none() && !peer.is_encrypted && shared.certificates.is_some() {
+        shared.metrics.tls().plain_text_connections.inc();
+    }
     peer.client = Some(Client {
         name: cut(&request.client_name).to_owned(),
         version: cut(&request.client_version).to_owned(),

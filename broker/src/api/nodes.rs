@@ -42,17 +42,12 @@ pub(super) fn check_claim(
 pub(super) fn check_request(shared: &Shared, peer: &Peer, api: ApiKey) -> Result<(), Refusal> {
     match (&peer.caller.principal, api) {
         (Principal::Node(_), ApiKey::Hello | ApiKey::Discover | ApiKey::RegisterBroker) => Ok(()),
-        (Principal::Node(node), _)
-            if shared.quorum.applied().image.was_removed(*node)
-                && !is_on(Mutant::RemovedNodeHeard) =>
-        {
-            Err(Refusal {
-                code: ErrorCode::NodeRefused,
-                message: format!(
-                    "node {node} was removed from the cluster, and its id cannot be used again"
-                ),
-            })
-        }
+        (Principal::Node(node), _) if is_removed(shared, &peer.caller.principal) => Err(Refusal {
+            code: ErrorCode::NodeRefused,
+            message: format!(
+                "node {node} was removed from the cluster, and its id cannot be used again"
+            ),
+        }),
         (Principal::Node(_), _) => Ok(()),
         (_, ApiKey::Discover | ApiKey::JoinCluster)
             if shared.config.security_mode() == SecurityMode::On =>
@@ -61,6 +56,12 @@ pub(super) fn check_request(shared: &Shared, peer: &Peer, api: ApiKey) -> Result
         }
         _ => Ok(()),
     }
+}
+
+/// Whether a certificate is that of a node that was removed from the cluster.
+pub(crate) fn is_removed(shared: &Shared, principal: &Principal) -> bool {
+    matches!(principal, Principal::Node(node) if shared.addresses.was_removed(*node))
+        && !is_on(Mutant::RemovedNodeHeard)
 }
 
 fn not_a_broker() -> Refusal {

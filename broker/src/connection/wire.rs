@@ -76,7 +76,10 @@ impl Wire {
         let is_tls = handshake::begins_with_tls(&stream).await;
         if !is_tls.map_err(|_| Failure::Lost)? {
             if certificates.is_permissive && port == Port::Clients {
-                certificates.metrics.plain_text_connections.inc();
+                // Others are counted at their Hello: brokers that ask their seeds are no clients.
+                if matches!(dialect, Dialect::Kafka(_)) {
+                    certificates.metrics.plain_text_connections.inc();
+                }
                 return Ok(Self::plain(stream));
             }
             // Kafka's clients have no response that belongs to no request.

@@ -9,6 +9,7 @@
 //! In `permissive` an address may be that of either listener, of a broker in any mode: that is what lets a running cluster
 //! change its mode, one broker at a time.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,8 +17,10 @@ use highwater_protocol::api_key::{Needs, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
+use highwater_protocol::messages::DiscoverResponse;
 use highwater_protocol::principal::Principal;
 use highwater_transport::{ConnectError, Connection, Dialer, RequestError, Tls, ask};
+use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
 
 use super::SILENCE_MAX;
@@ -53,7 +56,7 @@ impl Dialing {
     ///
     /// # Errors
     /// [`RequestError`]
-    pub(crate) async fn call_at<R: Request>(
+    pub(crate) async fn call_at<R: Request + 'static>(
         &self,
         address: &str,
         request: &R,
@@ -63,12 +66,17 @@ impl Dialing {
         let deadline = Instant::now() + timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         if R::API.needs() == Needs::Nothing {
-            return match ask(&address, self.first().as_ref(), request, timeout).await {
+            let answer = match ask(&address, self.first().as_ref(), request, timeout).await {
                 Err(error) if self.tries_tls_after(error.broker_code()) => {
                     ask(&address, self.tls().as_ref(), request, left()).await
                 }
                 answer => answer,
             };
+            let (response, chain) = answer?;
+            let found = (&response as &dyn Any).downcast_ref::<DiscoverResponse>();
+            let checked = self.check_seed(&chain, found.and_then(|found| found.node_id));
+            checked.map_err(|reason| ConnectError::Tls { address, reason })?;
+            return Ok(response);
         }
         let dialer = Dialer {
             name: "broker".into(),
@@ -85,6 +93,34 @@ impl Dialing {
             .await?
             .call(request, left())
             .await
+    }
+
+    /// A seed is believed about addresses and newer quorums, so it must be the node that it says, and not a removed one.
+    fn check_seed(
+        &self,
+        chain: &[CertificateDer<'static>],
+        claimed: Option<NodeId>,
+    ) -> Result<(), String> {
+        let Some(certificates) = self.certificates.as_ref().filter(|_| !chain.is_empty()) else {
+            return Ok(());
+        };
+        let node = certificates.in_force().tls.node_of(chain);
+        let node = node.map_err(|error| highwater_security::tls::explain(&error))?;
+        if let Some(claimed) = claimed.filter(|claimed| *claimed != node) {
+            return Err(format!(
+                "it answers as node {claimed} with the certificate of node {node}"
+            ));
+        }
+        match self
+            .addresses
+            .as_ref()
+            .is_some_and(|known| known.was_removed(node))
+        {
+            true => Err(format!(
+                "it has the certificate of node {node}, which was removed"
+            )),
+            false => Ok(()),
+        }
     }
 
     /// Connects to a node. The error is that of its usual address.

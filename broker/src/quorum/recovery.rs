@@ -95,6 +95,14 @@ pub enum QuorumRecoveryError {
         "the other nodes answer only with the certificate of this one; name its configuration file with --config"
     )]
     NoCertificate,
+    /// A node is not lost, although it does not say what it knows.
+    #[error("node {node} is running, but it and this node do not accept each other: {reason}")]
+    Refused {
+        /// The node.
+        node: NodeId,
+        /// The error of the request.
+        reason: String,
+    },
     /// A snapshot cannot be read or written.
     #[error("{0}")]
     Snapshot(String),
@@ -273,11 +281,22 @@ impl LostQuorum {
             let (request, dialing) = (&request, &dialing);
             async move {
                 let answer = dialing.call_at(&address, request, ASK_TIMEOUT).await;
-                (node, address, answer.ok())
+                match answer {
+                    Err(error)
+                        if matches!(
+                            error.code(),
+                            "TlsFailed" | "AuthenticationRequired" | "NotAuthorized"
+                        ) =>
+                    {
+                        let reason = error.to_string();
+                        Err(QuorumRecoveryError::Refused { node, reason })
+                    }
+                    answer => Ok((node, address, answer.ok())),
+                }
             }
         });
         let answers = futures_util::future::join_all(asked).await;
-        self.judge(answers)
+        self.judge(answers.into_iter().collect::<Result<_, _>>()?)
     }
 
     fn judge(

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use highwater_protocol::ids::NodeId;
-use highwater_protocol::principal::Principal;
+use highwater_protocol::principal::{Principal, is_user_name};
 use rustls::client::Resumption;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -13,12 +13,10 @@ use rustls::{ClientConfig, Error, ServerConfig};
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use x509_parser::error::X509Error;
 
+use super::facts::public_key;
 use super::files::{Reading, roots};
 use super::nodes::NodeVerifier;
 use super::{Facts, KeyFiles, NodeName, TlsFileError, explain, provider, refusal};
-
-/// Length of the longest name of a user in a certificate, in bytes.
-const NAME_BYTES_MAX: usize = 255;
 
 /// The files of a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,16 +119,7 @@ impl BrokerTls {
                 "it names no node: it needs one alternative name highwater://DOMAIN/node/ID";
             TlsFileError::of(&files.node.certificate, problem)
         })?;
-        let nodes = Arc::new(NodeVerifier {
-            chains: node_trust.demanding,
-            domain: name.domain.clone(),
-        });
-        let (first, rest) = (&node_key.cert[0], &node_key.cert[1..]);
-        if let Err(error) = nodes.verify(first, rest, UnixTime::now()) {
-            let problem = format!("other brokers would refuse it: {}", explain(&error));
-            return Err(TlsFileError::of(&files.node.certificate, problem));
-        }
-
+        let mut user_keys = Vec::new();
         let (demanding, accepting) = match &files.user_trust {
             Some(path) => {
                 let trust = Trust::read(&mut reading, path, revocations.as_ref())?;
@@ -140,6 +129,7 @@ impl BrokerTls {
                     return Err(TlsFileError::of(path, problem));
                 }
                 expiries.push(expiry("user_trust", path, trust.end));
+                user_keys = trust.keys;
                 (trust.demanding, trust.accepting)
             }
             None => (
@@ -147,6 +137,17 @@ impl BrokerTls {
                 WebPkiClientVerifier::no_client_auth(),
             ),
         };
+        let nodes = Arc::new(NodeVerifier {
+            chains: node_trust.demanding,
+            domain: name.domain.clone(),
+            user_keys,
+        });
+        let (first, rest) = (&node_key.cert[0], &node_key.cert[1..]);
+        if let Err(error) = nodes.verify(first, rest, UnixTime::now()) {
+            let problem = format!("other brokers would refuse it: {}", explain(&error));
+            return Err(TlsFileError::of(&files.node.certificate, problem));
+        }
+
         let users = match files.client_certificates {
             ClientCertificates::Accepted => Arc::clone(&accepting),
             ClientCertificates::Demanded => demanding,
@@ -195,14 +196,8 @@ impl BrokerTls {
             UserName::CommonName => facts.common_name,
             UserName::Uri => facts.uris.pop().filter(|_| facts.uris.is_empty()),
         });
-        // Names are written to logs.
-        let is_fit =
-            |name: &String| name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control);
-        match name
-            .filter(is_fit)
-            .map(|name| format!("User:{name}").parse())
-        {
-            Some(Ok(user @ Principal::User(_))) => Ok(user),
+        match name {
+            Some(name) if is_user_name(&name) => Ok(Principal::User(name.into())),
             _ => Err(refusal(
                 "the certificate names no user in the place that tls.principal says".to_owned(),
             )),
@@ -232,9 +227,9 @@ impl Trust {
         for authority in &authorities {
             end = end.max(Facts::in_file(path, authority)?.not_after);
         }
-        let keys = roots.roots.iter();
-        let keys = keys
-            .map(|root| root.subject_public_key_info.to_vec())
+        let keys = authorities
+            .iter()
+            .filter_map(|der| public_key(der))
             .collect();
         let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
         if let Some(revocations) = revocations {

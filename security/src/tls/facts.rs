@@ -109,3 +109,9 @@ impl Facts {
         names.next().filter(|_| names.next().is_none())
     }
 }
+
+/// The public key of a certificate in DER.
+pub(super) fn public_key(certificate: &[u8]) -> Option<Vec<u8>> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    Some(certificate.public_key().subject_public_key.data.to_vec())
+}

@@ -9,6 +9,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
+use super::facts::public_key;
 use super::{Facts, refusal};
 
 #[derive(Debug)]
@@ -16,6 +17,8 @@ pub(super) struct NodeVerifier {
     /// Checks everything but the name.
     pub(super) chains: Arc<dyn ClientCertVerifier>,
     pub(super) domain: String,
+    /// The keys of the authorities of users. One of them may have been signed by an authority of nodes.
+    pub(super) user_keys: Vec<Vec<u8>>,
 }
 
 impl NodeVerifier {
@@ -27,6 +30,14 @@ impl NodeVerifier {
     ) -> Result<NodeId, Error> {
         self.chains
             .verify_client_cert(certificate, intermediates, now)?;
+        let is_for_nodes = |der: &CertificateDer<'_>| {
+            public_key(der).is_some_and(|key| !self.user_keys.contains(&key))
+        };
+        if !intermediates.iter().all(is_for_nodes) {
+            return Err(refusal(
+                "the certificate is signed by an authority of users".to_owned(),
+            ));
+        }
         match Facts::of(certificate).and_then(|facts| facts.node()) {
             Some(name) if name.domain == self.domain => Ok(name.node),
             Some(name) => Err(refusal(format!(

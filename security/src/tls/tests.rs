@@ -146,3 +146,33 @@ fn a_broken_set_is_refused_with_its_file() {
     );
     assert!(why(load(&pki).node_of(&chain(&pki, &TWO))).contains("expired"));
 }
+
+#[test]
+fn an_authority_of_users_below_that_of_nodes_makes_no_node() {
+    use rcgen::{
+        BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType,
+    };
+    let authority = |name: &str| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params
+    };
+    let key = || KeyPair::generate().unwrap();
+    let root = CertifiedIssuer::self_signed(authority("company"), key()).unwrap();
+    let users = CertifiedIssuer::signed_by(authority("users"), key(), &root).unwrap();
+    let mut node = CertificateParams::default();
+    node.subject_alt_names = vec![SanType::URI("highwater://shop/node/2".try_into().unwrap())];
+    let chain = [
+        node.signed_by(&key(), &users).unwrap().der().clone(),
+        users.der().clone(),
+    ];
+
+    let (_dir, pki) = pki();
+    let files = pki.broker_files(ONE);
+    let trusted = fs::read_to_string(&files.node_trust).unwrap();
+    fs::write(&files.node_trust, trusted + &root.pem()).unwrap();
+    assert!(load(&pki).node_of(&chain).is_ok());
+    fs::write(files.user_trust.unwrap(), users.pem()).unwrap();
+    assert!(why(load(&pki).node_of(&chain)).contains("authority of users"));
+}

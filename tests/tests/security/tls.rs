@@ -225,6 +225,31 @@ async fn slow_handshakes_are_ended_and_keep_nobody_else_out() {
 }
 
 #[tokio::test]
+async fn records_that_carry_next_to_nothing_end_the_connection() {
+    let patient =
+        |config: &mut BrokerConfig| config.network.handshake_timeout = Duration::from_secs(600);
+    let (secured, broker) = start(SecurityMode::On, patient).await;
+    let mut stream = encrypted(broker.address(), &secured);
+    // The start of a frame that never ends. rustls alone ends a connection after 32 updates without any data.
+    stream.write_all(&[0, 3, 0, 0]).unwrap();
+    let is_cut_off = (0..5000).any(|_| {
+        for _ in 0..20 {
+            stream.conn.refresh_traffic_keys().unwrap();
+        }
+        stream
+            .write_all(&[0])
+            .and_then(|()| stream.flush())
+            .is_err()
+    });
+    stream
+        .sock
+        .set_read_timeout(Some(Duration::from_secs(5)))
+        .unwrap();
+    let end = stream.read(&mut [0]).map_err(|error| error.kind());
+    assert!(is_cut_off || end != Err(std::io::ErrorKind::WouldBlock));
+}
+
+#[tokio::test]
 async fn a_broker_beyond_loopback_starts_only_with_a_mode() {
     let start = |mode| {
         EmbeddedBroker::start_with(move |config| {
