@@ -10,6 +10,7 @@
 
 mod abort_hanging;
 mod acknowledgement;
+mod acls;
 mod authenticate;
 pub(crate) mod cluster;
 #[cfg(test)]
@@ -24,8 +25,9 @@ mod disk_turns;
 mod end_of_epoch;
 mod fetch;
 mod find_coordinator;
+pub(crate) mod forward;
 mod gate;
-mod groups;
+pub(crate) mod groups;
 mod hello;
 pub(crate) mod identities;
 mod init_producer_id;
@@ -46,7 +48,7 @@ mod reply;
 mod response;
 #[cfg(test)]
 mod test_peer;
-mod transactions;
+pub(crate) mod transactions;
 mod verification;
 mod write_markers;
 
@@ -58,6 +60,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use highwater_config::SecurityMode;
 use highwater_protocol::api_key::{ApiKey, Needs, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
@@ -77,6 +80,7 @@ pub(crate) use self::reply::Reply;
 use self::reply::Sender;
 pub(crate) use self::response::Response;
 pub(crate) use self::write_markers::write as write_markers;
+use crate::access::{Guarded, Origin, Rights};
 use crate::caller::Caller;
 use crate::kafka;
 use crate::login::Login;
@@ -118,6 +122,8 @@ pub(crate) struct Peer {
     pub(crate) caller: Arc<Caller>,
     /// The connection uses TLS.
     pub(crate) is_encrypted: bool,
+    /// The request is one that another broker forwards for `caller`.
+    pub(crate) is_forwarded: bool,
     /// Set by Hello.
     pub(crate) client: Option<Client>,
     /// Its login, which sets `caller` when it is complete.
@@ -166,6 +172,15 @@ impl Peer {
         }
     }
 
+    /// Whose the present request is.
+    pub(crate) fn origin(&self) -> Origin {
+        Origin {
+            caller: Arc::clone(&self.caller),
+            address: self.remote,
+            link: self.node_id().filter(|_| !self.is_forwarded),
+        }
+    }
+
     /// The node id, if the sender is another broker.
     fn node_id(&self) -> Option<NodeId> {
         self.client.as_ref().and_then(|client| client.node_id)
@@ -181,8 +196,8 @@ pub(crate) struct Client {
     pub(crate) node_id: Option<NodeId>,
 }
 
-/// An API with its handler.
-pub(crate) trait Answered: Request + 'static {
+/// An API with its rule and its handler.
+pub(crate) trait Answered: Guarded + 'static {
     /// Answers a request.
     fn answer(self, call: Call<'_, Self>) -> Answer;
 }
@@ -348,7 +363,7 @@ impl Incoming<'_> {
             reply: Reply::to(sender),
             held,
         };
-        request.answer(call)
+        call.guarded(request)
     }
 }
 
@@ -370,7 +385,7 @@ pub(crate) fn translated<R: Answered>(
         reply,
         held: 0,
     };
-    match request.answer(call) {
+    match call.guarded(request) {
         Answer::Later(work, bytes) => Answer::Later(work, bytes + held),
         answer => answer,
     }
@@ -409,6 +424,22 @@ pub(crate) struct Call<'a, R: Request> {
     pub(crate) reply: Reply<R>,
     /// Bytes of memory that the request holds while it waits.
     held: usize,
+}
+
+impl<R: Answered> Call<'_, R> {
+    /// Passes to the handler what the rule of the API leaves of the request. There is no other way to a handler.
+    fn guarded(mut self, mut request: R) -> Answer {
+        if self.shared.config.security_mode() != SecurityMode::Off {
+            let origin = self.peer.origin();
+            let guard = request.guard(&Rights::of(self.shared, &origin, R::API.name()));
+            match guard {
+                Ok(None) => {}
+                Ok(Some(amend)) => self.reply.amend(origin, amend),
+                Err(refusal) => return self.refuse(refusal),
+            }
+        }
+        request.answer(self)
+    }
 }
 
 impl<R: Request + 'static> Call<'_, R> {

@@ -9,6 +9,7 @@
 //! the term in which it was made. A turn ends only when the outcome of its proposal is known, even
 //! if the caller no longer waits.
 
+mod acls;
 mod brokers;
 mod creation_rate;
 mod description;

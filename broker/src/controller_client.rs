@@ -8,16 +8,28 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::api_key::{Repeat, Request};
+use highwater_protocol::codec::{ApiVersion, Decoder};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{MetadataVersion, NodeId};
+use highwater_protocol::frame::{
+    decode_body, decode_error_message, decode_response_header, encode_request,
+};
+use highwater_protocol::ids::{CorrelationId, MetadataVersion, NodeId};
+use highwater_protocol::messages::ForwardRequest;
+use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
 use tokio::time::Instant;
 
+use crate::access::Origin;
 use crate::addresses::Addresses;
+use crate::api::forward::is_wrapped;
+use crate::caller::Caller;
 use crate::controller::Controller;
+use crate::mutant::{Mutant, is_on};
 use crate::peers::Peers;
 use crate::quorum::Quorum;
 
@@ -59,6 +71,7 @@ where
 #[derive(Debug)]
 pub(crate) struct ControllerClient {
     me: NodeId,
+    mode: SecurityMode,
     quorum: Arc<Quorum>,
     peers: Arc<Peers>,
     controller: Arc<Controller>,
@@ -68,6 +81,7 @@ pub(crate) struct ControllerClient {
 impl ControllerClient {
     pub(crate) fn new(
         me: NodeId,
+        mode: SecurityMode,
         quorum: Arc<Quorum>,
         peers: Arc<Peers>,
         controller: Arc<Controller>,
@@ -75,6 +89,7 @@ impl ControllerClient {
     ) -> Self {
         Self {
             me,
+            mode,
             quorum,
             peers,
             controller,
@@ -82,13 +97,26 @@ impl ControllerClient {
         }
     }
 
-    /// Sends a request to the controller.
+    /// Sends a request of this broker to the controller.
     ///
     /// # Errors
     /// The controller's refusal, or `NotController` if no controller could be reached in time. After
     /// `RequestTimedOut` the request may have been executed.
     pub(crate) async fn call<R: ControllerRequest>(
         &self,
+        request: R,
+        timeout: Duration,
+    ) -> Result<R::Response, Refusal>
+    where
+        R::Response: Send,
+    {
+        self.call_for(None, request, timeout).await
+    }
+
+    /// [`Self::call`] for the request of a client; without an origin, this broker vouches for it.
+    pub(crate) async fn call_for<R: ControllerRequest>(
+        &self,
+        origin: Option<&Origin>,
         request: R,
         timeout: Duration,
     ) -> Result<R::Response, Refusal>
@@ -102,7 +130,7 @@ impl ControllerClient {
             if left.is_zero() {
                 return Err(last.unwrap_or_else(|| nobody("no controller is known")));
             }
-            match self.attempt(&request, left).await {
+            match self.attempt(origin, &request, left).await {
                 Attempt::Done(outcome) => return outcome,
                 Attempt::Again(refusal) => last = Some(refusal),
             }
@@ -123,6 +151,7 @@ impl ControllerClient {
 
     async fn attempt<R: ControllerRequest>(
         &self,
+        origin: Option<&Origin>,
         request: &R,
         left: Duration,
     ) -> Attempt<R::Response>
@@ -146,8 +175,7 @@ impl ControllerClient {
             };
         }
         match self
-            .peers
-            .call(leader, request, left.min(ATTEMPT_MAX))
+            .send(leader, origin, request, left.min(ATTEMPT_MAX))
             .await
         {
             Ok(response) => Attempt::Done(Ok(response)),
@@ -169,6 +197,72 @@ impl ControllerClient {
                 }
             }
         }
+    }
+
+    /// Sends a request to another broker, which learns whose it is. A request without a wrapper counts as anonymous, so
+    /// those of anonymous clients need none, and builds that do not know the wrapper understand them.
+    async fn send<R: ControllerRequest>(
+        &self,
+        node: NodeId,
+        origin: Option<&Origin>,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response, RequestError>
+    where
+        R::Response: Send,
+    {
+        let origin = origin.filter(|_| !is_on(Mutant::CallerNotForwarded));
+        let is_anonymous = origin.is_some_and(|origin| *origin.caller == Caller::default());
+        if self.mode == SecurityMode::Off || !is_wrapped(R::API) || is_anonymous {
+            return self.peers.call(node, request, timeout).await;
+        }
+        let me = Caller {
+            principal: Principal::Node(self.me),
+            ..Caller::default()
+        };
+        let caller = origin.map_or(&me, |origin| &origin.caller);
+        let (lowest, mut version) = R::API.versions();
+        loop {
+            let frame = encode_request(request, version, CorrelationId::ZERO).concat();
+            let wrapped = ForwardRequest {
+                principal: caller.principal.to_string(),
+                groups: caller.groups.iter().map(ToString::to_string).collect(),
+                is_local_administrator: caller.is_local_administrator,
+                address: origin.and_then(|origin| Some(origin.address?.to_string())),
+                request: Bytes::from(frame).slice(size_of::<u32>()..),
+            };
+            let answer = self.peers.call(node, &wrapped, timeout).await?;
+            match unwrapped::<R>(answer.response, version) {
+                // The controller has an older build.
+                Err(refusal)
+                    if refusal.code == ErrorCode::UnsupportedVersion && version > lowest =>
+                {
+                    version.0 -= 1;
+                }
+                result => {
+                    return result.map_err(|Refusal { code, message }| RequestError::Refused {
+                        code,
+                        message,
+                    });
+                }
+            }
+        }
+    }
+}
+
+/// The response in a frame without its length.
+fn unwrapped<R: Request>(frame: Bytes, version: ApiVersion) -> Result<R::Response, Refusal> {
+    let malformed = |error| Refusal {
+        code: ErrorCode::Internal,
+        message: format!("the controller's response is malformed: {error}"),
+    };
+    let mut input = Decoder::new(frame);
+    match decode_response_header(&mut input).map_err(malformed)?.error {
+        ErrorCode::None => decode_body(input, version).map_err(malformed),
+        code => Err(Refusal {
+            code,
+            message: decode_error_message(input).map_err(malformed)?,
+        }),
     }
 }
 

@@ -19,6 +19,7 @@ use tracing::{info, warn};
 use crate::addresses::Addresses;
 use crate::admission::Budgets;
 use crate::api::DiskTurns;
+use crate::audit::Audit;
 use crate::certificates::Certificates;
 use crate::clock::Clock;
 use crate::cluster_tasks::ClusterTasks;
@@ -142,6 +143,9 @@ impl Joining {
             certificates,
             others: _,
         } = self;
+        let clock = Arc::new(Clock::default());
+        let audit = Audit::start(&config, Arc::clone(&clock), Arc::clone(&metrics))
+            .map_err(StartError::Audit)?;
         let engine = directory.engine;
         let runtime = tasks.runtime();
         let addresses = Addresses::new(config.security_mode());
@@ -208,6 +212,7 @@ impl Joining {
         );
         let controller_client = Arc::new(ControllerClient::new(
             identity.node_id,
+            config.security_mode(),
             Arc::clone(&quorum),
             Arc::clone(&peers),
             Arc::clone(&controller),
@@ -237,7 +242,7 @@ impl Joining {
             listeners,
             metadata_versions,
             identity,
-            clock: Arc::new(Clock::default()),
+            clock,
             engine,
             quorum,
             addresses,
@@ -257,6 +262,7 @@ impl Joining {
             limits,
             budgets: Budgets::new(limits.in_flight_bytes_max),
             connections: AtomicUsize::new(0),
+            audit,
             foreign: ForeignPeers::default(),
             disk,
             coordinators,

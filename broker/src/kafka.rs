@@ -14,6 +14,7 @@
 //! handles one request after the other, and sends the responses in order. Only produce requests overlap, and only behind one
 //! whose batches cannot be overtaken (`gaps.rs`).
 
+mod acls;
 mod cluster;
 mod configs;
 mod consumer_groups;
@@ -29,6 +30,7 @@ mod offsets;
 mod partitions;
 mod produce;
 mod producers;
+mod rules;
 mod sasl;
 mod topics;
 mod transactions;
@@ -39,6 +41,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use highwater_config::SecurityMode;
 use highwater_kafka::api::{ApiKey, Request, encode_response, read_body, read_client, read_start};
 use highwater_kafka::codec::Reader;
 use highwater_kafka::error;
@@ -50,6 +53,8 @@ use highwater_replica::refusal::Refusal;
 use tracing::debug;
 use uuid::Uuid;
 
+use self::rules::Guarded;
+use crate::access::{Origin, Rights};
 use crate::api::{Answer, Answered, Client, Peer, Response, carry_out, translated};
 use crate::shared::Shared;
 
@@ -57,7 +62,7 @@ use crate::shared::Shared;
 const NAME_BYTES_MAX: usize = 256;
 
 /// A request of a Kafka client.
-trait Translate: Request {
+trait Translate: Guarded {
     /// Answers the request.
     fn answer(self, call: Call<'_>) -> Answer;
 }
@@ -75,7 +80,13 @@ highwater_kafka::for_each_kafka_api!(answer_each);
 
 fn decoded<R: Translate>(body: Reader, call: Call<'_>) -> Answer {
     match read_body::<R>(body) {
-        Ok(request) => request.answer(call),
+        Ok(request) if call.shared.config.security_mode() == SecurityMode::Off => {
+            request.answer(call)
+        }
+        Ok(request) => match request.refusal(&call.rights()) {
+            Some(refusal) => call.now::<R>(&refusal),
+            None => request.answer(call),
+        },
         Err(error) => {
             debug!(api = R::KEY.name(), %error, "malformed request of a Kafka client");
             CLOSE
@@ -150,6 +161,8 @@ pub(crate) fn dispatch(
         body,
         Call {
             shared,
+            origin: peer.origin(),
+            api,
             peer,
             to,
             held,
@@ -220,11 +233,17 @@ struct Call<'a> {
     shared: &'a Arc<Shared>,
     peer: &'a mut Peer,
     to: Recipient,
+    origin: Origin,
+    api: ApiKey,
     /// Bytes of memory that the request holds while it waits.
     held: usize,
 }
 
 impl Call<'_> {
+    fn rights(&self) -> Rights<'_> {
+        Rights::of(self.shared, &self.origin, self.api.name())
+    }
+
     /// Responds at once.
     fn now<R: Request>(self, response: &R::Response) -> Answer {
         Answer::Now(self.to.respond::<R>(self.shared, response))
@@ -266,6 +285,8 @@ impl Call<'_> {
             shared: Arc::clone(self.shared),
             peer: self.peer.for_one_request(),
             to: self.to,
+            origin: self.origin.clone(),
+            api: self.api,
         }
     }
 }
@@ -275,9 +296,15 @@ struct Handlers {
     shared: Arc<Shared>,
     peer: Peer,
     to: Recipient,
+    origin: Origin,
+    api: ApiKey,
 }
 
 impl Handlers {
+    fn rights(&self) -> Rights<'_> {
+        Rights::of(&self.shared, &self.origin, self.api.name())
+    }
+
     async fn ask<R: Answered>(&self, request: R) -> Result<R::Response, Refusal>
     where
         R::Response: Send + 'static,

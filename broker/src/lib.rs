@@ -7,6 +7,7 @@
 //!   `joining`, `cluster_tasks`: becoming a member of the cluster; `life`: registration and
 //!   heartbeats; `lease`: the permission to serve that heartbeats renew
 //! - `listener` → `network_thread` → `connection` → `api`: the path of a request
+//! - `access`: what a caller may do; `audit`: the log of logins, refusals and changes
 //! - `producer_ids`: ids of idempotent producers
 //! - `replication`, `replica_fetcher`, `isr_proposer`: following leaders, and the ISR
 //! - `quorum`: the metadata log, with Raft; `controller`: decisions while this broker leads the
@@ -24,11 +25,13 @@
 //! Start a broker with `Broker::start`, or in a test with `EmbeddedBroker::start`.
 #![forbid(unsafe_code)]
 
+mod access;
 mod addresses;
 mod admin;
 mod admin_backend;
 mod admission;
 mod api;
+mod audit;
 mod caller;
 mod certificates;
 mod clock;

@@ -4,6 +4,7 @@
 //! The request path only increments atomics at fixed positions, without locks or label look-ups.
 //! The state of partitions and of the storage engine is read during a scrape ([`Scrape`]).
 
+mod access;
 mod compaction;
 mod coordinators;
 mod histogram;
@@ -30,6 +31,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+use self::access::AccessCounters;
 pub(crate) use self::compaction::CompactionCounters;
 pub(crate) use self::coordinators::CoordinatorMetrics;
 use self::histogram::DurationHistogram;
@@ -67,6 +69,7 @@ pub(crate) struct Metrics {
     compaction: CompactionCounters,
     logins: LoginCounters,
     tls: Arc<TlsMetrics>,
+    access: AccessCounters,
 }
 
 impl Metrics {
@@ -81,6 +84,7 @@ impl Metrics {
         let compaction = CompactionCounters::new(&mut registry);
         let logins = LoginCounters::new(&mut registry);
         let tls = Arc::new(TlsMetrics::new(&mut registry));
+        let access = AccessCounters::new(&mut registry);
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "The broker's version", build);
 
@@ -142,7 +146,13 @@ impl Metrics {
             compaction,
             logins,
             tls,
+            access,
         }
+    }
+
+    /// The counters of refusals.
+    pub(crate) fn access(&self) -> &AccessCounters {
+        &self.access
     }
 
     /// The replication counters.

@@ -27,4 +27,24 @@ highwater_protocol::mutants! {
     RemovedNodeHeard,
     /// A connection outlives the end or the revocation of its certificate.
     CertificateCheckedOnce,
+    /// An operation for which there is no rule is allowed.
+    AllowedWithoutRule,
+    /// A client's request that a broker forwards without its principal has the rights of that broker.
+    ForwardedAsNode,
+    /// The controller does not learn whose request a broker forwards.
+    CallerNotForwarded,
+    /// The certificate of one node is good for every node.
+    AnyNodeAccepted,
+    /// A producer writes in a transaction whose id it has no right to.
+    TransactionalIdNotChecked,
+    /// A fetch that has waited gets records although the right to read them was withdrawn meanwhile.
+    WaitingFetchKeepsRight,
+    /// The list of all topics has those that the caller may not see.
+    ListsShowAll,
+    /// Clients with Kafka's protocol join groups and commit offsets without a rule for the group.
+    ClassicGroupsOpen,
+    /// Clients with Kafka's protocol get to topics whose rule only the translation checks.
+    PlanNotChecked,
+    /// With `audit.required`, changes are made although the audit log cannot be written.
+    ChangeNotAudited,
 }

@@ -80,6 +80,9 @@ pub enum StartError {
         /// The cause.
         source: std::io::Error,
     },
+    /// The audit log cannot be written.
+    #[error("cannot open the audit log (audit.file): {0}")]
+    Audit(#[source] std::io::Error),
     /// The data directory cannot be created.
     #[error("cannot create the data directory {}: {source}", path.display())]
     DataDir {

@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::addresses::Addresses;
 use crate::admission::Budgets;
 use crate::api::DiskTurns;
+use crate::audit::Audit;
 use crate::certificates::Certificates;
 use crate::clock::Clock;
 use crate::controller::Controller;
@@ -79,6 +80,7 @@ pub(crate) struct Shared {
     pub(crate) logins: Logins,
     pub(crate) lease: Arc<Lease>,
     pub(crate) heartbeats: Heartbeats,
+    pub(crate) audit: Audit,
     pub(crate) metrics: Arc<Metrics>,
     /// The configured limits, reduced to what the machine supports.
     pub(crate) limits: Limits,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, ColorChoice, Parser, Subcommand, ValueEnum};
 
+use crate::acl::AclArgs;
 use crate::balance::BalanceArgs;
 use crate::bench::BenchArgs;
 use crate::broker::BrokerArgs;
@@ -81,6 +82,8 @@ pub(crate) enum Verb {
     User(UserArgs),
     /// Create, list and revoke tokens for the admin endpoint
     Token(TokenArgs),
+    /// Allow and deny operations, list and delete the rules
+    Acl(AclArgs),
     /// Show the cluster: brokers, health, metadata quorum
     Cluster(ClusterArgs),
     /// Show, drain and remove single brokers
@@ -123,6 +126,7 @@ impl Verb {
             Self::Txn(args) => args.output.json(),
             Self::User(args) => args.output.json(),
             Self::Token(args) => args.output.json(),
+            Self::Acl(args) => args.output.json(),
             Self::Cluster(args) => args.output.json(),
             Self::Node(args) => args.output.json(),
             Self::Partition(args) => args.output.json(),

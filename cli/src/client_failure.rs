@@ -283,6 +283,7 @@ fn meaning(code: ErrorCode) -> (Exit, Option<&'static str>) {
             Exit::NotFound,
             Some("`highwater node list` lists all nodes"),
         ),
+        ErrorCode::NotAuthorized => (Exit::Denied, None),
         ErrorCode::RequestTimedOut => (Exit::Timeout, None),
         ErrorCode::NotController => (
             Exit::Error,

@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod acks;
+mod acl;
 mod args;
 mod balance;
 mod bench;
@@ -95,6 +96,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::Txn(args) => block_on(txn::run(&args)),
         Verb::User(args) => block_on(user::run(&args)),
         Verb::Token(args) => block_on(token::run(&args)),
+        Verb::Acl(args) => block_on(acl::run(&args)),
         Verb::Cluster(args) => block_on(cluster::run(&args)),
         Verb::Node(args) => block_on(node::run(&args)),
         Verb::Partition(args) => block_on(partition::run(&args)),

@@ -1,5 +1,6 @@
 //! Administration: topics, their settings and offsets, consumer groups, transactions, and the cluster.
 
+mod acls;
 mod cluster;
 mod groups;
 mod identities;

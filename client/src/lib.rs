@@ -147,7 +147,8 @@ pub use highwater_protocol::ids::{
 };
 pub use highwater_protocol::messages::{Acks, Isolation, OffsetSpec};
 pub use highwater_protocol::messages::{
-    PasswordDescription, ScramHash, TokenDescription, UserDescription,
+    Acl, AclFilter, AclOperation, AclPattern, AclPermission, PasswordDescription, ResourceKind,
+    ScramHash, TokenDescription, UserDescription,
 };
 pub use highwater_protocol::record::{Headers, Record, RecordRef};
 pub use highwater_protocol::transaction_record::TransactionResult;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_protocol::ids::NodeId;
 
+use crate::audit::AuditConfig;
 use crate::error::ConfigErrors;
 use crate::login::LoginConfig;
 use crate::relations::FRAME_OVERHEAD_BYTES;
@@ -45,6 +46,8 @@ pub struct BrokerConfig {
     pub security: SecurityConfig,
     /// `tls.*`, `broker.*`
     pub tls: TlsConfig,
+    /// `audit.*`
+    pub audit: AuditConfig,
     /// `log.*`
     pub log: LogConfig,
     /// `network.*`
@@ -306,6 +309,7 @@ impl Default for BrokerConfig {
             },
             security: SecurityConfig::default(),
             tls: TlsConfig::default(),
+            audit: AuditConfig::default(),
             log: LogConfig {
                 level: String::new(),
                 format: LogFormat::Text,

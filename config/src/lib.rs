@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod audit;
 mod broker;
 mod environment;
 mod error;
@@ -39,6 +40,7 @@ mod topic;
 pub mod units;
 
 pub use address::AddressError;
+pub use audit::AuditConfig;
 pub use broker::{
     AdminConfig, BrokerConfig, ClusterConfig, CompactionConfig, CoordinatorConfig, HealingConfig,
     KafkaConfig, LogConfig, LogFormat, NetworkConfig, NewTopicConfig, ReplicationConfig,

@@ -122,6 +122,7 @@ fn section_of(setting: &Setting) -> &'static str {
     match setting.key.split('.').next() {
         Some("admin") => "Admin HTTP endpoint",
         Some("log") => "Logging",
+        Some("audit") => "Audit",
         Some("security" | "broker" | "tls") => "Security",
         Some("network") => "Network",
         Some("oidc") => "Identity provider",

@@ -308,6 +308,15 @@ pub static SETTINGS: &[Setting] = settings! {
     "tls.reload.interval" => broker tls.reload_interval, time(10, DAY), "10s";
     "Interval at which all files of certificates are read again. SIGHUP and `highwater security reload` do it at once. Files that are unusable change nothing."
 
+    "audit.file" => broker audit.file, Kind::Path, "none", none "none";
+    "File of the audit log: logins, refusals and changes, one JSON object a line. It is opened anew for every write, so it can be rotated by renaming it. With none the lines go to the broker's log, with the target highwater::audit. There is no audit log while `security.mode` is off."
+
+    "audit.required" => broker audit.is_required, Kind::Choice(SWITCH), "off";
+    "Whether changes of topics, groups and the cluster are refused while the audit log cannot be written. With off, such lines are dropped and counted."
+
+    "audit.all" => broker audit.records_all, Kind::Choice(SWITCH), "off";
+    "Whether the audit log also records the allowed operations that read, write or describe. Equal ones are written once a minute, with their number."
+
     "log.level" => broker log.level, Kind::LogFilter, "info";
     "Log level: off, error, warn, info, debug or trace, or a list such as info,highwater_storage=debug."
 

@@ -487,6 +487,14 @@ impl ClusterImage {
                 self.security.apply_identity(record);
                 Ok(())
             }
+            MetadataRecord::AclAdded { acl } => {
+                self.security.acls.insert(acl);
+                Ok(())
+            }
+            MetadataRecord::AclRemoved { acl } => {
+                self.security.acls.remove(acl);
+                Ok(())
+            }
             MetadataRecord::MetadataVersionRaised { version } => {
                 self.metadata_version = self.metadata_version.max(*version);
                 Ok(())
@@ -553,6 +561,7 @@ impl ClusterImage {
             .chain(brokers)
             .chain(topics)
             .chain(self.security.identities().records())
+            .chain(self.security.acls.records())
             .collect()
     }
 

@@ -8,6 +8,7 @@
 //! - [`internal_topics`] the topics of coordinators, which grow with the cluster
 //! - [`nodes`] membership in the cluster: its creation, joining, draining, removing
 //! - [`brokers`] the lifecycle of a broker: registration, heartbeats, fencing, shutdown
+//! - [`acls`] adding and removing rules of who may do what
 //! - [`metadata_version`] newer formats for the cluster
 //! - [`identities`] users and tokens
 //! - [`isr`] proposals of leaders
@@ -21,6 +22,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 
+pub mod acls;
 pub mod brokers;
 pub mod election;
 pub mod identities;

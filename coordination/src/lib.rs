@@ -6,6 +6,7 @@
 //!
 //! - [`cluster_image`] the state that results from the metadata log; changes only by applying a record
 //! - [`security_image`] its part about users and what they may do
+//! - [`authorizer`] the rules, and whether they allow an operation
 //! - [`controller`] commands in, records and a reply out
 //! - [`active_controller`] what the controller decides unasked: sessions, fencing, healing, balancing
 //! - [`partition_change`] the rules of in-sync replicas, eligible replicas and elections
@@ -31,6 +32,7 @@
 #![forbid(unsafe_code)]
 
 pub mod active_controller;
+pub mod authorizer;
 pub mod balance;
 mod balance_board;
 pub mod broker_registry;

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use highwater_protocol::metadata_record::MetadataRecord;
 
+use crate::authorizer::Acls;
 use crate::identities::Identities;
 
 /// Users, tokens and rules. Cheap to clone: every table is shared between clones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SecurityImage {
     identities: Arc<Identities>,
+    pub(crate) acls: Acls,
 }
 
 impl SecurityImage {
@@ -29,5 +31,11 @@ impl SecurityImage {
     /// Applies a record about users or tokens.
     pub(crate) fn apply_identity(&mut self, record: &MetadataRecord) {
         Arc::make_mut(&mut self.identities).apply(record);
+    }
+
+    /// The rules of who may do what.
+    #[must_use]
+    pub fn acls(&self) -> &Acls {
+        &self.acls
     }
 }

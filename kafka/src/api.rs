@@ -111,6 +111,9 @@ apis! {
     AddOffsetsToTxn = 25, 0..=4, flexible 3, add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
     EndTxn = 26, 0..=5, flexible 3, end_txn::{EndTxnRequest, EndTxnResponse};
     TxnOffsetCommit = 28, 0..=5, flexible 3, txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+    DescribeAcls = 29, 1..=3, flexible 2, describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
+    CreateAcls = 30, 1..=3, flexible 2, create_acls::{CreateAclsRequest, CreateAclsResponse};
+    DeleteAcls = 31, 1..=3, flexible 2, delete_acls::{DeleteAclsRequest, DeleteAclsResponse};
     DescribeConfigs = 32, 1..=4, flexible 4, describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
     AlterConfigs = 33, 0..=2, flexible 2, alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
     DescribeLogDirs = 35, 1..=4, flexible 2, describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};

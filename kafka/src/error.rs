@@ -59,6 +59,7 @@ pub mod codes {
     pub const CONCURRENT_TRANSACTIONS: i16 = 51;
     pub const TRANSACTION_COORDINATOR_FENCED: i16 = 52;
     pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
+    pub const OPERATION_NOT_ATTEMPTED: i16 = 55;
     pub const KAFKA_STORAGE_ERROR: i16 = 56;
     pub const SASL_AUTHENTICATION_FAILED: i16 = 58;
     pub const NON_EMPTY_GROUP: i16 = 68;
@@ -111,7 +112,11 @@ pub const FETCH: [i16; 12] = [
 /// The code that tells a client of this API and version about an error.
 #[must_use]
 pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
+    if matches!(error, ErrorCode::NotAuthorized) {
+        return not_authorized(api);
+    }
     match api {
+        ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => general(error),
         ApiKey::Produce => in_produce(error, version),
         ApiKey::Fetch => in_fetch(error, version),
         ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => in_list_offsets(error, api, version),
@@ -142,7 +147,6 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => general(error),
         ApiKey::DescribeUserScramCredentials | ApiKey::AlterUserScramCredentials => match error {
             ErrorCode::InvalidRequest => UNACCEPTABLE_CREDENTIAL,
-            ErrorCode::NotAuthorized => CLUSTER_AUTHORIZATION_FAILED,
             error => general(error),
         },
         ApiKey::InitProducerId
@@ -165,6 +169,40 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         | ApiKey::DeleteGroups
         | ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ConsumerGroupDescribe => in_groups(error, api, version),
+    }
+}
+
+/// Kafka has a code for each kind of resource. This is the one for the entries of the API's response. Where a request needs
+/// rights on a second kind, the broker names that code itself.
+const fn not_authorized(api: ApiKey) -> i16 {
+    match api {
+        ApiKey::FindCoordinator
+        | ApiKey::JoinGroup
+        | ApiKey::SyncGroup
+        | ApiKey::Heartbeat
+        | ApiKey::LeaveGroup
+        | ApiKey::OffsetFetch
+        | ApiKey::DescribeGroups
+        | ApiKey::ListGroups
+        | ApiKey::DeleteGroups
+        | ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ConsumerGroupDescribe => GROUP_AUTHORIZATION_FAILED,
+        ApiKey::InitProducerId
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::EndTxn
+        | ApiKey::DescribeTransactions
+        | ApiKey::ListTransactions => TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ApiKey::DescribeAcls
+        | ApiKey::CreateAcls
+        | ApiKey::DeleteAcls
+        | ApiKey::DescribeUserScramCredentials
+        | ApiKey::AlterUserScramCredentials
+        | ApiKey::DescribeCluster
+        | ApiKey::DescribeLogDirs
+        | ApiKey::ElectLeaders
+        | ApiKey::AlterPartitionReassignments
+        | ApiKey::ListPartitionReassignments => CLUSTER_AUTHORIZATION_FAILED,
+        _ => TOPIC_AUTHORIZATION_FAILED,
     }
 }
 
@@ -225,8 +263,7 @@ const fn in_fetch(error: ErrorCode, version: i16) -> i16 {
         | ErrorCode::NotLeader
         | ErrorCode::FencedLeaderEpoch
         | ErrorCode::UnknownLeaderEpoch
-        | ErrorCode::OffsetNotAvailable
-        | ErrorCode::NotAuthorized => general(error),
+        | ErrorCode::OffsetNotAvailable => general(error),
         error if is_transient(error) => NOT_LEADER_OR_FOLLOWER,
         _ => UNKNOWN_SERVER_ERROR,
     }
@@ -388,7 +425,6 @@ const fn general(error: ErrorCode) -> i16 {
 
         ErrorCode::AuthenticationRequired => ILLEGAL_SASL_STATE,
         ErrorCode::AuthenticationFailed => SASL_AUTHENTICATION_FAILED,
-        ErrorCode::NotAuthorized => TOPIC_AUTHORIZATION_FAILED,
         ErrorCode::QuotaExceeded => THROTTLING_QUOTA_EXCEEDED,
         ErrorCode::IdentityNotFound => RESOURCE_NOT_FOUND,
         ErrorCode::IdentityExists => DUPLICATE_RESOURCE,

@@ -368,6 +368,19 @@ apis! {
     /// List tokens.
     DescribeTokens = 75, versions 1..=1, DescribeTokensRequest => DescribeTokensResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
+    /// Add rules of who may do what.
+    CreateAcls = 76, versions 1..=1, CreateAclsRequest => CreateAclsResponse,
+        asked by Clients, answered by Controller, repeat Harmless, needs Hello;
+    /// Remove rules.
+    DeleteAcls = 77, versions 1..=1, DeleteAclsRequest => DeleteAclsResponse,
+        asked by Clients, answered by Controller, repeat Never, needs Hello;
+    /// List rules.
+    DescribeAcls = 78, versions 1..=1, DescribeAclsRequest => DescribeAclsResponse,
+        asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
+    /// Between brokers: a client's request to the controller, with its principal.
+    Forward = 81, versions 1..=1, ForwardRequest => ForwardResponse,
+        asked by Brokers(_), answered by AnyBroker, repeat Never, needs Hello;
+
 
     /// Read the certificate files of one broker again.
     ReloadCertificates = 82, versions 1..=1, ReloadCertificatesRequest => ReloadCertificatesResponse,

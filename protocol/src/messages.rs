@@ -1,5 +1,6 @@
 //! The requests and responses, one file per API (`raft.rs` has those of Raft); each docstring is the layout.
 
+mod acls;
 mod alter_configs;
 mod alter_partition;
 mod alter_voters;
@@ -20,6 +21,7 @@ mod elect_leaders;
 mod end_of_epoch;
 mod fetch;
 mod find_coordinator;
+mod forward;
 mod group_heartbeat;
 mod groups;
 mod hello;
@@ -45,6 +47,7 @@ mod transaction_markers;
 mod transactions;
 mod users;
 
+pub use acls::*;
 pub use alter_configs::*;
 pub use alter_partition::*;
 pub use alter_voters::*;
@@ -65,6 +68,7 @@ pub use elect_leaders::*;
 pub use end_of_epoch::*;
 pub use fetch::*;
 pub use find_coordinator::*;
+pub use forward::*;
 pub use group_heartbeat::*;
 pub use groups::*;
 pub use hello::*;

@@ -21,7 +21,7 @@ use crate::ids::{
     PartitionId, ProducerId, StartNumber, Timestamp, TopicId, TopicName,
 };
 use crate::masked::Masked;
-use crate::messages::{ConfigChange, ConfigEntry, Listener, PasswordKeys};
+use crate::messages::{Acl, ConfigChange, ConfigEntry, Listener, PasswordKeys};
 use crate::metadata_version::MetadataVersions;
 
 /// Why bytes are not a metadata record that this build can apply.
@@ -354,6 +354,16 @@ metadata_records! { MetadataRecord
     LoginSecretChosen = 19, since [3] {
         /// Random bytes, from which all brokers make the same salts for users that do not exist.
         secret: Masked,
+    }
+    /// A rule was added.
+    AclAdded = 20, since [3] {
+        /// The rule.
+        acl: Acl,
+    }
+    /// A rule was removed.
+    AclRemoved = 21, since [3] {
+        /// The rule.
+        acl: Acl,
     }
 }
 

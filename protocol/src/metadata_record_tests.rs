@@ -108,6 +108,12 @@ fn sample(kind: u16, s: &mut Source) -> MetadataRecord {
         19 => MetadataRecord::LoginSecretChosen {
             secret: Sample::sample(s),
         },
+        20 => MetadataRecord::AclAdded {
+            acl: Sample::sample(s),
+        },
+        21 => MetadataRecord::AclRemoved {
+            acl: Sample::sample(s),
+        },
         other => panic!("no sample for kind {other}"),
     }
 }

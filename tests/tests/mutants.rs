@@ -235,6 +235,34 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::RefusedBatchOvertaken => {
             &["kafka::gaps::tests::batches_are_held_back_until_the_producer_goes_back"]
         }
+        BrokerMutant::AllowedWithoutRule => {
+            &["access::tests::native::every_api_needs_exactly_its_rule"]
+        }
+        BrokerMutant::ForwardedAsNode => {
+            &["access::tests::behaviour::a_forwarded_request_has_the_rights_of_its_client"]
+        }
+        BrokerMutant::CallerNotForwarded => {
+            &["access::tests::behaviour::the_controller_learns_whose_request_it_is"]
+        }
+        BrokerMutant::AnyNodeAccepted => {
+            &["access::tests::native::every_api_needs_exactly_its_rule"]
+        }
+        BrokerMutant::TransactionalIdNotChecked => {
+            &["access::tests::native::every_api_needs_exactly_its_rule"]
+        }
+        BrokerMutant::WaitingFetchKeepsRight => {
+            &["access::tests::behaviour::a_fetch_that_has_waited_looks_again"]
+        }
+        BrokerMutant::ListsShowAll => {
+            &["access::tests::behaviour::lists_have_only_what_the_caller_may_see"]
+        }
+        BrokerMutant::ClassicGroupsOpen => {
+            &["access::tests::kafka::every_api_needs_exactly_its_rule"]
+        }
+        BrokerMutant::PlanNotChecked => &["access::tests::kafka::every_api_needs_exactly_its_rule"],
+        BrokerMutant::ChangeNotAudited => {
+            &["access::tests::behaviour::changes_wait_for_an_audit_log_that_is_required"]
+        }
         BrokerMutant::SenderNotChecked => {
             &["api::replication_tests::a_follower_that_lies_commits_nothing_beyond_what_is_there"]
         }

@@ -13,6 +13,7 @@ use highwater_coordination::controller::ControllerError;
 use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call};
+use crate::access::Origin;
 use crate::controller_client::ControllerRequest;
 use crate::shared::Shared;
 
@@ -37,14 +38,28 @@ where
     R::Response: Send + Sync,
 {
     let (shared, asker) = (Arc::clone(call.shared), call.peer.asker());
-    call.later(pass_on(shared, request, asker))
+    let origin = call.peer.origin();
+    call.later(pass_on_for(shared, request, asker, Some(origin)))
 }
 
-/// Forwards a request to the controller.
+/// Forwards a request for which this broker vouches to the controller.
 pub(crate) async fn pass_on<R: ControllerRequest>(
     shared: Arc<Shared>,
     request: R,
     asker: Asker,
+) -> Result<R::Response, Refusal>
+where
+    R::Response: Send + Sync,
+{
+    pass_on_for(shared, request, asker, None).await
+}
+
+/// Forwards a request to the controller, which checks the rights of its origin again.
+async fn pass_on_for<R: ControllerRequest>(
+    shared: Arc<Shared>,
+    request: R,
+    asker: Asker,
+    origin: Option<Origin>,
 ) -> Result<R::Response, Refusal>
 where
     R::Response: Send + Sync,
@@ -68,7 +83,9 @@ where
         Asker::Broker => shared.controller_client.here(request).await?,
         Asker::Client => {
             let client = &shared.controller_client;
-            client.call(request, CHANGE_TIMEOUT).await?
+            client
+                .call_for(origin.as_ref(), request, CHANGE_TIMEOUT)
+                .await?
         }
     };
     // A broker that does not serve clients yet does not wait for the change.

@@ -30,7 +30,7 @@ impl Handle for FindCoordinatorRequest {
                 });
             }
             let name = self.kind.topic();
-            if shared.metadata.image().topic(name).is_none() {
+            if !self.ids.is_empty() && shared.metadata.image().topic(name).is_none() {
                 // The first use of a coordinator in this cluster.
                 let create = CreateInternalTopicRequest { kind: self.kind };
                 pass_on(Arc::clone(&shared), create, Asker::Client).await?;

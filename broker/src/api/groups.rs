@@ -142,21 +142,26 @@ impl CoordinatorRequest for m::DescribeGroupsRequest {
         outcomes: Vec<(String, Outcome<Groups>)>,
     ) -> Result<m::DescribeGroupsResponse, Refusal> {
         let groups = outcomes.into_iter().map(|(group_id, outcome)| {
-            reply!(outcome, Describe).unwrap_or_else(|refusal| m::GroupDescription {
-                group_id,
-                error: refusal.code,
-                message: Some(refusal.message),
-                engine: m::GroupEngine::Consumer,
-                state: m::GroupState::Empty,
-                epoch: GroupEpoch::ZERO,
-                assignment_epoch: GroupEpoch::ZERO,
-                assignor: String::new(),
-                members: Vec::new(),
-            })
+            reply!(outcome, Describe).unwrap_or_else(|refusal| undescribed(group_id, refusal))
         });
         Ok(m::DescribeGroupsResponse {
             groups: groups.collect(),
         })
+    }
+}
+
+/// The entry of a group that cannot be described.
+pub(crate) fn undescribed(group_id: String, refusal: Refusal) -> m::GroupDescription {
+    m::GroupDescription {
+        group_id,
+        error: refusal.code,
+        message: Some(refusal.message),
+        engine: m::GroupEngine::Consumer,
+        state: m::GroupState::Empty,
+        epoch: GroupEpoch::ZERO,
+        assignment_epoch: GroupEpoch::ZERO,
+        assignor: String::new(),
+        members: Vec::new(),
     }
 }
 

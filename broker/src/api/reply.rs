@@ -11,6 +11,7 @@ use highwater_protocol::ids::CorrelationId;
 use highwater_replica::refusal::Refusal;
 
 use super::Response;
+use crate::access::{Amend, Origin, Rights};
 use crate::shared::Shared;
 
 /// A client that waits for a response in Highwater's protocol.
@@ -37,7 +38,11 @@ type Translate<R> =
     Box<dyn FnOnce(&Shared, Result<<R as Request>::Response, Refusal>) -> Response + Send>;
 
 /// Answers one request.
-pub(crate) struct Reply<R: Request>(To<R>);
+pub(crate) struct Reply<R: Request> {
+    to: To<R>,
+    /// What the rule of the API changes in the response.
+    amendment: Option<(Origin, Amend<R::Response>)>,
+}
 
 enum To<R: Request> {
     Client(Sender),
@@ -47,27 +52,40 @@ enum To<R: Request> {
 impl<R: Request> Reply<R> {
     /// Encodes the response for a client, and updates the metrics.
     pub(super) const fn to(sender: Sender) -> Self {
-        Self(To::Client(sender))
+        Self {
+            to: To::Client(sender),
+            amendment: None,
+        }
     }
 
     /// Hands the result to `translate`.
     pub(crate) fn translated(
         translate: impl FnOnce(&Shared, Result<R::Response, Refusal>) -> Response + Send + 'static,
     ) -> Self {
-        Self(To::Translator(Box::new(translate)))
+        Self {
+            to: To::Translator(Box::new(translate)),
+            amendment: None,
+        }
+    }
+
+    pub(super) fn amend(&mut self, origin: Origin, amend: Amend<R::Response>) {
+        self.amendment = Some((origin, amend));
     }
 
     /// Whether the client gets the fields that a version has added to the response.
     pub(super) fn has_version(&self, version: ApiVersion) -> bool {
-        match &self.0 {
+        match &self.to {
             To::Client(sender) => sender.version >= version,
             To::Translator(_) => true,
         }
     }
 
     /// The response.
-    pub(super) fn ok(self, shared: &Shared, response: R::Response) -> Response {
-        let sender = match self.0 {
+    pub(super) fn ok(self, shared: &Shared, mut response: R::Response) -> Response {
+        if let Some((origin, amend)) = self.amendment {
+            amend(&Rights::of(shared, &origin, R::API.name()), &mut response);
+        }
+        let sender = match self.to {
             To::Client(sender) => sender,
             To::Translator(translate) => return translate(shared, Ok(response)),
         };
@@ -85,7 +103,7 @@ impl<R: Request> Reply<R> {
 
     /// An error for the whole request.
     pub(super) fn refuse(self, shared: &Shared, refusal: Refusal) -> Response {
-        match self.0 {
+        match self.to {
             To::Client(sender) => sender.refuse(R::API, shared, &refusal),
             To::Translator(translate) => translate(shared, Err(refusal)),
         }

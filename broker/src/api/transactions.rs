@@ -21,6 +21,7 @@ use highwater_replica::shards::Shards;
 
 use super::coordinated::{CoordinatorRequest, only, outcomes};
 use super::{Answer, Call, Handle, Peer};
+use crate::access::{Origin, Rights};
 use crate::coordinators::{Coordinators, Now, ask};
 use crate::shared::Shared;
 
@@ -236,7 +237,7 @@ impl CoordinatorRequest for m::DescribeTransactionsRequest {
     }
 }
 
-fn describe(
+pub(crate) fn describe(
     transactional_id: String,
     described: Result<Transaction, Refusal>,
 ) -> m::TransactionDescription {
@@ -274,7 +275,34 @@ fn describe(
 impl Handle for m::ListTransactionsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
-        call.later(list(shared, self))
+        let origin = call.peer.origin();
+        call.later(list_visible(shared, origin, self))
+    }
+}
+
+/// A page with the ids that the caller may describe. The next page is asked for by the last id, so only the last may be empty.
+async fn list_visible(
+    shared: Arc<Shared>,
+    origin: Origin,
+    mut request: m::ListTransactionsRequest,
+) -> Result<m::ListTransactionsResponse, Refusal> {
+    loop {
+        let mut page = list(Arc::clone(&shared), request.clone()).await?;
+        request.after = page
+            .transactions
+            .last()
+            .map(|last| last.transactional_id.clone());
+        let rights = Rights::of(&shared, &origin, "ListTransactions");
+        page.transactions.retain(|one| {
+            let id = (
+                m::ResourceKind::TransactionalId,
+                one.transactional_id.as_str(),
+            );
+            origin.link.is_some() || rights.may(m::AclOperation::Describe, id)
+        });
+        if !page.has_more || !page.transactions.is_empty() {
+            return Ok(page);
+        }
     }
 }
 

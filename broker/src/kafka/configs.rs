@@ -5,7 +5,9 @@ use std::collections::{BTreeSet, HashSet};
 
 use highwater_config::units::{parse_duration, parse_size};
 use highwater_config::{Kind, Setting, Switch, TopicConfig, find, topic_settings};
-use highwater_kafka::error::codes::{INVALID_CONFIG, INVALID_REQUEST, NONE};
+use highwater_kafka::error::codes::{
+    CLUSTER_AUTHORIZATION_FAILED, INVALID_CONFIG, INVALID_REQUEST, NONE,
+};
 use highwater_kafka::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -17,6 +19,7 @@ use highwater_replica::refusal::Refusal;
 
 use super::topics::Refused;
 use super::{Call, Handlers, Translate};
+use crate::access::CLUSTER;
 use crate::api::Answer;
 use crate::shared::Shared;
 
@@ -224,7 +227,14 @@ pub(super) async fn describe(
                 let configs = configs.into_iter();
                 configs.map(|config| described(config, isr_min)).collect()
             }),
-        BROKER if resource.resource_name == shared.node_id.to_string() => Ok(of_broker(shared)),
+        BROKER if resource.resource_name == shared.node_id.to_string() => {
+            let allowed = handlers
+                .rights()
+                .check(m::AclOperation::DescribeConfigs, CLUSTER);
+            let allowed =
+                allowed.map_err(|refusal| (CLUSTER_AUTHORIZATION_FAILED, refusal.message));
+            allowed.map(|()| of_broker(shared))
+        }
         // The default of all brokers: there is none.
         BROKER if resource.resource_name.is_empty() => Ok(Vec::new()),
         _ => Err((

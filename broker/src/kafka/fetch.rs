@@ -13,7 +13,7 @@ use highwater_replica::refusal::Refusal;
 
 use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::{Plan, Topic};
+use super::partitions::{Plan, Topic, Use};
 use super::{Call, Recipient, Translate, known, offset_number};
 use crate::api::{Answer, translated};
 
@@ -53,7 +53,12 @@ impl Translate for FetchRequest {
             };
             (named, partitions)
         });
-        let plan = Plan::new(&call.shared.metadata.published().load(), topics).once();
+        let plan = Plan::new(
+            &call.shared.metadata.published().load(),
+            (&call.rights(), Use::Translated(m::AclOperation::Read)),
+            topics,
+        )
+        .once();
         let isolation = match self.isolation_level {
             0 => m::Isolation::ReadUncommitted,
             _ => m::Isolation::ReadCommitted,

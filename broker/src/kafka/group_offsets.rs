@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use highwater_coordination::groups::{GroupReply, GroupRequest};
-use highwater_kafka::error::codes::{NONE, OFFSET_METADATA_TOO_LARGE};
+use highwater_kafka::error::codes::{NONE, OFFSET_METADATA_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED};
 use highwater_kafka::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
@@ -25,7 +25,7 @@ use highwater_protocol::messages as m;
 
 use super::consumer_groups::indexes;
 use super::groups::{GROUPS_MAX, RESPONSE_BYTES_MAX, WRONG_REPLY};
-use super::partitions::{Plan, Topic};
+use super::partitions::{Plan, Topic, Use};
 use super::{Call, Handlers, Translate, epoch_number, known, offset_number, uuid};
 use crate::api::Answer;
 use crate::api::coordinated::ask_one_in_transaction;
@@ -92,6 +92,9 @@ pub(super) async fn commit(
             partitions,
         },
     );
+    if topics.is_empty() && plan.has_refused() {
+        return Ok(Vec::new());
+    }
     let member = known(committer.epoch).map(|epoch| m::GroupMember {
         member_id: committer.member_id,
         member_epoch: GroupEpoch::new(epoch),
@@ -158,7 +161,11 @@ impl Translate for OffsetCommitRequest {
                 };
                 (named, partitions)
             });
-            let plan = Plan::new(&handlers.shared.metadata.image(), topics);
+            let plan = Plan::new(
+                &handlers.shared.metadata.image(),
+                (&handlers.rights(), Use::Direct(m::AclOperation::Read)),
+                topics,
+            );
             let committer = Committer {
                 member_id: self.member_id,
                 epoch: self.generation_id_or_member_epoch,
@@ -294,7 +301,15 @@ async fn fetch(
             };
             (named, partitions.map(|index| (index, ())))
         });
-        Plan::new(&image, topics).once()
+        Plan::new(
+            &image,
+            (
+                &handlers.rights(),
+                Use::Translated(m::AclOperation::Describe),
+            ),
+            topics,
+        )
+        .once()
     });
     let wanted = plan.as_ref().map(|plan| {
         plan.request(
@@ -348,7 +363,10 @@ async fn fetch(
                     .and_then(|found| found.metadata.clone())
                     .unwrap_or_default(),
             ),
-            error_code: code(error),
+            error_code: match error {
+                ErrorCode::NotAuthorized if error_code == NONE => TOPIC_AUTHORIZATION_FAILED,
+                error => code(error),
+            },
         }
     };
     let named = |topic: Topic, partitions| OffsetFetchResponseTopics {
@@ -418,7 +436,11 @@ impl Translate for OffsetDeleteRequest {
             let partitions = partitions.map(|partition| (partition.partition_index, ()));
             (Topic::named(topic.name), partitions)
         });
-        let plan = Plan::new(&call.shared.metadata.image(), topics);
+        let plan = Plan::new(
+            &call.shared.metadata.image(),
+            (&call.rights(), Use::Translated(m::AclOperation::Read)),
+            topics,
+        );
         let request = m::OffsetDeleteRequest {
             group_id: self.group_id,
             topics: plan.request(

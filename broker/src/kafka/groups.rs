@@ -12,7 +12,9 @@ use highwater_coordination::groups::classic::{
 };
 use highwater_coordination::groups::limits::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use highwater_coordination::groups::{GroupReply, GroupRequest};
-use highwater_kafka::error::codes::{COORDINATOR_NOT_AVAILABLE, MEMBER_ID_REQUIRED, NONE};
+use highwater_kafka::error::codes::{
+    COORDINATOR_NOT_AVAILABLE, MEMBER_ID_REQUIRED, NONE, TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+};
 use highwater_kafka::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
@@ -146,7 +148,12 @@ async fn find_coordinators(
             },
         }
     };
-    let code = |error| handlers.to.code::<FindCoordinatorRequest>(error);
+    let code = |error| match (error, kind) {
+        (ErrorCode::NotAuthorized, Some(m::CoordinatorKind::Transaction)) => {
+            TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+        }
+        _ => handlers.to.code::<FindCoordinatorRequest>(error),
+    };
     let mut coordinators: Vec<_> = match found {
         Ok(found) => {
             let found = found.coordinators.into_iter();
@@ -534,7 +541,14 @@ const fn state_name(state: ClassicState) -> &'static str {
 
 async fn describe(handlers: &Handlers, group_id: String) -> DescribedGroup {
     let request = GroupRequest::DescribeClassic(group_id.clone());
-    let described = handlers.ask_group(&group_id, request, Duration::ZERO).await;
+    let allowed = handlers.rights().check(
+        m::AclOperation::Describe,
+        (m::ResourceKind::Group, &group_id),
+    );
+    let described = match allowed {
+        Ok(()) => handlers.ask_group(&group_id, request, Duration::ZERO).await,
+        Err(refusal) => Err(refusal),
+    };
     let refusal = match described {
         Ok(GroupReply::DescribeClassic(group)) => {
             let protocol = &group.value.assignor;

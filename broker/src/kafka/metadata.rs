@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use highwater_config::Switch;
 use highwater_kafka::error::codes::{
-    INVALID_REQUEST, INVALID_TOPIC, LEADER_NOT_AVAILABLE, NONE, UNKNOWN_TOPIC_ID,
-    UNKNOWN_TOPIC_OR_PARTITION,
+    INVALID_REQUEST, INVALID_TOPIC, LEADER_NOT_AVAILABLE, NONE, TOPIC_AUTHORIZATION_FAILED,
+    UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION,
 };
 use highwater_kafka::messages::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
@@ -15,6 +15,7 @@ use highwater_kafka::messages::metadata::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, TopicId, TopicName};
 use highwater_protocol::messages as m;
+use highwater_replica::refusal::Refusal;
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -67,16 +68,24 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
         });
         names.collect::<Vec<_>>()
     });
-    if request.allow_auto_topic_creation
-        && let Some(names) = &names
-    {
-        create_missing(handlers, names).await;
-    }
+    let not_allowed = match &names {
+        Some(names) if request.allow_auto_topic_creation => create_missing(handlers, names).await,
+        _ => Vec::new(),
+    };
     let brokers = endpoints(shared, &Entrance::of(&handlers.peer));
     let nodes: HashSet<i32> = brokers.iter().map(|broker| broker.node_id).collect();
     let found = handlers.ask(m::MetadataRequest { topics: names }).await;
     let topics = match found {
-        Ok(found) => topics(found.topics, asked, &nodes),
+        Ok(mut found) => {
+            let missing = found
+                .topics
+                .iter_mut()
+                .filter(|topic| topic.topic_id.is_none());
+            for topic in missing.filter(|topic| not_allowed.contains(&topic.name)) {
+                topic.error = ErrorCode::NotAuthorized;
+            }
+            topics(found.topics, asked, &nodes)
+        }
         Err(refusal) => {
             let error_code = handlers.to.code::<MetadataRequest>(refusal.code);
             let asked = asked.unwrap_or_default().into_iter();
@@ -106,15 +115,21 @@ const CREATED_MAX: usize = 10;
 const CREATION_MAX: Duration = Duration::from_secs(2);
 
 /// Creates the topics that do not exist, if the broker's settings allow it. Whether that worked is seen in the metadata.
-async fn create_missing(handlers: &Handlers, names: &[String]) {
+/// Returns those that the client may not create.
+async fn create_missing(handlers: &Handlers, names: &[String]) -> Vec<String> {
     let shared = &handlers.shared;
     if shared.config.kafka.creates_topics == Switch::Off {
-        return;
+        return Vec::new();
     }
     let image = shared.metadata.image();
     let missing = names
         .iter()
-        .filter(|name| image.topic(name).is_none() && TopicName::new(name).is_ok());
+        .filter(|name| image.topic(name).is_none() && TopicName::new(name).is_ok())
+        .filter(|name| {
+            handlers
+                .rights()
+                .may(m::AclOperation::Describe, (m::ResourceKind::Topic, name))
+        });
     let missing = missing.map(|name| m::NewTopic {
         name: name.clone(),
         partitions: None,
@@ -129,11 +144,21 @@ async fn create_missing(handlers: &Handlers, names: &[String]) {
             validate_only: false,
         };
         let created = timeout(CREATION_MAX, handlers.ask(request)).await;
-        if let Ok(Err(refusal)) = created {
-            let message = refusal.message;
-            tracing::debug!(message, "topics of a Kafka client were not created");
+        match created {
+            Ok(Ok(created)) => {
+                let refused = created
+                    .topics
+                    .into_iter()
+                    .filter(|topic| topic.error == ErrorCode::NotAuthorized);
+                return refused.map(|topic| topic.name).collect();
+            }
+            Ok(Err(Refusal { message, .. })) => {
+                tracing::debug!(message, "topics of a Kafka client were not created");
+            }
+            Err(_) => {}
         }
     }
+    Vec::new()
 }
 
 fn topics(
@@ -154,9 +179,12 @@ fn topics(
         .collect();
     let topics = asked.into_iter().filter_map(|asked| match &asked {
         Asked::Id(_, None) => Some(failed(asked, UNKNOWN_TOPIC_ID)),
-        Asked::Name(name) | Asked::Id(_, Some(name)) => {
-            found.remove(name).map(|topic| described(topic, nodes))
-        }
+        Asked::Name(name) => found.remove(name).map(|topic| described(topic, nodes)),
+        Asked::Id(id, Some(name)) => found.remove(name).map(|topic| match topic.error {
+            // Who knows the id of a topic does not learn its name this way.
+            ErrorCode::NotAuthorized => failed(Asked::Id(*id, None), TOPIC_AUTHORIZATION_FAILED),
+            _ => described(topic, nodes),
+        }),
     });
     topics.collect()
 }
@@ -164,7 +192,7 @@ fn topics(
 fn failed(asked: Asked, error_code: i16) -> MetadataResponseTopic {
     let (name, topic_id) = match asked {
         Asked::Name(name) => (Some(name), Uuid::nil()),
-        Asked::Id(id, name) => (name, id),
+        Asked::Id(id, _) => (None, id),
     };
     MetadataResponseTopic {
         error_code,
@@ -179,6 +207,7 @@ fn described(topic: m::TopicMetadata, nodes: &HashSet<i32>) -> MetadataResponseT
         ErrorCode::None => NONE,
         ErrorCode::InvalidTopic => INVALID_TOPIC,
         ErrorCode::UnknownTopicOrPartition => UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode::NotAuthorized => TOPIC_AUTHORIZATION_FAILED,
         _ => INVALID_REQUEST,
     };
     let partitions = topic.partitions.into_iter().map(|partition| {

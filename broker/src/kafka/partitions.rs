@@ -6,7 +6,11 @@ use std::collections::HashSet;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
+use highwater_protocol::messages::{AclOperation, ResourceKind};
 use uuid::Uuid;
+
+use crate::access::Rights;
+use crate::mutant::{Mutant, is_on};
 
 /// A topic as the client has named it: one of the two is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +38,43 @@ impl Topic {
     }
 }
 
+/// What a client does with the topics of a request.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Use {
+    /// The request is translated, and its handler's rule records and counts it. It is refused here first, because the handler
+    /// does not get the names that no topic has.
+    Translated(AclOperation),
+    /// The request goes to a coordinator directly.
+    Direct(AclOperation),
+}
+
+impl Use {
+    /// The id of a topic that the client may use in this way. The error does not tell whether other topics exist.
+    fn find(
+        self,
+        topic: &Topic,
+        image: &ClusterImage,
+        rights: &Rights<'_>,
+    ) -> Result<TopicId, ErrorCode> {
+        let found = topic.find(image);
+        let name = match topic.id.is_nil() {
+            true => topic.name.as_str(),
+            false => image
+                .topic_by_id(found?)
+                .map_or("", |topic| topic.name.as_str()),
+        };
+        let resource = (ResourceKind::Topic, name);
+        match self {
+            Self::Translated(operation) if rights.may(operation, resource) => found,
+            _ if is_on(Mutant::PlanNotChecked) => found,
+            Self::Translated(operation) | Self::Direct(operation) => rights
+                .check(operation, resource)
+                .map_err(|refusal| refusal.code)
+                .and(found),
+        }
+    }
+}
+
 /// The partitions of a request, each with what the client says about it.
 #[derive(Debug)]
 pub(super) struct Plan<P> {
@@ -55,10 +96,11 @@ fn number(index: i32) -> Option<PartitionId> {
 impl<P> Plan<P> {
     pub(super) fn new<I: IntoIterator<Item = (i32, P)>>(
         image: &ClusterImage,
+        (rights, used): (&Rights<'_>, Use),
         topics: impl IntoIterator<Item = (Topic, I)>,
     ) -> Self {
         let topics = topics.into_iter().map(|(topic, partitions)| PlannedTopic {
-            found: topic.find(image),
+            found: used.find(&topic, image, rights),
             topic,
             partitions: partitions.into_iter().collect(),
         });
@@ -87,7 +129,14 @@ impl<P> Plan<P> {
         topics.sum()
     }
 
-    /// Whether some topics do not exist.
+    /// Whether the client may not use some topics.
+    pub(super) fn has_refused(&self) -> bool {
+        self.topics
+            .iter()
+            .any(|planned| planned.found == Err(ErrorCode::NotAuthorized))
+    }
+
+    /// Whether some topics do not exist, or are refused.
     pub(super) fn has_unknown(&self) -> bool {
         self.topics.iter().any(|planned| planned.found.is_err())
     }

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use super::cluster::Entrance;
 use super::gaps::Gaps;
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::{Plan, Topic};
+use super::partitions::{Plan, Topic, Use};
 use super::{Call, Recipient, Translate, known, offset_number};
 use crate::api::{Answer, Response, translated};
 use crate::shared::Shared;
@@ -54,7 +54,11 @@ impl Translate for ProduceRequest {
             };
             (topic, partitions)
         });
-        let mut plan = Plan::new(&call.shared.metadata.published().load(), topics);
+        let mut plan = Plan::new(
+            &call.shared.metadata.published().load(),
+            (&call.rights(), Use::Translated(m::AclOperation::Write)),
+            topics,
+        );
         let acks = match acks {
             Ok(acks) => acks,
             Err(code) => {

@@ -9,7 +9,7 @@ use highwater_kafka::messages::describe_producers::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 
-use super::partitions::{Plan, Topic};
+use super::partitions::{Plan, Topic, Use};
 use super::transactions::id_number;
 use super::{Call, Translate, offset_number};
 use crate::api::Answer;
@@ -36,7 +36,11 @@ impl Translate for DescribeProducersRequest {
                 partitions.map(|index| (index, ())),
             )
         });
-        let plan = Plan::new(&call.shared.metadata.image(), topics);
+        let plan = Plan::new(
+            &call.shared.metadata.image(),
+            (&call.rights(), Use::Translated(m::AclOperation::Read)),
+            topics,
+        );
         let request = m::OpenTransactionsRequest {
             topics: plan.request(
                 |partition, ()| partition,

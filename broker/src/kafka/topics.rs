@@ -2,7 +2,7 @@
 
 use highwater_kafka::error::codes::{
     INVALID_PARTITIONS, INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_REQUEST,
-    NONE, UNKNOWN_TOPIC_ID,
+    NONE, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID,
 };
 use highwater_kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -178,6 +178,12 @@ async fn create_one(
 
 /// The settings of a topic that was just created.
 async fn settings(handlers: &Handlers, topic: &str) -> Vec<CreatableTopicConfigs> {
+    if !handlers.rights().may(
+        m::AclOperation::DescribeConfigs,
+        (m::ResourceKind::Topic, topic),
+    ) {
+        return Vec::new();
+    }
     let resource = DescribeConfigsResource {
         resource_type: configs::TOPIC,
         resource_name: topic.to_owned(),
@@ -250,6 +256,11 @@ impl Translate for DeleteTopicsRequest {
                         Some(deleted) => (to.code::<Self>(deleted.error), deleted.message),
                         None => (to.code::<Self>(error.0), error.1.clone()),
                     },
+                };
+                // Who knows the id of a topic does not learn its name this way.
+                let (name, error_message) = match error_code {
+                    TOPIC_AUTHORIZATION_FAILED if !topic_id.is_nil() => (None, None),
+                    _ => (name, error_message),
                 };
                 DeletableTopicResult {
                     name,

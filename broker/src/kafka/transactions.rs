@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use highwater_coordination::transactions::{Identity, ProducerRequest, Reply, Request};
-use highwater_kafka::error::codes::NONE;
+use highwater_kafka::error::codes::{NONE, OPERATION_NOT_ATTEMPTED};
 use highwater_kafka::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
 };
@@ -41,7 +41,7 @@ use tokio::time::timeout;
 use super::consumer_groups::indexes;
 use super::group_offsets::{Committed, Committer, commit, result_code};
 use super::groups::RESPONSE_BYTES_MAX;
-use super::partitions::{Plan, Topic};
+use super::partitions::{Plan, Topic, Use};
 use super::{Call, Handlers, Translate, known};
 use crate::api::Answer;
 use crate::api::coordinated::ask_one;
@@ -177,7 +177,11 @@ impl Translate for AddPartitionsToTxnRequest {
                     partitions.map(|index| (index, ())),
                 )
             });
-            let plan = Plan::new(&handlers.shared.metadata.image(), topics);
+            let plan = Plan::new(
+                &handlers.shared.metadata.image(),
+                (&handlers.rights(), Use::Direct(m::AclOperation::Write)),
+                topics,
+            );
             let partitions = plan.request(
                 |partition, ()| partition,
                 |topic_id, partitions| (topic_id, partitions),
@@ -190,8 +194,10 @@ impl Translate for AddPartitionsToTxnRequest {
                         .map(move |partition| (topic_id, partition))
                 })
                 .collect();
+            // As in Kafka: none is added if one is refused.
+            let is_refused = plan.has_refused();
             let added = match identity(self.producer_id, self.producer_epoch) {
-                Ok(_) if partitions.is_empty() => Ok(()),
+                Ok(_) if partitions.is_empty() || is_refused => Ok(()),
                 Ok(identity) => add(&handlers, &self.transactional_id, identity, partitions).await,
                 Err(refusal) => Err(refusal),
             };
@@ -200,9 +206,10 @@ impl Translate for AddPartitionsToTxnRequest {
                 Err::<Vec<Vec<()>>, _>(error),
                 |partition_index, (), result| AddPartitionsToTxnPartitionResult {
                     partition_index,
-                    partition_error_code: handlers
-                        .to
-                        .code::<Self>(result.err().unwrap_or(ErrorCode::None)),
+                    partition_error_code: match result.err().unwrap_or(ErrorCode::None) {
+                        ErrorCode::None if is_refused => OPERATION_NOT_ATTEMPTED,
+                        error => handlers.to.code::<Self>(error),
+                    },
                 },
                 |topic, results_by_partition| AddPartitionsToTxnTopicResult {
                     name: topic.name,
@@ -324,7 +331,11 @@ impl Translate for TxnOffsetCommitRequest {
                 });
                 (Topic::named(topic.name), partitions)
             });
-            let plan = Plan::new(&handlers.shared.metadata.image(), topics);
+            let plan = Plan::new(
+                &handlers.shared.metadata.image(),
+                (&handlers.rights(), Use::Direct(m::AclOperation::Read)),
+                topics,
+            );
             let results = match identity(self.producer_id, self.producer_epoch) {
                 Ok(identity) => {
                     let transaction = m::CommitInTransaction {

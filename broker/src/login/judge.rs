@@ -12,7 +12,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::limits::USER_NAME_BYTES_MAX;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{PasswordKeys, ScramHash};
-use highwater_protocol::principal::is_user_name;
+use highwater_protocol::principal::{Principal, is_user_name};
 use highwater_replica::refusal::Refusal;
 use highwater_security::random;
 use highwater_security::sasl::{Mechanism, SaslError, read_bearer, read_plain};
@@ -20,6 +20,8 @@ use highwater_security::scram::{ServerChallenged, ServerStart, decoy_keys};
 use tracing::{debug, warn};
 
 use super::{Progress, Proof, Session};
+use crate::audit::{Event, Outcome};
+use crate::caller::Caller;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -198,11 +200,29 @@ impl Attempt {
         self.shared.logins.failures.succeeded(self.ip(), user);
         self.shared.metrics.logins().succeeded.inc();
         debug!(user, address = ?self.address, mechanism = self.mechanism.name(), "logged in");
+        self.audit(user, Outcome::Allowed, None);
         Ok(Progress::Done(Box::new(Session {
             user: user.into(),
             groups: groups.iter().map(|group| group.as_str().into()).collect(),
             proof,
         })))
+    }
+
+    /// `user` is the name that the client claims, or empty.
+    fn audit(&self, user: &str, outcome: Outcome, reason: Option<String>) {
+        let principal = match user {
+            "" => Principal::Anonymous,
+            user => Principal::User(user.into()),
+        };
+        let caller = Caller {
+            principal,
+            ..Caller::default()
+        };
+        self.shared.audit.count(Event {
+            reason,
+            detail: Some(self.mechanism.name().to_owned()),
+            ..Event::new(&caller, self.address, "Authenticate", outcome)
+        });
     }
 
     /// Counts before it waits: a client that hangs up meanwhile has failed all the same.
@@ -216,6 +236,7 @@ impl Attempt {
                 let id = format!("{:08x}", u32::from_be_bytes(random::bytes()));
                 let mechanism = self.mechanism.name();
                 warn!(%id, address = %self.ip(), ?user, mechanism, "login failed: {reason}");
+                self.audit(&user, Outcome::Refused, Some(reason));
                 // A broker that starts may not know the user or its new password yet.
                 shared.check_serves_clients().err().unwrap_or(Refusal {
                     code: ErrorCode::AuthenticationFailed,

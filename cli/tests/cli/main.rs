@@ -1,6 +1,7 @@
 //! The real binary against a real broker process, as a user or a script would run them.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod acls;
 mod bench;
 mod broker_process;
 mod cluster;

@@ -56,6 +56,12 @@ pub enum ControllerError {
         /// The version in force.
         in_force: MetadataVersion,
     },
+    /// A rule or a quota is not valid, or there would be too many.
+    #[error("{problem}")]
+    InvalidRule {
+        /// What is wrong, and the remedy.
+        problem: String,
+    },
     /// A topic with this name exists.
     #[error("topic {name} already exists")]
     TopicExists {
@@ -396,6 +402,7 @@ impl ControllerError {
             Self::Name(_) | Self::InternalTopic { .. } => ErrorCode::InvalidTopic,
             Self::NotInForce { .. } => ErrorCode::Unsupported,
             Self::Identity(error) => error.code(),
+            Self::InvalidRule { .. } => ErrorCode::InvalidRequest,
             Self::Reassignment(error) => error.code(),
             Self::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
             Self::UnknownTopic { .. } | Self::UnknownPartition { .. } => {

@@ -8,6 +8,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod access_messages;
 mod batches;
 mod cluster_messages;
 mod group_messages;

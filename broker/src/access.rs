@@ -1,0 +1,366 @@
+//! What a caller may do.
+//!
+//! ```text
+//! request -> rules.rs: the rule of its API -> Rights -> the rules in the metadata (coordination/authorizer.rs)
+//!   refused as a whole, or the parts that are not allowed are taken out (parts.rs)
+//!  -> the handler, which knows nothing of rights
+//!  <- the refusals are put into the response, and what the caller may not see is taken out
+//! ```
+//!
+//! The dispatcher demands a rule of every API. Requests with Kafka's protocol have a table of their own
+//! (`kafka/rules.rs`), and meet this one again when they are translated.
+
+mod parts;
+mod rules;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use highwater_config::SecurityMode;
+use highwater_coordination::authorizer::{Ruling, Subject};
+use highwater_protocol::api_key::Request;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{NodeId, TopicId};
+use highwater_protocol::messages::{Acl, AclOperation, ResourceKind};
+use highwater_protocol::principal::Principal;
+use highwater_replica::refusal::Refusal;
+
+use crate::audit::{Event, Outcome};
+use crate::caller::Caller;
+use crate::mutant::{Mutant, is_on};
+use crate::quorum::Applied;
+use crate::shared::Shared;
+
+/// The kind of a resource, and its name.
+pub(crate) type Resource<'a> = (ResourceKind, &'a str);
+
+pub(crate) const CLUSTER: Resource<'static> = (ResourceKind::Cluster, Acl::ANY);
+
+/// A name in a refusal is cut to this length: it is repeated for each partition, and logged.
+const NAME_BYTES_MAX: usize = 255;
+
+/// An API with its rule.
+pub(crate) trait Guarded: Request {
+    /// Refuses the request, or takes out of it what the caller may not do. Not called in the mode `off`.
+    fn guard(&mut self, rights: &Rights<'_>) -> Guard<Self::Response>;
+}
+
+/// The refusal of a whole request, or what has to be changed in its response.
+pub(crate) type Guard<T> = Result<Option<Amend<T>>, Refusal>;
+
+/// Changes a response, with the rights that the caller has when it is sent.
+pub(crate) type Amend<T> = Box<dyn FnOnce(&Rights<'_>, &mut T) + Send>;
+
+/// Whose request it is.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Origin {
+    pub(crate) caller: Arc<Caller>,
+    pub(crate) address: Option<SocketAddr>,
+    /// The node that Hello has named, unless the request is one that it forwards.
+    pub(crate) link: Option<NodeId>,
+}
+
+/// The rights of a caller at one moment, for one request.
+pub(crate) struct Rights<'a> {
+    shared: &'a Shared,
+    origin: &'a Origin,
+    api: &'static str,
+    /// `None` in the mode `off`. Not the metadata that requests see, which waits for logs to be created: a right that was
+    /// withdrawn must not wait for that.
+    applied: Option<Arc<Applied>>,
+}
+
+/// Why an operation is allowed or not.
+#[derive(Clone, Copy)]
+enum Ground<'a> {
+    Administrator,
+    OwnPassword,
+    Rule(Ruling<'a>),
+    NoRule,
+    NotLoggedIn,
+    NoBroker,
+}
+
+impl Ground<'_> {
+    fn allows(self) -> bool {
+        match self {
+            Self::Administrator | Self::OwnPassword => true,
+            Self::Rule(ruling) => ruling.allows(),
+            Self::NoRule => is_on(Mutant::AllowedWithoutRule),
+            Self::NotLoggedIn | Self::NoBroker => false,
+        }
+    }
+
+    /// What the client is told. Which rule denies is for the audit log: it may name a group or a prefix that is secret.
+    fn advice(self) -> &'static str {
+        match self {
+            Self::Administrator | Self::OwnPassword | Self::NoRule => {
+                "no rule allows it (`highwater acl allow` adds one)"
+            }
+            Self::Rule(_) => "a rule denies it (`highwater acl list` shows the rules)",
+            Self::NotLoggedIn => "the client has not logged in",
+            Self::NoBroker => "that needs the certificate of the node",
+        }
+    }
+}
+
+impl fmt::Display for Ground<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Administrator => f.write_str("administrator"),
+            Self::OwnPassword => f.write_str("own password"),
+            Self::Rule(ruling) => ruling.rule().fmt(f),
+            Self::NoRule => f.write_str("no rule"),
+            Self::NotLoggedIn => f.write_str("not logged in"),
+            Self::NoBroker => f.write_str("not this node"),
+        }
+    }
+}
+
+const fn is_change(operation: AclOperation) -> bool {
+    use AclOperation::{Alter, AlterConfigs, Create, Delete};
+    matches!(operation, Create | Delete | Alter | AlterConfigs)
+}
+
+fn named((kind, name): Resource<'_>) -> String {
+    match kind {
+        ResourceKind::Cluster => "Cluster".to_owned(),
+        kind => format!(
+            "{kind:?}:{}",
+            &name[..name.floor_char_boundary(NAME_BYTES_MAX)]
+        ),
+    }
+}
+
+impl<'a> Rights<'a> {
+    /// `api` is the name of the API or the route, for the audit log and metrics.
+    pub(crate) fn of(shared: &'a Shared, origin: &'a Origin, api: &'static str) -> Self {
+        let is_checked = shared.config.security_mode() != SecurityMode::Off;
+        let applied = is_checked.then(|| shared.quorum.applied());
+        Self {
+            shared,
+            origin,
+            api,
+            applied,
+        }
+    }
+
+    fn is_enforced(&self) -> bool {
+        self.shared.config.security_mode() == SecurityMode::On
+    }
+
+    /// The index in the metadata log of the rules. While it is the same, so are the rights.
+    fn index(&self) -> u64 {
+        self.applied.as_ref().map_or(0, |applied| applied.index)
+    }
+
+    /// The ground for all operations, or the user and the metadata in which to look for it.
+    fn standing(&self) -> Result<(&Applied, &str), Ground<'_>> {
+        let caller = &self.origin.caller;
+        let Some(applied) = self
+            .applied
+            .as_deref()
+            .filter(|_| !caller.is_local_administrator)
+        else {
+            return Err(Ground::Administrator);
+        };
+        match &caller.principal {
+            // A client's request that a broker in the mode `off` has forwarded: nobody knows whose it is.
+            Principal::Node(_) if self.origin.link.is_some() && !is_on(Mutant::ForwardedAsNode) => {
+                Err(Ground::NotLoggedIn)
+            }
+            // A broker asks for its metrics, or for its admin endpoint, which has checked its own caller.
+            Principal::Node(_) => Err(Ground::Administrator),
+            Principal::Anonymous => Err(Ground::NotLoggedIn),
+            Principal::User(name) if applied.image.security().is_administrator(name) => {
+                Err(Ground::Administrator)
+            }
+            Principal::User(name) => Ok((applied, name)),
+        }
+    }
+
+    fn ground(&self, operation: AclOperation, resource: Resource<'_>) -> Ground<'_> {
+        let (applied, user) = match self.standing() {
+            Ok(user) => user,
+            Err(ground) => return ground,
+        };
+        let groups = &self.origin.caller.groups;
+        let acls = applied.image.security().acls();
+        let ruling = acls.decide(Subject { user, groups }, operation, resource);
+        ruling.map_or(Ground::NoRule, Ground::Rule)
+    }
+
+    /// Whether the caller may do this, for leaving things out of lists: a no is neither counted nor logged.
+    pub(crate) fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
+        !self.is_enforced() || self.ground(operation, resource).allows()
+    }
+
+    /// Whether a topic may be shown to the caller.
+    pub(crate) fn may_see(&self, id: TopicId) -> bool {
+        let name = self.topic_name(id);
+        !self.is_enforced()
+            || name
+                .is_some_and(|name| self.may(AclOperation::Describe, (ResourceKind::Topic, name)))
+    }
+
+    fn topic_name(&self, id: TopicId) -> Option<&str> {
+        let topic = self.applied.as_ref()?.image.topic_by_id(id)?;
+        Some(topic.name.as_str())
+    }
+
+    /// Refuses an operation that the caller may not do. The answer does not depend on whether the resource exists.
+    pub(crate) fn check(
+        &self,
+        operation: AclOperation,
+        resource: Resource<'_>,
+    ) -> Result<(), Refusal> {
+        self.settle(
+            self.ground(operation, resource),
+            Some((operation, resource)),
+            None,
+        )
+    }
+
+    /// The same for a change of the cluster. `detail` goes to the audit log, and must have no secret.
+    pub(crate) fn check_change(&self, detail: &dyn fmt::Display) -> Result<(), Refusal> {
+        let ground = self.ground(AclOperation::Alter, CLUSTER);
+        self.settle(ground, Some((AclOperation::Alter, CLUSTER)), Some(detail))
+    }
+
+    /// Whether this is the caller's name, and has a password. Who has logged in with a certificate or a token must not give
+    /// himself a password, which would outlast them.
+    fn has_password_of(&self, name: &str) -> bool {
+        self.standing().is_ok_and(|(applied, own)| {
+            let user = applied.image.security().identities().user(name);
+            own == name && user.is_some_and(|user| !user.passwords.is_empty())
+        })
+    }
+
+    /// Records the change of one's own password, which needs no rule.
+    fn check_own_password(&self, detail: &dyn fmt::Display) -> Result<(), Refusal> {
+        self.settle(
+            Ground::OwnPassword,
+            Some((AclOperation::Alter, CLUSTER)),
+            Some(detail),
+        )
+    }
+
+    /// Create on the cluster is enough for every topic that no rule names.
+    fn check_creation(&self, name: &str) -> Result<(), Refusal> {
+        let (operation, topic) = (AclOperation::Create, (ResourceKind::Topic, name));
+        let ground = match self.ground(operation, topic) {
+            Ground::NoRule => self.ground(operation, CLUSTER),
+            ground => ground,
+        };
+        self.settle(ground, Some((operation, topic)), None)
+    }
+
+    /// [`Self::check`] for a topic that the request names by its id. An unknown id is refused here: the handler might know
+    /// it a moment later.
+    pub(crate) fn check_topic(&self, operation: AclOperation, id: TopicId) -> Result<(), Refusal> {
+        let Some(name) = self.topic_name(id) else {
+            return match self.is_enforced() {
+                false => Ok(()),
+                true => Err(Refusal {
+                    code: ErrorCode::UnknownTopicId,
+                    message: format!("no topic has the id {id}"),
+                }),
+            };
+        };
+        let checked = self.check(operation, (ResourceKind::Topic, name));
+        checked.map_err(|refusal| match refusal.code {
+            ErrorCode::NotAuthorized if !self.may_see(id) => {
+                let ground = self.ground(operation, (ResourceKind::Topic, name));
+                self.refusal(&format!("{operation:?} the topic with the id {id}"), ground)
+            }
+            _ => refusal,
+        })
+    }
+
+    /// Refuses a client that has not logged in.
+    pub(crate) fn check_logged_in(&self) -> Result<(), Refusal> {
+        match self.standing() {
+            Err(ground @ Ground::NotLoggedIn) => self.settle(ground, None, None),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether Hello has named a node. [`Self::check_node`] tells whether that is true.
+    fn is_link(&self) -> bool {
+        self.origin.link.is_some()
+    }
+
+    /// Refuses everybody but brokers, and a broker whose Hello has named another node. Without a node in Hello, it must be
+    /// the `named` one.
+    fn check_node(&self, named: Option<NodeId>) -> Result<(), Refusal> {
+        let claimed = self.origin.link.or(named);
+        match self.origin.caller.principal {
+            Principal::Node(node) if claimed.is_none_or(|claimed| claimed == node) => Ok(()),
+            Principal::Node(_) if is_on(Mutant::AnyNodeAccepted) => Ok(()),
+            _ => self.settle(Ground::NoBroker, None, None),
+        }
+    }
+
+    /// Records a decision, and refuses if the mode is `on`.
+    fn settle(
+        &self,
+        ground: Ground<'_>,
+        asked: Option<(AclOperation, Resource<'_>)>,
+        detail: Option<&dyn fmt::Display>,
+    ) -> Result<(), Refusal> {
+        let (audit, is_allowed) = (&self.shared.audit, ground.allows());
+        let changes = asked.is_some_and(|(operation, _)| is_change(operation));
+        if self.applied.is_none() || is_allowed && !changes && !audit.records_all() {
+            return Ok(());
+        }
+        let outcome = match (is_allowed, self.is_enforced()) {
+            (true, _) => Outcome::Allowed,
+            (false, true) => Outcome::Refused,
+            (false, false) => Outcome::WouldRefuse,
+        };
+        let caller = &self.origin.caller;
+        let event = Event {
+            operation: asked.map(|(operation, _)| format!("{operation:?}")),
+            resource: asked.map(|(_, resource)| named(resource)),
+            reason: Some(ground.to_string()),
+            // Who is refused does not get to write long lines.
+            detail: detail
+                .filter(|_| outcome != Outcome::Refused)
+                .map(ToString::to_string),
+            ..Event::new(caller, self.origin.address, self.api, outcome)
+        };
+        let metrics = self.shared.metrics.access();
+        match outcome {
+            Outcome::Refused => {
+                metrics.refused(self.api);
+                audit.count(event);
+                let what = asked.map_or_else(
+                    || format!("use {}", self.api),
+                    |(operation, resource)| format!("{operation:?} {}", named(resource)),
+                );
+                return Err(self.refusal(&what, ground));
+            }
+            Outcome::WouldRefuse => metrics.would_refuse(&caller.principal, self.api),
+            Outcome::Allowed => {}
+        }
+        if changes {
+            return audit.change(&event);
+        }
+        audit.count(event);
+        Ok(())
+    }
+
+    fn refusal(&self, what: &str, ground: Ground<'_>) -> Refusal {
+        let principal = match ground {
+            Ground::NotLoggedIn => &Principal::Anonymous,
+            _ => &self.origin.caller.principal,
+        };
+        Refusal {
+            code: ErrorCode::NotAuthorized,
+            message: format!("{principal} may not {what}: {}", ground.advice()),
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! What the table of rules does not show: lists, waiting, forwarding, the mode `permissive`, and the audit log.
+
+use highwater_config::Switch;
+use highwater_protocol::messages::AclOperation::{All, Alter, Create, Describe, Read, Write};
+use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic, TransactionalId};
+use serde_json::json;
+
+use super::native::joining;
+use super::*;
+use crate::EmbeddedCluster;
+use crate::metrics::Scrape;
+
+#[tokio::test]
+async fn lists_have_only_what_the_caller_may_see() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let shared = world.shared();
+    let own = Names {
+        topic: "own-topic",
+        group: "own-group",
+        transaction: "own-transaction",
+    };
+    let own_id = world.insist(&new_topics(&[own.topic])).await.topics[0].topic_id;
+    world.insist(&initialize(own)).await;
+    world.insist(&world.commit(own, false)).await;
+    world.insist(&joining(own, Some(".*"))).await;
+    let rules = [Topic, Group, TransactionalId]
+        .map(|kind| Acl::allow("Group:team", Describe, kind, "own-").prefixed());
+    world.add(rules.into()).await;
+
+    let all_groups = m::ListGroupsRequest { states: Vec::new() };
+    let all_ids = m::ListTransactionsRequest {
+        producer_id: None,
+        open_ms_min: None,
+        after: None,
+    };
+    let groups = vec![m::OffsetFetchGroup {
+        group_id: own.group.to_owned(),
+        topics: None,
+    }];
+    let offsets = m::OffsetFetchRequest {
+        groups,
+        stable_only: false,
+    };
+    let members = m::DescribeGroupsRequest {
+        groups: vec![own.group.to_owned()],
+    };
+    let lists = async |caller: Caller| {
+        [
+            format!(
+                "{:?}",
+                ask(shared, caller.clone(), &m::MetadataRequest { topics: None }).await
+            ),
+            format!("{:?}", ask(shared, caller.clone(), &all_groups).await),
+            format!("{:?}", ask(shared, caller.clone(), &all_ids).await),
+            format!("{:?}", ask(shared, caller.clone(), &members).await),
+            format!("{:?}", ask(shared, caller, &offsets).await),
+        ]
+    };
+    let id = format!("{:?}", world.topic_id);
+    let has_others = |list: &String| list.contains("present-") || list.contains(&id);
+    eventually("an administrator sees all", async || {
+        lists(administrator()).await.iter().all(has_others)
+    })
+    .await;
+    let seen = lists(Caller {
+        groups: vec!["team".into()],
+        ..user("alice")
+    })
+    .await;
+    for list in &seen {
+        assert!(!has_others(list) && list.contains("own-"), "{list}");
+    }
+    assert!(
+        seen[3].contains(&format!("{:?}", own_id.unwrap())),
+        "{}",
+        seen[3]
+    );
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_parts_that_are_allowed_are_carried_out_and_no_rule_denies_an_administrator() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let shared = world.shared();
+    let forbidden = Acl::allow("User:*", All, Topic, "b").prefixed().denying();
+    world
+        .add(vec![
+            Acl::allow("User:alice", Create, Cluster, "*"),
+            forbidden,
+        ])
+        .await;
+    let created = ask(shared, user("alice"), &new_topics(&["b1", "a", "b2", "c"]))
+        .await
+        .unwrap();
+    let results: Vec<_> = created
+        .topics
+        .iter()
+        .map(|topic| (&*topic.name, topic.error))
+        .collect();
+    let (no, yes) = (ErrorCode::NotAuthorized, ErrorCode::None);
+    assert_eq!(results, [("b1", no), ("a", yes), ("b2", no), ("c", yes)]);
+    let message = created.topics[0].message.as_ref().unwrap();
+    assert!(
+        message.starts_with("User:alice may not Create Topic:b1: a rule denies it"),
+        "{message}"
+    );
+    assert!(shared.metadata.image().topic("b1").is_none());
+    let created = ask(shared, administrator(), &new_topics(&["b1"]))
+        .await
+        .unwrap();
+    assert_eq!(created.topics[0].error, yes);
+
+    let silent = m::ProduceRequest {
+        acks: m::Acks::None,
+        ..world.produce(Some("foreign"))
+    };
+    let answer = dispatch(
+        shared,
+        &mut peer(user("alice"), None),
+        frame(&silent),
+        Instant::now(),
+    );
+    assert!(matches!(answer, Answer::Never));
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_fetch_that_has_waited_looks_again() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let rule = |user| Acl::allow(user, Read, Topic, PRESENT.topic);
+    world
+        .add(vec![rule("User:stays"), rule("User:leaves")])
+        .await;
+    let [stays, leaves] = ["stays", "leaves"].map(|name| {
+        let request = frame(&world.fetch(1, 60_000));
+        let answer = dispatch(
+            world.shared(),
+            &mut peer(user(name), None),
+            request,
+            Instant::now(),
+        );
+        assert!(matches!(answer, Answer::Later(..)));
+        tokio::spawn(awaited(answer))
+    });
+    world
+        .insist(&m::DeleteAclsRequest {
+            filters: vec![rule("User:leaves").into()],
+        })
+        .await;
+    world.insist(&world.produce(None)).await;
+    for (response, error) in [(stays, ErrorCode::None), (leaves, ErrorCode::NotAuthorized)] {
+        let response = decoded::<m::FetchRequest>(response.await.unwrap()).unwrap();
+        let result = &response.topics[0].partitions[0];
+        assert_eq!(
+            (result.error, result.records.is_empty()),
+            (error, error != ErrorCode::None)
+        );
+    }
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_forwarded_request_has_the_rights_of_its_client() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    world
+        .add(vec![Acl::allow("Group:operators", Alter, Cluster, "*")])
+        .await;
+    let other = NodeId::new(77);
+    let from_broker = async |frame| {
+        let mut link = peer(node(other), Some(other));
+        awaited(dispatch(world.shared(), &mut link, frame, Instant::now())).await
+    };
+    let change = m::CreateAclsRequest {
+        acls: vec![Acl::allow("User:mallory", All, Cluster, "*")],
+    };
+    let forward = async |principal: &str, groups: &[&str], is_local_administrator, request| {
+        let wrapped = m::ForwardRequest {
+            principal: principal.to_owned(),
+            groups: groups.iter().map(|group| (*group).to_owned()).collect(),
+            is_local_administrator,
+            address: None,
+            request,
+        };
+        let response = decoded::<m::ForwardRequest>(from_broker(frame(&wrapped)).await);
+        let response =
+            response.and_then(|response| decoded::<m::CreateAclsRequest>(response.response));
+        response.err().map(|(code, _)| code)
+    };
+    let refused = Some(ErrorCode::NotAuthorized);
+    // A broker in the mode `off` forwards a stranger's request as it is.
+    let bare = decoded::<m::CreateAclsRequest>(from_broker(frame(&change)).await);
+    assert_eq!(bare.err().map(|(code, _)| code), refused);
+    assert_eq!(
+        forward("User:mallory", &["guests"], false, frame(&change)).await,
+        refused
+    );
+    assert_eq!(world.shared().metadata.image().security().acls().count(), 1);
+    let logs = frame(&m::ReplicaLogsRequest { topics: Vec::new() });
+    assert_eq!(
+        forward("Node:1", &[], false, logs).await,
+        Some(ErrorCode::InvalidRequest)
+    );
+    assert_eq!(
+        forward("User:alice", &["operators"], false, frame(&change)).await,
+        None
+    );
+    assert_eq!(
+        forward("User:anybody", &[], true, frame(&change)).await,
+        None
+    );
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_controller_learns_whose_request_it_is() {
+    let (_certificates, pki) = authority();
+    let cluster = EmbeddedCluster::start_with(2, |_, config| {
+        // Seeds name the listener for brokers.
+        config.tls.broker_listen = Some(std::mem::replace(
+            &mut config.listen,
+            "127.0.0.1:0".to_owned(),
+        ));
+        secure(config, SecurityMode::On, &pki);
+    });
+    let cluster = cluster.await.unwrap();
+    let shared = |index| cluster.broker(index).running().shared();
+    let controller = usize::from(shared(0).quorum.leader() != Some(shared(0).node_id));
+    let rule = Acl::allow("Group:team", Create, Topic, "orders");
+    let acls = vec![rule.clone()];
+    ask(
+        shared(1 - controller),
+        administrator(),
+        &m::CreateAclsRequest { acls },
+    )
+    .await
+    .unwrap();
+    let alice = Caller {
+        groups: vec!["team".into()],
+        ..user("alice")
+    };
+    let created = ask(shared(1 - controller), alice, &new_topics(&["orders"])).await;
+    assert_eq!(created.unwrap().topics[0].error, ErrorCode::None);
+    let acls = vec![Acl::allow("nobody", Read, Topic, "orders")];
+    let invalid = ask(
+        shared(1 - controller),
+        administrator(),
+        &m::CreateAclsRequest { acls },
+    )
+    .await;
+    assert_eq!(invalid.unwrap_err().0, ErrorCode::InvalidRequest);
+
+    let line = || {
+        audit_of(cluster.broker(controller))
+            .into_iter()
+            .find(|line| line["api"] == "CreateTopics")
+    };
+    eventually("the controller records the change", async || {
+        line().is_some()
+    })
+    .await;
+    let line = line().unwrap();
+    let said = json!([line["principal"], line["address"], line["reason"]]);
+    assert_eq!(said, json!(["User:alice", "10.0.0.9", rule.to_string()]));
+    cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn permissive_refuses_nothing_and_counts_who_would_be_refused() {
+    let world = World::start(SecurityMode::Permissive, |_| {}).await;
+    world
+        .add(vec![Acl::allow("User:alice", Write, Topic, "*")])
+        .await;
+    for caller in [user("alice"), user("b\"ob"), Caller::default()] {
+        let produced = ask(world.shared(), caller.clone(), &world.produce(None)).await;
+        assert_eq!(
+            produced.unwrap().topics[0].partitions[0].error,
+            ErrorCode::None
+        );
+        let listed = ask(world.shared(), caller, &m::MetadataRequest { topics: None }).await;
+        assert_eq!(listed.unwrap().topics.len(), 1);
+    }
+    let metrics = world.shared().metrics.render(Scrape::default());
+    let counted = metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("highwater_authorization_would_refuse_total"));
+    let mut counted: Vec<_> = counted.filter(|line| line.contains("Produce")).collect();
+    counted.sort_unstable();
+    let expected = [
+        r#"{principal="User:ANONYMOUS",api="Produce"} 1"#,
+        r#"{principal="User:b_ob",api="Produce"} 1"#,
+    ];
+    assert_eq!(counted, expected);
+    let is_logged = |line: &serde_json::Value| {
+        line["principal"] == "User:b\"ob" && line["outcome"] == "would_refuse"
+    };
+    eventually("the audit log says who", async || {
+        world.audit().iter().any(is_logged)
+    })
+    .await;
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn refusals_and_changes_are_recorded_and_rules_survive_a_restart() {
+    let mut world = World::start(SecurityMode::On, |_| {}).await;
+    world
+        .add(vec![Acl::allow("User:alice", Write, Topic, "*")])
+        .await;
+    for name in ["alice", "bob", "bob", "bob"] {
+        ask(world.shared(), user(name), &world.produce(None))
+            .await
+            .unwrap();
+    }
+    world.broker.restart().await.unwrap();
+    assert_eq!(world.shared().metadata.image().security().acls().count(), 1);
+    let of = |api: &'static str| {
+        world
+            .audit()
+            .into_iter()
+            .filter(move |line| line["api"] == api)
+    };
+    let count = || {
+        of("Produce")
+            .map(|line| line["count"].as_u64().unwrap())
+            .sum::<u64>()
+    };
+    eventually("all refusals are written at the end", async || count() == 3).await;
+    for line in of("Produce") {
+        let said = json!([
+            line["principal"],
+            line["outcome"],
+            line["operation"],
+            line["resource"],
+            line["reason"]
+        ]);
+        assert_eq!(
+            said,
+            json!([
+                "User:bob",
+                "refused",
+                "Write",
+                "Topic:present-topic",
+                "no rule"
+            ])
+        );
+    }
+    let change = of("CreateAcls").next().unwrap();
+    assert_eq!(
+        json!([change["principal"], change["outcome"]]),
+        json!(["admin.token", "allowed"])
+    );
+    assert!(change["detail"].as_str().unwrap().contains("User:alice"));
+    assert!(!json!(world.audit()).to_string().contains("secret"));
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn changes_wait_for_an_audit_log_that_is_required() {
+    let world = World::start(SecurityMode::On, |config| {
+        config.audit.is_required = Switch::On;
+    })
+    .await;
+    let path = world.broker.data_dir().join("audit.log");
+    eventually("the file is out of use", async || {
+        std::fs::remove_file(&path).is_ok() && std::fs::create_dir(&path).is_ok()
+    })
+    .await;
+    let (mut made, started) = (Vec::new(), Instant::now());
+    loop {
+        let name = format!("user-{}", made.len());
+        let acls = vec![Acl::allow(&format!("User:{name}"), Read, Topic, "a")];
+        match ask(
+            world.shared(),
+            administrator(),
+            &m::CreateAclsRequest { acls },
+        )
+        .await
+        {
+            Ok(_) => made.push(name),
+            Err((code, _)) => break assert_eq!(code, ErrorCode::Busy),
+        }
+        assert!(
+            made.len() < 200 && started.elapsed() < PATIENCE,
+            "changes go on"
+        );
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert_eq!(
+        world.shared().metadata.image().security().acls().count(),
+        made.len()
+    );
+    world.insist(&world.produce(None)).await;
+
+    std::fs::remove_dir(&path).unwrap();
+    world
+        .add(vec![Acl::allow("User:last", Read, Topic, "a")])
+        .await;
+    made.push("last".to_owned());
+    eventually("no change is missing", async || {
+        let written = json!(world.audit()).to_string();
+        made.iter().all(|name| written.contains(name))
+    })
+    .await;
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn users_change_only_their_own_passwords_and_logins_are_recorded() {
+    use highwater_protocol::masked::Masked;
+
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let change = |name: &str, administrator| m::AlterUserRequest {
+        name: name.to_owned(),
+        presence: m::UserPresence::Any,
+        administrator,
+        set: vec![m::PasswordKeys {
+            hash: m::ScramHash::Sha256,
+            salt: Masked::new(*b"secret salt"),
+            iterations: 4096,
+            stored_key: Masked::new([1; 32]),
+            server_key: Masked::new([2; 32]),
+        }],
+        remove: Vec::new(),
+    };
+    world.insist(&change("root", Some(true))).await;
+    world.insist(&change("alice", None)).await;
+    world
+        .add(vec![Acl::allow("User:*", All, Cluster, "*").denying()])
+        .await;
+    for (caller, request, is_allowed) in [
+        ("alice", change("alice", None), true),
+        ("alice", change("alice", Some(true)), false),
+        ("alice", change("root", None), false),
+        ("with-certificate", change("with-certificate", None), false),
+        ("root", change("bob", None), true),
+    ] {
+        let refusal = ask(world.shared(), user(caller), &request).await.err();
+        assert_eq!(
+            refusal.map(|(code, _)| code),
+            (!is_allowed).then_some(ErrorCode::NotAuthorized),
+            "{caller} {request:?}"
+        );
+    }
+
+    let login = m::AuthenticateRequest {
+        mechanism: "SCRAM-SHA-256".to_owned(),
+        bytes: Masked::new(*b"nonsense"),
+    };
+    ask(world.shared(), Caller::default(), &login)
+        .await
+        .unwrap_err();
+    let is_failure =
+        |line: &serde_json::Value| line["api"] == "Authenticate" && line["outcome"] == "refused";
+    eventually("the login is recorded", async || {
+        world.audit().iter().any(is_failure)
+    })
+    .await;
+    let written = json!(world.audit()).to_string();
+    assert!(
+        written.contains("own password") && !written.contains("salt") && !written.contains("_key"),
+        "{written}"
+    );
+    world.broker.shutdown().await.unwrap();
+}

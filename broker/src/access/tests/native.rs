@@ -1,0 +1,411 @@
+//! The rules of Highwater's own protocol.
+
+use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::frame::decode_request_header;
+use highwater_protocol::ids::{BrokerEpoch, GroupEpoch, LeaderEpoch, TopicName};
+use highwater_protocol::messages::AclOperation::{
+    Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
+};
+use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic, TransactionalId};
+use highwater_protocol::transaction_record::TransactionResult;
+
+use super::*;
+
+const OTHER: NodeId = NodeId::new(77);
+
+#[tokio::test]
+async fn every_api_needs_exactly_its_rule() {
+    check_every_api::<Native>().await;
+}
+
+struct Native;
+
+macro_rules! for_types {
+    ($( $name:ident $request:ident $answered_by:ident; )*) => {
+        fn shown(api: ApiKey, response: Bytes) -> String {
+            match api { $( ApiKey::$name => format!("{:?}", decoded::<m::$request>(response)), )* }
+        }
+
+        /// The request of the API's test vector, and the broker that it names as its sender.
+        fn example(api: ApiKey) -> (Bytes, Option<NodeId>) {
+            match api { $( ApiKey::$name => {
+                let request = vector::<m::$request>();
+                (frame(&request), request.sender())
+            } )* }
+        }
+    };
+}
+highwater_protocol::for_each_api!(for_types);
+
+fn vector<R: Request>() -> R {
+    let words = R::API
+        .name()
+        .chars()
+        .flat_map(|c| c.is_uppercase().then_some('_').into_iter().chain([c]));
+    let name = words.skip(1).collect::<String>().to_lowercase();
+    let path = format!(
+        "{}/../protocol/vectors/{name}_request_v1.hex",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    let text = std::fs::read_to_string(path).unwrap();
+    let digits = text
+        .lines()
+        .flat_map(|line| line.split('#').next().unwrap().chars());
+    let digits: Vec<_> = digits.filter_map(|digit| digit.to_digit(16)).collect();
+    let bytes = digits.chunks(2).map(|pair| (pair[0] << 4 | pair[1]) as u8);
+    let mut input = Decoder::new(bytes.skip(4).collect());
+    let version = decode_request_header(&mut input).unwrap().version;
+    decode_body(input, version).unwrap()
+}
+
+fn needs<R: Request>(needs: &[Need], request: &R) -> (Rule, Bytes) {
+    (Rule::Needs(needs.to_vec()), frame(request))
+}
+
+impl Protocol for Native {
+    type Api = ApiKey;
+    const APIS: &[ApiKey] = ApiKey::ALL;
+    const TABLE: &str = "### The rules of Highwater's protocol";
+
+    fn dispatch(world: &World, mut peer: Peer, frame: Bytes) -> Answer {
+        dispatch(world.shared(), &mut peer, frame, Instant::now())
+    }
+
+    fn shown(api: ApiKey, response: Bytes) -> String {
+        shown(api, response)
+    }
+
+    fn refuses(shown: &str, _: Option<ResourceKind>) -> bool {
+        shown.contains("NotAuthorized") || shown.contains("AuthenticationRequired")
+    }
+
+    fn cases(api: ApiKey, world: &World, names: Names) -> Vec<(Rule, Bytes)> {
+        let (example, sender) = example(api);
+        let (topic_id, partition) = (world.topic_id, PartitionId::ZERO);
+        let (name, group_id, transactional_id) = (
+            names.topic.to_owned(),
+            names.group.to_owned(),
+            names.transaction.to_owned(),
+        );
+        let identity = world.producer.clone();
+        let partitions = vec![m::PartitionsOfTopic {
+            topic_id,
+            partitions: vec![partition],
+        }];
+        let of_cluster = |operation| Rule::Needs(vec![(operation, Cluster)]);
+        vec![match api {
+            ApiKey::Hello | ApiKey::Authenticate => (Rule::Everybody, example),
+            ApiKey::InitProducerId | ApiKey::ListGroups | ApiKey::ListTransactions => {
+                (Rule::LoggedIn, example)
+            }
+            ApiKey::Metadata => {
+                let all = (Rule::LoggedIn, frame(&m::MetadataRequest { topics: None }));
+                return vec![
+                    all,
+                    needs(
+                        &[(Describe, Topic)],
+                        &m::MetadataRequest {
+                            topics: Some(vec![name]),
+                        },
+                    ),
+                ];
+            }
+            ApiKey::Produce => {
+                let in_transaction = world.produce(Some(names.transaction));
+                return vec![
+                    needs(&[(Write, Topic)], &world.produce(None)),
+                    needs(&[(Write, Topic), (Write, TransactionalId)], &in_transaction),
+                ];
+            }
+            ApiKey::Fetch => {
+                let replica = Some(m::FetchReplica {
+                    node_id: OTHER,
+                    broker_epoch: BrokerEpoch::new(1),
+                    session: None,
+                });
+                let of_follower = m::FetchRequest {
+                    replica,
+                    ..world.fetch(0, 0)
+                };
+                return vec![
+                    needs(&[(Read, Topic)], &world.fetch(0, 0)),
+                    (Rule::Node(OTHER), frame(&of_follower)),
+                ];
+            }
+            ApiKey::ListOffsets => {
+                let partitions = vec![m::ListOffsetsPartition {
+                    partition,
+                    leader_epoch: None,
+                    spec: m::OffsetSpec::Latest,
+                }];
+                needs(
+                    &[(Describe, Topic)],
+                    &m::ListOffsetsRequest {
+                        topics: vec![m::ListOffsetsTopic {
+                            topic_id,
+                            partitions,
+                        }],
+                    },
+                )
+            }
+            ApiKey::EndOfEpoch => {
+                let partitions = vec![m::EndOfEpochPartition {
+                    partition,
+                    leader_epoch: None,
+                    epoch: LeaderEpoch::ZERO,
+                }];
+                needs(
+                    &[(Describe, Topic)],
+                    &m::EndOfEpochRequest {
+                        topics: vec![m::EndOfEpochTopic {
+                            topic_id,
+                            partitions,
+                        }],
+                    },
+                )
+            }
+            ApiKey::DeleteRecords => {
+                let partitions = vec![m::DeleteRecordsPartition {
+                    partition,
+                    before: None,
+                }];
+                needs(
+                    &[(Delete, Topic)],
+                    &m::DeleteRecordsRequest {
+                        topics: vec![m::DeleteRecordsTopic {
+                            topic_id,
+                            partitions,
+                        }],
+                    },
+                )
+            }
+            ApiKey::OpenTransactions => needs(
+                &[(Read, Topic)],
+                &m::OpenTransactionsRequest { topics: partitions },
+            ),
+            ApiKey::CreateTopics => {
+                return vec![
+                    needs(&[(Create, Topic)], &new_topics(&[&name])),
+                    needs(&[(Create, Cluster)], &new_topics(&["new"])),
+                ];
+            }
+            ApiKey::DeleteTopics => needs(
+                &[(Delete, Topic)],
+                &m::DeleteTopicsRequest {
+                    topics: vec![name],
+                    ids: Vec::new(),
+                },
+            ),
+            ApiKey::CreatePartitions => {
+                let topics = vec![m::MorePartitions {
+                    name,
+                    total: 2,
+                    assigned: Vec::new(),
+                }];
+                needs(
+                    &[(Alter, Topic)],
+                    &m::CreatePartitionsRequest {
+                        topics,
+                        validate_only: false,
+                    },
+                )
+            }
+            ApiKey::DescribeConfigs => needs(
+                &[(DescribeConfigs, Topic)],
+                &m::DescribeConfigsRequest {
+                    topics: vec![name],
+                    keys: None,
+                },
+            ),
+            ApiKey::AlterConfigs => {
+                let changes = vec![m::ConfigChange {
+                    key: "retention.ms".to_owned(),
+                    value: Some("9d".to_owned()),
+                }];
+                let topics = vec![m::TopicConfigChanges { name, changes }];
+                needs(
+                    &[(AlterConfigs, Topic)],
+                    &m::AlterConfigsRequest {
+                        topics,
+                        validate_only: false,
+                    },
+                )
+            }
+
+            ApiKey::FindCoordinator => {
+                let find = |kind, id| m::FindCoordinatorRequest {
+                    kind,
+                    ids: vec![id],
+                };
+                return vec![
+                    needs(
+                        &[(Describe, Group)],
+                        &find(m::CoordinatorKind::Group, group_id),
+                    ),
+                    needs(
+                        &[(Describe, TransactionalId)],
+                        &find(m::CoordinatorKind::Transaction, transactional_id),
+                    ),
+                ];
+            }
+            ApiKey::GroupHeartbeat => {
+                needs(&[(Read, Group), (Describe, Topic)], &joining(names, None))
+            }
+            ApiKey::OffsetCommit => {
+                return vec![
+                    needs(&[(Read, Group), (Read, Topic)], &world.commit(names, false)),
+                    needs(
+                        &[(Read, Group), (Read, Topic), (Write, TransactionalId)],
+                        &world.commit(names, true),
+                    ),
+                ];
+            }
+            ApiKey::OffsetFetch => {
+                let groups = vec![m::OffsetFetchGroup {
+                    group_id,
+                    topics: Some(partitions),
+                }];
+                needs(
+                    &[(Describe, Group), (Describe, Topic)],
+                    &m::OffsetFetchRequest {
+                        groups,
+                        stable_only: false,
+                    },
+                )
+            }
+            ApiKey::DescribeGroups => needs(
+                &[(Describe, Group)],
+                &m::DescribeGroupsRequest {
+                    groups: vec![group_id],
+                },
+            ),
+            ApiKey::DeleteGroups => needs(
+                &[(Delete, Group)],
+                &m::DeleteGroupsRequest {
+                    groups: vec![group_id],
+                },
+            ),
+            ApiKey::OffsetDelete => needs(
+                &[(Delete, Group), (Read, Topic)],
+                &m::OffsetDeleteRequest {
+                    group_id,
+                    topics: partitions,
+                },
+            ),
+
+            ApiKey::InitTransactions => needs(&[(Write, TransactionalId)], &initialize(names)),
+            ApiKey::EndTransaction => {
+                let result = TransactionResult::Abort;
+                needs(
+                    &[(Write, TransactionalId)],
+                    &m::EndTransactionRequest {
+                        transactional_id,
+                        identity,
+                        result,
+                    },
+                )
+            }
+            ApiKey::AbortTransaction => needs(
+                &[(Write, TransactionalId)],
+                &m::AbortTransactionRequest {
+                    transactional_id,
+                    identity,
+                },
+            ),
+            ApiKey::DescribeTransactions => {
+                let transactional_ids = vec![transactional_id];
+                needs(
+                    &[(Describe, TransactionalId)],
+                    &m::DescribeTransactionsRequest { transactional_ids },
+                )
+            }
+
+            ApiKey::DescribeCluster
+            | ApiKey::DescribeQuorum
+            | ApiKey::DescribeUsers
+            | ApiKey::DescribeTokens
+            | ApiKey::DescribeAcls => (of_cluster(Describe), example),
+            ApiKey::Balance => {
+                use m::BalanceAction::{Cancel, Plan, Run, Status};
+                let actions = [
+                    (Describe, Plan),
+                    (Describe, Status),
+                    (Alter, Run),
+                    (Alter, Cancel),
+                ];
+                return actions
+                    .map(|(operation, action)| {
+                        needs(&[(operation, Cluster)], &m::BalanceRequest { action })
+                    })
+                    .into();
+            }
+            ApiKey::DrainNode => needs(
+                &[(Alter, Cluster)],
+                &m::DrainNodeRequest {
+                    node_id: world.shared().node_id,
+                    drain: true,
+                },
+            ),
+            ApiKey::AlterVoters => needs(
+                &[(Alter, Cluster)],
+                &m::AlterVotersRequest {
+                    add: Vec::new(),
+                    remove: Vec::new(),
+                },
+            ),
+            ApiKey::AbortHangingTransaction
+            | ApiKey::RemoveNode
+            | ApiKey::MoveReplicas
+            | ApiKey::ElectLeaders
+            | ApiKey::RaiseMetadataVersion
+            | ApiKey::AlterUser
+            | ApiKey::DeleteUser
+            | ApiKey::CreateToken
+            | ApiKey::RevokeToken
+            | ApiKey::ReloadCertificates
+            | ApiKey::CreateAcls
+            | ApiKey::DeleteAcls => (of_cluster(Alter), example),
+
+            ApiKey::Discover
+            | ApiKey::JoinCluster
+            | ApiKey::RegisterBroker
+            | ApiKey::BrokerHeartbeat
+            | ApiKey::AlterPartition
+            | ApiKey::AllocateProducerIds
+            | ApiKey::RaftAppend
+            | ApiKey::RaftVote
+            | ApiKey::RaftSnapshot
+            | ApiKey::RaftProbe
+            | ApiKey::ReplicaLogs
+            | ApiKey::WriteMarkers
+            | ApiKey::VerifyTransaction
+            | ApiKey::CreateInternalTopic
+            | ApiKey::Forward => (Rule::Node(sender.unwrap_or(OTHER)), example),
+        }]
+    }
+}
+
+/// The first heartbeat of a member that reads the topic, or all with a pattern.
+pub(super) fn joining(names: Names, pattern: Option<&str>) -> m::GroupHeartbeatRequest {
+    let topics = pattern
+        .is_none()
+        .then(|| TopicName::new(names.topic).unwrap());
+    m::GroupHeartbeatRequest {
+        group_id: names.group.to_owned(),
+        member_id: "member".to_owned(),
+        number: 1,
+        intent: m::GroupIntent::Join,
+        member_epoch: GroupEpoch::ZERO,
+        instance_id: None,
+        rack: None,
+        session_timeout_ms: 45_000,
+        rebalance_timeout_ms: 45_000,
+        subscription: Some(m::GroupSubscription {
+            topics: topics.into_iter().collect(),
+            pattern: pattern.map(str::to_owned),
+            assignor: None,
+        }),
+        owned: Some(Vec::new()),
+        wait_ms_max: 0,
+    }
+}

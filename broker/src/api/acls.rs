@@ -1,0 +1,31 @@
+//! DescribeAcls.
+
+use std::sync::Arc;
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use highwater_replica::refusal::Refusal;
+
+use super::{Answer, Call, Handle};
+
+impl Handle for DescribeAclsRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let (image, turn) = (
+            call.shared.metadata.image(),
+            Arc::clone(&call.peer.disk_turn),
+        );
+        call.later(async move {
+            // 100,000 rules would hold up a network thread. One list at a time for each connection.
+            let _turn = turn.lock().await;
+            let listed = tokio::task::spawn_blocking(move || {
+                let acls = image.security().acls().iter();
+                acls.filter(|acl| self.filter.selects(acl)).collect()
+            });
+            let acls = listed.await.map_err(|error| Refusal {
+                code: ErrorCode::Internal,
+                message: format!("the rules could not be listed: {error}"),
+            })?;
+            Ok(DescribeAclsResponse { acls })
+        })
+    }
+}

@@ -1,0 +1,68 @@
+//! Forward: a client's request that another broker passes on to the controller. It is checked again here, with the rights
+//! of the client and never with those of the broker.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use highwater_protocol::api_key::{AnsweredBy, ApiKey, AskedBy};
+use highwater_protocol::codec::Decoder;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::frame::decode_request_header;
+use highwater_protocol::messages::{ForwardRequest, ForwardResponse};
+use highwater_replica::refusal::Refusal;
+
+use super::{Answer, Call, Handle, Peer, dispatch};
+use crate::caller::Caller;
+
+/// Whether a broker wraps the requests of this API when it forwards them.
+pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
+    matches!(
+        (api.asked_by(), api.answered_by()),
+        (AskedBy::Clients, AnsweredBy::Controller)
+    )
+}
+
+fn invalid(message: impl Into<String>) -> Refusal {
+    Refusal {
+        code: ErrorCode::InvalidRequest,
+        message: message.into(),
+    }
+}
+
+impl Handle for ForwardRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let header = decode_request_header(&mut Decoder::new(self.request.clone()));
+        let api = header.ok().and_then(|header| ApiKey::from_code(header.api));
+        if !api.is_some_and(is_wrapped) {
+            return call.refuse(invalid(
+                "only requests of clients to the controller can be forwarded",
+            ));
+        }
+        let principal = match self.principal.parse() {
+            Ok(principal) => principal,
+            Err(error) => return call.refuse(invalid(format!("{error}"))),
+        };
+        let mut peer = Peer {
+            remote: self.address.and_then(|address| address.parse().ok()),
+            caller: Arc::new(Caller {
+                principal,
+                groups: self.groups.into_iter().map(Arc::from).collect(),
+                is_local_administrator: self.is_local_administrator,
+            }),
+            is_forwarded: true,
+            ..call.peer.for_one_request()
+        };
+        let answer = dispatch(call.shared, &mut peer, self.request, Instant::now());
+        call.later(async move {
+            let response = match answer {
+                Answer::Now(response) | Answer::Last(response) => response,
+                Answer::Later(response, _) => response.await,
+                Answer::Never => return Err(invalid("the request has no response")),
+            };
+            let frame = Bytes::from(response.into_slices().concat());
+            let response = frame.slice(size_of::<u32>().min(frame.len())..);
+            Ok(ForwardResponse { response })
+        })
+    }
+}

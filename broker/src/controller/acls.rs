@@ -1,0 +1,45 @@
+//! Requests to the controller that add and remove rules.
+
+use std::sync::Arc;
+
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::controller::acls::{create_acls, delete_acls};
+use highwater_protocol::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+};
+use highwater_replica::refusal::Refusal;
+
+use super::Controller;
+use crate::controller_client::{ControllerRequest, IsVisible};
+
+impl ControllerRequest for CreateAclsRequest {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Result<CreateAclsResponse, Refusal> {
+        let change =
+            controller.change(move |situation| Ok(create_acls(situation.image, &self.acls)?));
+        Ok(change.await?.0)
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<CreateAclsResponse>> {
+        let wanted = self.acls.clone();
+        Some(Box::new(move |_, image| {
+            wanted
+                .iter()
+                .all(|acl| image.security().acls().contains(acl))
+        }))
+    }
+}
+
+impl ControllerRequest for DeleteAclsRequest {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Result<DeleteAclsResponse, Refusal> {
+        let change =
+            controller.change(move |situation| Ok(delete_acls(situation.image, &self.filters)?));
+        Ok(change.await?.0)
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<DeleteAclsResponse>> {
+        Some(Box::new(|response, image| {
+            let mut deleted = response.filters.iter().flat_map(|filter| &filter.acls);
+            !deleted.any(|acl| image.security().acls().contains(acl))
+        }))
+    }
+}

@@ -1,0 +1,284 @@
+//! DescribeAcls, CreateAcls and DeleteAcls. Rules have no hosts here: addresses are for firewalls.
+
+use std::collections::BTreeMap;
+
+use highwater_coordination::controller::acls::check_acl;
+use highwater_kafka::error::codes::{INVALID_REQUEST, NONE};
+use highwater_kafka::messages::create_acls::{
+    AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
+};
+use highwater_kafka::messages::delete_acls::{
+    DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest,
+    DeleteAclsResponse,
+};
+use highwater_kafka::messages::describe_acls::{
+    AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
+};
+use highwater_protocol::messages::{
+    self as m, Acl, AclFilter, AclOperation, AclPattern, AclPermission, ResourceKind,
+};
+
+use super::{Call, Translate};
+use crate::api::Answer;
+
+/// Kafka's name of the cluster in rules.
+const CLUSTER_NAME: &str = "kafka-cluster";
+const ANY_HOST: &str = "*";
+
+/// In filters: every value, and every pattern that covers the name.
+const ANY: i8 = 1;
+const MATCH: i8 = 2;
+
+/// An enum with Kafka's numbers.
+trait Numbered: Copy + PartialEq + 'static {
+    /// The number of the first value, and the values in the order of their numbers.
+    const NUMBERED: (i8, &'static [Self]);
+
+    fn of(number: i8) -> Option<Self> {
+        let (first, values) = Self::NUMBERED;
+        values
+            .get(usize::try_from(number.checked_sub(first)?).ok()?)
+            .copied()
+    }
+
+    fn number(self) -> i8 {
+        let (first, values) = Self::NUMBERED;
+        let found = values
+            .iter()
+            .zip(first..)
+            .find(|(value, _)| **value == self);
+        found.map_or(0, |(_, number)| number)
+    }
+
+    /// The field of a filter; `None` if no rule can have this number.
+    fn wanted(number: i8) -> Option<Option<Self>> {
+        match number {
+            ANY => Some(None),
+            number => Self::of(number).map(Some),
+        }
+    }
+}
+
+impl Numbered for ResourceKind {
+    const NUMBERED: (i8, &'static [Self]) = (
+        2,
+        &[
+            Self::Topic,
+            Self::Group,
+            Self::Cluster,
+            Self::TransactionalId,
+        ],
+    );
+}
+
+impl Numbered for AclPattern {
+    const NUMBERED: (i8, &'static [Self]) = (3, &[Self::Literal, Self::Prefixed]);
+}
+
+impl Numbered for AclPermission {
+    const NUMBERED: (i8, &'static [Self]) = (2, &[Self::Deny, Self::Allow]);
+}
+
+impl Numbered for AclOperation {
+    const NUMBERED: (i8, &'static [Self]) = (2, &Self::ALL);
+}
+
+fn inbound_name(resource: Option<ResourceKind>, name: String) -> String {
+    match resource {
+        Some(ResourceKind::Cluster) if name == CLUSTER_NAME => Acl::ANY.to_owned(),
+        _ => name,
+    }
+}
+
+fn outbound_name(resource: ResourceKind, name: String) -> String {
+    match resource {
+        ResourceKind::Cluster => CLUSTER_NAME.to_owned(),
+        _ => name,
+    }
+}
+
+fn rule(wanted: AclCreation) -> Result<Acl, String> {
+    if wanted.host != ANY_HOST {
+        return Err("rules cannot name hosts: use the host *, and a firewall".to_owned());
+    }
+    let unknown = |what: &str, number: i8| format!("rules cannot have the {what} {number}");
+    let resource = ResourceKind::of(wanted.resource_type)
+        .ok_or_else(|| unknown("resource type", wanted.resource_type))?;
+    let acl = Acl {
+        principal: wanted.principal,
+        permission: AclPermission::of(wanted.permission_type)
+            .ok_or_else(|| unknown("permission type", wanted.permission_type))?,
+        operation: AclOperation::of(wanted.operation)
+            .ok_or_else(|| unknown("operation", wanted.operation))?,
+        resource,
+        pattern: AclPattern::of(wanted.resource_pattern_type)
+            .ok_or_else(|| unknown("pattern type", wanted.resource_pattern_type))?,
+        name: inbound_name(Some(resource), wanted.resource_name),
+    };
+    check_acl(&acl).map_err(|error| error.to_string())?;
+    Ok(acl)
+}
+
+/// A filter for hosts, or for kinds that do not exist here, selects nothing.
+fn filter(wanted: DeleteAclsFilter) -> AclFilter {
+    let covering = wanted.pattern_type_filter == MATCH;
+    let known = || {
+        let resource = ResourceKind::wanted(wanted.resource_type_filter)?;
+        wanted
+            .host_filter
+            .is_none_or(|host| host == ANY_HOST)
+            .then_some(AclFilter {
+                principal: wanted.principal_filter,
+                permission: AclPermission::wanted(wanted.permission_type)?,
+                operation: AclOperation::wanted(wanted.operation)?,
+                resource,
+                pattern: AclPattern::wanted(if covering {
+                    ANY
+                } else {
+                    wanted.pattern_type_filter
+                })?,
+                name: wanted
+                    .resource_name_filter
+                    .map(|name| inbound_name(resource, name)),
+                covering,
+            })
+    };
+    // No rule has an empty principal.
+    known().unwrap_or(AclFilter {
+        principal: Some(String::new()),
+        ..AclFilter::ALL
+    })
+}
+
+impl Translate for DescribeAclsRequest {
+    fn answer(self, call: Call<'_>) -> Answer {
+        let to = call.to;
+        let filter = filter(DeleteAclsFilter {
+            resource_type_filter: self.resource_type_filter,
+            resource_name_filter: self.resource_name_filter,
+            pattern_type_filter: self.pattern_type_filter,
+            principal_filter: self.principal_filter,
+            host_filter: self.host_filter,
+            operation: self.operation,
+            permission_type: self.permission_type,
+        });
+        call.translated::<Self, _>(
+            m::DescribeAclsRequest { filter },
+            move |result| match result {
+                Ok(listed) => DescribeAclsResponse {
+                    resources: by_resource(listed.acls),
+                    ..DescribeAclsResponse::default()
+                },
+                Err(refusal) => DescribeAclsResponse {
+                    error_code: to.code::<Self>(refusal.code),
+                    error_message: Some(refusal.message),
+                    ..DescribeAclsResponse::default()
+                },
+            },
+        )
+    }
+}
+
+fn by_resource(acls: Vec<Acl>) -> Vec<DescribeAclsResource> {
+    let mut resources = BTreeMap::<_, Vec<_>>::new();
+    for acl in acls {
+        let resource = (
+            acl.resource.number(),
+            outbound_name(acl.resource, acl.name),
+            acl.pattern.number(),
+        );
+        resources.entry(resource).or_default().push(AclDescription {
+            principal: acl.principal,
+            host: ANY_HOST.to_owned(),
+            operation: acl.operation.number(),
+            permission_type: acl.permission.number(),
+        });
+    }
+    let resources =
+        resources
+            .into_iter()
+            .map(
+                |((resource_type, resource_name, pattern_type), acls)| DescribeAclsResource {
+                    resource_type,
+                    resource_name,
+                    pattern_type,
+                    acls,
+                },
+            );
+    resources.collect()
+}
+
+impl Translate for CreateAclsRequest {
+    fn answer(self, call: Call<'_>) -> Answer {
+        let to = call.to;
+        let wanted: Vec<_> = self.creations.into_iter().map(rule).collect();
+        let acls = wanted.iter().flatten().cloned().collect();
+        call.translated::<Self, _>(m::CreateAclsRequest { acls }, move |result| {
+            let results = wanted.into_iter().map(|wanted| {
+                let (error_code, error_message) = match (&result, wanted) {
+                    (Err(refusal), _) => {
+                        (to.code::<Self>(refusal.code), Some(refusal.message.clone()))
+                    }
+                    (Ok(_), Err(message)) => (INVALID_REQUEST, Some(message)),
+                    (Ok(_), Ok(_)) => (NONE, None),
+                };
+                AclCreationResult {
+                    error_code,
+                    error_message,
+                }
+            });
+            CreateAclsResponse {
+                results: results.collect(),
+                ..CreateAclsResponse::default()
+            }
+        })
+    }
+}
+
+fn removed(acl: Acl) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl {
+        error_code: NONE,
+        error_message: None,
+        resource_type: acl.resource.number(),
+        resource_name: outbound_name(acl.resource, acl.name),
+        pattern_type: acl.pattern.number(),
+        principal: acl.principal,
+        host: ANY_HOST.to_owned(),
+        operation: acl.operation.number(),
+        permission_type: acl.permission.number(),
+    }
+}
+
+impl Translate for DeleteAclsRequest {
+    fn answer(self, call: Call<'_>) -> Answer {
+        let (to, count) = (call.to, self.filters.len());
+        let filters = self.filters.into_iter().map(filter).collect();
+        call.translated::<Self, _>(m::DeleteAclsRequest { filters }, move |result| {
+            let filter_results = match result {
+                Ok(deleted) => {
+                    let results =
+                        deleted
+                            .filters
+                            .into_iter()
+                            .map(|filter| DeleteAclsFilterResult {
+                                matching_acls: filter.acls.into_iter().map(removed).collect(),
+                                ..DeleteAclsFilterResult::default()
+                            });
+                    results.collect()
+                }
+                Err(refusal) => {
+                    let failed = DeleteAclsFilterResult {
+                        error_code: to.code::<Self>(refusal.code),
+                        error_message: Some(refusal.message),
+                        matching_acls: Vec::new(),
+                    };
+                    vec![failed; count]
+                }
+            };
+            DeleteAclsResponse {
+                filter_results,
+                ..DeleteAclsResponse::default()
+            }
+        })
+    }
+}

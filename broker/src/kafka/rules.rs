@@ -1,0 +1,248 @@
+//! The rule of every API of Kafka's protocol. `docs/SECURITY.md` has them as a table.
+//!
+//! A request that is translated meets the rule of Highwater's own API (`access/rules.rs`). Checked here is what goes to a
+//! coordinator directly or is answered in this module, and what Kafka's clients expect another error code for. Topics with
+//! partitions are checked by the [`Plan`](super::partitions::Plan), which cannot be made without an operation.
+
+use highwater_kafka::api::Request;
+use highwater_kafka::error::codes::{
+    CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, TOPIC_AUTHORIZATION_FAILED,
+    TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+};
+use highwater_kafka::messages as k;
+use highwater_protocol::messages::AclOperation::{self, Delete, Describe, Read, Write};
+use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic, TransactionalId};
+
+use crate::access::{CLUSTER, Resource, Rights};
+use crate::mutant::{Mutant, is_on};
+
+/// An API with its rule.
+pub(super) trait Guarded: Request {
+    /// The response, if the whole request is refused. Not called in the mode `off`.
+    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response>;
+}
+
+/// Kafka's error code, if the operation is refused.
+fn denied(rights: &Rights<'_>, operation: AclOperation, resource: Resource<'_>) -> Option<i16> {
+    rights.check(operation, resource).err()?;
+    Some(match resource.0 {
+        Cluster => CLUSTER_AUTHORIZATION_FAILED,
+        Topic => TOPIC_AUTHORIZATION_FAILED,
+        Group => GROUP_AUTHORIZATION_FAILED,
+        TransactionalId => TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+    })
+}
+
+fn as_member(rights: &Rights<'_>, group: &str) -> Option<i16> {
+    denied(rights, Read, (Group, group)).filter(|_| !is_on(Mutant::ClassicGroupsOpen))
+}
+
+fn as_producer(rights: &Rights<'_>, transactional_id: &str) -> Option<i16> {
+    denied(rights, Write, (TransactionalId, transactional_id))
+}
+
+/// APIs whose responses have an error of the whole request: `module::Request => |request, rights| code;`
+macro_rules! whole {
+    ($( $($module:ident::$name:ident),+ => |$request:pat_param, $rights:pat_param| $code:expr; )*) => {$($(
+        impl Guarded for k::$module::$name {
+            fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+                type Response = <k::$module::$name as Request>::Response;
+                let ($request, $rights) = (self, rights);
+                Some(Response { error_code: $code?, ..Response::default() })
+            }
+        }
+    )+)*};
+}
+
+whole! {
+    join_group::JoinGroupRequest, sync_group::SyncGroupRequest, heartbeat::HeartbeatRequest,
+    leave_group::LeaveGroupRequest
+        => |request, rights| as_member(rights, &request.group_id);
+    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest => |request, rights| {
+        let mut topics = request.subscribed_topic_names.iter().flatten();
+        denied(rights, Read, (Group, &request.group_id))
+            .or_else(|| topics.find_map(|name| denied(rights, Describe, (Topic, name))))
+    };
+    // The translated request is checked again, and recorded as a change then.
+    offset_delete::OffsetDeleteRequest => |request, rights| {
+        let group = (Group, request.group_id.as_str());
+        (!rights.may(Delete, group)).then(|| denied(rights, Delete, group)).flatten()
+    };
+    end_txn::EndTxnRequest => |request, rights| as_producer(rights, &request.transactional_id);
+    add_offsets_to_txn::AddOffsetsToTxnRequest => |request, rights| {
+        as_producer(rights, &request.transactional_id).or_else(|| as_member(rights, &request.group_id))
+    };
+    describe_log_dirs::DescribeLogDirsRequest, list_partition_reassignments::ListPartitionReassignmentsRequest
+        => |_, rights| denied(rights, Describe, CLUSTER);
+    // It tells no more than Metadata does, and Java's admin client needs it.
+    describe_cluster::DescribeClusterRequest
+        => |_, rights| rights.check_logged_in().err().map(|_| CLUSTER_AUTHORIZATION_FAILED);
+}
+
+/// APIs that are never refused as a whole here.
+macro_rules! in_parts {
+    ($($module:ident::$name:ident),+ $(,)?) => {$(
+        impl Guarded for k::$module::$name {
+            fn refusal(&self, _: &Rights<'_>) -> Option<Self::Response> {
+                None
+            }
+        }
+    )+};
+}
+
+in_parts! {
+    // For everybody: they come before the login.
+    sasl_handshake::SaslHandshakeRequest,
+    sasl_authenticate::SaslAuthenticateRequest,
+    api_versions::ApiVersionsRequest,
+    // Each group is checked in `groups.rs`.
+    describe_groups::DescribeGroupsRequest,
+    // The settings of the broker are checked in `configs.rs`; those of topics are translated.
+    describe_configs::DescribeConfigsRequest,
+    // Translated.
+    fetch::FetchRequest,
+    list_offsets::ListOffsetsRequest,
+    offset_for_leader_epoch::OffsetForLeaderEpochRequest,
+    delete_records::DeleteRecordsRequest,
+    describe_producers::DescribeProducersRequest,
+    create_topics::CreateTopicsRequest,
+    delete_topics::DeleteTopicsRequest,
+    create_partitions::CreatePartitionsRequest,
+    alter_configs::AlterConfigsRequest,
+    incremental_alter_configs::IncrementalAlterConfigsRequest,
+    find_coordinator::FindCoordinatorRequest,
+    offset_fetch::OffsetFetchRequest,
+    list_groups::ListGroupsRequest,
+    delete_groups::DeleteGroupsRequest,
+    consumer_group_describe::ConsumerGroupDescribeRequest,
+    init_producer_id::InitProducerIdRequest,
+    describe_transactions::DescribeTransactionsRequest,
+    list_transactions::ListTransactionsRequest,
+    elect_leaders::ElectLeadersRequest,
+    alter_partition_reassignments::AlterPartitionReassignmentsRequest,
+    describe_user_scram_credentials::DescribeUserScramCredentialsRequest,
+    alter_user_scram_credentials::AlterUserScramCredentialsRequest,
+    describe_acls::DescribeAclsRequest,
+    create_acls::CreateAclsRequest,
+    delete_acls::DeleteAclsRequest,
+}
+
+impl Guarded for k::metadata::MetadataRequest {
+    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+        rights.check_logged_in().err()?;
+        Some(k::metadata::MetadataResponse {
+            error_code: CLUSTER_AUTHORIZATION_FAILED,
+            ..k::metadata::MetadataResponse::default()
+        })
+    }
+}
+
+impl Guarded for k::produce::ProduceRequest {
+    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+        use k::produce::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
+        let error_code = as_producer(rights, self.transactional_id.as_ref()?)?;
+        let topics = self.topic_data.iter().map(|topic| {
+            let partitions = topic
+                .partition_data
+                .iter()
+                .map(|asked| PartitionProduceResponse {
+                    index: asked.index,
+                    error_code,
+                    base_offset: -1,
+                    ..PartitionProduceResponse::default()
+                });
+            TopicProduceResponse {
+                name: topic.name.clone(),
+                topic_id: topic.topic_id,
+                partition_responses: partitions.collect(),
+            }
+        });
+        Some(ProduceResponse {
+            responses: topics.collect(),
+            ..ProduceResponse::default()
+        })
+    }
+}
+
+impl Guarded for k::offset_commit::OffsetCommitRequest {
+    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+        use k::offset_commit::{
+            OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+        };
+        let error_code = as_member(rights, &self.group_id)?;
+        let topics = self.topics.iter().map(|topic| {
+            let partitions = topic
+                .partitions
+                .iter()
+                .map(|asked| OffsetCommitResponsePartition {
+                    partition_index: asked.partition_index,
+                    error_code,
+                });
+            OffsetCommitResponseTopic {
+                name: topic.name.clone(),
+                topic_id: topic.topic_id,
+                partitions: partitions.collect(),
+            }
+        });
+        Some(OffsetCommitResponse {
+            topics: topics.collect(),
+            ..OffsetCommitResponse::default()
+        })
+    }
+}
+
+impl Guarded for k::txn_offset_commit::TxnOffsetCommitRequest {
+    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+        use k::txn_offset_commit::{
+            TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+        };
+        let error_code = as_producer(rights, &self.transactional_id)
+            .or_else(|| as_member(rights, &self.group_id))?;
+        let topics = self.topics.iter().map(|topic| {
+            let partitions =
+                topic
+                    .partitions
+                    .iter()
+                    .map(|asked| TxnOffsetCommitResponsePartition {
+                        partition_index: asked.partition_index,
+                        error_code,
+                    });
+            TxnOffsetCommitResponseTopic {
+                name: topic.name.clone(),
+                partitions: partitions.collect(),
+            }
+        });
+        Some(TxnOffsetCommitResponse {
+            topics: topics.collect(),
+            ..TxnOffsetCommitResponse::default()
+        })
+    }
+}
+
+impl Guarded for k::add_partitions_to_txn::AddPartitionsToTxnRequest {
+    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
+        use k::add_partitions_to_txn::{
+            AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse,
+            AddPartitionsToTxnTopicResult,
+        };
+        let partition_error_code = as_producer(rights, &self.transactional_id)?;
+        let topics = self.topics.iter().map(|topic| {
+            let partitions =
+                topic
+                    .partitions
+                    .iter()
+                    .map(|index| AddPartitionsToTxnPartitionResult {
+                        partition_index: *index,
+                        partition_error_code,
+                    });
+            AddPartitionsToTxnTopicResult {
+                name: topic.name.clone(),
+                results_by_partition: partitions.collect(),
+            }
+        });
+        Some(AddPartitionsToTxnResponse {
+            results_by_topic: topics.collect(),
+            ..AddPartitionsToTxnResponse::default()
+        })
+    }
+}

@@ -1,0 +1,57 @@
+//! The rules of who may do what.
+
+use highwater_protocol::messages::{self as m, Acl, AclFilter};
+
+use super::Admin;
+use crate::error::AdminError;
+
+impl Admin {
+    /// Adds rules, all or none, and returns how many of them are new. They are stored in every security mode, and enforced
+    /// in the mode `on`.
+    ///
+    /// # Errors
+    /// [`AdminError`]: a rule is not valid, or the caller may not alter the cluster. See its `may_have_committed` if there
+    /// was no response.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the change may be made nevertheless.
+    pub async fn create_acls(
+        &self,
+        acls: impl IntoIterator<Item = Acl>,
+    ) -> Result<u32, AdminError> {
+        let request = m::CreateAclsRequest {
+            acls: acls.into_iter().collect(),
+        };
+        Ok(self.core.ask_any(&request).await?.created)
+    }
+
+    /// Removes the rules that any of the filters selects, and returns them.
+    ///
+    /// # Errors
+    /// [`AdminError`]; see its `may_have_committed` if there was no response.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the change may be made nevertheless.
+    pub async fn delete_acls(
+        &self,
+        filters: impl IntoIterator<Item = AclFilter>,
+    ) -> Result<Vec<Acl>, AdminError> {
+        let request = m::DeleteAclsRequest {
+            filters: filters.into_iter().collect(),
+        };
+        let deleted = self.core.ask_any(&request).await?.filters;
+        Ok(deleted.into_iter().flat_map(|filter| filter.acls).collect())
+    }
+
+    /// The rules that the filter selects, by principal.
+    ///
+    /// # Errors
+    /// [`AdminError`] if no broker responds, or the caller may not describe the cluster.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the response.
+    pub async fn describe_acls(&self, filter: AclFilter) -> Result<Vec<Acl>, AdminError> {
+        let request = m::DescribeAclsRequest { filter };
+        Ok(self.core.ask_any(&request).await?.acls)
+    }
+}
