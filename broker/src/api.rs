@@ -39,6 +39,7 @@ pub(crate) mod nodes;
 mod open_transactions;
 mod produce;
 mod producer_turns;
+pub(crate) mod quotas;
 mod raft;
 mod reload_certificates;
 mod replica_logs;
@@ -84,6 +85,7 @@ use crate::access::{Guarded, Origin, Rights};
 use crate::caller::Caller;
 use crate::kafka;
 use crate::login::Login;
+use crate::quotas::Payers;
 use crate::shared::Shared;
 
 /// How a request is answered.
@@ -124,6 +126,8 @@ pub(crate) struct Peer {
     pub(crate) is_encrypted: bool,
     /// The request is one that another broker forwards for `caller`.
     pub(crate) is_forwarded: bool,
+    /// The accounts of its quotas.
+    pub(crate) payers: Payers,
     /// Set by Hello.
     pub(crate) client: Option<Client>,
     /// Its login, which sets `caller` when it is complete.
@@ -164,6 +168,7 @@ impl Peer {
             remote: self.remote,
             caller: Arc::clone(&self.caller),
             is_encrypted: self.is_encrypted,
+            payers: self.payers.clone(),
             client: self.client.clone(),
             disk_turn: Arc::clone(&self.disk_turn),
             transactions: self.transactions,

@@ -10,6 +10,7 @@
 mod in_flight;
 mod inbox;
 mod outbox;
+mod throttle;
 mod wire;
 
 use std::io;
@@ -31,6 +32,7 @@ use tracing::debug;
 use self::in_flight::InFlight;
 use self::inbox::Inbox;
 use self::outbox::Outbox;
+use self::throttle::Throttle;
 use self::wire::{Reader, Wire, Writer};
 use crate::admission::{Budget, FREE_BYTES, FREE_RESPONSE_BYTES, Reservation, Waiter};
 use crate::api::nodes::is_removed;
@@ -144,6 +146,7 @@ pub(crate) async fn serve(
         outbox: Outbox::default(),
         in_flight: InFlight::new(kafka_listener.is_some()),
         postponed: None,
+        throttle: Throttle::default(),
         all_overlap: false,
         in_flight_bytes: 0,
         reservation: Reservation::empty(share),
@@ -221,6 +224,7 @@ struct Connection<'a> {
     in_flight: InFlight,
     /// A request of a Kafka client that waits for the end of those before it.
     postponed: Option<Bytes>,
+    throttle: Throttle,
     /// Whether a further produce request of a Kafka client may begin: all requests in flight are such requests, and none
     /// can leave a gap.
     all_overlap: bool,
@@ -302,6 +306,11 @@ impl Connection<'_> {
                 // The buffer already holds requests, which no read would announce.
                 continue;
             }
+            if let Some(until) = self.throttle.until()
+                && until < tick.deadline()
+            {
+                tick.as_mut().reset(until);
+            }
             let may_read = self.may_read();
             tokio::select! {
                 biased;
@@ -350,7 +359,7 @@ impl Connection<'_> {
     fn handle_frames(&mut self, turn_bytes: &mut usize) -> Result<bool, End> {
         let mut is_exhausted = false;
         while !is_exhausted && self.may_read() && *turn_bytes < TURN_BYTES {
-            let frame = match self.next_frame() {
+            let frame = match self.next_allowed() {
                 Ok(Some(frame)) => frame,
                 Ok(None) => {
                     is_exhausted = true;
@@ -455,6 +464,22 @@ impl Connection<'_> {
         (is_idle || was_closing).then_some(End::LoginEnded)
     }
 
+    /// The next request, unless a quota holds it back.
+    fn next_allowed(&mut self) -> Result<Option<Bytes>, FrameError> {
+        if let Some(frame) = self.throttle.take_due() {
+            return Ok(Some(frame));
+        }
+        let Some(frame) = self.next_frame()? else {
+            return Ok(None);
+        };
+        let passed = self.throttle.pass(self.shared, &mut self.peer, frame);
+        Ok(passed.unwrap_or_else(|last| {
+            self.outbox.push(last);
+            self.is_closing = true;
+            None
+        }))
+    }
+
     /// The next request, if it may begin. The requests of a Kafka client have effects in their order, so each one waits for
     /// the end of the last; only produce requests overlap, because they append when they begin.
     fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
@@ -497,7 +522,7 @@ impl Connection<'_> {
 
     /// Adjusts the reservation to the memory in use, without waiting.
     fn adjust_reservation(&mut self) {
-        let postponed = self.postponed.as_ref().map_or(0, Bytes::len);
+        let postponed = self.postponed.as_ref().map_or(0, Bytes::len) + self.throttle.bytes();
         self.try_reserve(self.in_flight_bytes + self.outbox.held + self.writer.held() + postponed);
     }
 
@@ -521,6 +546,7 @@ impl Connection<'_> {
             && self.half_closed.is_none()
             && (self.postponed.is_none() || self.in_flight.is_empty())
             && self.shortage.is_none()
+            && self.throttle.until().is_none()
             && (self.in_flight.len() as u64) < u64::from(network.connection_in_flight_requests_max)
             && self.outbox.held < RESPONSE_BYTES_MAX
             && (self.outbox.bytes as u64) < network.connection_in_flight_bytes_max
@@ -554,7 +580,9 @@ impl Connection<'_> {
         {
             return Some(End::Closed);
         }
-        if self.postponed.is_some() && self.half_closed.is_none() {
+        self.throttle.on_tick(self.shared, &self.peer);
+        let holds_request = self.postponed.is_some() || self.throttle.until().is_some();
+        if holds_request && self.half_closed.is_none() {
             // Nothing is read, which would find out that the client is gone.
             let readable = self.reader.socket.ready(Interest::READABLE).now_or_never();
             if readable.is_some_and(|ready| ready.is_ok_and(Ready::is_read_closed)) {

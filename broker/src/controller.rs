@@ -16,6 +16,7 @@ mod description;
 mod identities;
 mod internal_topics;
 mod partitions;
+pub(crate) mod quotas;
 mod topics;
 mod upkeep;
 

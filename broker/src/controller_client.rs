@@ -59,6 +59,12 @@ where
         MetadataVersion::FIRST
     }
 
+    /// The number of partitions that the request creates, for quotas. `default` is that of a new topic.
+    fn new_partitions(&self, image: &ClusterImage, default: u32) -> usize {
+        let _ = (image, default);
+        0
+    }
+
     /// Returns how to recognise the change in the metadata, for requests whose effect clients expect to see
     /// immediately. `before` is the image when the request arrived.
     fn is_visible(&self, before: &ClusterImage) -> Option<IsVisible<Self::Response>> {

@@ -40,6 +40,7 @@ use crate::opening::{Directory, advertised};
 use crate::peers::{Dialing, Peers};
 use crate::producer_ids::{ProducerIdBlock, ProducerIds};
 use crate::quorum::{Quorum, QuorumOptions, SNAPSHOT_ENTRIES, raft_dir};
+use crate::quotas::Accounts;
 use crate::readiness::Readiness;
 use crate::server::StartError;
 use crate::shared::Shared;
@@ -263,6 +264,7 @@ impl Joining {
             budgets: Budgets::new(limits.in_flight_bytes_max),
             connections: AtomicUsize::new(0),
             audit,
+            accounts: Accounts::default(),
             foreign: ForeignPeers::default(),
             disk,
             coordinators,

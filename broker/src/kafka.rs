@@ -30,6 +30,7 @@ mod offsets;
 mod partitions;
 mod produce;
 mod producers;
+mod quotas;
 mod rules;
 mod sasl;
 mod topics;
@@ -316,6 +317,12 @@ impl Handlers {
 /// A number that clients may set to -1 for "unknown".
 fn known<T: TryFrom<i64>>(number: impl Into<i64>) -> Option<T> {
     T::try_from(number.into()).ok()
+}
+
+/// A client sends nothing to this broker for that time, so it would not notice soon that its quota was raised.
+fn throttle_time(throttle_ms: u32) -> i32 {
+    const THROTTLE_MS_MAX: i32 = 30_000;
+    i32::try_from(throttle_ms).map_or(THROTTLE_MS_MAX, |ms| ms.min(THROTTLE_MS_MAX))
 }
 
 /// Offsets are at most `i64::MAX`.

@@ -7,7 +7,8 @@
 //!   `joining`, `cluster_tasks`: becoming a member of the cluster; `life`: registration and
 //!   heartbeats; `lease`: the permission to serve that heartbeats renew
 //! - `listener` → `network_thread` → `connection` → `api`: the path of a request
-//! - `access`: what a caller may do; `audit`: the log of logins, refusals and changes
+//! - `access`: what a caller may do; `audit`: the log of logins, refusals and changes;
+//!   `quotas`: how much callers have used
 //! - `producer_ids`: ids of idempotent producers
 //! - `replication`, `replica_fetcher`, `isr_proposer`: following leaders, and the ISR
 //! - `quorum`: the metadata log, with Raft; `controller`: decisions while this broker leads the
@@ -71,6 +72,7 @@ mod peers;
 mod pending;
 mod producer_ids;
 mod quorum;
+mod quotas;
 mod readiness;
 mod replica_fetcher;
 mod replication;

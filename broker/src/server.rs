@@ -44,6 +44,7 @@ use crate::certificates::{CertificateError, Certificates};
 use crate::cluster_tasks::ClusterTasks;
 use crate::compactor::Compactor;
 use crate::connection::Dialect;
+use crate::controller::quotas::watch_storage;
 use crate::coordinators::CoordinatorTasks;
 use crate::formation::{Asked, FormationError};
 use crate::housekeeping::{self, Checkpoints, checkpoint_high_watermarks};
@@ -491,6 +492,7 @@ impl Control {
         control.chores = vec![
             tokio::spawn(housekeeping::run(Arc::clone(&shared))),
             tokio::spawn(scrubber::run(Arc::clone(&shared))),
+            tokio::spawn(watch_storage(Arc::clone(&shared))),
             tokio::spawn(login::provider::keep_keys(Arc::clone(&shared))),
         ];
         shared.readiness.set(Phase::Serving);

@@ -43,6 +43,7 @@ use crate::metrics::Metrics;
 use crate::peers::{Dialing, Peers};
 use crate::producer_ids::ProducerIds;
 use crate::quorum::Quorum;
+use crate::quotas::Accounts;
 use crate::readiness::{Phase, Readiness};
 
 /// The state of a running broker.
@@ -81,6 +82,7 @@ pub(crate) struct Shared {
     pub(crate) lease: Arc<Lease>,
     pub(crate) heartbeats: Heartbeats,
     pub(crate) audit: Audit,
+    pub(crate) accounts: Accounts,
     pub(crate) metrics: Arc<Metrics>,
     /// The configured limits, reduced to what the machine supports.
     pub(crate) limits: Limits,

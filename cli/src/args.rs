@@ -24,6 +24,7 @@ use crate::node::NodeArgs;
 use crate::partition::PartitionArgs;
 use crate::produce::ProduceArgs;
 use crate::quorum::QuorumArgs;
+use crate::quota::QuotaArgs;
 use crate::security::SecurityArgs;
 use crate::token::TokenArgs;
 use crate::topic::TopicArgs;
@@ -84,6 +85,8 @@ pub(crate) enum Verb {
     Token(TokenArgs),
     /// Allow and deny operations, list and delete the rules
     Acl(AclArgs),
+    /// Limit what users, clients, addresses and topics may use
+    Quota(QuotaArgs),
     /// Show the cluster: brokers, health, metadata quorum
     Cluster(ClusterArgs),
     /// Show, drain and remove single brokers
@@ -127,6 +130,7 @@ impl Verb {
             Self::User(args) => args.output.json(),
             Self::Token(args) => args.output.json(),
             Self::Acl(args) => args.output.json(),
+            Self::Quota(args) => args.output.json(),
             Self::Cluster(args) => args.output.json(),
             Self::Node(args) => args.output.json(),
             Self::Partition(args) => args.output.json(),

@@ -41,6 +41,7 @@ mod partition;
 mod produce;
 mod progress;
 mod quorum;
+mod quota;
 mod replicas;
 mod security;
 mod token;
@@ -97,6 +98,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::User(args) => block_on(user::run(&args)),
         Verb::Token(args) => block_on(token::run(&args)),
         Verb::Acl(args) => block_on(acl::run(&args)),
+        Verb::Quota(args) => block_on(quota::run(&args)),
         Verb::Cluster(args) => block_on(cluster::run(&args)),
         Verb::Node(args) => block_on(node::run(&args)),
         Verb::Partition(args) => block_on(partition::run(&args)),

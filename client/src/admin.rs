@@ -5,6 +5,7 @@ mod cluster;
 mod groups;
 mod identities;
 mod offsets;
+mod quotas;
 mod topics;
 mod transactions;
 mod types;

@@ -150,6 +150,9 @@ pub use highwater_protocol::messages::{
     Acl, AclFilter, AclOperation, AclPattern, AclPermission, PasswordDescription, ResourceKind,
     ScramHash, TokenDescription, UserDescription,
 };
+pub use highwater_protocol::messages::{
+    DescribeQuotasResponse as QuotaList, Quota, QuotaEntity, QuotaLimit,
+};
 pub use highwater_protocol::record::{Headers, Record, RecordRef};
 pub use highwater_protocol::transaction_record::TransactionResult;
 pub use highwater_security::Secret;

@@ -495,6 +495,14 @@ impl ClusterImage {
                 self.security.acls.remove(acl);
                 Ok(())
             }
+            MetadataRecord::QuotaChanged { quota } => {
+                Arc::make_mut(&mut self.security.quotas).set(quota);
+                Ok(())
+            }
+            MetadataRecord::StorageQuotaReached { prefix, reached } => {
+                Arc::make_mut(&mut self.security.quotas).set_full(prefix, *reached);
+                Ok(())
+            }
             MetadataRecord::MetadataVersionRaised { version } => {
                 self.metadata_version = self.metadata_version.max(*version);
                 Ok(())
@@ -562,6 +570,7 @@ impl ClusterImage {
             .chain(topics)
             .chain(self.security.identities().records())
             .chain(self.security.acls.records())
+            .chain(self.security.quotas.records())
             .collect()
     }
 

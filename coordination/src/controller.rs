@@ -9,6 +9,7 @@
 //! - [`nodes`] membership in the cluster: its creation, joining, draining, removing
 //! - [`brokers`] the lifecycle of a broker: registration, heartbeats, fencing, shutdown
 //! - [`acls`] adding and removing rules of who may do what
+//! - [`quotas`] setting quotas, and judging the storage of topics
 //! - [`metadata_version`] newer formats for the cluster
 //! - [`identities`] users and tokens
 //! - [`isr`] proposals of leaders
@@ -34,6 +35,7 @@ pub mod moves;
 pub mod nodes;
 pub mod producer_ids;
 pub mod quorum_recovery;
+pub mod quotas;
 mod refusal;
 pub mod topics;
 

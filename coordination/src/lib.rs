@@ -7,6 +7,7 @@
 //! - [`cluster_image`] the state that results from the metadata log; changes only by applying a record
 //! - [`security_image`] its part about users and what they may do
 //! - [`authorizer`] the rules, and whether they allow an operation
+//! - [`quotas`] how much users, clients, addresses and topics may use
 //! - [`controller`] commands in, records and a reply out
 //! - [`active_controller`] what the controller decides unasked: sessions, fencing, healing, balancing
 //! - [`partition_change`] the rules of in-sync replicas, eligible replicas and elections
@@ -56,6 +57,7 @@ pub mod partition_health;
 pub mod partition_leader;
 pub mod placement;
 pub mod quorum_members;
+pub mod quotas;
 pub mod reassignment;
 mod replica_sizes;
 pub mod safe_mode;

@@ -6,12 +6,14 @@ use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::authorizer::Acls;
 use crate::identities::Identities;
+use crate::quotas::Quotas;
 
 /// Users, tokens and rules. Cheap to clone: every table is shared between clones.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SecurityImage {
     identities: Arc<Identities>,
     pub(crate) acls: Acls,
+    pub(crate) quotas: Arc<Quotas>,
 }
 
 impl SecurityImage {
@@ -37,5 +39,11 @@ impl SecurityImage {
     #[must_use]
     pub fn acls(&self) -> &Acls {
         &self.acls
+    }
+
+    /// The quotas. As long as they do not change, the pointer is the same.
+    #[must_use]
+    pub fn quotas(&self) -> &Arc<Quotas> {
+        &self.quotas
     }
 }

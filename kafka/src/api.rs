@@ -128,6 +128,10 @@ apis! {
     ListPartitionReassignments = 46, 0..=0, flexible 0,
         list_partition_reassignments::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
     OffsetDelete = 47, 0..=0, flexible NEVER, offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+    DescribeClientQuotas = 48, 0..=1, flexible 1,
+        describe_client_quotas::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
+    AlterClientQuotas = 49, 0..=1, flexible 1,
+        alter_client_quotas::{AlterClientQuotasRequest, AlterClientQuotasResponse};
     DescribeUserScramCredentials = 50, 0..=0, flexible 0,
         describe_user_scram_credentials::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
     AlterUserScramCredentials = 51, 0..=0, flexible 0,

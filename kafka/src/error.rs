@@ -116,7 +116,11 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         return not_authorized(api);
     }
     match api {
-        ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => general(error),
+        ApiKey::DescribeAcls
+        | ApiKey::CreateAcls
+        | ApiKey::DeleteAcls
+        | ApiKey::DescribeClientQuotas
+        | ApiKey::AlterClientQuotas => general(error),
         ApiKey::Produce => in_produce(error, version),
         ApiKey::Fetch => in_fetch(error, version),
         ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => in_list_offsets(error, api, version),
@@ -197,6 +201,8 @@ const fn not_authorized(api: ApiKey) -> i16 {
         | ApiKey::DeleteAcls
         | ApiKey::DescribeUserScramCredentials
         | ApiKey::AlterUserScramCredentials
+        | ApiKey::DescribeClientQuotas
+        | ApiKey::AlterClientQuotas
         | ApiKey::DescribeCluster
         | ApiKey::DescribeLogDirs
         | ApiKey::ElectLeaders
@@ -237,6 +243,8 @@ const fn in_produce(error: ErrorCode, version: i16) -> i16 {
         | ErrorCode::UnknownLeaderEpoch
         | ErrorCode::EpochAhead => NOT_LEADER_OR_FOLLOWER,
         ErrorCode::PartitionOffline | ErrorCode::DiskFull if version < 4 => NOT_LEADER_OR_FOLLOWER,
+        // Producers do not know Kafka's code for quotas. For them, the storage of the topic is full.
+        ErrorCode::QuotaExceeded => in_produce(ErrorCode::DiskFull, version),
         ErrorCode::Unsupported => UNSUPPORTED_FOR_MESSAGE_FORMAT,
         ErrorCode::UnknownTopicId if version < 13 => UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode::ProducerFenced => INVALID_PRODUCER_EPOCH,

@@ -65,7 +65,7 @@ impl Rule {
         if !(self.from..=self.to).contains(&version) {
             return default();
         }
-        source.field = source.field.and(Some(field));
+        source.field = source.field.and(Some(field.trim_start_matches("r#")));
         source.may_be_null = version >= self.null_from && source.field.is_none();
         T::sample(source)
     }
@@ -85,6 +85,12 @@ macro_rules! sample_integer {
     )*};
 }
 sample_integer!(i8, i16, i32, i64);
+
+impl Sample for f64 {
+    fn sample(source: &mut Source) -> Self {
+        i32::sample(source).into()
+    }
+}
 
 impl Sample for bool {
     fn sample(source: &mut Source) -> Self {

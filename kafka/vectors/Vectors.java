@@ -70,6 +70,7 @@ public class Vectors {
             case "INT16" -> (short) number;
             case "INT32" -> number;
             case "INT64" -> (long) number;
+            case "FLOAT64" -> (double) number;
             case "UUID" -> new Uuid(number, number);
             case "STRING" -> name;
             case "BYTES" -> bytes;

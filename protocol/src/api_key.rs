@@ -377,6 +377,12 @@ apis! {
     /// List rules.
     DescribeAcls = 78, versions 1..=1, DescribeAclsRequest => DescribeAclsResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
+    /// Set and remove quotas.
+    AlterQuotas = 79, versions 1..=1, AlterQuotasRequest => AlterQuotasResponse,
+        asked by Clients, answered by Controller, repeat Harmless, needs Hello;
+    /// List quotas.
+    DescribeQuotas = 80, versions 1..=1, DescribeQuotasRequest => DescribeQuotasResponse,
+        asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
     /// Between brokers: a client's request to the controller, with its principal.
     Forward = 81, versions 1..=1, ForwardRequest => ForwardResponse,
         asked by Brokers(_), answered by AnyBroker, repeat Never, needs Hello;
@@ -385,4 +391,7 @@ apis! {
     /// Read the certificate files of one broker again.
     ReloadCertificates = 82, versions 1..=1, ReloadCertificatesRequest => ReloadCertificatesResponse,
         asked by Clients, answered by AnyBroker, repeat Harmless, needs Hello;
+    /// Between brokers: the bytes of topics with a storage quota.
+    MeasureStorage = 86, versions 1..=1, MeasureStorageRequest => MeasureStorageResponse,
+        asked by Brokers(_), answered by AnyBroker, repeat Freely, needs Hello;
 }

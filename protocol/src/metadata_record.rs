@@ -21,7 +21,7 @@ use crate::ids::{
     PartitionId, ProducerId, StartNumber, Timestamp, TopicId, TopicName,
 };
 use crate::masked::Masked;
-use crate::messages::{Acl, ConfigChange, ConfigEntry, Listener, PasswordKeys};
+use crate::messages::{Acl, ConfigChange, ConfigEntry, Listener, PasswordKeys, Quota};
 use crate::metadata_version::MetadataVersions;
 
 /// Why bytes are not a metadata record that this build can apply.
@@ -364,6 +364,18 @@ metadata_records! { MetadataRecord
     AclRemoved = 21, since [3] {
         /// The rule.
         acl: Acl,
+    }
+    /// A quota was set or removed. Topics whose storage quota grows or ends are no longer full.
+    QuotaChanged = 22, since [3] {
+        /// The quota.
+        quota: Quota,
+    }
+    /// The topics with a prefix have used up their storage quota, or are within it again.
+    StorageQuotaReached = 23, since [3] {
+        /// The prefix.
+        prefix: String,
+        /// Whether writes are refused.
+        reached: bool,
     }
 }
 

@@ -114,6 +114,13 @@ fn sample(kind: u16, s: &mut Source) -> MetadataRecord {
         21 => MetadataRecord::AclRemoved {
             acl: Sample::sample(s),
         },
+        22 => MetadataRecord::QuotaChanged {
+            quota: Sample::sample(s),
+        },
+        23 => MetadataRecord::StorageQuotaReached {
+            prefix: Sample::sample(s),
+            reached: Sample::sample(s),
+        },
         other => panic!("no sample for kind {other}"),
     }
 }

@@ -263,6 +263,9 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::ChangeNotAudited => {
             &["access::tests::behaviour::changes_wait_for_an_audit_log_that_is_required"]
         }
+        BrokerMutant::QuotaOnlyAnnounced => {
+            &["connection::throttle::tests::a_client_that_ignores_its_quota_is_slowed_down"]
+        }
         BrokerMutant::SenderNotChecked => {
             &["api::replication_tests::a_follower_that_lies_commits_nothing_beyond_what_is_there"]
         }

@@ -38,7 +38,7 @@ whole! {
         => |request, rights| rights.check(Write, (TransactionalId, &request.transactional_id));
 
     DescribeUsersRequest, DescribeTokensRequest,
-    DescribeQuorumRequest, DescribeAclsRequest => |_, rights| rights.check(Describe, CLUSTER);
+    DescribeQuorumRequest, DescribeAclsRequest, DescribeQuotasRequest => |_, rights| rights.check(Describe, CLUSTER);
     DescribeClusterRequest => |_, rights| match rights.is_link() {
         true => rights.check_node(None),
         false => rights.check(Describe, CLUSTER),
@@ -48,7 +48,8 @@ whole! {
         BalanceAction::Run | BalanceAction::Cancel => rights.check_change(&Json(request)),
     };
     AlterVotersRequest, DrainNodeRequest, RemoveNodeRequest, MoveReplicasRequest, ElectLeadersRequest,
-    RaiseMetadataVersionRequest, AbortHangingTransactionRequest, CreateAclsRequest, DeleteAclsRequest
+    RaiseMetadataVersionRequest, AbortHangingTransactionRequest, CreateAclsRequest, DeleteAclsRequest,
+    AlterQuotasRequest
         => |request, rights| rights.check_change(&Json(request));
     DeleteUserRequest, RevokeTokenRequest, ReloadCertificatesRequest => |request, rights| rights.check_change(&Json(request));
     CreateTokenRequest => |request, rights| {
@@ -58,7 +59,7 @@ whole! {
     JoinClusterRequest => |request, rights| rights.check_node(request.node_id);
     DiscoverRequest, RegisterBrokerRequest, BrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
     RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, WriteMarkersRequest,
-    VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest
+    VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest
         => |_, rights| rights.check_node(None);
 }
 

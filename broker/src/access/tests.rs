@@ -103,7 +103,7 @@ pub(crate) fn peer(caller: Caller, link: Option<NodeId>) -> Peer {
     }
 }
 
-fn frame<R: Request>(request: &R) -> Bytes {
+pub(crate) fn frame<R: Request>(request: &R) -> Bytes {
     let slices = encode_request(request, R::API.versions().1, CorrelationId::ZERO);
     Bytes::from(slices.concat()).slice(4..)
 }
@@ -119,7 +119,7 @@ async fn awaited(answer: Answer) -> Bytes {
     frame.slice(frame.len().min(4)..)
 }
 
-fn decoded<R: Request>(response: Bytes) -> Result<R::Response, (ErrorCode, String)> {
+pub(crate) fn decoded<R: Request>(response: Bytes) -> Result<R::Response, (ErrorCode, String)> {
     let mut input = Decoder::new(response);
     match decode_response_header(&mut input).unwrap().error {
         ErrorCode::None => Ok(decode_body(input, R::API.versions().1).unwrap()),
@@ -157,7 +157,7 @@ pub(crate) struct World {
     _certificates: TempDir,
 }
 
-fn new_topics(names: &[&str]) -> m::CreateTopicsRequest {
+pub(crate) fn new_topics(names: &[&str]) -> m::CreateTopicsRequest {
     let topics = names.iter().map(|name| m::NewTopic {
         name: (*name).to_owned(),
         partitions: Some(1),

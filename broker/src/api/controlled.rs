@@ -37,6 +37,15 @@ pub(super) fn answer<R: ControllerRequest>(request: R, call: Call<'_, R>) -> Ans
 where
     R::Response: Send + Sync,
 {
+    let count = || {
+        request.new_partitions(
+            &call.shared.metadata.image(),
+            call.shared.topic_settings.partitions_default(),
+        )
+    };
+    if let Err(refusal) = call.peer.payers.charge_partitions(count) {
+        return call.refuse(refusal);
+    }
     let (shared, asker) = (Arc::clone(call.shared), call.peer.asker());
     let origin = call.peer.origin();
     call.later(pass_on_for(shared, request, asker, Some(origin)))

@@ -9,7 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use highwater_protocol::codec::{ApiVersion, is_shared};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::messages::{FetchRequest, FetchResponse, FetchTopicResult, Isolation};
+use highwater_protocol::messages::{
+    FetchRequest, FetchResponse, FetchTopicResult, Isolation, QuotaLimit,
+};
 use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::fetch::{Fetch, Fetches};
 use highwater_replica::partition::Partition;
@@ -47,7 +49,8 @@ const PARTITION_BYTES: usize = 512;
 const ABORTED_FROM: ApiVersion = ApiVersion(2);
 
 impl Handle for FetchRequest {
-    fn handle(self, call: Call<'_, Self>) -> Answer {
+    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+        call.reply.payers = call.peer.payers.clone();
         fetch(call.shared, call.peer, self, call.reply)
     }
 }
@@ -296,8 +299,9 @@ fn respond(
         true => shared.metrics.replication().sent(answer.bytes),
         false => shared.metrics.fetched(answer.bytes),
     }
+    reply.payers.charge(QuotaLimit::FetchBytes, answer.bytes);
     let response = FetchResponse {
-        throttle_ms: 0,
+        throttle_ms: reply.payers.throttle_ms(QuotaLimit::FetchBytes),
         topics: answer.topics,
     };
     let records = response

@@ -13,7 +13,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::{
     Acks, ProducePartition, ProducePartitionResult, ProduceRequest, ProduceResponse,
-    ProduceTopicResult,
+    ProduceTopicResult, QuotaLimit,
 };
 use highwater_protocol::record::UnpackedBatch;
 use highwater_protocol::record_batch::{
@@ -87,6 +87,7 @@ fn produce(
     };
     let mut decompression = Decompression::of(request);
     let mut outcomes = Outcomes::new(request);
+    outcomes.response.throttle_ms = peer.payers.throttle_ms(QuotaLimit::ProduceBytes);
     for (topic, place) in request.topics.iter().zip(0..) {
         for (asked, place) in topic.partitions.iter().zip((0..).map(|at| (place, at))) {
             decompression.begin_partition();
@@ -283,6 +284,7 @@ fn check(
         decompression,
     )?;
     check_disk(shared)?;
+    check_storage(shared, &partition)?;
     Ok(partition)
 }
 
@@ -308,6 +310,24 @@ fn check_disk(shared: &Shared) -> Result<(), Refusal> {
             "the disk of {} has less free space than storage.min.free.bytes; \
              free space on it; appends resume automatically",
             shared.config.data_dir.display()
+        ),
+    })
+}
+
+fn check_storage(shared: &Shared, partition: &Partition) -> Result<(), Refusal> {
+    let image = shared.metadata.published().load();
+    let Some(prefix) = image
+        .security()
+        .quotas()
+        .full_prefix(partition.topic().as_str())
+    else {
+        return Ok(());
+    };
+    Err(Refusal {
+        code: ErrorCode::QuotaExceeded,
+        message: format!(
+            "the topics that begin with {prefix:?} have used up their storage quota; delete records or topics, or raise \
+             it with `highwater quota set`"
         ),
     })
 }

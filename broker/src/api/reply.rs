@@ -12,6 +12,7 @@ use highwater_replica::refusal::Refusal;
 
 use super::Response;
 use crate::access::{Amend, Origin, Rights};
+use crate::quotas::Payers;
 use crate::shared::Shared;
 
 /// A client that waits for a response in Highwater's protocol.
@@ -42,6 +43,8 @@ pub(crate) struct Reply<R: Request> {
     to: To<R>,
     /// What the rule of the API changes in the response.
     amendment: Option<(Origin, Amend<R::Response>)>,
+    /// The accounts that pay for the records of a fetch.
+    pub(super) payers: Payers,
 }
 
 enum To<R: Request> {
@@ -55,6 +58,7 @@ impl<R: Request> Reply<R> {
         Self {
             to: To::Client(sender),
             amendment: None,
+            payers: Payers::NONE,
         }
     }
 
@@ -65,6 +69,7 @@ impl<R: Request> Reply<R> {
         Self {
             to: To::Translator(Box::new(translate)),
             amendment: None,
+            payers: Payers::NONE,
         }
     }
 

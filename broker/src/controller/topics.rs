@@ -7,6 +7,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId, TopicId};
+use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, ConfigChange, CreatePartitionsRequest,
     CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
@@ -244,6 +245,21 @@ impl ControllerRequest for CreateTopicsRequest {
         Ok(CreateTopicsResponse { topics })
     }
 
+    fn new_partitions(&self, image: &ClusterImage, default: u32) -> usize {
+        let new = self
+            .topics
+            .iter()
+            .filter(|topic| !self.validate_only && image.topic(&topic.name).is_none());
+        let counts = new.map(|topic| match topic.assigned.len() {
+            0 => topic.partitions.unwrap_or(default),
+            assigned => number(assigned),
+        });
+        counts
+            .filter(|count| *count <= PARTITIONS_PER_TOPIC_MAX)
+            .map(|count| count as usize)
+            .sum()
+    }
+
     fn since(&self) -> MetadataVersion {
         since(self.topics.iter().map(|topic| &topic.assigned))
     }
@@ -295,6 +311,17 @@ impl ControllerRequest for CreatePartitionsRequest {
             topics.push(result(topic.name, outcome));
         }
         Ok(CreatePartitionsResponse { topics })
+    }
+
+    fn new_partitions(&self, image: &ClusterImage, _: u32) -> usize {
+        let valid = self
+            .topics
+            .iter()
+            .filter(|more| !self.validate_only && more.total <= PARTITIONS_PER_TOPIC_MAX);
+        let added = valid.filter_map(|more| {
+            (more.total as usize).checked_sub(image.topic(&more.name)?.partitions.len())
+        });
+        added.sum()
     }
 
     fn since(&self) -> MetadataVersion {

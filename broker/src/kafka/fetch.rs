@@ -14,7 +14,7 @@ use highwater_replica::refusal::Refusal;
 use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic, Use};
-use super::{Call, Recipient, Translate, known, offset_number};
+use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
 use crate::api::{Answer, translated};
 
 /// Kafka's FETCH_SESSION_ID_NOT_FOUND: the client then begins a new session, which the response declines.
@@ -99,6 +99,9 @@ impl Translate for FetchRequest {
             request,
             move |shared, result| {
                 let mut response = FetchResponse {
+                    throttle_time_ms: throttle_time(
+                        result.as_ref().map_or(0, |response| response.throttle_ms),
+                    ),
                     responses: translate(to, plan, isolation, result),
                     ..FetchResponse::default()
                 };

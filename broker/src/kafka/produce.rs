@@ -22,7 +22,7 @@ use super::cluster::Entrance;
 use super::gaps::Gaps;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic, Use};
-use super::{Call, Recipient, Translate, known, offset_number};
+use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
 use crate::api::{Answer, Response, translated};
 use crate::shared::Shared;
 
@@ -110,6 +110,7 @@ impl Translate for ProduceRequest {
             held,
             request,
             move |shared, result| {
+                let throttle_ms = result.as_ref().map_or(0, |response| response.throttle_ms);
                 let mut responses = translate(to, plan, &gaps, result);
                 for (topic, index) in held_back {
                     // All clients retry after this code, and know that nothing was appended.
@@ -119,6 +120,7 @@ impl Translate for ProduceRequest {
                 }
                 if !is_silent {
                     let mut response = response(responses);
+                    response.throttle_time_ms = throttle_time(throttle_ms);
                     let moved = moved(&mut response.responses);
                     response.node_endpoints = name_leaders(shared, &entrance, moved);
                     let mut response = to.respond::<Self>(shared, &response);

@@ -125,6 +125,8 @@ in_parts! {
     describe_acls::DescribeAclsRequest,
     create_acls::CreateAclsRequest,
     delete_acls::DeleteAclsRequest,
+    describe_client_quotas::DescribeClientQuotasRequest,
+    alter_client_quotas::AlterClientQuotasRequest,
 }
 
 impl Guarded for k::metadata::MetadataRequest {

@@ -1,4 +1,4 @@
-//! The counters of refusals, and of the audit log.
+//! The counters of refusals, of quotas, and of the audit log.
 
 use std::collections::HashSet;
 
@@ -18,6 +18,8 @@ pub(crate) struct AccessCounters {
     would_refuse: Family<[(&'static str, String); 2], Counter>,
     principals: Mutex<HashSet<Principal>>,
     audit_dropped: Counter,
+    quota_delayed: Counter,
+    quota_refused: Counter,
 }
 
 impl AccessCounters {
@@ -39,6 +41,16 @@ impl AccessCounters {
             "Events that the audit log had no room for",
             this.audit_dropped.clone(),
         );
+        registry.register(
+            "quota_delayed_requests",
+            "Requests that were held back because of a quota",
+            this.quota_delayed.clone(),
+        );
+        registry.register(
+            "quota_refused_connections",
+            "Connections that were closed because of a quota",
+            this.quota_refused.clone(),
+        );
         this
     }
 
@@ -59,6 +71,14 @@ impl AccessCounters {
         };
         let labels = [("principal", principal), ("api", api.to_owned())];
         self.would_refuse.get_or_create(&labels).inc();
+    }
+
+    pub(crate) fn quota_delayed(&self) {
+        self.quota_delayed.inc();
+    }
+
+    pub(crate) fn quota_refused(&self) {
+        self.quota_refused.inc();
     }
 
     pub(crate) fn audit_dropped(&self) {

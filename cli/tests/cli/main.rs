@@ -17,6 +17,7 @@ mod import;
 mod naive_client;
 mod offline;
 mod produce;
+mod quotas;
 mod security;
 mod topics;
 mod transaction_client;

@@ -1,4 +1,4 @@
-//! The frames and records of rules.
+//! The frames and records of rules and quotas.
 
 use bytes::Bytes;
 use highwater_protocol::messages::*;
@@ -67,4 +67,50 @@ fn forward() {
     };
     let response = Bytes::from_static(&[0, 0, 0, 0, 0, 0, 0, 3, 0, 3]);
     check(81, &request, &ForwardResponse { response });
+}
+
+#[test]
+fn quotas() {
+    let prefix = || "team.".to_owned();
+    let quota = || Quota {
+        entity: QuotaEntity::TopicPrefix,
+        name: Some(prefix()),
+        limit: QuotaLimit::StorageBytes,
+        value: Some(1 << 30),
+    };
+    check(
+        79,
+        &AlterQuotasRequest {
+            quotas: vec![quota()],
+        },
+        &AlterQuotasResponse { changed: 1 },
+    );
+    check(
+        80,
+        &DescribeQuotasRequest { reserved: false },
+        &DescribeQuotasResponse {
+            quotas: vec![quota()],
+            full: vec![prefix()],
+        },
+    );
+    check(
+        86,
+        &MeasureStorageRequest {
+            prefixes: vec![prefix()],
+        },
+        &MeasureStorageResponse { bytes: vec![4096] },
+    );
+    check_since(
+        SECURITY,
+        "quota_changed",
+        &MetadataRecord::QuotaChanged { quota: quota() },
+    );
+    check_since(
+        SECURITY,
+        "storage_quota_reached",
+        &MetadataRecord::StorageQuotaReached {
+            prefix: prefix(),
+            reached: true,
+        },
+    );
 }

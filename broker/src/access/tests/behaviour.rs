@@ -462,3 +462,70 @@ async fn users_change_only_their_own_passwords_and_logins_are_recorded() {
     );
     world.broker.shutdown().await.unwrap();
 }
+
+#[tokio::test]
+async fn quotas_are_managed_with_the_admin_apis_of_kafka() {
+    use highwater_kafka::messages as k;
+
+    use super::kafka::{ask_kafka, quotas};
+
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    let wanted = quotas(&[
+        ("producer_byte_rate", 1024.0),
+        ("controller_mutation_rate", 0.5),
+        ("request_percentage", 5.0),
+        ("consumer_byte_rate", f64::NAN),
+    ]);
+    let altered = ask_kafka(&world, user("any"), &wanted).await;
+    let codes: Vec<_> = altered
+        .entries
+        .iter()
+        .map(|entry| entry.error_code)
+        .collect();
+    assert_eq!(codes, [0, 0, 42, 42]);
+    let stored = world
+        .insist(&m::DescribeQuotasRequest { reserved: false })
+        .await
+        .quotas;
+    let stored: Vec<_> = stored
+        .iter()
+        .map(|quota| (quota.limit, quota.value.unwrap()))
+        .collect();
+    assert_eq!(
+        stored,
+        [
+            (m::QuotaLimit::ProduceBytes, 1024),
+            (m::QuotaLimit::NewPartitions, 30)
+        ]
+    );
+    for (match_type, expected) in [
+        (0, vec![1024.0, 0.5]),
+        (1, Vec::new()),
+        (2, vec![1024.0, 0.5]),
+    ] {
+        let components = vec![k::describe_client_quotas::ComponentData {
+            entity_type: "user".to_owned(),
+            match_type,
+            r#match: (match_type == 0).then(|| "alice".to_owned()),
+        }];
+        let listed = ask_kafka(
+            &world,
+            user("any"),
+            &k::describe_client_quotas::DescribeClientQuotasRequest {
+                components,
+                strict: true,
+            },
+        )
+        .await;
+        let values = listed
+            .entries
+            .iter()
+            .flatten()
+            .flat_map(|entry| &entry.values);
+        assert_eq!(
+            values.map(|value| value.value).collect::<Vec<_>>(),
+            expected
+        );
+    }
+    world.broker.shutdown().await.unwrap();
+}

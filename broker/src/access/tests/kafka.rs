@@ -561,6 +561,13 @@ impl Protocol for Kafka {
                 &[(Describe, Cluster)],
                 &k::describe_acls::DescribeAclsRequest::default(),
             ),
+            ApiKey::DescribeClientQuotas => needs(
+                &[(Describe, Cluster)],
+                &k::describe_client_quotas::DescribeClientQuotasRequest::default(),
+            ),
+            ApiKey::AlterClientQuotas => {
+                needs(&[(Alter, Cluster)], &quotas(&[("producer_byte_rate", 1.0)]))
+            }
             ApiKey::ElectLeaders => needs(
                 &[(Alter, Cluster)],
                 &k::elect_leaders::ElectLeadersRequest::default(),
@@ -580,6 +587,27 @@ impl Protocol for Kafka {
                 &k::delete_acls::DeleteAclsRequest { filters: one() },
             ),
         }]
+    }
+}
+
+/// Sets quotas of a user, each in an entry of its own.
+pub(super) fn quotas(values: &[(&str, f64)]) -> k::alter_client_quotas::AlterClientQuotasRequest {
+    let entries = values
+        .iter()
+        .map(|(key, value)| k::alter_client_quotas::EntryData {
+            entity: vec![k::alter_client_quotas::EntityData {
+                entity_type: "user".to_owned(),
+                entity_name: Some("alice".to_owned()),
+            }],
+            ops: vec![k::alter_client_quotas::OpData {
+                key: (*key).to_owned(),
+                value: *value,
+                remove: false,
+            }],
+        });
+    k::alter_client_quotas::AlterClientQuotasRequest {
+        entries: entries.collect(),
+        validate_only: false,
     }
 }
 

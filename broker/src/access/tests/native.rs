@@ -324,7 +324,8 @@ impl Protocol for Native {
             | ApiKey::DescribeQuorum
             | ApiKey::DescribeUsers
             | ApiKey::DescribeTokens
-            | ApiKey::DescribeAcls => (of_cluster(Describe), example),
+            | ApiKey::DescribeAcls
+            | ApiKey::DescribeQuotas => (of_cluster(Describe), example),
             ApiKey::Balance => {
                 use m::BalanceAction::{Cancel, Plan, Run, Status};
                 let actions = [
@@ -363,6 +364,7 @@ impl Protocol for Native {
             | ApiKey::CreateToken
             | ApiKey::RevokeToken
             | ApiKey::ReloadCertificates
+            | ApiKey::AlterQuotas
             | ApiKey::CreateAcls
             | ApiKey::DeleteAcls => (of_cluster(Alter), example),
 
@@ -380,6 +382,7 @@ impl Protocol for Native {
             | ApiKey::WriteMarkers
             | ApiKey::VerifyTransaction
             | ApiKey::CreateInternalTopic
+            | ApiKey::MeasureStorage
             | ApiKey::Forward => (Rule::Node(sender.unwrap_or(OTHER)), example),
         }]
     }

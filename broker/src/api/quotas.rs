@@ -1,0 +1,45 @@
+//! DescribeQuotas, and MeasureStorage.
+
+use std::collections::BTreeMap;
+
+use highwater_coordination::authorizer::prefixes;
+use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::messages::{
+    DescribeQuotasRequest, DescribeQuotasResponse, MeasureStorageRequest, MeasureStorageResponse,
+};
+
+use super::{Answer, Call, Handle};
+use crate::shared::Shared;
+
+impl Handle for DescribeQuotasRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let image = call.shared.metadata.image();
+        let quotas = image.security().quotas();
+        call.now(DescribeQuotasResponse {
+            quotas: quotas.iter().collect(),
+            full: quotas.full().into_iter().cloned().collect(),
+        })
+    }
+}
+
+impl Handle for MeasureStorageRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let measured = measure(call.shared, &self);
+        call.now(measured)
+    }
+}
+
+/// The bytes of the logs that this broker leads, for each prefix.
+pub(crate) fn measure(shared: &Shared, request: &MeasureStorageRequest) -> MeasureStorageResponse {
+    let places: BTreeMap<String, usize> = request.prefixes.iter().cloned().zip(0..).collect();
+    let mut bytes = vec![0; request.prefixes.len()];
+    for partition in shared.partitions.online() {
+        let topic = partition.topic().as_str();
+        if partition.leads_in().is_some() && !is_internal(topic) {
+            for (_, place) in prefixes(&places, topic) {
+                bytes[*place] += partition.log().size_bytes();
+            }
+        }
+    }
+    MeasureStorageResponse { bytes }
+}

@@ -1,0 +1,253 @@
+//! Quotas on a running broker.
+#![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
+
+use highwater_protocol::api_key::Request;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::{self as m, Quota};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::*;
+use crate::access::tests::{
+    World, administrator, ask, decoded, eventually, frame, new_topics, peer, user,
+};
+use crate::controller::quotas::measure_storage;
+
+async fn set(
+    world: &World,
+    (entity, name): (QuotaEntity, Option<&str>),
+    limit: QuotaLimit,
+    value: Option<u64>,
+) {
+    let quotas = vec![Quota {
+        entity,
+        name: name.map(str::to_owned),
+        limit,
+        value,
+    }];
+    world.insist(&m::AlterQuotasRequest { quotas }).await;
+}
+
+/// A connection after its Hello.
+struct Wire(TcpStream);
+
+impl Wire {
+    async fn open(world: &World, name: &str) -> Self {
+        let stream = TcpStream::connect(world.broker.address()).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        let mut wire = Self(stream);
+        let hello = m::HelloRequest {
+            magic: m::HELLO_MAGIC,
+            client_name: name.to_owned(),
+            client_version: String::new(),
+            cluster_id: None,
+            node_id: None,
+        };
+        wire.ask(&hello).await.unwrap();
+        wire
+    }
+
+    async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Response, ErrorCode> {
+        let frame = frame(request);
+        let length = u32::try_from(frame.len()).unwrap().to_be_bytes();
+        self.0
+            .write_all(&[&length, &frame[..]].concat())
+            .await
+            .unwrap();
+        let length = tokio::time::timeout(Duration::from_secs(60), self.0.read_u32()).await;
+        let mut response = vec![0; length.unwrap().unwrap() as usize];
+        self.0.read_exact(&mut response).await.unwrap();
+        decoded::<R>(response.into()).map_err(|(code, _)| code)
+    }
+}
+
+const TOPICS: m::MetadataRequest = m::MetadataRequest { topics: None };
+const GREEDY: (QuotaEntity, Option<&str>) = (QuotaEntity::Client, Some("greedy"));
+
+/// Each rate allows 20 requests a second. Of 41, each on a new connection, 21 may begin at once.
+#[tokio::test]
+async fn a_client_that_ignores_its_quota_is_slowed_down() {
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    let (produce, fetch) = (world.produce(None), world.fetch(0, 0));
+    let fetched = world.insist(&fetch).await.topics[0].partitions[0]
+        .records
+        .len();
+    for (limit, cost) in [
+        (QuotaLimit::FetchBytes, fetched),
+        (QuotaLimit::ProduceBytes, frame(&produce).len()),
+        (QuotaLimit::Requests, 1),
+        (QuotaLimit::NewConnections, 1),
+    ] {
+        set(&world, GREEDY, limit, Some(20 * cost as u64)).await;
+        let start = Instant::now();
+        for _ in 0..41 {
+            let mut wire = Wire::open(&world, "greedy").await;
+            match limit {
+                QuotaLimit::ProduceBytes => drop(wire.ask(&produce).await.unwrap()),
+                _ => drop(wire.ask(&fetch).await.unwrap()),
+            }
+        }
+        assert!(start.elapsed() >= Duration::from_millis(990), "{limit:?}");
+        set(&world, GREEDY, limit, None).await;
+    }
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_learns_its_delay_holds_up_nobody_else_and_goes_on_when_its_quota_is_raised() {
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    let (produce, fetch) = (world.produce(None), world.fetch(0, 0));
+    let mut greedy = Wire::open(&world, "greedy").await;
+    assert_eq!(greedy.ask(&produce).await.unwrap().throttle_ms, 0);
+    set(&world, GREEDY, QuotaLimit::ProduceBytes, Some(1)).await;
+    set(&world, GREEDY, QuotaLimit::FetchBytes, Some(1)).await;
+    assert!(greedy.ask(&produce).await.unwrap().throttle_ms > 60_000);
+    assert!(greedy.ask(&fetch).await.unwrap().throttle_ms > 60_000);
+    let held = tokio::spawn({
+        let produce = produce.clone();
+        async move { greedy.ask(&produce).await }
+    });
+    let metrics = || {
+        world
+            .shared()
+            .metrics
+            .render(crate::metrics::Scrape::default())
+    };
+    eventually("the request is held", async || {
+        metrics().contains("highwater_quota_delayed_requests_total 1\n")
+    })
+    .await;
+    assert!(
+        Wire::open(&world, "greedy")
+            .await
+            .ask(&TOPICS)
+            .await
+            .is_ok()
+    );
+    let modest = Wire::open(&world, "modest")
+        .await
+        .ask(&produce)
+        .await
+        .unwrap();
+    assert_eq!(
+        (
+            modest.throttle_ms,
+            modest.topics[0].partitions[0].base_offset.unwrap().get()
+        ),
+        (0, 3)
+    );
+    set(&world, GREEDY, QuotaLimit::ProduceBytes, None).await;
+    assert_eq!(
+        held.await.unwrap().unwrap().topics[0].partitions[0].error,
+        ErrorCode::None
+    );
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn connections_and_new_partitions_are_limited() {
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    set(&world, GREEDY, QuotaLimit::Connections, Some(1)).await;
+    set(
+        &world,
+        (QuotaEntity::Address, None),
+        QuotaLimit::NewPartitions,
+        Some(1),
+    )
+    .await;
+    let mut first = Wire::open(&world, "greedy").await;
+    first.ask(&new_topics(&["a", "b", "c"])).await.unwrap();
+    assert_eq!(
+        first.ask(&new_topics(&["d"])).await,
+        Err(ErrorCode::QuotaExceeded)
+    );
+    assert!(world.shared().metadata.image().topic("d").is_none());
+    let second = async || Wire::open(&world, "greedy").await.ask(&TOPICS).await;
+    assert_eq!(second().await, Err(ErrorCode::QuotaExceeded));
+    first.ask(&TOPICS).await.unwrap();
+    drop(first);
+    eventually("the place is free again", async || second().await.is_ok()).await;
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn each_user_has_an_account_and_brokers_and_administrators_have_none() {
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    set(
+        &world,
+        (QuotaEntity::User, None),
+        QuotaLimit::Connections,
+        Some(1),
+    )
+    .await;
+    let mut open = Vec::new();
+    let mut is_admitted = |caller, link| {
+        let mut throttle = Throttle::default();
+        let passed = throttle.pass(world.shared(), &mut peer(caller, link), frame(&TOPICS));
+        open.push(throttle);
+        passed.is_ok()
+    };
+    assert!(is_admitted(user("alice"), None) && is_admitted(user("bob"), None));
+    assert!(!is_admitted(user("alice"), None));
+    set(
+        &world,
+        (QuotaEntity::Address, None),
+        QuotaLimit::Connections,
+        Some(1),
+    )
+    .await;
+    let node = Caller {
+        principal: Principal::Node(NodeId::new(7)),
+        ..Caller::default()
+    };
+    for _ in 0..2 {
+        assert!(is_admitted(administrator(), None) && is_admitted(node.clone(), None));
+        assert!(is_admitted(Caller::default(), Some(NodeId::new(7))));
+    }
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn topics_that_have_used_up_their_storage_take_no_more_until_there_is_room() {
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    let produce = world.produce(None);
+    let bytes = produce.topics[0].partitions[0].records.len() as u64;
+    let written = async |request: &m::ProduceRequest| {
+        let response = ask(world.shared(), user("alice"), request).await.unwrap();
+        response.topics[0].partitions[0].error
+    };
+    let mut elsewhere = produce.clone();
+    elsewhere.topics[0].topic_id = world.insist(&new_topics(&["other"])).await.topics[0]
+        .topic_id
+        .unwrap();
+    world.insist(&elsewhere).await;
+    let prefix = (QuotaEntity::TopicPrefix, Some("present-"));
+    set(&world, prefix, QuotaLimit::StorageBytes, Some(2 * bytes)).await;
+    measure_storage(world.shared()).await;
+    assert_eq!(written(&produce).await, ErrorCode::None);
+    let is_full = || {
+        world
+            .shared()
+            .metadata
+            .image()
+            .security()
+            .quotas()
+            .full()
+            .len()
+            == 1
+    };
+    // Without a call here: the controller looks by itself.
+    eventually("the controller notices", async || is_full()).await;
+    assert_eq!(written(&produce).await, ErrorCode::QuotaExceeded);
+    assert_eq!(written(&elsewhere).await, ErrorCode::None);
+    assert_eq!(
+        world.insist(&world.fetch(0, 0)).await.topics[0].partitions[0]
+            .high_watermark
+            .get(),
+        2
+    );
+    set(&world, prefix, QuotaLimit::StorageBytes, Some(100 * bytes)).await;
+    assert_eq!(written(&produce).await, ErrorCode::None);
+    world.broker.shutdown().await.unwrap();
+}

@@ -1,0 +1,40 @@
+//! Quotas of users, clients, addresses and prefixes of topics.
+
+use highwater_protocol::messages::{self as m, DescribeQuotasResponse as QuotaList, Quota};
+
+use super::Admin;
+use crate::error::AdminError;
+
+impl Admin {
+    /// Sets quotas, and removes those without a value, all or none. Returns how many have changed.
+    ///
+    /// # Errors
+    /// [`AdminError`]: a quota is not valid, or the caller may not alter the cluster. See its `may_have_committed` if there
+    /// was no response.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the change may be made nevertheless.
+    pub async fn alter_quotas(
+        &self,
+        quotas: impl IntoIterator<Item = Quota>,
+    ) -> Result<u32, AdminError> {
+        let request = m::AlterQuotasRequest {
+            quotas: quotas.into_iter().collect(),
+        };
+        Ok(self.core.ask_any(&request).await?.changed)
+    }
+
+    /// All quotas, and the prefixes of topics whose storage is used up.
+    ///
+    /// # Errors
+    /// [`AdminError`] if no broker responds, or the caller may not describe the cluster.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the response.
+    pub async fn describe_quotas(&self) -> Result<QuotaList, AdminError> {
+        Ok(self
+            .core
+            .ask_any(&m::DescribeQuotasRequest { reserved: false })
+            .await?)
+    }
+}
