@@ -31,10 +31,10 @@ Limits of a user, a client or an address, on each broker:
 Limit of the topics with a prefix, in the whole cluster: storage-bytes
 
 Examples:
-  highwater quota set --user '*' produce-bytes=10MiB connections=100     the default for each user
-  highwater quota set --user importer produce-bytes=200MiB
+  highwater quota set --for-user '*' produce-bytes=10MiB connections=100     the default for each user
+  highwater quota set --for-user importer produce-bytes=200MiB
   highwater quota set --topic-prefix team-a. storage-bytes=500GiB
-  highwater quota delete --user importer produce-bytes")]
+  highwater quota delete --for-user importer produce-bytes")]
 pub(crate) struct QuotaArgs {
     #[command(subcommand)]
     verb: QuotaVerb,
@@ -71,13 +71,13 @@ enum QuotaVerb {
 struct Entity {
     /// A user, or '*' for each that has no value of its own
     #[arg(long, value_name = "NAME")]
-    user: Option<String>,
+    for_user: Option<String>,
     /// The name that a client gives itself, or '*'
     #[arg(long, value_name = "NAME")]
-    client: Option<String>,
+    for_client: Option<String>,
     /// An IP address, or '*'
     #[arg(long, value_name = "ADDRESS")]
-    address: Option<String>,
+    for_address: Option<String>,
     /// All topics whose names begin with this, together
     #[arg(long, value_name = "PREFIX")]
     topic_prefix: Option<String>,
@@ -86,9 +86,9 @@ struct Entity {
 impl Entity {
     fn quota(&self, limit: QuotaLimit, value: Option<u64>) -> Quota {
         let names = QuotaEntity::ALL.into_iter().zip([
-            &self.user,
-            &self.client,
-            &self.address,
+            &self.for_user,
+            &self.for_client,
+            &self.for_address,
             &self.topic_prefix,
         ]);
         let mut named = names.filter_map(|(entity, name)| Some((entity, name.clone()?)));

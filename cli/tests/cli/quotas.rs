@@ -8,7 +8,7 @@ use crate::harness::Broker;
 fn quotas_are_set_listed_and_deleted() {
     let broker = Broker::start();
     let run = |line: &str| broker.run(&line.split(' ').collect::<Vec<_>>());
-    run("quota set --user * produce-bytes=10MiB connections=100").ok();
+    run("quota set --for-user * produce-bytes=10MiB connections=100").ok();
     run("quota set --topic-prefix team. storage-bytes=1GiB").ok();
     let listed = run("quota list").ok();
     assert!(
@@ -16,17 +16,17 @@ fn quotas_are_set_listed_and_deleted() {
         "{listed}"
     );
     assert!(
-        run("quota set --user a speed=1")
+        run("quota set --for-user a speed=1")
             .fails(64)
             .contains("fetch-bytes")
     );
     assert!(
-        run("quota set --user a storage-bytes=1GiB")
+        run("quota set --for-user a storage-bytes=1GiB")
             .fails(1)
             .contains("prefixes of topics")
     );
-    run("quota delete --user *").ok();
-    run("quota delete --user *").fails(5);
+    run("quota delete --for-user *").ok();
+    run("quota delete --for-user *").fails(5);
     let left = json!({"entity": "topic_prefix", "name": "team.", "limit": "storage_bytes", "value": 1 << 30});
     assert_eq!(
         run("quota list -o json").json(),
