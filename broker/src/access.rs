@@ -249,7 +249,7 @@ impl<'a> Rights<'a> {
     }
 
     /// Create on the cluster is enough for every topic that no rule names.
-    fn check_creation(&self, name: &str) -> Result<(), Refusal> {
+    pub(crate) fn check_creation(&self, name: &str) -> Result<(), Refusal> {
         let (operation, topic) = (AclOperation::Create, (ResourceKind::Topic, name));
         let ground = match self.ground(operation, topic) {
             Ground::NoRule => self.ground(operation, CLUSTER),

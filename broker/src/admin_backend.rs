@@ -1,5 +1,6 @@
 //! Implements the admin endpoint's view of the broker.
 
+mod callers;
 mod cluster;
 mod groups;
 mod scrape;
@@ -8,10 +9,12 @@ mod transactions;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
+use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::TopicImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, Timestamp};
 use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{
     self as wire, BalanceResponse, ConfigEntry, CreateTopicsRequest, DeleteTopicsRequest,
     DescribeQuorumResponse,
@@ -20,15 +23,17 @@ use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Hosted;
 use highwater_replica::refusal::Refusal;
 use tokio::runtime::Handle;
+use tracing::warn;
 
 use crate::admin::{
     AdminBackend, AdminError, BackendFuture, ClusterView, CreatedTopic, GroupReset, GroupView,
     GroupsView, HangingAbort, HangingView, LimitsView, LogView, NewTopic, PartitionView,
     ReadinessView, RecoveryView, ResetView, Status, TopicSummary, TopicView, TransactionView,
-    TransactionsView,
+    TransactionsView, Visit, Visitor,
 };
 use crate::api::configs::config_description;
 use crate::api::controlled::{Asker, pass_on};
+use crate::caller::Caller;
 use crate::cluster_client::ClusterClient;
 use crate::metrics::Metrics;
 use crate::readiness::{Phase, Readiness};
@@ -42,21 +47,38 @@ pub(crate) struct Backend {
     /// Weak, because the admin endpoint stops last and must not keep the data directory locked.
     shared: OnceLock<Weak<Shared>>,
     client: OnceLock<ClusterClient>,
+    mode: SecurityMode,
+    /// The digest of `admin.token`.
+    local_token: OnceLock<Masked>,
 }
 
 impl Backend {
-    pub(crate) fn new(readiness: Arc<Readiness>, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(
+        readiness: Arc<Readiness>,
+        metrics: Arc<Metrics>,
+        mode: SecurityMode,
+    ) -> Self {
         Self {
             readiness,
             metrics,
             shared: OnceLock::new(),
             client: OnceLock::new(),
+            mode,
+            local_token: OnceLock::new(),
         }
     }
 
     /// Connects the backend to a broker that has opened its data directory. Its requests to brokers run on the runtime of
     /// the caller.
     pub(crate) fn attach(&self, shared: &Arc<Shared>) {
+        // Not earlier: only the process with the lock of the data directory may replace the file.
+        if self.mode != SecurityMode::Off && shared.config.admin.listen.is_some() {
+            match callers::write_local_token(&shared.config.data_dir) {
+                Ok(digest) => drop(self.local_token.set(digest)),
+                // A full disk is no reason not to start.
+                Err(error) => warn!(%error, "cannot write admin.token"),
+            }
+        }
         let client = ClusterClient::new(shared, &Handle::current());
         let _ = self.client.set(client);
         // Called only once, because every broker has its own backend.
@@ -80,6 +102,24 @@ impl Backend {
 }
 
 impl AdminBackend for Backend {
+    fn security_mode(&self) -> SecurityMode {
+        self.mode
+    }
+
+    fn identify(&self, visitor: &Visitor, token: Option<&str>) -> Result<Visit, AdminError> {
+        let Some(shared) = self.shared() else {
+            return Ok(Visit::default());
+        };
+        let caller = match token.filter(|_| self.mode != SecurityMode::Off) {
+            Some(token) => callers::bearer(&shared, self.local_token.get(), visitor, token)?,
+            None => Arc::new(Caller {
+                principal: visitor.principal.clone(),
+                ..Caller::default()
+            }),
+        };
+        Ok(Visit::new(shared, caller, visitor.remote))
+    }
+
     fn readiness(&self) -> ReadinessView {
         let shared = self.shared();
         let mut view = ReadinessView {

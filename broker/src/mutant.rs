@@ -9,6 +9,10 @@ highwater_protocol::mutants! {
     LoginNeverEnds,
     /// An address may guess passwords as fast as it can connect.
     GuessesNotLimited,
+    /// The routes of the admin endpoint do not check what their rows demand.
+    RoutesOpen,
+    /// A token of the admin endpoint is accepted after its end.
+    TokensNeverExpire,
     /// A compacted topic accepts records without a key, which stay for ever.
     KeylessAccepted,
     /// A connection that says Hello as one broker may send requests in the name of another. A

@@ -437,7 +437,11 @@ impl Control {
             plain: (config.security_mode() != SecurityMode::On).then_some(&listener),
             secured: for_brokers.as_ref().zip(certificates.as_ref()),
         };
-        let backend = Arc::new(Backend::new(Arc::clone(&readiness), Arc::clone(&metrics)));
+        let backend = Arc::new(Backend::new(
+            Arc::clone(&readiness),
+            Arc::clone(&metrics),
+            config.security_mode(),
+        ));
         let admin = start_admin(&config, &backend, certificates.clone()).await?;
         let admin_address = admin.as_ref().map(admin::AdminServer::address);
 

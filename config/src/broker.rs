@@ -71,6 +71,8 @@ pub struct AdminConfig {
     pub listen: Option<String>,
     /// `admin.hosts`: names besides its own under which it may be asked.
     pub hosts: Vec<String>,
+    /// `admin.metrics.open`
+    pub opens_metrics: Switch,
     /// `admin.connections.max`
     pub connections_max: usize,
     /// `admin.request.bytes.max`
@@ -298,6 +300,7 @@ impl Default for BrokerConfig {
             admin: AdminConfig {
                 listen: None,
                 hosts: Vec::new(),
+                opens_metrics: Switch::Off,
                 connections_max: 0,
                 request_bytes_max: 0,
                 request_timeout: Duration::ZERO,

@@ -216,7 +216,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Time that requests in flight have to complete after SIGTERM or SIGINT. The remaining ones are aborted; logs are flushed and marked clean in any case."
 
     "admin.listen" => broker admin.listen, Kind::Address { port_zero: true }, "127.0.0.1:7180", none "off";
-    "Address of the admin HTTP endpoint: health, metrics, topics. It has no authentication, so keep it private. With off there is no endpoint."
+    "Address of the admin HTTP endpoint: health, metrics, topics. Unless `security.mode` is on, everybody who reaches it may do everything. With off there is no endpoint."
 
     "kafka.listeners" => broker kafka.listeners, Kind::Listeners { port_zero: true }, "kafka://127.0.0.1:9092",
         none "off", aliases ["listeners"];
@@ -232,6 +232,9 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "admin.hosts" => broker admin.hosts, Kind::Hosts, "";
     "Host names under which the admin endpoint accepts requests, besides IP addresses, localhost, the name of the machine, and the hosts of `admin.listen` and `advertised.listen`. Names without a dot are also accepted, unless `admin.listen` is a loopback address. Other names are rejected, so that no web page can read the endpoint under its own host name (DNS rebinding). Health checks may use any name."
+
+    "admin.metrics.open" => broker admin.opens_metrics, Kind::Choice(SWITCH), "off";
+    "Whether everybody may read /metrics although `security.mode` is on. Metrics have the names of topics, groups and users."
 
     "admin.connections.max" => broker admin.connections_max, number(1, 100_000), "64";
     "Maximum number of connections to the admin endpoint. Further requests wait for a free connection, except for health checks."

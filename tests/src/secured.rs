@@ -86,6 +86,7 @@ impl Secured {
         config.tls.user_trust = files.user_trust;
         config.tls.revocations = files.revocations;
         config.security.mode = Some(mode);
+        config.admin.opens_metrics = highwater_config::Switch::On;
         config.login.first_user_password_file = Some(self.dir().join("password"));
         if mode == SecurityMode::On {
             config.seeds = for_brokers(&config.seeds);
@@ -106,6 +107,7 @@ impl Secured {
         };
         let mut settings: Vec<_> = self.pki.settings(node).into_iter().map(copy).collect();
         settings.push("security.mode=on".to_owned());
+        settings.push("admin.metrics.open=on".to_owned());
         settings.push(format!(
             "security.first.user.password.file={}",
             self.dir().join("password").display()

@@ -54,12 +54,12 @@ fn assert_holds(client: &mut RawClient, topic: TopicId, count: u64) {
     }
 }
 
-fn http_status(address: SocketAddr, path: &str) -> String {
+fn http_status(address: SocketAddr, path: &str, token: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
     write!(
         stream,
-        "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+        "GET {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n"
     )
     .unwrap();
     let mut answer = String::new();
@@ -125,8 +125,10 @@ fn full_disk(durability: &str) {
 
     // The disk is full, but records can still be read.
     assert_holds(&mut client, topic, count);
-    assert!(http_status(broker.admin_address(), "/healthz").contains("200"));
-    assert!(http_status(broker.admin_address(), "/v1/topics/t").contains("200"));
+    // Only a closed broker has it.
+    let token = fs::read_to_string(dir.path().join("admin.token")).unwrap_or_default();
+    assert!(http_status(broker.admin_address(), "/healthz", token.trim()).contains("200"));
+    assert!(http_status(broker.admin_address(), "/v1/topics/t", token.trim()).contains("200"));
 
     if disk.is_some() {
         fs::remove_file(&filler).unwrap();

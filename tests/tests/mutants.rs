@@ -226,6 +226,9 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
             "login::tests::a_login_ends_with_its_password_and_belongs_to_one_user",
             "login::tests::a_login_ends_with_its_token_unless_it_is_renewed",
         ],
+        BrokerMutant::RoutesOpen | BrokerMutant::TokensNeverExpire => {
+            &["admin::tests::callers::every_route_needs_a_valid_token_and_exactly_its_rule"]
+        }
         BrokerMutant::GuessesNotLimited => {
             &["login::tests::guesses_are_limited_even_if_their_logins_began_together"]
         }

@@ -316,7 +316,7 @@ impl World {
     }
 
     /// All that a request could change: the metadata, and the logs of topics and coordinators.
-    fn state(&self) -> impl PartialEq + Debug + use<> {
+    pub(crate) fn state(&self) -> impl PartialEq + Debug + use<> {
         let image = Arc::clone(&self.shared().quorum.applied().image);
         let topics = image
             .topics()

@@ -22,11 +22,11 @@ pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// The other end of a connection. Every request has it among its extensions.
 #[derive(Debug, Clone)]
-pub(super) struct Visitor {
-    pub(super) remote: SocketAddr,
-    pub(super) is_encrypted: bool,
+pub(crate) struct Visitor {
+    pub(crate) remote: SocketAddr,
+    pub(crate) is_encrypted: bool,
     /// Whom its certificate names.
-    pub(super) principal: Principal,
+    pub(crate) principal: Principal,
 }
 
 /// What the requests of one connection are checked against.
@@ -94,13 +94,6 @@ impl Entrance {
                     .hint("use https://"),
             );
         }
-        match self.visitor.principal {
-            Principal::Anonymous => Err(AdminError::of_http(
-                StatusCode::UNAUTHORIZED,
-                "AuthenticationRequired",
-                "this endpoint needs a client certificate",
-            )),
-            _ => Ok(()),
-        }
+        Ok(())
     }
 }

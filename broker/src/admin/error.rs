@@ -1,7 +1,7 @@
 //! Errors as JSON: `{"error": {"code", "message", "hint"}}`.
 
 use axum::Json;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use highwater_protocol::error_code::ErrorCode;
 use serde::Serialize;
@@ -40,6 +40,10 @@ impl AdminError {
             ErrorCode::NotController => {
                 Some("the metadata quorum needs a majority of its voters; try again")
             }
+            ErrorCode::AuthenticationRequired => Some(
+                "send a client certificate, or `Authorization: Bearer TOKEN`: `highwater token create` makes one, \
+                 and on the broker's machine there is admin.token in the data directory",
+            ),
             ErrorCode::DiskFull => Some("free space on the disk and try again"),
             ErrorCode::GroupNotEmpty => {
                 Some("stop the members first; GET /v1/groups/NAME shows them")
@@ -89,12 +93,19 @@ fn status(code: ErrorCode) -> StatusCode {
         | ErrorCode::OffsetOutOfRange => StatusCode::BAD_REQUEST,
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::UnknownTopicId
+        | ErrorCode::IdentityNotFound
         | ErrorCode::GroupNotFound
         | ErrorCode::TransactionNotFound => StatusCode::NOT_FOUND,
         ErrorCode::TopicAlreadyExists
         | ErrorCode::GroupNotEmpty
+        | ErrorCode::IdentityExists
+        | ErrorCode::PreconditionFailed
         | ErrorCode::InvalidTransactionState
         | ErrorCode::ProducerFenced => StatusCode::CONFLICT,
+        ErrorCode::AuthenticationRequired | ErrorCode::AuthenticationFailed => {
+            StatusCode::UNAUTHORIZED
+        }
+        ErrorCode::NotAuthorized => StatusCode::FORBIDDEN,
         ErrorCode::Unsupported => StatusCode::NOT_IMPLEMENTED,
         ErrorCode::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
         ErrorCode::Busy
@@ -117,6 +128,8 @@ impl IntoResponse for AdminError {
             message,
             hint: self.hint.as_deref(),
         };
-        (self.status, Json(Body { error })).into_response()
+        let is_challenge = self.status == StatusCode::UNAUTHORIZED;
+        let challenge = is_challenge.then_some([(header::WWW_AUTHENTICATE, "Bearer")]);
+        (self.status, challenge, Json(Body { error })).into_response()
     }
 }

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{GroupEpoch, NodeId, Offset, PartitionId, TopicName};
-use highwater_protocol::messages::{GroupEngine, GroupState};
+use highwater_protocol::messages::ResourceKind::{Group, Topic};
+use highwater_protocol::messages::{AclOperation, GroupEngine, GroupState};
 use serde::{Deserialize, Serialize};
 
-use super::AdminError;
 use super::routes::{App, JsonBody, shown};
+use super::{AdminError, Visit};
 
 /// The groups of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -170,6 +171,19 @@ pub(crate) struct ResetOffset {
     pub(crate) set: bool,
 }
 
+impl GroupView {
+    /// Every topic that it names, some of them several times.
+    fn topics(&self) -> impl Iterator<Item = &str> {
+        let of_members = self.members.iter().flat_map(|member| {
+            let partitions = member.partitions.iter().chain(&member.target);
+            let assigned = partitions.filter_map(|partition| partition.split('/').next());
+            member.topics.iter().map(TopicName::as_str).chain(assigned)
+        });
+        let with_offsets = self.partitions.iter().map(|one| one.topic.as_str());
+        with_offsets.chain(of_members)
+    }
+}
+
 /// The group in the path. Its name may have any characters, escaped as in all paths.
 type GroupPath = Result<Path<String>, PathRejection>;
 
@@ -180,26 +194,43 @@ fn name(path: GroupPath) -> Result<String, AdminError> {
     path.map(|Path(name)| name).map_err(invalid)
 }
 
-pub(super) async fn list(State(app): State<Arc<App>>) -> Result<Response, AdminError> {
+pub(super) async fn list(
+    State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
+) -> Result<Response, AdminError> {
     app.check_serving()?;
-    Ok(Json(app.backend.groups().await?).into_response())
+    let mut list = app.backend.groups().await?;
+    list.groups
+        .retain(|group| visit.may_see((Group, &group.name)));
+    Ok(Json(list).into_response())
 }
 
 pub(super) async fn one(
     State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
     path: GroupPath,
 ) -> Result<Response, AdminError> {
     app.check_serving()?;
-    Ok(Json(app.backend.group(name(path)?).await?).into_response())
+    let group = app.backend.group(name(path)?).await?;
+    if !group.topics().all(|topic| visit.may_see((Topic, topic))) {
+        // Without the name, which is what the caller may not know.
+        let message = "the group reads a topic that the caller may not describe";
+        return Err(AdminError::of_broker(ErrorCode::NotAuthorized, message));
+    }
+    Ok(Json(group).into_response())
 }
 
 pub(super) async fn reset(
     State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
     path: GroupPath,
     reset: Result<JsonBody<GroupReset>, AdminError>,
 ) -> Result<Response, AdminError> {
     app.check_serving()?;
     let (name, JsonBody(reset)) = (name(path)?, reset?);
+    for topic in &reset.topics {
+        visit.check(AclOperation::Read, (Topic, topic))?;
+    }
     Ok(Json(app.backend.reset_group(name, reset).await?).into_response())
 }
 

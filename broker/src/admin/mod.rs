@@ -4,7 +4,7 @@
 //! blocking work to another thread. One table of routes ([`routes::ROUTES`]) defines the router,
 //! and a test compares it with `openapi.json`.
 //!
-//! There is no authentication; by default the endpoint listens on the loopback address. Everything
+//! `visit.rs` finds the caller of a request and checks the rule of its route. Everything
 //! that a client can make the endpoint hold is limited: connections, head, body, time and unread
 //! responses.
 
@@ -12,6 +12,7 @@ mod allowed_hosts;
 mod entrance;
 mod error;
 mod groups;
+mod identities;
 mod routes;
 mod server;
 mod slots;
@@ -19,11 +20,13 @@ mod slots;
 mod tests;
 mod timed_stream;
 mod transactions;
+mod visit;
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 
+use highwater_config::SecurityMode;
 use highwater_protocol::ids::{
     ClusterId, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, TopicId,
 };
@@ -32,6 +35,7 @@ use highwater_protocol::messages::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::entrance::Visitor;
 pub(crate) use self::error::AdminError;
 pub(crate) use self::groups::{
     GroupPartitionView, GroupReset, GroupSummary, GroupView, GroupsView, MemberView, ResetOffset,
@@ -42,6 +46,7 @@ pub(crate) use self::transactions::{
     HangingAbort, HangingTransaction, HangingView, TransactionSummary, TransactionView,
     TransactionsView,
 };
+pub(crate) use self::visit::Visit;
 
 /// A future of a backend.
 pub(crate) type BackendFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -50,9 +55,15 @@ pub(crate) type BackendFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// memory.
 pub(crate) trait AdminBackend: Send + Sync + 'static {
     /// Whether the broker serves clients, and if not, the progress of its start. All other methods
-    /// except `metrics` and `limits` are called only while this returns [`Status::Serving`] or
+    /// except `metrics`, `limits` and those about callers are called only while this returns [`Status::Serving`] or
     /// [`Status::Fenced`].
     fn readiness(&self) -> ReadinessView;
+
+    /// The mode of the broker; known from its start on.
+    fn security_mode(&self) -> SecurityMode;
+
+    /// The caller of a request, with the bearer token that it has; also before the broker serves clients.
+    fn identify(&self, visitor: &Visitor, token: Option<&str>) -> Result<Visit, AdminError>;
 
     /// The resources of the machine and the limits that follow; `None` until they are known.
     fn limits(&self) -> Option<LimitsView>;

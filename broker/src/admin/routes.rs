@@ -10,17 +10,22 @@ use axum::extract::{DefaultBodyLimit, FromRequest, Path, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, delete, get, post};
-use axum::{Json, Router};
-use highwater_config::AdminConfig;
+use axum::routing::{MethodRouter, delete, get, post, put};
+use axum::{Extension, Json, Router};
+use highwater_config::{AdminConfig, SecurityMode, Switch};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
+use highwater_protocol::messages::AclOperation::{
+    Alter, Delete, Describe, DescribeConfigs, Read, Write,
+};
+use highwater_protocol::messages::ResourceKind::{Group, Topic, TransactionalId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::allowed_hosts::AllowedHosts;
-use super::{AdminBackend, AdminError, NewTopic, Status, groups, transactions};
+use super::visit::{Need, admit};
+use super::{AdminBackend, AdminError, NewTopic, Status, Visit, groups, identities, transactions};
 use crate::metrics;
 
 /// Number of potentially large responses that are generated at the same time.
@@ -33,6 +38,7 @@ pub(super) const OPENAPI: &str = include_str!("openapi.json");
 pub(super) struct App {
     pub(super) backend: Arc<dyn AdminBackend>,
     pub(super) request_timeout: Duration,
+    pub(super) opens_metrics: Switch,
     allowed_hosts: AllowedHosts,
     request_bytes_max: usize,
     large_responses: Semaphore,
@@ -46,117 +52,54 @@ pub(super) struct Route {
     )]
     pub(super) method: &'static str,
     pub(super) path: &'static str,
+    /// For the audit log and metrics.
+    pub(super) name: &'static str,
+    pub(super) need: Need,
     handler: fn() -> MethodRouter<Arc<App>>,
 }
 
+macro_rules! routes {
+    ($( $method:ident $path:literal => $handler:path, needs $need:expr; )*) => {
+        &[$( Route {
+            method: stringify!($method),
+            path: $path,
+            name: concat!(stringify!($method), " ", $path),
+            need: $need,
+            handler: || $method($handler),
+        }, )*]
+    };
+}
+
 /// Every route.
-pub(super) const ROUTES: &[Route] = &[
-    Route {
-        method: "get",
-        path: "/healthz",
-        handler: || get(health),
-    },
-    Route {
-        method: "get",
-        path: "/readyz",
-        handler: || get(ready),
-    },
-    Route {
-        method: "get",
-        path: "/metrics",
-        handler: || get(metrics_text),
-    },
-    Route {
-        method: "get",
-        path: "/openapi.json",
-        handler: || get(openapi),
-    },
-    Route {
-        method: "get",
-        path: "/v1/limits",
-        handler: || get(limits),
-    },
-    Route {
-        method: "get",
-        path: "/v1/cluster",
-        handler: || get(cluster),
-    },
-    Route {
-        method: "get",
-        path: "/v1/cluster/quorum",
-        handler: || get(quorum),
-    },
-    Route {
-        method: "get",
-        path: "/v1/cluster/moves",
-        handler: || get(moves),
-    },
-    Route {
-        method: "get",
-        path: "/v1/topics",
-        handler: || get(topics),
-    },
-    Route {
-        method: "post",
-        path: "/v1/topics",
-        handler: || post(create_topic),
-    },
-    Route {
-        method: "get",
-        path: "/v1/topics/{name}",
-        handler: || get(topic),
-    },
-    Route {
-        method: "delete",
-        path: "/v1/topics/{name}",
-        handler: || delete(delete_topic),
-    },
-    Route {
-        method: "get",
-        path: "/v1/groups",
-        handler: || get(groups::list),
-    },
-    Route {
-        method: "get",
-        path: "/v1/groups/{name}",
-        handler: || get(groups::one),
-    },
-    Route {
-        method: "delete",
-        path: "/v1/groups/{name}",
-        handler: || delete(groups::delete),
-    },
-    Route {
-        method: "post",
-        path: "/v1/groups/{name}/reset",
-        handler: || post(groups::reset),
-    },
-    Route {
-        method: "get",
-        path: "/v1/transactions",
-        handler: || get(transactions::list),
-    },
-    Route {
-        method: "get",
-        path: "/v1/transactions/{id}",
-        handler: || get(transactions::one),
-    },
-    Route {
-        method: "post",
-        path: "/v1/transactions/{id}/abort",
-        handler: || post(transactions::abort),
-    },
-    Route {
-        method: "get",
-        path: "/v1/hanging-transactions",
-        handler: || get(transactions::hanging),
-    },
-    Route {
-        method: "post",
-        path: "/v1/hanging-transactions/abort",
-        handler: || post(transactions::abort_hanging),
-    },
-];
+pub(super) const ROUTES: &[Route] = routes! {
+    get "/healthz" => health, needs Need::Nothing;
+    get "/readyz" => ready, needs Need::Nothing;
+    get "/metrics" => metrics_text, needs Need::Metrics;
+    get "/openapi.json" => openapi, needs Need::Nothing;
+    get "/v1/limits" => limits, needs Need::Cluster(Describe);
+    get "/v1/cluster" => cluster, needs Need::Cluster(Describe);
+    get "/v1/cluster/quorum" => quorum, needs Need::Cluster(Describe);
+    get "/v1/cluster/moves" => moves, needs Need::Cluster(Describe);
+    get "/v1/topics" => topics, needs Need::Login;
+    post "/v1/topics" => create_topic, needs Need::Login;
+    get "/v1/topics/{name}" => topic, needs Need::Named(Describe, Topic);
+    delete "/v1/topics/{name}" => delete_topic, needs Need::Named(Delete, Topic);
+    get "/v1/groups" => groups::list, needs Need::Login;
+    get "/v1/groups/{name}" => groups::one, needs Need::Named(Describe, Group);
+    delete "/v1/groups/{name}" => groups::delete, needs Need::Named(Delete, Group);
+    post "/v1/groups/{name}/reset" => groups::reset, needs Need::Named(Read, Group);
+    get "/v1/transactions" => transactions::list, needs Need::Login;
+    get "/v1/transactions/{id}" => transactions::one, needs Need::Named(Describe, TransactionalId);
+    post "/v1/transactions/{id}/abort" => transactions::abort, needs Need::Named(Write, TransactionalId);
+    get "/v1/hanging-transactions" => transactions::hanging, needs Need::Cluster(Describe);
+    post "/v1/hanging-transactions/abort" => transactions::abort_hanging, needs Need::Cluster(Alter);
+    get "/v1/users" => identities::users, needs Need::Cluster(Describe);
+    put "/v1/users/{name}" => identities::put_user, needs Need::Cluster(Alter);
+    delete "/v1/users/{name}" => identities::delete_user, needs Need::Cluster(Alter);
+    get "/v1/tokens" => identities::tokens, needs Need::Cluster(Describe);
+    post "/v1/tokens" => identities::create_token, needs Need::Cluster(Alter);
+    delete "/v1/tokens/{name}" => identities::revoke_token, needs Need::Cluster(Alter);
+};
 
 /// The router of the table.
 pub(super) fn router(
@@ -169,12 +112,14 @@ pub(super) fn router(
     let app = Arc::new(App {
         backend,
         request_timeout: config.request_timeout,
+        opens_metrics: config.opens_metrics,
         allowed_hosts: AllowedHosts::new(config, address),
         request_bytes_max,
         large_responses,
     });
     let table = ROUTES.iter().fold(Router::new(), |router, route| {
-        router.route(route.path, (route.handler)())
+        let admit = middleware::from_fn_with_state((Arc::clone(&app), route), admit);
+        router.route(route.path, (route.handler)().route_layer(admit))
     });
     table
         .fallback(not_found)
@@ -219,7 +164,7 @@ impl App {
     }
 }
 
-fn not_ready() -> AdminError {
+pub(super) fn not_ready() -> AdminError {
     let status = StatusCode::SERVICE_UNAVAILABLE;
     AdminError::of_http(status, "NotReady", "the broker is starting")
         .hint("GET /readyz shows the progress")
@@ -276,7 +221,7 @@ async fn health() -> Response {
     Json(Health { status: "ok" }).into_response()
 }
 
-async fn ready(State(app): State<Arc<App>>) -> Response {
+async fn ready(State(app): State<Arc<App>>, Extension(visit): Extension<Visit>) -> Response {
     let readiness = app.backend.readiness();
     let status = match readiness.status {
         Status::Serving => StatusCode::OK,
@@ -286,6 +231,11 @@ async fn ready(State(app): State<Arc<App>>) -> Response {
         | Status::Fenced
         | Status::Stopping => StatusCode::SERVICE_UNAVAILABLE,
     };
+    if visit.is_anonymous() && app.backend.security_mode() == SecurityMode::On {
+        // The details name other brokers and their addresses.
+        let word = serde_json::json!({ "status": readiness.status });
+        return (status, Json(word)).into_response();
+    }
     (status, Json(readiness)).into_response()
 }
 
@@ -318,32 +268,47 @@ async fn moves(State(app): State<Arc<App>>) -> Result<Response, AdminError> {
     Ok(Json(app.backend.moves().await?).into_response())
 }
 
-async fn topics(State(app): State<Arc<App>>) -> Result<Response, AdminError> {
+async fn topics(
+    State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
+) -> Result<Response, AdminError> {
     #[derive(Serialize)]
     struct Topics {
         topics: Vec<super::TopicSummary>,
     }
     app.check_serving()?;
-    let topics = app.ask(<dyn AdminBackend>::topics).await?;
+    let mut topics = app.ask(<dyn AdminBackend>::topics).await?;
+    topics.retain(|topic| visit.may_see((Topic, &topic.name)));
     Ok(Json(Topics { topics }).into_response())
 }
 
-async fn topic(State(app): State<Arc<App>>, name: TopicPath) -> Result<Response, AdminError> {
+async fn topic(
+    State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
+    name: TopicPath,
+) -> Result<Response, AdminError> {
     app.check_serving()?;
     let name = name?.0;
     let asked = name.clone();
     match app.ask(move |backend| backend.topic(&asked)).await? {
-        Some(topic) => Ok(Json(topic).into_response()),
+        Some(mut topic) => {
+            if !visit.may(DescribeConfigs, (Topic, &name)) {
+                topic.configs.clear();
+            }
+            Ok(Json(topic).into_response())
+        }
         None => Err(unknown_topic(&name)),
     }
 }
 
 async fn create_topic(
     State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
     topic: Result<JsonBody<NewTopic>, AdminError>,
 ) -> Result<Response, AdminError> {
     app.check_serving()?;
     let JsonBody(topic) = topic?;
+    visit.check_that(|rights| rights.check_creation(&topic.name))?;
     let validate_only = topic.validate_only;
     let created = app.backend.create_topic(topic).await?;
     if validate_only {

@@ -1,5 +1,6 @@
 //! The admin endpoint over a real socket, with a broker that is only pretended.
 
+mod callers;
 mod fake;
 mod hostile;
 mod openapi;

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicName};
+use highwater_protocol::messages::ResourceKind::{Topic, TransactionalId};
 use highwater_protocol::transaction_record::TransactionState;
 use serde::{Deserialize, Serialize};
 
-use super::AdminError;
 use super::routes::{App, JsonBody, shown};
+use super::{AdminError, Visit};
 
 /// The open transactions of the cluster.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -113,6 +114,7 @@ fn id(path: IdPath) -> Result<String, AdminError> {
 
 pub(super) async fn list(
     State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
     older: Result<Query<Older>, QueryRejection>,
 ) -> Result<Response, AdminError> {
     app.check_serving()?;
@@ -121,12 +123,24 @@ pub(super) async fn list(
     };
     let Query(Older { older_seconds }) = older.map_err(invalid)?;
     let older_ms = u64::from(older_seconds) * 1000;
-    Ok(Json(app.backend.transactions(older_ms).await?).into_response())
+    let mut list = app.backend.transactions(older_ms).await?;
+    list.transactions
+        .retain(|one| visit.may_see((TransactionalId, &one.transactional_id)));
+    Ok(Json(list).into_response())
 }
 
-pub(super) async fn one(State(app): State<Arc<App>>, path: IdPath) -> Result<Response, AdminError> {
+pub(super) async fn one(
+    State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
+    path: IdPath,
+) -> Result<Response, AdminError> {
     app.check_serving()?;
-    Ok(Json(app.backend.transaction(id(path)?).await?).into_response())
+    let mut transaction = app.backend.transaction(id(path)?).await?;
+    transaction.partitions.retain(|partition| {
+        let topic = partition.split('/').next();
+        topic.is_some_and(|topic| visit.may_see((Topic, topic)))
+    });
+    Ok(Json(transaction).into_response())
 }
 
 pub(super) async fn abort(

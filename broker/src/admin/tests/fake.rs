@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use highwater_config::SecurityMode;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     BrokerEpoch, ClusterId, GroupEpoch, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId,
@@ -23,7 +24,7 @@ use crate::admin::{
     GroupReset, GroupSummary, GroupView, GroupsView, HangingAbort, HangingTransaction, HangingView,
     LimitsView, LogView, MemberView, NewTopic, PartitionView, ReadinessView, ResetOffset, ResetTo,
     ResetView, Status, TopicSummary, TopicView, TransactionSummary, TransactionView,
-    TransactionsView,
+    TransactionsView, Visit, Visitor,
 };
 
 const NODE: NodeId = NodeId::new(1);
@@ -88,6 +89,14 @@ impl FakeBackend {
 }
 
 impl AdminBackend for FakeBackend {
+    fn security_mode(&self) -> SecurityMode {
+        SecurityMode::Off
+    }
+
+    fn identify(&self, _: &Visitor, _: Option<&str>) -> Result<Visit, AdminError> {
+        Ok(Visit::default())
+    }
+
     fn readiness(&self) -> ReadinessView {
         self.readiness.lock().clone()
     }

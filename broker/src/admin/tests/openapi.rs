@@ -143,7 +143,7 @@ async fn answers_are_what_it_says() {
     conforms(&served.get("/readyz").await.json(), "Readiness");
 }
 
-fn conforms(value: &Value, schema: &str) {
+pub(super) fn conforms(value: &Value, schema: &str) {
     let document = document();
     let schemas = &document["components"]["schemas"];
     check(value, &schemas[schema], schemas, schema);

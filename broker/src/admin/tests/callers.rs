@@ -1,0 +1,273 @@
+//! Every route against every kind of credential, on a running broker.
+
+use std::time::Instant;
+
+use highwater_config::{SecurityMode, Switch};
+use highwater_protocol::ids::Timestamp;
+use highwater_protocol::messages::AclOperation::{
+    self, All, Alter, Create, Delete, Describe, Read, Write,
+};
+use highwater_protocol::messages::ResourceKind::{self, Cluster, Group, Topic, TransactionalId};
+use highwater_protocol::messages::{
+    Acl, AlterUserRequest, CreateTokenRequest, RevokeTokenRequest, UserPresence,
+};
+use highwater_protocol::principal::Principal;
+use highwater_security::token;
+
+use super::*;
+use crate::access::tests::World;
+use crate::admin::routes::ROUTES;
+use crate::admin::{AdminBackend, Visitor};
+use crate::admin_backend::Backend;
+
+type Needs = &'static [(AclOperation, ResourceKind)];
+
+/// The resources of a [`World`].
+fn name_of(kind: ResourceKind) -> &'static str {
+    match kind {
+        Cluster => Acl::ANY,
+        Topic => "present-topic",
+        Group => "present-group",
+        TransactionalId => "present-transaction",
+    }
+}
+
+/// What a route needs, and a body for it. `None`: not even credentials.
+fn case(method: &str, path: &str) -> Option<(Needs, Value)> {
+    let topic = name_of(Topic);
+    let needs: Needs = match (method, path) {
+        (_, "/healthz" | "/readyz" | "/openapi.json") => return None,
+        ("get", "/v1/topics" | "/v1/groups" | "/v1/transactions") => &[],
+        ("post", "/v1/topics") => return Some((&[(Create, Topic)], json!({"name": topic}))),
+        ("get", "/v1/topics/{name}") => &[(Describe, Topic)],
+        ("delete", "/v1/topics/{name}") => &[(Delete, Topic)],
+        ("get", "/v1/groups/{name}") => &[(Describe, Group), (Describe, Topic)],
+        ("delete", "/v1/groups/{name}") => &[(Delete, Group)],
+        ("post", "/v1/groups/{name}/reset") => {
+            let reset = json!({"topics": [topic], "to": "start"});
+            return Some((&[(Read, Group), (Read, Topic)], reset));
+        }
+        ("get", "/v1/transactions/{id}") => &[(Describe, TransactionalId)],
+        ("post", "/v1/transactions/{id}/abort") => &[(Write, TransactionalId)],
+        ("post", "/v1/tokens") => {
+            let new = json!({"name": "new", "user": "nobody", "lifetime_seconds": 60});
+            return Some((&[(Alter, Cluster)], new));
+        }
+        ("get", _) => &[(Describe, Cluster)],
+        _ => &[(Alter, Cluster)],
+    };
+    Some((needs, json!({})))
+}
+
+async fn send(
+    world: &World,
+    token: Option<&str>,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> Answer {
+    let (method, body) = (method.to_uppercase(), body.to_string());
+    let bearer = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
+    let request = format!(
+        "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{}\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        bearer.unwrap_or_default(),
+        body.len()
+    );
+    let stream = TcpStream::connect(world.broker.admin_address()).await;
+    let mut stream = stream.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    Answer::parse(&read_to_end(&mut stream).await)
+}
+
+async fn get(world: &World, token: Option<&str>, path: &str) -> Answer {
+    send(world, token, "get", path, &Value::Null).await
+}
+
+/// Creates a user, and a token whose name and text are the name of the user.
+async fn add_bearer(world: &World, user: &str, expires: Option<Timestamp>) {
+    let new = AlterUserRequest {
+        name: user.to_owned(),
+        presence: UserPresence::Any,
+        administrator: None,
+        set: Vec::new(),
+        remove: Vec::new(),
+    };
+    world.insist(&new).await;
+    let token = CreateTokenRequest {
+        name: user.to_owned(),
+        user: user.to_owned(),
+        digest: token::digest(user),
+        expires,
+    };
+    world.insist(&token).await;
+}
+
+fn allow(user: &str, (operation, kind): (AclOperation, ResourceKind)) -> Acl {
+    Acl::allow(&format!("User:{user}"), operation, kind, name_of(kind))
+}
+
+fn local_token(world: &World) -> String {
+    let path = world.broker.data_dir().join("admin.token");
+    let token = highwater_security::Secret::read(&path).unwrap();
+    token.expose().to_owned()
+}
+
+#[tokio::test]
+async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let everything = |user| ResourceKind::ALL.map(|kind| allow(user, (All, kind)));
+    add_bearer(&world, "nobody", None).await;
+    add_bearer(&world, "expired", Some(world.shared().clock.now())).await;
+    add_bearer(&world, "revoked", None).await;
+    let name = "revoked".to_owned();
+    world.insist(&RevokeTokenRequest { name }).await;
+    world
+        .add([everything("expired"), everything("revoked")].concat())
+        .await;
+
+    let mut permitted = Vec::new();
+    for (number, route) in ROUTES.iter().enumerate() {
+        let method = route.method;
+        let kind = if route.path.contains("groups") {
+            Group
+        } else {
+            Topic
+        };
+        let path = route.path.replace("{name}", name_of(kind));
+        let path = path.replace("{id}", name_of(TransactionalId));
+        let Some((needs, body)) = case(method, route.path) else {
+            assert_eq!(get(&world, None, &path).await.status, 200, "{path}");
+            continue;
+        };
+        let exact = format!("exact-{number}");
+        add_bearer(&world, &exact, None).await;
+        let mut rules = Vec::from_iter(needs.iter().map(|need| allow(&exact, *need)));
+        let mut refused = vec![(None, 401)];
+        refused.extend(["", "wrong", "expired", "revoked"].map(|one| (Some(one.to_owned()), 401)));
+        for (place, need) in needs.iter().enumerate() {
+            let denied = format!("denied-{number}-{place}");
+            add_bearer(&world, &denied, None).await;
+            rules.extend(ResourceKind::ALL.map(|kind| allow(&denied, (All, kind))));
+            rules.push(allow(&denied, *need).denying());
+            refused.extend([(Some(denied), 403), (Some("nobody".to_owned()), 403)]);
+        }
+        world.add(rules).await;
+        let before = world.state();
+        for (token, status) in refused {
+            let answer = send(&world, token.as_deref(), method, &path, &body).await;
+            assert_eq!(
+                answer.status, status,
+                "{method} {path} {token:?}: {answer:?}"
+            );
+            assert_eq!(
+                answer.head.contains("www-authenticate: bearer"),
+                status == 401
+            );
+        }
+        assert_eq!(world.state(), before, "{method} {path}");
+        permitted.push((method, path, body, exact));
+    }
+    // Deletions last.
+    permitted.sort_by_key(|(method, ..)| *method == "delete");
+    for (method, path, body, exact) in permitted {
+        let answer = send(&world, Some(&exact), method, &path, &body).await;
+        assert!(
+            !matches!(answer.status, 401 | 403 | 500),
+            "{method} {path}: {answer:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn strangers_get_one_word_and_users_see_only_their_own() {
+    let world = World::start(SecurityMode::On, |config| {
+        config.admin.opens_metrics = Switch::On
+    });
+    let world = world.await;
+    add_bearer(&world, "nobody", None).await;
+    let local = local_token(&world);
+    assert_eq!(get(&world, None, "/metrics").await.status, 200);
+    let word = get(&world, None, "/readyz").await.json();
+    assert_eq!(word, json!({"status": "serving"}));
+    let details = get(&world, Some(&local), "/readyz").await.json();
+    assert_eq!(details["partitions_offline"], 0);
+
+    for (path, kind) in [("/v1/topics", Topic), ("/v1/groups", Group)] {
+        // A list leaves out what its coordinators have not loaded yet.
+        let deadline = Instant::now() + DEADLINE;
+        while !get(&world, Some(&local), path)
+            .await
+            .body
+            .contains(name_of(kind))
+        {
+            assert!(Instant::now() < deadline, "{path}");
+        }
+        let answer = get(&world, Some("nobody"), path).await;
+        assert_eq!(answer.status, 200);
+        assert!(!answer.body.contains("present"), "{answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_local_token_makes_users_and_tokens() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let local = local_token(&world);
+    let local = Some(local.as_str());
+    let key = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
+    let password = json!({
+        "hash": "sha256", "salt": key, "iterations": 4096, "stored_key": key, "server_key": key
+    });
+    let change = json!({"administrator": true, "passwords": [password]});
+    openapi::conforms(&change, "UserChange");
+    let user = send(&world, local, "put", "/v1/users/a%2Fb", &change).await;
+    let passwords = json!([{"hash": "sha256", "iterations": 4096}]);
+    let expected = json!({"name": "a/b", "administrator": true, "passwords": passwords});
+    assert_eq!(user.json(), expected);
+
+    let mut new = json!({"name": "t", "user": "a/b"});
+    assert_eq!(
+        send(&world, local, "post", "/v1/tokens", &new).await.status,
+        400
+    );
+    new["lifetime_seconds"] = 60.into();
+    openapi::conforms(&new, "NewToken");
+    let created = send(&world, local, "post", "/v1/tokens", &new).await.json();
+    openapi::conforms(&created, "CreatedToken");
+    let token = created["token"].as_str();
+    openapi::conforms(&get(&world, token, "/v1/users").await.json(), "Users");
+    openapi::conforms(&get(&world, token, "/v1/tokens").await.json(), "Tokens");
+
+    let last = send(&world, token, "delete", "/v1/users/a%2Fb", &Value::Null).await;
+    assert_eq!(last.status, 409, "{last:?}");
+    let revoked = send(&world, token, "delete", "/v1/tokens/t", &Value::Null).await;
+    assert_eq!(revoked.status, 204);
+    assert_eq!(get(&world, token, "/v1/users").await.status, 401);
+}
+
+#[tokio::test]
+async fn from_another_machine_a_token_needs_tls_and_the_local_one_is_refused() {
+    let world = World::start(SecurityMode::Permissive, |_| {}).await;
+    add_bearer(&world, "alice", None).await;
+    let (shared, old) = (world.shared(), local_token(&world));
+    // As the next start would make it.
+    let (readiness, metrics) = (Arc::clone(&shared.readiness), Arc::clone(&shared.metrics));
+    let backend = Backend::new(readiness, metrics, SecurityMode::Permissive);
+    backend.attach(shared);
+    let local = local_token(&world);
+    for (token, host, is_encrypted, is_accepted) in [
+        ("alice", [10, 0, 0, 1], true, true),
+        ("alice", [10, 0, 0, 1], false, false),
+        (local.as_str(), [127, 0, 0, 1], false, true),
+        (local.as_str(), [10, 0, 0, 1], true, false),
+        (old.as_str(), [127, 0, 0, 1], false, false),
+    ] {
+        let visitor = Visitor {
+            remote: (host, 1).into(),
+            is_encrypted,
+            principal: Principal::Anonymous,
+        };
+        let visit = backend.identify(&visitor, Some(token));
+        assert_eq!(visit.is_ok(), is_accepted, "{visitor:?}");
+    }
+}
