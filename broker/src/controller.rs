@@ -15,6 +15,7 @@ mod creation_rate;
 mod description;
 mod identities;
 mod internal_topics;
+mod mandate;
 mod partitions;
 pub(crate) mod quotas;
 mod topics;
@@ -38,10 +39,12 @@ use tokio::sync::Semaphore;
 use tracing::error;
 
 use crate::lease;
+use crate::mutant::{Mutant, is_on};
 use crate::peers::Peers;
 use crate::quorum::{ProposeError, Quorum};
 
 pub(crate) use description::describe_cluster;
+pub(crate) use mandate::Mandate;
 
 /// Maximum number of requests that wait for their turn.
 const WAITING_MAX: usize = 4096;
@@ -53,6 +56,10 @@ pub(crate) enum ChangeError {
     Refused(ControllerError),
     #[error(transparent)]
     Settings(#[from] TopicSettingsError),
+    #[error(
+        "nothing was changed: the password, the token or the user of this request was changed meanwhile"
+    )]
+    MandateLapsed,
     /// Nothing was changed.
     #[error("this broker is not the active controller")]
     NotController,
@@ -72,6 +79,7 @@ impl ChangeError {
         match self {
             Self::Refused(refused) => refused.code(),
             Self::Settings(_) => ErrorCode::InvalidConfig,
+            Self::MandateLapsed => ErrorCode::AuthenticationRequired,
             Self::NotController => ErrorCode::NotController,
             Self::InDoubt(_) => ErrorCode::RequestTimedOut,
             Self::Busy | Self::TooManyNew { .. } => ErrorCode::Busy,
@@ -219,6 +227,13 @@ impl Controller {
         let permit = Arc::clone(&self.waiting)
             .try_acquire_owned()
             .map_err(|_| ChangeError::Busy)?;
+        let mandate = Mandate::present();
+        let decide = move |now: &Situation<'_>| match mandate {
+            Some(mandate) if mandate.has_lapsed(now.image) && !is_on(Mutant::MandateNotChecked) => {
+                Err(ChangeError::MandateLapsed)
+            }
+            _ => decide(now),
+        };
         let this = Arc::clone(self);
         let turn = self.runtime.spawn(async move {
             let _permit = permit;

@@ -234,6 +234,7 @@ impl ControllerClient {
                 principal: caller.principal.to_string(),
                 groups: caller.groups.iter().map(ToString::to_string).collect(),
                 is_local_administrator: caller.is_local_administrator,
+                proof: caller.proof.clone(),
                 address: origin.and_then(|origin| Some(origin.address?.to_string())),
                 request: Bytes::from(frame).slice(size_of::<u32>()..),
             };

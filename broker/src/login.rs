@@ -202,24 +202,28 @@ impl Login {
                     principal: Principal::User(Arc::clone(&session.user)),
                     groups: session.groups.clone(),
                     is_local_administrator: false,
+                    proof: match &session.proof {
+                        Proof::Password(keys) => Some(keys.stored_key.clone()),
+                        Proof::Token { .. } => None,
+                    },
                 }))
             }
         }
     }
 
-    /// Whether the password of the login was changed or removed, or its token has expired.
+    /// Whether the password of the login was changed or removed; or its token has expired, or names a user that the
+    /// cluster has got since.
     pub(crate) fn has_ended(&self, shared: &Shared) -> bool {
         let Some(session) = &self.session else {
             return false;
         };
+        let applied = shared.quorum.applied();
+        let user = applied.image.security().identities().user(&session.user);
         let has_ended = match &session.proof {
-            Proof::Password(keys) => {
-                let applied = shared.quorum.applied();
-                let user = applied.image.security().identities().user(&session.user);
-                user.and_then(|user| user.password(keys.hash)) != Some(keys)
-            }
+            Proof::Password(keys) => user.and_then(|user| user.password(keys.hash)) != Some(keys),
             Proof::Token { expires } => {
-                shared.clock.now().millis() >= expires.millis().saturating_add(CLOCK_SKEW_MS)
+                let end = expires.millis().saturating_add(CLOCK_SKEW_MS);
+                user.is_some() || shared.clock.now().millis() >= end
             }
         };
         has_ended && !is_on(Mutant::LoginNeverEnds)

@@ -9,6 +9,8 @@ highwater_protocol::mutants! {
     LoginNeverEnds,
     /// An address may guess passwords as fast as it can connect.
     GuessesNotLimited,
+    /// A request that waits for the controller is decided although its password was changed meanwhile.
+    MandateNotChecked,
     /// The routes of the admin endpoint do not check what their rows demand.
     RoutesOpen,
     /// A token of the admin endpoint is accepted after its end.

@@ -20,7 +20,7 @@ pub struct Identities {
     by_digest: BTreeMap<Masked, Arc<str>>,
 }
 
-/// A user. One without passwords has a certificate, tokens, or an account at an identity provider.
+/// A user. One without passwords has a certificate or tokens.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct User {
     /// Whether the user may do everything.

@@ -17,7 +17,7 @@ pub const ANONYMOUS: &str = "ANONYMOUS";
 pub fn is_user_name(name: &str) -> bool {
     (1..=USER_NAME_BYTES_MAX).contains(&name.len())
         && !name.contains(char::is_control)
-        && !matches!(name, ANONYMOUS | "*")
+        && !matches!(name, ANONYMOUS | "*" | "admin.token")
 }
 
 /// An identity, written as Kafka writes it: `User:ANONYMOUS`, `User:alice`, `Node:3`.

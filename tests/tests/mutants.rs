@@ -229,6 +229,9 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::RoutesOpen | BrokerMutant::TokensNeverExpire => {
             &["admin::tests::callers::every_route_needs_a_valid_token_and_exactly_its_rule"]
         }
+        BrokerMutant::MandateNotChecked => {
+            &["login::tests::a_request_in_flight_does_not_undo_the_reset_of_a_password"]
+        }
         BrokerMutant::GuessesNotLimited => {
             &["login::tests::guesses_are_limited_even_if_their_logins_began_together"]
         }

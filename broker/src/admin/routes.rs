@@ -26,6 +26,7 @@ use tokio::sync::Semaphore;
 use super::allowed_hosts::AllowedHosts;
 use super::visit::{Need, admit};
 use super::{AdminBackend, AdminError, NewTopic, Status, Visit, groups, identities, transactions};
+use crate::access::CLUSTER;
 use crate::metrics;
 
 /// Number of potentially large responses that are generated at the same time.
@@ -231,7 +232,8 @@ async fn ready(State(app): State<Arc<App>>, Extension(visit): Extension<Visit>) 
         | Status::Fenced
         | Status::Stopping => StatusCode::SERVICE_UNAVAILABLE,
     };
-    if visit.is_anonymous() && app.backend.security_mode() == SecurityMode::On {
+    let may_know = !visit.is_anonymous() && visit.may_see(CLUSTER);
+    if !may_know && app.backend.security_mode() == SecurityMode::On {
         // The details name other brokers and their addresses.
         let word = serde_json::json!({ "status": readiness.status });
         return (status, Json(word)).into_response();

@@ -161,6 +161,10 @@ pub(super) async fn admit(
         _ if visit.shared.is_none() && app.backend.security_mode() == SecurityMode::On => {
             return Err(not_ready());
         }
+        #[allow(
+            clippy::redundant_closure_for_method_calls,
+            reason = "the method is for one lifetime of the rights"
+        )]
         Need::Login => visit.check_that(|rights| rights.check_logged_in())?,
         Need::Metrics => visit.check(AclOperation::Describe, CLUSTER)?,
         Need::Cluster(operation) => visit.check(operation, CLUSTER)?,

@@ -43,11 +43,12 @@ pub(super) fn bearer(
         .identities()
         .token_by_digest(&digest);
     let has_expired = |end| shared.clock.now() >= end && !is_on(Mutant::TokensNeverExpire);
-    let caller = |name, is_local_administrator| {
+    let caller = |name, is_local_administrator: bool| {
         Ok(Arc::new(Caller {
             principal: Principal::User(name),
             groups: Vec::new(),
             is_local_administrator,
+            proof: (!is_local_administrator).then(|| digest.clone()),
         }))
     };
     let reason = match stored {

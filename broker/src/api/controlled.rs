@@ -14,6 +14,7 @@ use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call};
 use crate::access::Origin;
+use crate::controller::Mandate;
 use crate::controller_client::ControllerRequest;
 use crate::shared::Shared;
 
@@ -48,7 +49,8 @@ where
     }
     let (shared, asker) = (Arc::clone(call.shared), call.peer.asker());
     let origin = call.peer.origin();
-    call.later(pass_on_for(shared, request, asker, Some(origin)))
+    let mandate = Mandate::new(&origin.caller, &shared.quorum.applied().image);
+    call.later(mandate.govern(pass_on_for(shared, request, asker, Some(origin))))
 }
 
 /// Forwards a request for which this broker vouches to the controller.

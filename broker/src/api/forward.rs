@@ -49,6 +49,7 @@ impl Handle for ForwardRequest {
                 principal,
                 groups: self.groups.into_iter().map(Arc::from).collect(),
                 is_local_administrator: self.is_local_administrator,
+                proof: self.proof,
             }),
             is_forwarded: true,
             ..call.peer.for_one_request()

@@ -22,8 +22,9 @@ pub(super) fn check_login(shared: &Shared, api: ApiKey, peer: &Peer) -> Result<(
         _ if login::is_required(shared, peer) => {
             format!("{api} needs a login or a client certificate: security.mode is on")
         }
-        // The connection only looks at intervals. In between, a thief could undo the change of the password.
-        _ if api.answered_by() == AnsweredBy::Controller && peer.login.has_ended(shared) => {
+        // The connection looks at intervals, which costs these two nothing.
+        ApiKey::Produce | ApiKey::Fetch => return Ok(()),
+        _ if peer.login.has_ended(shared) => {
             "the password of this connection was changed, or its token has expired".to_owned()
         }
         _ => return Ok(()),

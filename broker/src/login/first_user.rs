@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use highwater_config::SecurityMode;
 use highwater_coordination::controller::identities::lacks_first_user;
 use highwater_security::Secret;
 use tracing::warn;
@@ -22,8 +23,24 @@ pub(crate) async fn read_password(path: PathBuf) -> Result<Secret, String> {
     }
 }
 
-/// Waits until the cluster has had a user, if this broker is set to give it one. From then on the file is not needed.
+/// Waits for the first user, and warns if nobody could administer a closed cluster.
 pub(crate) async fn wait(shared: &Shared) -> Result<(), StartError> {
+    wait_for_user(shared).await?;
+    let image = shared.metadata.image();
+    let mut users = image.security().identities().users();
+    if shared.config.security_mode() == SecurityMode::On
+        && !users.any(|(_, user)| user.administrator)
+    {
+        warn!(
+            "security.mode is on and the cluster has no administrator. Set security.first.user.password.file, or use admin.token \
+             (docs/SECURITY.md); below metadata.version 3, first run `highwater cluster upgrade` with the mode permissive"
+        );
+    }
+    Ok(())
+}
+
+/// Waits until the cluster has had a user, if this broker is set to give it one. From then on the file is not needed.
+async fn wait_for_user(shared: &Shared) -> Result<(), StartError> {
     let file = shared.config.login.first_user_password_file.as_ref();
     let Some(file) = file.filter(|_| lacks_first_user(&shared.metadata.image())) else {
         return Ok(());

@@ -105,13 +105,20 @@ impl Attempt {
         let keys = self.keys(user, &ScramHash::ALL);
         let passwords = &self.shared.logins.plain;
         self.check_turn(user)?;
-        if !passwords.remembers(user, &keys, &password) {
-            let turn = passwords.turn().await;
-            // Attempts that have waited together must not all pass before the first one has failed.
-            self.check_turn(user)?;
-            if !passwords.derive(turn, user, &keys, password).await {
-                return Err(self.wrong_password(user, keys.hash));
+        // Each verdict is counted before anything waits, so guesses that arrive together are limited, too.
+        let is_right = match passwords.recall(user, &keys, &password) {
+            Some(is_right) => is_right,
+            None => {
+                let turn = passwords.turn().await;
+                self.check_turn(user)?;
+                match passwords.recall(user, &keys, &password) {
+                    Some(is_right) => is_right,
+                    None => passwords.derive(turn, user, &keys, password).await,
+                }
             }
+        };
+        if !is_right {
+            return Err(self.wrong_password(user, keys.hash));
         }
         let progress = self.admit(user, &[], Proof::Password(keys))?;
         Ok((progress, Masked::default()))
@@ -119,15 +126,17 @@ impl Attempt {
 
     async fn bearer(&self, message: &[u8]) -> Result<(Progress, Masked), Denial> {
         let (identity, token) = read_bearer(message).map_err(|error| self.unreadable(error))?;
-        let no_keys = Denial::NotNow("this broker has no keys of the identity provider yet");
+        let no_keys = Denial::NotNow(
+            "this broker does not have the key of the token, and cannot ask for it now",
+        );
         let Some(provider) = &self.shared.logins.provider else {
             return Err(no_keys);
         };
         // A signature cannot be guessed, so a valid token is accepted however many others from the address have failed.
         let claims = match provider.verify(token, self.shared.clock.now()).await {
-            Ok(claims) => claims,
-            Err(_) if provider.has_no_keys() => return Err(no_keys),
-            Err(error) => return Err(self.unreadable(error)),
+            Some(Ok(claims)) => claims,
+            None => return Err(no_keys),
+            Some(Err(error)) => return Err(self.unreadable(error)),
         };
         let applied = self.shared.quorum.applied();
         let local = applied.image.security().identities().user(&claims.user);
@@ -135,9 +144,9 @@ impl Attempt {
             "the claim oidc.principal.claim is not a valid name"
         } else if identity.is_some_and(|identity| identity != claims.user) {
             "the authorization identity is not the user of the token"
-        } else if local.is_some_and(|user| !user.passwords.is_empty()) {
+        } else if local.is_some() {
             // Otherwise, whoever can call an account `admin` at the provider is the administrator here.
-            "a user of this name has a password in the cluster, so the provider cannot vouch for it"
+            "the cluster has a user of this name, so the provider cannot vouch for it"
         } else {
             let expires = claims.expires;
             let progress = self.admit(&claims.user, &claims.groups, Proof::Token { expires })?;

@@ -25,7 +25,15 @@ pub(super) struct PlainPasswords {
     /// The key of the fingerprints.
     secret: Masked,
     /// Only users of the cluster get an entry.
-    right: Mutex<HashMap<String, (Secret, Instant)>>,
+    right: Mutex<HashMap<String, Right>>,
+}
+
+/// A password that was found to fit.
+#[derive(Debug)]
+struct Right {
+    stored_key: Masked,
+    fingerprint: Secret,
+    since: Instant,
 }
 
 /// The right to derive keys.
@@ -40,12 +48,19 @@ impl PlainPasswords {
         }
     }
 
-    /// Whether the password has recently been found to fit these keys.
-    pub(super) fn remembers(&self, user: &str, keys: &PasswordKeys, password: &Secret) -> bool {
+    /// Whether the password fits these keys, if the right one has recently been seen.
+    pub(super) fn recall(
+        &self,
+        user: &str,
+        keys: &PasswordKeys,
+        password: &Secret,
+    ) -> Option<bool> {
         let shown = fingerprint(self.secret.expose(), keys, password);
         let right = self.right.lock();
-        let entry = right.get(user);
-        entry.is_some_and(|(known, since)| *known == shown && since.elapsed() < REMEMBERED_FOR)
+        let known = right.get(user)?;
+        let is_current =
+            known.stored_key == keys.stored_key && known.since.elapsed() < REMEMBERED_FOR;
+        is_current.then(|| known.fingerprint == shown)
     }
 
     /// Waits until keys may be derived.
@@ -63,15 +78,20 @@ impl PlainPasswords {
         password: Secret,
     ) -> bool {
         let shown = fingerprint(self.secret.expose(), keys, &password);
-        let keys = keys.clone();
+        let (stored_key, keys) = (keys.stored_key.clone(), keys.clone());
         // The thread holds the turn, because it goes on when the client hangs up.
         let derived = tokio::task::spawn_blocking(move || (is_password(&keys, &password), turn));
         let Ok((true, _)) = derived.await else {
             return false;
         };
         let mut right = self.right.lock();
-        right.retain(|_, (_, since)| since.elapsed() < REMEMBERED_FOR);
-        right.insert(user.to_owned(), (shown, Instant::now()));
+        right.retain(|_, known| known.since.elapsed() < REMEMBERED_FOR);
+        let known = Right {
+            stored_key,
+            fingerprint: shown,
+            since: Instant::now(),
+        };
+        right.insert(user.to_owned(), known);
         true
     }
 }

@@ -40,11 +40,16 @@ impl Provider {
         })
     }
 
-    pub(super) fn has_no_keys(&self) -> bool {
+    fn has_no_keys(&self) -> bool {
         self.keys.load().is_empty()
     }
 
-    pub(super) async fn verify(&self, token: &str, now: Timestamp) -> Result<Claims, TokenError> {
+    /// `None` if the token may have a new key, and the provider cannot be asked now.
+    pub(super) async fn verify(
+        &self,
+        token: &str,
+        now: Timestamp,
+    ) -> Option<Result<Claims, TokenError>> {
         let expected = Expected {
             issuer: self.config.issuer.as_deref().unwrap_or_default(),
             audience: self.config.audience.as_deref().unwrap_or_default(),
@@ -54,10 +59,11 @@ impl Provider {
         let verify = || jwt::verify(token, &self.keys.load(), &expected, now);
         match verify() {
             Err(TokenError::UnknownKey) => {
-                self.refresh().await;
-                verify()
+                let is_fresh = self.refresh().await;
+                Some(verify())
+                    .filter(|verified| is_fresh || *verified != Err(TokenError::UnknownKey))
             }
-            verified => verified,
+            verified => Some(verified),
         }
     }
 
@@ -69,13 +75,14 @@ impl Provider {
         }
     }
 
-    /// Reads the keys unless that was done a moment ago.
-    async fn refresh(&self) {
+    /// Reads the keys unless that was done a moment ago. Returns whether it has read them.
+    async fn refresh(&self) -> bool {
         let mut read = self.read.lock().await;
         if read.is_none_or(|at| at.elapsed() >= self.intervals().0) {
             *read = Some(Instant::now());
-            self.read_keys().await;
+            return self.read_keys().await;
         }
+        false
     }
 
     /// Returns false if it failed.

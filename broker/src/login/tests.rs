@@ -179,6 +179,42 @@ async fn a_login_ends_with_its_password_and_belongs_to_one_user() {
 }
 
 #[tokio::test]
+async fn a_request_in_flight_does_not_undo_the_reset_of_a_password() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    set_password(&broker, "alice", "stolen").await;
+    let mut thief = Visitor::new(&broker, 1);
+    thief.scram("alice", "stolen").await.unwrap();
+    let (request, version) = (
+        new_password("alice", "stolen"),
+        ApiKey::AlterUser.versions().1,
+    );
+    let frame = Bytes::from(encode_request(&request, version, CorrelationId::ZERO).concat());
+    let admitted = dispatch(
+        thief.shared,
+        &mut thief.peer,
+        frame.slice(4..),
+        Instant::now(),
+    );
+    let Answer::Later(decision, _) = admitted else {
+        panic!("{admitted:?}");
+    };
+    set_password(&broker, "alice", "new").await;
+    decision.await;
+    assert!(thief.has_ended());
+}
+
+#[tokio::test]
+async fn a_new_password_for_one_hash_function_ends_the_old_one_for_both() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut both = new_password("alice", "");
+    both.set = highwater_security::scram::new_keys(&"leaked".into());
+    let mut visitor = Visitor::new(&broker, 0);
+    assert_eq!(visitor.call(&both).await.unwrap().user.passwords.len(), 2);
+    let changed = visitor.call(&new_password("alice", "new")).await.unwrap();
+    assert_eq!(changed.user.passwords.len(), 1);
+}
+
+#[tokio::test]
 async fn guesses_are_limited_even_if_their_logins_began_together() {
     let broker = EmbeddedBroker::start().await.unwrap();
     set_password(&broker, "alice", "right").await;
@@ -288,9 +324,17 @@ async fn a_login_ends_with_its_token_unless_it_is_renewed() {
 }
 
 #[tokio::test]
-async fn a_token_needs_tls_and_cannot_stand_for_a_user_with_a_password() {
+async fn a_token_needs_tls_and_cannot_stand_for_a_user_of_the_cluster() {
     let (broker, _keys) = with_provider().await;
-    set_password(&broker, "admin", "secret").await;
+    let mut early = Visitor::new(&broker, 1);
+    early.bearer(&token(&broker, 1, "admin")).await.unwrap();
+    let mut without_password = new_password("admin", "");
+    without_password.set.clear();
+    Visitor::new(&broker, 0)
+        .call(&without_password)
+        .await
+        .unwrap();
+    assert!(early.has_ended());
     for user in ["admin", "ANONYMOUS", "*", ""] {
         let refused = Visitor::new(&broker, 1)
             .bearer(&token(&broker, 1, user))

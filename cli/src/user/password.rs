@@ -22,7 +22,7 @@ pub(super) struct PasswordArgs {
     /// Make up a password, and write it to this new file
     #[arg(long, value_name = "FILE")]
     generate: Option<PathBuf>,
-    /// No password: the user has a certificate, tokens, or an identity provider
+    /// No password: the user has a certificate or tokens
     #[arg(long)]
     no_password: bool,
 }

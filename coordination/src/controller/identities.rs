@@ -26,7 +26,7 @@ pub const FIRST_USER: &str = "admin";
 pub enum IdentityError {
     /// The name is not valid.
     #[error(
-        "the name of a {0} has 1 to {USER_NAME_BYTES_MAX} bytes and no control characters, and is neither * nor ANONYMOUS"
+        "the name of a {0} has 1 to {USER_NAME_BYTES_MAX} bytes and no control characters, and is not *, ANONYMOUS or admin.token"
     )]
     Name(&'static str),
     /// The keys of a password, or the digest of a token, are not valid.
@@ -70,10 +70,14 @@ pub fn alter_user(
     let identities = identities_for(image, "user", name)?;
     check_passwords(request)?;
     let before = identities.user(name);
+    // Kafka's tools replace the keys of one hash function. The old password must not go on working with the other.
+    let replaces = request.set.iter().any(|new| {
+        let old = before.and_then(|user| user.password(new.hash));
+        old.is_some_and(|old| old != new)
+    });
     let kept = |hash| {
-        before?
-            .password(hash)
-            .filter(|_| !request.remove.contains(&hash))
+        let is_kept = !replaces && !request.remove.contains(&hash);
+        before?.password(hash).filter(|_| is_kept)
     };
     let password = |hash| {
         let new = request.set.iter().find(|keys| keys.hash == hash);

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::codec::wire_struct;
+use crate::masked::Masked;
 
 wire_struct! {
     /// A client's request to the controller, with what the client has proved to the broker that forwards it.
@@ -15,6 +16,8 @@ wire_struct! {
         pub is_local_administrator: bool;
         /// Its address and port, for the audit log.
         pub address: Option<String>;
+        /// `StoredKey` of the password with which it has logged in, or the digest of its token. The controller changes nothing if that is no longer valid.
+        pub proof: Option<Masked>;
         /// The frame of the request, without its length.
         pub request: Bytes;
     }

@@ -63,6 +63,7 @@ fn forward() {
         groups: vec!["ops".into()],
         is_local_administrator: false,
         address: Some("10.0.0.9:50000".into()),
+        proof: None,
         request: Bytes::from_static(&[0, 67, 0, 1, 0, 0, 0, 0, 0]),
     };
     let response = Bytes::from_static(&[0, 0, 0, 0, 0, 0, 0, 3, 0, 3]);

@@ -179,6 +179,7 @@ async fn a_forwarded_request_has_the_rights_of_its_client() {
             groups: groups.iter().map(|group| (*group).to_owned()).collect(),
             is_local_administrator,
             address: None,
+            proof: None,
             request,
         };
         let response = decoded::<m::ForwardRequest>(from_broker(frame(&wrapped)).await);

@@ -182,7 +182,7 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
 #[tokio::test]
 async fn strangers_get_one_word_and_users_see_only_their_own() {
     let world = World::start(SecurityMode::On, |config| {
-        config.admin.opens_metrics = Switch::On
+        config.admin.opens_metrics = Switch::On;
     });
     let world = world.await;
     add_bearer(&world, "nobody", None).await;
@@ -190,6 +190,7 @@ async fn strangers_get_one_word_and_users_see_only_their_own() {
     assert_eq!(get(&world, None, "/metrics").await.status, 200);
     let word = get(&world, None, "/readyz").await.json();
     assert_eq!(word, json!({"status": "serving"}));
+    assert_eq!(get(&world, Some("nobody"), "/readyz").await.json(), word);
     let details = get(&world, Some(&local), "/readyz").await.json();
     assert_eq!(details["partitions_offline"], 0);
 
