@@ -20,6 +20,7 @@ COPY protocol/Cargo.toml protocol/
 COPY storage/Cargo.toml storage/
 COPY coordination/Cargo.toml coordination/
 COPY config/Cargo.toml config/
+COPY security/Cargo.toml security/
 COPY kafka/Cargo.toml kafka/
 COPY replica/Cargo.toml replica/
 COPY transport/Cargo.toml transport/
@@ -46,6 +47,7 @@ COPY protocol protocol
 COPY storage storage
 COPY coordination coordination
 COPY config config
+COPY security security
 COPY kafka kafka
 COPY replica replica
 COPY transport transport
@@ -71,9 +73,10 @@ RUN groupadd --gid 7171 highwater \
     && install -d -o highwater -g highwater -m 0750 /var/lib/highwater
 COPY --from=build /usr/local/bin/highwater /usr/local/bin/
 # In a container the loopback address reaches nobody; what is published on the host decides who may
-# connect. No port has authentication. Kafka's clients connect again to the address that the broker tells them: the
+# connect, because the broker is open unless it runs with `--secure`. Kafka's clients connect again to the address that the broker tells them: the
 # published port of the host.
 ENV HIGHWATER_DATA_DIR=/var/lib/highwater \
+    HIGHWATER_SECURITY_MODE=off \
     HIGHWATER_LISTEN=0.0.0.0:7171 \
     HIGHWATER_ADMIN_LISTEN=0.0.0.0:7180 \
     HIGHWATER_KAFKA_LISTENERS=0.0.0.0:9092 \

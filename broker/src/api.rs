@@ -10,6 +10,8 @@
 
 mod abort_hanging;
 mod acknowledgement;
+mod acls;
+mod authenticate;
 pub(crate) mod cluster;
 #[cfg(test)]
 pub(crate) mod compacted_topic_tests;
@@ -23,18 +25,23 @@ mod disk_turns;
 mod end_of_epoch;
 mod fetch;
 mod find_coordinator;
+pub(crate) mod forward;
 mod gate;
-mod groups;
+pub(crate) mod groups;
 mod hello;
+pub(crate) mod identities;
 mod init_producer_id;
 #[cfg(test)]
 mod kafka_fetch_tests;
 mod list_offsets;
 mod metadata;
+pub(crate) mod nodes;
 mod open_transactions;
 mod produce;
 mod producer_turns;
+pub(crate) mod quotas;
 mod raft;
+mod reload_certificates;
 mod replica_logs;
 #[cfg(test)]
 mod replication_tests;
@@ -42,10 +49,11 @@ mod reply;
 mod response;
 #[cfg(test)]
 mod test_peer;
-mod transactions;
+pub(crate) mod transactions;
 mod verification;
 mod write_markers;
 
+use std::any::Any;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -53,6 +61,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use highwater_config::SecurityMode;
 use highwater_protocol::api_key::{ApiKey, Needs, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
@@ -72,7 +81,11 @@ pub(crate) use self::reply::Reply;
 use self::reply::Sender;
 pub(crate) use self::response::Response;
 pub(crate) use self::write_markers::write as write_markers;
+use crate::access::{Guarded, Origin, Rights};
+use crate::caller::Caller;
 use crate::kafka;
+use crate::login::Login;
+use crate::quotas::Payers;
 use crate::shared::Shared;
 
 /// How a request is answered.
@@ -107,8 +120,18 @@ pub(crate) struct Peer {
     pub(crate) remote: Option<SocketAddr>,
     /// The connection exceeds the limits: only another broker is accepted.
     pub(crate) is_beyond_limits: bool,
+    /// What the other end has proved about itself.
+    pub(crate) caller: Arc<Caller>,
+    /// The connection uses TLS.
+    pub(crate) is_encrypted: bool,
+    /// The request is one that another broker forwards for `caller`.
+    pub(crate) is_forwarded: bool,
+    /// The accounts of its quotas.
+    pub(crate) payers: Payers,
     /// Set by Hello.
     pub(crate) client: Option<Client>,
+    /// Its login, which sets `caller` when it is complete.
+    pub(crate) login: Login,
     /// Every fetch that new records wake holds a clone. Notified when other connections need the memory of these
     /// fetches.
     pub(crate) waiting_fetches: Arc<Notify>,
@@ -143,11 +166,23 @@ impl Peer {
         Self {
             local: self.local,
             remote: self.remote,
+            caller: Arc::clone(&self.caller),
+            is_encrypted: self.is_encrypted,
+            payers: self.payers.clone(),
             client: self.client.clone(),
             disk_turn: Arc::clone(&self.disk_turn),
             transactions: self.transactions,
             kafka_listener: self.kafka_listener.clone(),
             ..Self::default()
+        }
+    }
+
+    /// Whose the present request is.
+    pub(crate) fn origin(&self) -> Origin {
+        Origin {
+            caller: Arc::clone(&self.caller),
+            address: self.remote,
+            link: self.node_id().filter(|_| !self.is_forwarded),
         }
     }
 
@@ -166,8 +201,8 @@ pub(crate) struct Client {
     pub(crate) node_id: Option<NodeId>,
 }
 
-/// An API with its handler.
-pub(crate) trait Answered: Request + 'static {
+/// An API with its rule and its handler.
+pub(crate) trait Answered: Guarded + 'static {
     /// Answers a request.
     fn answer(self, call: Call<'_, Self>) -> Answer;
 }
@@ -267,6 +302,12 @@ pub(crate) fn dispatch(
         correlation,
         received,
     };
+    if let Err(refusal) = gate::check_login(shared, api, peer) {
+        return Answer::Last(sender.refuse(api, shared, &refusal));
+    }
+    if let Err(refusal) = nodes::check_request(shared, peer, api) {
+        return Answer::Last(sender.refuse(api, shared, &refusal));
+    }
     if let Err(refusal) = gate::check(shared, api, peer.node_id()) {
         return Answer::Now(sender.refuse(api, shared, &refusal));
     }
@@ -314,13 +355,20 @@ impl Incoming<'_> {
         {
             return Answer::Now(sender.refuse(api, shared, &refusal));
         }
+        // A broker that forwards the request has checked it.
+        if let Some(joining) = (&request as &dyn Any).downcast_ref::<m::JoinClusterRequest>()
+            && peer.node_id().is_none()
+            && let Err(refusal) = nodes::check_claim(shared, peer, joining.node_id)
+        {
+            return Answer::Now(sender.refuse(api, shared, &refusal));
+        }
         let call = Call {
             shared,
             peer,
             reply: Reply::to(sender),
             held,
         };
-        request.answer(call)
+        call.guarded(request)
     }
 }
 
@@ -342,7 +390,7 @@ pub(crate) fn translated<R: Answered>(
         reply,
         held: 0,
     };
-    match request.answer(call) {
+    match call.guarded(request) {
         Answer::Later(work, bytes) => Answer::Later(work, bytes + held),
         answer => answer,
     }
@@ -381,6 +429,22 @@ pub(crate) struct Call<'a, R: Request> {
     pub(crate) reply: Reply<R>,
     /// Bytes of memory that the request holds while it waits.
     held: usize,
+}
+
+impl<R: Answered> Call<'_, R> {
+    /// Passes to the handler what the rule of the API leaves of the request. There is no other way to a handler.
+    fn guarded(mut self, mut request: R) -> Answer {
+        if self.shared.config.security_mode() != SecurityMode::Off {
+            let origin = self.peer.origin();
+            let guard = request.guard(&Rights::of(self.shared, &origin, R::API.name()));
+            match guard {
+                Ok(None) => {}
+                Ok(Some(amend)) => self.reply.amend(origin, amend),
+                Err(refusal) => return self.refuse(refusal),
+            }
+        }
+        request.answer(self)
+    }
 }
 
 impl<R: Request + 'static> Call<'_, R> {

@@ -14,6 +14,7 @@
 //! handles one request after the other, and sends the responses in order. Only produce requests overlap, and only behind one
 //! whose batches cannot be overtaken (`gaps.rs`).
 
+mod acls;
 mod cluster;
 mod configs;
 mod consumer_groups;
@@ -29,14 +30,19 @@ mod offsets;
 mod partitions;
 mod produce;
 mod producers;
+mod quotas;
+mod rules;
+mod sasl;
 mod topics;
 mod transactions;
+mod users;
 mod versions;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use highwater_config::SecurityMode;
 use highwater_kafka::api::{ApiKey, Request, encode_response, read_body, read_client, read_start};
 use highwater_kafka::codec::Reader;
 use highwater_kafka::error;
@@ -48,6 +54,8 @@ use highwater_replica::refusal::Refusal;
 use tracing::debug;
 use uuid::Uuid;
 
+use self::rules::Guarded;
+use crate::access::{Origin, Rights};
 use crate::api::{Answer, Answered, Client, Peer, Response, carry_out, translated};
 use crate::shared::Shared;
 
@@ -55,7 +63,7 @@ use crate::shared::Shared;
 const NAME_BYTES_MAX: usize = 256;
 
 /// A request of a Kafka client.
-trait Translate: Request {
+trait Translate: Guarded {
     /// Answers the request.
     fn answer(self, call: Call<'_>) -> Answer;
 }
@@ -73,7 +81,13 @@ highwater_kafka::for_each_kafka_api!(answer_each);
 
 fn decoded<R: Translate>(body: Reader, call: Call<'_>) -> Answer {
     match read_body::<R>(body) {
-        Ok(request) => request.answer(call),
+        Ok(request) if call.shared.config.security_mode() == SecurityMode::Off => {
+            request.answer(call)
+        }
+        Ok(request) => match request.refusal(&call.rights()) {
+            Some(refusal) => call.now::<R>(&refusal),
+            None => request.answer(call),
+        },
         Err(error) => {
             debug!(api = R::KEY.name(), %error, "malformed request of a Kafka client");
             CLOSE
@@ -91,6 +105,9 @@ pub(crate) fn dispatch(
     frame: Bytes,
     received: Instant,
 ) -> Answer {
+    if let Some(handshake) = peer.login.handshake.filter(|handshake| handshake.is_bare) {
+        return sasl::bare(shared, peer, handshake.mechanism, &frame);
+    }
     let Ok((start, rest)) = read_start(frame) else {
         return CLOSE;
     };
@@ -121,6 +138,9 @@ pub(crate) fn dispatch(
         }
         return CLOSE;
     };
+    if !sasl::allows(shared, peer, api) {
+        return CLOSE;
+    }
     let (client, body) = match read_client(api, start.version, rest, REQUEST_ELEMENTS_MAX) {
         Ok(read) => read,
         Err(error) => {
@@ -142,6 +162,8 @@ pub(crate) fn dispatch(
         body,
         Call {
             shared,
+            origin: peer.origin(),
+            api,
             peer,
             to,
             held,
@@ -212,11 +234,17 @@ struct Call<'a> {
     shared: &'a Arc<Shared>,
     peer: &'a mut Peer,
     to: Recipient,
+    origin: Origin,
+    api: ApiKey,
     /// Bytes of memory that the request holds while it waits.
     held: usize,
 }
 
 impl Call<'_> {
+    fn rights(&self) -> Rights<'_> {
+        Rights::of(self.shared, &self.origin, self.api.name())
+    }
+
     /// Responds at once.
     fn now<R: Request>(self, response: &R::Response) -> Answer {
         Answer::Now(self.to.respond::<R>(self.shared, response))
@@ -258,6 +286,8 @@ impl Call<'_> {
             shared: Arc::clone(self.shared),
             peer: self.peer.for_one_request(),
             to: self.to,
+            origin: self.origin.clone(),
+            api: self.api,
         }
     }
 }
@@ -267,9 +297,15 @@ struct Handlers {
     shared: Arc<Shared>,
     peer: Peer,
     to: Recipient,
+    origin: Origin,
+    api: ApiKey,
 }
 
 impl Handlers {
+    fn rights(&self) -> Rights<'_> {
+        Rights::of(&self.shared, &self.origin, self.api.name())
+    }
+
     async fn ask<R: Answered>(&self, request: R) -> Result<R::Response, Refusal>
     where
         R::Response: Send + 'static,
@@ -281,6 +317,12 @@ impl Handlers {
 /// A number that clients may set to -1 for "unknown".
 fn known<T: TryFrom<i64>>(number: impl Into<i64>) -> Option<T> {
     T::try_from(number.into()).ok()
+}
+
+/// A client sends nothing to this broker for that time, so it would not notice soon that its quota was raised.
+fn throttle_time(throttle_ms: u32) -> i32 {
+    const THROTTLE_MS_MAX: i32 = 30_000;
+    i32::try_from(throttle_ms).map_or(THROTTLE_MS_MAX, |ms| ms.min(THROTTLE_MS_MAX))
 }
 
 /// Offsets are at most `i64::MAX`.

@@ -7,6 +7,8 @@
 //!   `joining`, `cluster_tasks`: becoming a member of the cluster; `life`: registration and
 //!   heartbeats; `lease`: the permission to serve that heartbeats renew
 //! - `listener` → `network_thread` → `connection` → `api`: the path of a request
+//! - `access`: what a caller may do; `audit`: the log of logins, refusals and changes;
+//!   `quotas`: how much callers have used
 //! - `producer_ids`: ids of idempotent producers
 //! - `replication`, `replica_fetcher`, `isr_proposer`: following leaders, and the ISR
 //! - `quorum`: the metadata log, with Raft; `controller`: decisions while this broker leads the
@@ -15,6 +17,7 @@
 //! - `coordinators`: the coordinators of consumer groups and transactions on this broker; `markers`: writes the ends of
 //!   transactions
 //! - `peers`, `addresses`: connections to other brokers
+//! - `certificates`: what TLS presents and trusts; `handshake`: TLS for accepted connections
 //! - `slots`, `pending`: limits of connections; `admission`: memory limits; `housekeeping`: periodic work;
 //!   `scrubber`: search for damage; `compactor`: key compaction; `clock`: the only clock
 //! - `admin`: the HTTP endpoint; `metrics`: its metrics; `mutant`: rules that tests break on
@@ -23,11 +26,15 @@
 //! Start a broker with `Broker::start`, or in a test with `EmbeddedBroker::start`.
 #![forbid(unsafe_code)]
 
+mod access;
 mod addresses;
 mod admin;
 mod admin_backend;
 mod admission;
 mod api;
+mod audit;
+mod caller;
+mod certificates;
 mod clock;
 mod cluster_client;
 mod cluster_tasks;
@@ -42,6 +49,7 @@ mod embedded_cluster;
 mod foreign;
 mod formation;
 mod group_watch;
+mod handshake;
 mod housekeeping;
 mod identity;
 mod isr_proposer;
@@ -50,6 +58,7 @@ mod kafka;
 mod lease;
 mod life;
 mod listener;
+mod login;
 mod loopback;
 mod machine;
 mod markers;
@@ -63,6 +72,7 @@ mod peers;
 mod pending;
 mod producer_ids;
 mod quorum;
+mod quotas;
 mod readiness;
 mod replica_fetcher;
 mod replication;
@@ -71,12 +81,15 @@ mod server;
 mod shared;
 mod slots;
 mod succession;
+#[cfg(test)]
+mod tls_tests;
 
+pub use certificates::{CertificateError, EXPIRY_WARNING_DAYS, load_certificates};
 pub use embedded::{EmbeddedBroker, EmbeddedError};
 pub use embedded_cluster::EmbeddedCluster;
 pub use formation::FormationError;
 pub use highwater_replica::panics::abort_on_panic;
 pub use identity::IdentityError;
 pub use loopback::free_loopback_addresses;
-pub use quorum::{LostQuorum, QuorumRecoveryError};
+pub use quorum::{LostQuorum, QuorumRecoveryError, RAFT_TOPIC};
 pub use server::{Broker, RunningBroker, ShutdownError, StartError};

@@ -3,6 +3,18 @@
 highwater_protocol::mutants! {
     /// Messages of other quorum nodes reach openraft without validation, and invalid ones stop it.
     PeersBelieved,
+    /// A closed broker serves clients that have not logged in.
+    LoginNotRequired,
+    /// A connection outlives the password or the token with which it has logged in.
+    LoginNeverEnds,
+    /// An address may guess passwords as fast as it can connect.
+    GuessesNotLimited,
+    /// A request that waits for the controller is decided although its password was changed meanwhile.
+    MandateNotChecked,
+    /// The routes of the admin endpoint do not check what their rows demand.
+    RoutesOpen,
+    /// A token of the admin endpoint is accepted after its end.
+    TokensNeverExpire,
     /// A compacted topic accepts records without a key, which stay for ever.
     KeylessAccepted,
     /// A connection that says Hello as one broker may send requests in the name of another. A
@@ -13,4 +25,34 @@ highwater_protocol::mutants! {
     VotesForTheAsking,
     /// A batch of a Kafka client is appended although the one before was refused, which the client then reports as delivered.
     RefusedBatchOvertaken,
+    /// A client of a closed cluster is taken for a broker because its Hello says so.
+    BrokerByItsWord,
+    /// The certificate of one node is good for every node id.
+    NodeNameNotChecked,
+    /// A node that was removed from the cluster still speaks as a broker.
+    RemovedNodeHeard,
+    /// A connection outlives the end or the revocation of its certificate.
+    CertificateCheckedOnce,
+    /// An operation for which there is no rule is allowed.
+    AllowedWithoutRule,
+    /// A client's request that a broker forwards without its principal has the rights of that broker.
+    ForwardedAsNode,
+    /// The controller does not learn whose request a broker forwards.
+    CallerNotForwarded,
+    /// The certificate of one node is good for every node.
+    AnyNodeAccepted,
+    /// A producer writes in a transaction whose id it has no right to.
+    TransactionalIdNotChecked,
+    /// A fetch that has waited gets records although the right to read them was withdrawn meanwhile.
+    WaitingFetchKeepsRight,
+    /// The list of all topics has those that the caller may not see.
+    ListsShowAll,
+    /// Clients with Kafka's protocol join groups and commit offsets without a rule for the group.
+    ClassicGroupsOpen,
+    /// Clients with Kafka's protocol get to topics whose rule only the translation checks.
+    PlanNotChecked,
+    /// With `audit.required`, changes are made although the audit log cannot be written.
+    ChangeNotAudited,
+    /// A client is told to pause, but its requests are not held back.
+    QuotaOnlyAnnounced,
 }

@@ -25,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 use crate::addresses::Addresses;
 use crate::admission::Budgets;
 use crate::api::DiskTurns;
+use crate::audit::Audit;
+use crate::certificates::Certificates;
 use crate::clock::Clock;
 use crate::controller::Controller;
 use crate::controller_client::ControllerClient;
@@ -34,12 +36,14 @@ use crate::foreign::ForeignPeers;
 use crate::identity::Identity;
 use crate::lease::Lease;
 use crate::life::{BrokerEpochCell, Heartbeats};
+use crate::login::Logins;
 use crate::machine::Limits;
 use crate::metadata::Metadata;
 use crate::metrics::Metrics;
-use crate::peers::Peers;
+use crate::peers::{Dialing, Peers};
 use crate::producer_ids::ProducerIds;
 use crate::quorum::Quorum;
+use crate::quotas::Accounts;
 use crate::readiness::{Phase, Readiness};
 
 /// The state of a running broker.
@@ -61,6 +65,9 @@ pub(crate) struct Shared {
     pub(crate) engine: Arc<Engine>,
     pub(crate) quorum: Arc<Quorum>,
     pub(crate) addresses: Arc<Addresses>,
+    /// `None` if security is off.
+    pub(crate) certificates: Option<Arc<Certificates>>,
+    pub(crate) dialing: Dialing,
     pub(crate) controller: Arc<Controller>,
     pub(crate) controller_client: Arc<ControllerClient>,
     pub(crate) metadata: Arc<Metadata>,
@@ -71,8 +78,11 @@ pub(crate) struct Shared {
     /// Fetch sessions of the followers.
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) disk_turns: DiskTurns,
+    pub(crate) logins: Logins,
     pub(crate) lease: Arc<Lease>,
     pub(crate) heartbeats: Heartbeats,
+    pub(crate) audit: Audit,
+    pub(crate) accounts: Accounts,
     pub(crate) metrics: Arc<Metrics>,
     /// The configured limits, reduced to what the machine supports.
     pub(crate) limits: Limits,
@@ -153,10 +163,17 @@ impl Shared {
     /// ever, and get no records of the leader's other partitions either.
     pub(crate) fn bulk_peers(&self) -> impl FnOnce(&Handle) -> Arc<Peers> + use<> {
         let (me, cluster) = (self.node_id, self.identity.quorum_id());
-        let addresses = self.addresses.book();
+        let (addresses, dialing) = (self.addresses.book(), self.dialing.clone());
         let answer_bytes_max = self.config.network.frame_bytes_max + BATCH_BYTES_MAX_LIMIT;
         move |runtime| {
-            Peers::with_frame_limit(me, cluster, addresses, runtime.clone(), answer_bytes_max)
+            Peers::with_frame_limit(
+                me,
+                cluster,
+                addresses,
+                dialing,
+                runtime.clone(),
+                answer_bytes_max,
+            )
         }
     }
 

@@ -1,10 +1,12 @@
 //! The command line of `highwater`. The arguments of each verb are in its module.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ColorChoice, Parser, Subcommand, ValueEnum};
 
+use crate::acl::AclArgs;
 use crate::balance::BalanceArgs;
 use crate::bench::BenchArgs;
 use crate::broker::BrokerArgs;
@@ -22,8 +24,12 @@ use crate::node::NodeArgs;
 use crate::partition::PartitionArgs;
 use crate::produce::ProduceArgs;
 use crate::quorum::QuorumArgs;
+use crate::quota::QuotaArgs;
+use crate::security::SecurityArgs;
+use crate::token::TokenArgs;
 use crate::topic::TopicArgs;
 use crate::txn::TxnArgs;
+use crate::user::UserArgs;
 use crate::verify::VerifyArgs;
 
 const EXAMPLES: &str = "\
@@ -73,6 +79,14 @@ pub(crate) enum Verb {
     Group(GroupArgs),
     /// Show transactions, and abort them
     Txn(TxnArgs),
+    /// Create, list, change and delete users
+    User(UserArgs),
+    /// Create, list and revoke tokens for the admin endpoint
+    Token(TokenArgs),
+    /// Allow and deny operations, list and delete the rules
+    Acl(AclArgs),
+    /// Limit what users, clients, addresses and topics may use
+    Quota(QuotaArgs),
     /// Show the cluster: brokers, health, metadata quorum
     Cluster(ClusterArgs),
     /// Show, drain and remove single brokers
@@ -81,6 +95,8 @@ pub(crate) enum Verb {
     Partition(PartitionArgs),
     /// Give every broker its share of the replicas
     Balance(BalanceArgs),
+    /// Make, check, renew and revoke the certificates of a cluster
+    Security(SecurityArgs),
     /// Ask a broker whether it is ready, for health checks
     Health(HealthArgs),
     /// Start a new metadata quorum after the old one was lost permanently, offline
@@ -111,10 +127,15 @@ impl Verb {
             Self::Import(args) => args.output.json(),
             Self::Group(args) => args.output.json(),
             Self::Txn(args) => args.output.json(),
+            Self::User(args) => args.output.json(),
+            Self::Token(args) => args.output.json(),
+            Self::Acl(args) => args.output.json(),
+            Self::Quota(args) => args.output.json(),
             Self::Cluster(args) => args.output.json(),
             Self::Node(args) => args.output.json(),
             Self::Partition(args) => args.output.json(),
             Self::Balance(args) => args.output.json(),
+            Self::Security(args) => args.output.json(),
             Self::Verify(args) => args.output.json(),
             Self::Conformance(args) => args.output.json(),
             Self::Log(args) => args.output.json(),
@@ -130,20 +151,53 @@ impl Verb {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Common options")]
 pub(crate) struct ConnectArgs {
-    /// A broker of the cluster; with several, they are tried in turn
+    /// A broker of the cluster; with several, they are tried in turn [default: those of client.toml, or 127.0.0.1:7171]
     #[arg(
         short = 'b',
         long = "bootstrap",
         value_name = "HOST:PORT",
         env = "HIGHWATER_BOOTSTRAP",
         value_delimiter = ',',
-        default_value = "127.0.0.1:7171",
         global = true
     )]
     pub(crate) bootstrap: Vec<String>,
     /// Time limit for a response, such as 500ms, 10s or 2m
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration, global = true)]
     pub(crate) timeout: Duration,
+    /// Addresses and credentials of the cluster [default: ~/.config/highwater/client.toml, if it exists]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HIGHWATER_CLIENT_CONFIG",
+        global = true
+    )]
+    pub(crate) client_config: Option<PathBuf>,
+    /// Use TLS, and trust the authorities in this file
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HIGHWATER_CLIENT_TLS_TRUST_FILE",
+        global = true
+    )]
+    pub(crate) tls_trust: Option<String>,
+    /// The certificate of the user
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HIGHWATER_CLIENT_TLS_CERTIFICATE_FILE",
+        global = true
+    )]
+    pub(crate) tls_certificate: Option<String>,
+    /// The key of that certificate
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HIGHWATER_CLIENT_TLS_KEY_FILE",
+        global = true
+    )]
+    pub(crate) tls_key: Option<String>,
+    #[command(flatten)]
+    pub(crate) login: crate::login::LoginArgs,
 }
 
 /// Arguments for the output.

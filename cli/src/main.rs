@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod acks;
+mod acl;
 mod args;
 mod balance;
 mod bench;
@@ -31,6 +32,7 @@ mod health;
 mod import;
 mod interrupt;
 mod log;
+mod login;
 mod moment;
 mod node;
 mod output;
@@ -39,9 +41,13 @@ mod partition;
 mod produce;
 mod progress;
 mod quorum;
+mod quota;
 mod replicas;
+mod security;
+mod token;
 mod topic;
 mod txn;
+mod user;
 mod verify;
 
 use std::process::ExitCode;
@@ -89,10 +95,15 @@ fn run(verb: Verb) -> Outcome {
         Verb::Import(args) => block_on(import::run(&args)),
         Verb::Group(args) => block_on(group::run(&args)),
         Verb::Txn(args) => block_on(txn::run(&args)),
+        Verb::User(args) => block_on(user::run(&args)),
+        Verb::Token(args) => block_on(token::run(&args)),
+        Verb::Acl(args) => block_on(acl::run(&args)),
+        Verb::Quota(args) => block_on(quota::run(&args)),
         Verb::Cluster(args) => block_on(cluster::run(&args)),
         Verb::Node(args) => block_on(node::run(&args)),
         Verb::Partition(args) => block_on(partition::run(&args)),
         Verb::Balance(args) => block_on(balance::run(&args)),
+        Verb::Security(args) => block_on(security::run(&args)),
         Verb::Health(args) => block_on(health::run(&args)),
         Verb::Quorum(args) => block_on(quorum::run(&args)),
         Verb::Verify(args) => block_on(verify::run(&args)),

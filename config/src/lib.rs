@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod address;
+mod audit;
 mod broker;
 mod environment;
 mod error;
@@ -24,12 +25,14 @@ mod explain;
 mod field;
 mod file;
 mod load;
+mod login;
 mod origin;
 mod reference;
 #[cfg(test)]
 mod reference_tests;
 mod refused;
 mod relations;
+mod security;
 mod setting;
 mod suggest;
 mod table;
@@ -37,6 +40,7 @@ mod topic;
 pub mod units;
 
 pub use address::AddressError;
+pub use audit::AuditConfig;
 pub use broker::{
     AdminConfig, BrokerConfig, ClusterConfig, CompactionConfig, CoordinatorConfig, HealingConfig,
     KafkaConfig, LogConfig, LogFormat, NetworkConfig, NewTopicConfig, ReplicationConfig,
@@ -46,8 +50,12 @@ pub use environment::{ENVIRONMENT_PREFIX, variable};
 pub use error::{ConfigErrors, Fault};
 pub use explain::{Explanation, explain};
 pub use load::{Flag, LoadOptions, Loaded, Origins, load, load_text};
+pub use login::{LoginConfig, OidcConfig};
 pub use origin::Origin;
 pub use reference::{reference_document, reference_file};
+pub use security::{
+    BROKER_PORT, CertificateName, ClientCertificates, SecurityConfig, SecurityMode, TlsConfig,
+};
 pub use setting::{Choice, Kind, Setting, ValueError};
 pub use table::{SETTINGS, find};
 pub use topic::{

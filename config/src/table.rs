@@ -144,6 +144,9 @@ const RECOMPRESSION: &str =
 
 const LOG_FORMATS: &[Choice] = &[word("text", &[]), word("json", &[])];
 const SWITCH: &[Choice] = &[word("on", &["true"]), word("off", &["false"])];
+const SECURITY_MODES: &[Choice] = &[word("off", &[]), word("permissive", &[]), word("on", &[])];
+const CLIENT_CERTIFICATES: &[Choice] = &[word("accepted", &[]), word("demanded", &[])];
+const CERTIFICATE_NAMES: &[Choice] = &[word("common-name", &[]), word("san-uri", &[])];
 const DURABILITIES: &[Choice] = &[word("synced", &[]), word("replicated", &[])];
 const CLEANUP_POLICIES: &[Choice] = &[
     word("delete", &["[delete]"]),
@@ -203,7 +206,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Directory of all data of the broker. It is created if it is missing, locked while the broker runs, and must not be shared between brokers."
 
     "listen" => broker listen, Kind::Address { port_zero: true }, "127.0.0.1:7171";
-    "Address for clients and other brokers. The default accepts connections only from this machine, because there is no authentication yet; 0.0.0.0:7171 accepts them from everywhere. Port 0 uses any free port."
+    "Address for clients, and for other brokers while security is off. The default accepts connections only from this machine; 0.0.0.0:7171 accepts them from everywhere, and needs a `security.mode`. Port 0 uses any free port."
 
     "advertised.listen" => broker advertised_listen, Kind::Address { port_zero: false }, "auto",
         none "auto";
@@ -213,7 +216,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "Time that requests in flight have to complete after SIGTERM or SIGINT. The remaining ones are aborted; logs are flushed and marked clean in any case."
 
     "admin.listen" => broker admin.listen, Kind::Address { port_zero: true }, "127.0.0.1:7180", none "off";
-    "Address of the admin HTTP endpoint: health, metrics, topics. It has no authentication, so keep it private. With off there is no endpoint."
+    "Address of the admin HTTP endpoint: health, metrics, topics. Unless `security.mode` is on, everybody who reaches it may do everything. With off there is no endpoint."
 
     "kafka.listeners" => broker kafka.listeners, Kind::Listeners { port_zero: true }, "kafka://127.0.0.1:9092",
         none "off", aliases ["listeners"];
@@ -230,6 +233,9 @@ pub static SETTINGS: &[Setting] = settings! {
     "admin.hosts" => broker admin.hosts, Kind::Hosts, "";
     "Host names under which the admin endpoint accepts requests, besides IP addresses, localhost, the name of the machine, and the hosts of `admin.listen` and `advertised.listen`. Names without a dot are also accepted, unless `admin.listen` is a loopback address. Other names are rejected, so that no web page can read the endpoint under its own host name (DNS rebinding). Health checks may use any name."
 
+    "admin.metrics.open" => broker admin.opens_metrics, Kind::Choice(SWITCH), "off";
+    "Whether everybody may read /metrics although `security.mode` is on. Metrics have the names of topics, groups and users."
+
     "admin.connections.max" => broker admin.connections_max, number(1, 100_000), "64";
     "Maximum number of connections to the admin endpoint. Further requests wait for a free connection, except for health checks."
 
@@ -238,6 +244,81 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "admin.request.timeout" => broker admin.request_timeout, time(100, HOUR), "30s";
     "Time limit for an admin request, from its first byte to its response, and for an idle connection."
+
+    "oidc.issuer" => broker login.oidc.issuer, Kind::Text, "none", none "none";
+    "The identity provider whose tokens clients may log in with (OAUTHBEARER, only over TLS), exactly as the claim iss has it."
+
+    "oidc.audience" => broker login.oidc.audience, Kind::Text, "none", none "none";
+    "The name of this cluster at the provider. The claim aud of a token must contain it."
+
+    "oidc.keys.url" => broker login.oidc.keys_url, Kind::Text, "none", none "none";
+    "The HTTPS address of the provider's keys, its jwks_uri. They are read every five minutes, and at most once a minute for a token with an unknown key. While that fails, the last good keys stay in force."
+
+    "oidc.keys.file" => broker login.oidc.keys_file, Kind::Path, "none", none "none";
+    "A file with the provider's keys as a JSON Web Key Set, instead of `oidc.keys.url`. It is read every ten seconds."
+
+    "oidc.trust.file" => broker login.oidc.trust_file, Kind::Path, "/etc/ssl/certs/ca-certificates.crt";
+    "The certificate authorities that may vouch for `oidc.keys.url`, in PEM."
+
+    "oidc.principal.claim" => broker login.oidc.principal_claim, Kind::Text, "sub";
+    "The claim of a token with the name of the user. Users must not be able to choose its value at the provider."
+
+    "oidc.groups.claim" => broker login.oidc.groups_claim, Kind::Text, "none", none "none";
+    "The claim of a token with the groups of the user, which rules name as Group:NAME."
+
+    "security.first.user.password.file" => broker login.first_user_password_file, Kind::Path, "none", none "none";
+    "A file with the password of the administrator admin, whom the controller creates if the cluster has never had a user. Set it on all brokers. Afterwards the file is not read, and can be deleted."
+
+    "security.plain" => broker login.plain, Kind::Choice(SWITCH), "off";
+    "Whether clients may log in with PLAIN, which sends the password itself. It is only offered over TLS. SCRAM is always offered."
+
+    "security.mode" => broker security.mode, Kind::Choice(SECURITY_MODES), "auto", none "auto";
+    "Whether the broker is closed. off: plain text, and everybody who reaches a port may do everything. on: TLS only, and only for those who prove who they are. permissive: both kinds of clients are served on the same ports, for closing a running cluster. With auto it is off on loopback addresses, and a broker with any other address does not start."
+
+    "broker.listen" => broker tls.broker_listen, Kind::Address { port_zero: true }, "auto", none "auto";
+    "Address for other brokers, which need the certificate of a node. With auto it is port 7175 on the host of `listen`. With `security.mode = on`, `cluster.seeds` has to name these addresses. With off there is no such listener."
+
+    "broker.advertised.listen" => broker tls.broker_advertised, Kind::Address { port_zero: false }, "auto", none "auto";
+    "Address to which other brokers connect, if it differs from `broker.listen`. With auto it is that address; if that is a wildcard, it has the host of `advertised.listen`."
+
+    "broker.tls.certificate.file" => broker tls.node_certificate, Kind::Path, "none", none "none";
+    "PEM file with the certificate of this node, for servers and clients, with the URI highwater://DOMAIN/node/ID among its names. It decides the node id. In a configuration file, the paths of all settings that end in `.file` are relative to that file."
+
+    "broker.tls.key.file" => broker tls.node_key, Kind::Path, "none", none "none";
+    "PEM file with the key of `broker.tls.certificate.file`. A key that all users of the machine can read is refused."
+
+    "broker.tls.trust.file" => broker tls.node_trust, Kind::Path, "none", none "none";
+    "PEM file with the authorities that sign nodes. Whoever gets a certificate from one of them can become a broker."
+
+    "tls.certificate.file" => broker tls.certificate, Kind::Path, "auto", none "auto";
+    "PEM file with the certificate for clients and the admin endpoint, for example of a public authority. It must name the hosts that clients are told. With auto it is `broker.tls.certificate.file`."
+
+    "tls.key.file" => broker tls.key, Kind::Path, "auto", none "auto";
+    "PEM file with the key of `tls.certificate.file`."
+
+    "tls.trust.file" => broker tls.user_trust, Kind::Path, "none", none "none";
+    "PEM file with the authorities that sign the certificates of users; none of them may be in `broker.tls.trust.file`. With none, clients are not asked for certificates."
+
+    "tls.crl.file" => broker tls.revocations, Kind::Path, "none", none "none";
+    "PEM file with lists of revoked certificates, of nodes and of users. Connections with a revoked certificate are refused, and open ones are closed."
+
+    "tls.client.certificates" => broker tls.client_certificates, Kind::Choice(CLIENT_CERTIFICATES), "accepted";
+    "Whether clients that use TLS may show a certificate, or must. The admin endpoint never demands one."
+
+    "tls.principal" => broker tls.principal, Kind::Choice(CERTIFICATE_NAMES), "common-name";
+    "The part of a client's certificate that is the name of its user: the common name, or the only URI among its alternative names, such as a SPIFFE id."
+
+    "tls.reload.interval" => broker tls.reload_interval, time(10, DAY), "10s";
+    "Interval at which all files of certificates are read again. SIGHUP and `highwater security reload` do it at once. Files that are unusable change nothing."
+
+    "audit.file" => broker audit.file, Kind::Path, "none", none "none";
+    "File of the audit log: logins, refusals and changes, one JSON object a line. It is opened anew for every write, so it can be rotated by renaming it. With none the lines go to the broker's log, with the target highwater::audit. There is no audit log while `security.mode` is off."
+
+    "audit.required" => broker audit.is_required, Kind::Choice(SWITCH), "off";
+    "Whether changes of topics, groups and the cluster are refused while the audit log cannot be written. With off, such lines are dropped and counted."
+
+    "audit.all" => broker audit.records_all, Kind::Choice(SWITCH), "off";
+    "Whether the audit log also records the allowed operations that read, write or describe. Equal ones are written once a minute, with their number."
 
     "log.level" => broker log.level, Kind::LogFilter, "info";
     "Log level: off, error, warn, info, debug or trace, or a list such as info,highwater_storage=debug."
@@ -282,7 +363,7 @@ pub static SETTINGS: &[Setting] = settings! {
     "A connection without a request for this time is closed. Clients connect again when they need to."
 
     "network.handshake.timeout" => broker network.handshake_timeout, time(100, HOUR), "10s";
-    "Time limit for the Hello of a new connection, so that silent connections do not use up the limit of connections."
+    "Time limit for TLS and the Hello of a new connection, so that silent connections do not use up the limit of connections."
 
     "storage.recovery.threads" => broker storage.recovery_threads, number(1, 1024), "auto", none "auto",
         aliases ["num.recovery.threads.per.data.dir"];

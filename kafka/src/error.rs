@@ -37,7 +37,12 @@ pub mod codes {
     pub const UNKNOWN_MEMBER_ID: i16 = 25;
     pub const INVALID_SESSION_TIMEOUT: i16 = 26;
     pub const REBALANCE_IN_PROGRESS: i16 = 27;
+    pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+    pub const GROUP_AUTHORIZATION_FAILED: i16 = 30;
+    pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
     pub const INVALID_TIMESTAMP: i16 = 32;
+    pub const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
+    pub const ILLEGAL_SASL_STATE: i16 = 34;
     pub const UNSUPPORTED_VERSION: i16 = 35;
     pub const TOPIC_ALREADY_EXISTS: i16 = 36;
     pub const INVALID_PARTITIONS: i16 = 37;
@@ -53,7 +58,10 @@ pub mod codes {
     pub const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
     pub const CONCURRENT_TRANSACTIONS: i16 = 51;
     pub const TRANSACTION_COORDINATOR_FENCED: i16 = 52;
+    pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
+    pub const OPERATION_NOT_ATTEMPTED: i16 = 55;
     pub const KAFKA_STORAGE_ERROR: i16 = 56;
+    pub const SASL_AUTHENTICATION_FAILED: i16 = 58;
     pub const NON_EMPTY_GROUP: i16 = 68;
     pub const GROUP_ID_NOT_FOUND: i16 = 69;
     pub const FENCED_LEADER_EPOCH: i16 = 74;
@@ -68,7 +76,11 @@ pub mod codes {
     pub const GROUP_SUBSCRIBED_TO_TOPIC: i16 = 86;
     pub const INVALID_RECORD: i16 = 87;
     pub const UNSTABLE_OFFSET_COMMIT: i16 = 88;
+    pub const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
     pub const PRODUCER_FENCED: i16 = 90;
+    pub const RESOURCE_NOT_FOUND: i16 = 91;
+    pub const DUPLICATE_RESOURCE: i16 = 92;
+    pub const UNACCEPTABLE_CREDENTIAL: i16 = 93;
     pub const UNKNOWN_TOPIC_ID: i16 = 100;
     pub const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
     pub const FENCED_MEMBER_EPOCH: i16 = 110;
@@ -87,8 +99,8 @@ pub const FETCH: [i16; 12] = [
     OFFSET_OUT_OF_RANGE,
     UNKNOWN_TOPIC_OR_PARTITION,
     NOT_LEADER_OR_FOLLOWER,
-    9,  // REPLICA_NOT_AVAILABLE
-    29, // TOPIC_AUTHORIZATION_FAILED
+    9, // REPLICA_NOT_AVAILABLE
+    TOPIC_AUTHORIZATION_FAILED,
     KAFKA_STORAGE_ERROR,
     FENCED_LEADER_EPOCH,
     UNKNOWN_LEADER_EPOCH,
@@ -100,7 +112,15 @@ pub const FETCH: [i16; 12] = [
 /// The code that tells a client of this API and version about an error.
 #[must_use]
 pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
+    if matches!(error, ErrorCode::NotAuthorized) {
+        return not_authorized(api);
+    }
     match api {
+        ApiKey::DescribeAcls
+        | ApiKey::CreateAcls
+        | ApiKey::DeleteAcls
+        | ApiKey::DescribeClientQuotas
+        | ApiKey::AlterClientQuotas => general(error),
         ApiKey::Produce => in_produce(error, version),
         ApiKey::Fetch => in_fetch(error, version),
         ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => in_list_offsets(error, api, version),
@@ -128,6 +148,11 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
             ErrorCode::NotLeader => REQUEST_TIMED_OUT,
             error => general(error),
         },
+        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => general(error),
+        ApiKey::DescribeUserScramCredentials | ApiKey::AlterUserScramCredentials => match error {
+            ErrorCode::InvalidRequest => UNACCEPTABLE_CREDENTIAL,
+            error => general(error),
+        },
         ApiKey::InitProducerId
         | ApiKey::AddPartitionsToTxn
         | ApiKey::AddOffsetsToTxn
@@ -148,6 +173,42 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         | ApiKey::DeleteGroups
         | ApiKey::ConsumerGroupHeartbeat
         | ApiKey::ConsumerGroupDescribe => in_groups(error, api, version),
+    }
+}
+
+/// Kafka has a code for each kind of resource. This is the one for the entries of the API's response. Where a request needs
+/// rights on a second kind, the broker names that code itself.
+const fn not_authorized(api: ApiKey) -> i16 {
+    match api {
+        ApiKey::FindCoordinator
+        | ApiKey::JoinGroup
+        | ApiKey::SyncGroup
+        | ApiKey::Heartbeat
+        | ApiKey::LeaveGroup
+        | ApiKey::OffsetFetch
+        | ApiKey::DescribeGroups
+        | ApiKey::ListGroups
+        | ApiKey::DeleteGroups
+        | ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ConsumerGroupDescribe => GROUP_AUTHORIZATION_FAILED,
+        ApiKey::InitProducerId
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::EndTxn
+        | ApiKey::DescribeTransactions
+        | ApiKey::ListTransactions => TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ApiKey::DescribeAcls
+        | ApiKey::CreateAcls
+        | ApiKey::DeleteAcls
+        | ApiKey::DescribeUserScramCredentials
+        | ApiKey::AlterUserScramCredentials
+        | ApiKey::DescribeClientQuotas
+        | ApiKey::AlterClientQuotas
+        | ApiKey::DescribeCluster
+        | ApiKey::DescribeLogDirs
+        | ApiKey::ElectLeaders
+        | ApiKey::AlterPartitionReassignments
+        | ApiKey::ListPartitionReassignments => CLUSTER_AUTHORIZATION_FAILED,
+        _ => TOPIC_AUTHORIZATION_FAILED,
     }
 }
 
@@ -182,6 +243,8 @@ const fn in_produce(error: ErrorCode, version: i16) -> i16 {
         | ErrorCode::UnknownLeaderEpoch
         | ErrorCode::EpochAhead => NOT_LEADER_OR_FOLLOWER,
         ErrorCode::PartitionOffline | ErrorCode::DiskFull if version < 4 => NOT_LEADER_OR_FOLLOWER,
+        // Producers do not know Kafka's code for quotas. For them, the storage of the topic is full.
+        ErrorCode::QuotaExceeded => in_produce(ErrorCode::DiskFull, version),
         ErrorCode::Unsupported => UNSUPPORTED_FOR_MESSAGE_FORMAT,
         ErrorCode::UnknownTopicId if version < 13 => UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode::ProducerFenced => INVALID_PRODUCER_EPOCH,
@@ -367,6 +430,12 @@ const fn general(error: ErrorCode) -> i16 {
         ErrorCode::ConcurrentTransactions => CONCURRENT_TRANSACTIONS,
         ErrorCode::TransactionNotFound => TRANSACTIONAL_ID_NOT_FOUND,
         ErrorCode::TransactionAbortable => TRANSACTION_ABORTABLE,
+
+        ErrorCode::AuthenticationRequired => ILLEGAL_SASL_STATE,
+        ErrorCode::AuthenticationFailed => SASL_AUTHENTICATION_FAILED,
+        ErrorCode::QuotaExceeded => THROTTLING_QUOTA_EXCEEDED,
+        ErrorCode::IdentityNotFound => RESOURCE_NOT_FOUND,
+        ErrorCode::IdentityExists => DUPLICATE_RESOURCE,
 
         // Errors between brokers, bugs, and codes of newer builds.
         _ => UNKNOWN_SERVER_ERROR,

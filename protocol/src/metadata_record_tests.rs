@@ -91,6 +91,36 @@ fn sample(kind: u16, s: &mut Source) -> MetadataRecord {
             replicas: Sample::sample(s),
             isr_min: Sample::sample(s),
         },
+        16 => MetadataRecord::UserChanged {
+            name: Sample::sample(s),
+            administrator: Sample::sample(s),
+            passwords: Sample::sample(s),
+        },
+        17 => MetadataRecord::UserDeleted {
+            name: Sample::sample(s),
+        },
+        18 => MetadataRecord::TokenChanged {
+            name: Sample::sample(s),
+            user: Sample::sample(s),
+            digest: Sample::sample(s),
+            expires: Sample::sample(s),
+        },
+        19 => MetadataRecord::LoginSecretChosen {
+            secret: Sample::sample(s),
+        },
+        20 => MetadataRecord::AclAdded {
+            acl: Sample::sample(s),
+        },
+        21 => MetadataRecord::AclRemoved {
+            acl: Sample::sample(s),
+        },
+        22 => MetadataRecord::QuotaChanged {
+            quota: Sample::sample(s),
+        },
+        23 => MetadataRecord::StorageQuotaReached {
+            prefix: Sample::sample(s),
+            reached: Sample::sample(s),
+        },
         other => panic!("no sample for kind {other}"),
     }
 }

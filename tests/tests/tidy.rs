@@ -88,6 +88,7 @@ fn unsafe_code_is_in_the_mapping_module_alone() {
         "protocol",
         "coordination",
         "config",
+        "security",
         "replica",
         "transport",
         "client",
@@ -136,10 +137,18 @@ fn crates_depend_only_as_the_map_says() {
             ][..],
         ),
         ("highwater-kafka", &["highwater-protocol"][..]),
-        ("highwater-transport", &["highwater-protocol"][..]),
+        ("highwater-security", &["highwater-protocol"][..]),
+        (
+            "highwater-transport",
+            &["highwater-protocol", "highwater-security"][..],
+        ),
         (
             "highwater-client",
-            &["highwater-protocol", "highwater-transport"][..],
+            &[
+                "highwater-protocol",
+                "highwater-security",
+                "highwater-transport",
+            ][..],
         ),
         ("highwater-verify", &["highwater-client"][..]),
         ("highwater-rig", &["highwater-client"][..]),
@@ -153,6 +162,7 @@ fn crates_depend_only_as_the_map_says() {
                 "highwater-replica",
                 "highwater-kafka",
                 "highwater-transport",
+                "highwater-security",
             ][..],
         ),
         (
@@ -166,6 +176,7 @@ fn crates_depend_only_as_the_map_says() {
                 "highwater-protocol",
                 "highwater-verify",
                 "highwater-rig",
+                "highwater-security",
             ][..],
         ),
         (
@@ -231,7 +242,9 @@ fn connections_to_brokers_are_opened_in_one_place() {
             .iter()
             .any(|name| path.starts_with(format!("{name}/src")));
         let is_test = path.to_string_lossy().contains("tests");
-        if is_library && !is_test && text.contains("TcpStream::connect") {
+        // It connects to the identity provider.
+        let is_other = path == Path::new("broker/src/login/https.rs");
+        if is_library && !is_test && !is_other && text.contains("TcpStream::connect") {
             opening.push(path);
         }
     }

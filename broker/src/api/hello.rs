@@ -5,6 +5,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse};
 
 use super::{Answer, Call, Client, Handle, Peer, Reply};
+use crate::login;
 use crate::shared::Shared;
 
 /// Clients' names and versions are cut to this length, because they are logged.
@@ -30,6 +31,11 @@ fn greet(
         let message = "the client does not use the Highwater protocol";
         return Answer::Last(reply.error(shared, ErrorCode::MalformedRequest, message));
     }
+    if request.node_id.is_some()
+        && let Err(refusal) = super::nodes::check_claim(shared, peer, request.node_id)
+    {
+        return Answer::Last(reply.refuse(shared, refusal));
+    }
     // Brokers name their quorum, because an abandoned quorum of the same cluster has other
     // metadata.
     let own = match request.node_id {
@@ -52,6 +58,9 @@ fn greet(
         let message = "too many connections, in total or from this address";
         return Answer::Last(reply.error(shared, ErrorCode::Busy, message));
     }
+    if request.node_id.is_none() && !peer.is_encrypted && shared.certificates.is_some() {
+        shared.metrics.tls().plain_text_connections.inc();
+    }
     peer.client = Some(Client {
         name: cut(&request.client_name).to_owned(),
         version: cut(&request.client_version).to_owned(),
@@ -67,7 +76,11 @@ fn greet(
         in_flight_bytes_max: u32::try_from(network.connection_in_flight_bytes_max)
             .unwrap_or(u32::MAX),
         in_flight_requests_max: network.connection_in_flight_requests_max,
-        auth_mechanisms: Vec::new(),
+        // Older clients give up at any mechanism, so there are none for those who need not log in.
+        auth_mechanisms: match login::is_required(shared, peer) {
+            true => login::mechanism_names(shared, peer),
+            false => Vec::new(),
+        },
     };
     Answer::Now(reply.ok(shared, response))
 }

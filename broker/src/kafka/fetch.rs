@@ -13,8 +13,8 @@ use highwater_replica::refusal::Refusal;
 
 use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::{Plan, Topic};
-use super::{Call, Recipient, Translate, known, offset_number};
+use super::partitions::{Plan, Topic, Use};
+use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
 use crate::api::{Answer, translated};
 
 /// Kafka's FETCH_SESSION_ID_NOT_FOUND: the client then begins a new session, which the response declines.
@@ -53,7 +53,12 @@ impl Translate for FetchRequest {
             };
             (named, partitions)
         });
-        let plan = Plan::new(&call.shared.metadata.published().load(), topics).once();
+        let plan = Plan::new(
+            &call.shared.metadata.published().load(),
+            (&call.rights(), Use::Translated(m::AclOperation::Read)),
+            topics,
+        )
+        .once();
         let isolation = match self.isolation_level {
             0 => m::Isolation::ReadUncommitted,
             _ => m::Isolation::ReadCommitted,
@@ -94,6 +99,9 @@ impl Translate for FetchRequest {
             request,
             move |shared, result| {
                 let mut response = FetchResponse {
+                    throttle_time_ms: throttle_time(
+                        result.as_ref().map_or(0, |response| response.throttle_ms),
+                    ),
                     responses: translate(to, plan, isolation, result),
                     ..FetchResponse::default()
                 };

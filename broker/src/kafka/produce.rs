@@ -23,8 +23,8 @@ use parking_lot::Mutex;
 use super::cluster::Entrance;
 use super::gaps::Gaps;
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::{Plan, Topic};
-use super::{Call, Recipient, Translate, known, offset_number};
+use super::partitions::{Plan, Topic, Use};
+use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
 use crate::api::{Answer, Response, translated};
 use crate::shared::Shared;
 
@@ -56,7 +56,11 @@ impl Translate for ProduceRequest {
             };
             (topic, partitions)
         });
-        let mut plan = Plan::new(&call.shared.metadata.published().load(), topics);
+        let mut plan = Plan::new(
+            &call.shared.metadata.published().load(),
+            (&call.rights(), Use::Translated(m::AclOperation::Write)),
+            topics,
+        );
         let acks = match acks {
             Ok(acks) => acks,
             Err(code) => {
@@ -108,12 +112,14 @@ impl Translate for ProduceRequest {
             held,
             request,
             move |shared, result| {
+                let throttle_ms = result.as_ref().map_or(0, |response| response.throttle_ms);
                 let mut responses = translate(to, plan, &gaps, result);
                 for (topic, index) in held_back {
                     responses[topic].partition_responses.push(behind_gap(index));
                 }
                 if !is_silent {
                     let mut response = response(responses);
+                    response.throttle_time_ms = throttle_time(throttle_ms);
                     let moved = moved(&mut response.responses);
                     response.node_endpoints = name_leaders(shared, &entrance, moved);
                     let mut response = to.respond::<Self>(shared, &response);

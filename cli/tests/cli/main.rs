@@ -1,6 +1,7 @@
 //! The real binary against a real broker process, as a user or a script would run them.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod acls;
 mod bench;
 mod broker_process;
 mod cluster;
@@ -16,6 +17,8 @@ mod import;
 mod naive_client;
 mod offline;
 mod produce;
+mod quotas;
+mod security;
 mod topics;
 mod transaction_client;
 mod transactions;

@@ -1,0 +1,16 @@
+//! Cryptography for brokers, clients and tools: everything that touches a key or a password.
+//!
+//! `ring` is the only provider. Nothing here uses a socket or a runtime.
+#![forbid(unsafe_code)]
+
+pub mod fuzzing;
+pub mod jwt;
+pub mod pki;
+pub mod random;
+pub mod sasl;
+pub mod scram;
+mod secret;
+pub mod tls;
+pub mod token;
+
+pub use secret::{Secret, SecretFileError};
