@@ -71,12 +71,16 @@ RUN groupadd --gid 7171 highwater \
     && useradd --uid 7171 --gid highwater --no-create-home --home-dir /var/lib/highwater \
                --shell /usr/sbin/nologin highwater \
     && install -d -o highwater -g highwater -m 0750 /var/lib/highwater
+# A new volume gets the owner of its mount point; these are for the certificates of docker-compose.yml. The link makes
+# `docker exec NAME highwater ...` the administrator of a broker that runs with --secure.
+RUN install -d -o highwater -g highwater -m 0700 /etc/highwater /pki /pki/ca /pki/node-1 /pki/node-2 /pki/node-3 /pki/user-admin \
+    && install -d /etc/xdg \
+    && ln -s /var/lib/highwater/security/user-admin /etc/xdg/highwater
 COPY --from=build /usr/local/bin/highwater /usr/local/bin/
-# In a container the loopback address reaches nobody; what is published on the host decides who may
-# connect, because the broker is open unless it runs with `--secure`. Kafka's clients connect again to the address that the broker tells them: the
-# published port of the host.
-ENV HIGHWATER_DATA_DIR=/var/lib/highwater \
-    HIGHWATER_SECURITY_MODE=off \
+# In a container the loopback address reaches nobody, so all listeners are open to the network, and the broker is closed.
+# Kafka's clients connect again to the address that the broker tells them: the published port of the host.
+ENV XDG_CONFIG_HOME=/etc/xdg \
+    HIGHWATER_DATA_DIR=/var/lib/highwater \
     HIGHWATER_LISTEN=0.0.0.0:7171 \
     HIGHWATER_ADMIN_LISTEN=0.0.0.0:7180 \
     HIGHWATER_KAFKA_LISTENERS=0.0.0.0:9092 \
@@ -84,9 +88,9 @@ ENV HIGHWATER_DATA_DIR=/var/lib/highwater \
 USER 7171:7171
 WORKDIR /var/lib/highwater
 VOLUME /var/lib/highwater
-EXPOSE 7171 7180 9092
+EXPOSE 7171 7175 7180 9092
 # The start period is for the recovery of large logs after a crash: until it is over, an unready
 # broker is "starting", not "unhealthy".
 HEALTHCHECK --interval=5s --timeout=5s --start-period=2m --retries=3 CMD ["highwater", "health"]
 # No shell in between: SIGTERM reaches the broker, which hands over, flushes and ends.
-CMD ["highwater", "broker"]
+CMD ["highwater", "broker", "--secure"]

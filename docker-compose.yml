@@ -17,12 +17,25 @@
 #
 # That is why the ports differ. Clients with Kafka's protocol use broker1:9092 in containers, and 127.0.0.1:9093 on the
 # host. Another address for the host to publish on: PUBLISH_ON=10.0.0.5; Kafka's clients are then told
-# KAFKA_HOST=10.0.0.5. There is no authentication: anyone who can reach a port can read, write and delete.
+# KAFKA_HOST=10.0.0.5, which must be set from the first start on, because the certificates name it.
+#
+# The cluster is closed (docs/SECURITY.md). Its first start makes the certificates, and the service `client` is the
+# administrator. Clients on the host need its files, or a user that it has created:
+#
+#   mkdir -m 700 admin && docker-compose run --rm -T client tar -cC /etc/highwater . | tar -xC admin
+#   highwater --client-config admin/client.toml topic list
+#
+# `SECURITY=permissive docker-compose up -d` also lets everybody in without TLS and login, for experiments.
 
 x-broker: &broker
   image: ${IMAGE:-highwater:latest}
   build: .
   restart: unless-stopped
+  # The file names the certificates.
+  command: ["highwater", "broker", "--config", "/etc/highwater/highwater.toml"]
+  depends_on:
+    certificates:
+      condition: service_completed_successfully
   # The volume and /tmp are all that a broker writes to.
   read_only: true
   tmpfs:
@@ -47,11 +60,39 @@ x-broker: &broker
     start_period: 2m
 
 x-environment: &environment
-  HIGHWATER_SECURITY_MODE: "off"
-  HIGHWATER_CLUSTER_SEEDS: broker1:7171,broker2:7172,broker3:7173
+  HIGHWATER_SECURITY_MODE: "${SECURITY:-on}"
+  HIGHWATER_CLUSTER_SEEDS: broker1:7175,broker2:7175,broker3:7175
   HIGHWATER_ADMIN_LISTEN: 0.0.0.0:7180
 
 services:
+  # Runs once, and is the only service with the keys of the authorities. Certificates last a year; running brokers take
+  # new ones: `docker-compose run --rm certificates highwater security renew --dir /pki`.
+  certificates:
+    image: ${IMAGE:-highwater:latest}
+    build: .
+    network_mode: none
+    read_only: true
+    cap_drop:
+      - ALL
+    security_opt:
+      - no-new-privileges:true
+    healthcheck:
+      disable: true
+    command:
+      - sh
+      - -c
+      - >-
+        test -e /pki/ca/domain || highwater security init --dir /pki
+        --node 1=broker1,${KAFKA_HOST:-127.0.0.1}
+        --node 2=broker2,${KAFKA_HOST:-127.0.0.1}
+        --node 3=broker3,${KAFKA_HOST:-127.0.0.1}
+    volumes:
+      - authorities:/pki/ca
+      - broker1-keys:/pki/node-1
+      - broker2-keys:/pki/node-2
+      - broker3-keys:/pki/node-3
+      - admin-keys:/pki/user-admin
+
   broker1:
     <<: *broker
     environment:
@@ -68,6 +109,7 @@ services:
       - "${PUBLISH_ON:-127.0.0.1}:7180:7180"
     volumes:
       - broker1-data:/var/lib/highwater
+      - broker1-keys:/etc/highwater:ro
 
   broker2:
     <<: *broker
@@ -85,6 +127,7 @@ services:
       - "${PUBLISH_ON:-127.0.0.1}:7181:7180"
     volumes:
       - broker2-data:/var/lib/highwater
+      - broker2-keys:/etc/highwater:ro
 
   broker3:
     <<: *broker
@@ -102,6 +145,7 @@ services:
       - "${PUBLISH_ON:-127.0.0.1}:7182:7180"
     volumes:
       - broker3-data:/var/lib/highwater
+      - broker3-keys:/etc/highwater:ro
 
   # Not started by `up`: `docker-compose run --rm client highwater VERB ...`. It does not depend on the
   # brokers, so that running it never starts one that was stopped on purpose.
@@ -121,9 +165,17 @@ services:
       disable: true
     environment:
       HIGHWATER_BOOTSTRAP: broker1:7171,broker2:7172,broker3:7173
+      HIGHWATER_CLIENT_CONFIG: /etc/highwater/client.toml
+    volumes:
+      - admin-keys:/etc/highwater:ro
     command: ["highwater", "cluster", "info"]
 
 volumes:
   broker1-data:
   broker2-data:
   broker3-data:
+  authorities:
+  broker1-keys:
+  broker2-keys:
+  broker3-keys:
+  admin-keys:

@@ -39,13 +39,15 @@ impl KafkaConnection {
 
     /// Uses TLS, whose handshake is part of the first request.
     #[must_use]
-    pub fn with_tls(mut self, tls: &ClientTls) -> Self {
-        let host = self
-            .stream
-            .peer_addr()
-            .expect("it is connected")
-            .ip()
-            .into();
+    pub fn with_tls(self, tls: &ClientTls) -> Self {
+        let host = self.stream.peer_addr().expect("it is connected").ip();
+        self.with_tls_to(&host.to_string(), tls)
+    }
+
+    /// The same with a broker whose certificate names this host instead of its address.
+    #[must_use]
+    pub fn with_tls_to(mut self, host: &str, tls: &ClientTls) -> Self {
+        let host = host.to_owned().try_into().expect("the name of a host");
         let tls = ClientConnection::new(tls.config(), host).expect("a usable configuration");
         self.tls = Some(Box::new(tls));
         self

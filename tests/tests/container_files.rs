@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use highwater_config::{LoadOptions, load};
+use highwater_config::{BROKER_PORT, LoadOptions, SecurityMode, load};
 use highwater_tests::workspace_root;
 
 fn read(path: &str) -> String {
@@ -79,6 +79,7 @@ fn environments() -> BTreeMap<String, Vec<(String, String)>> {
             _ if name.starts_with("HIGHWATER_") => {
                 let value = value.trim().trim_matches('"');
                 let value = value.replace("${KAFKA_HOST:-127.0.0.1}", "127.0.0.1");
+                let value = value.replace("${SECURITY:-on}", "on");
                 let variable = (name.to_owned(), value);
                 match &service {
                     Some(service) => services.entry(service.clone()).or_default().push(variable),
@@ -112,15 +113,19 @@ fn every_variable_of_the_services_is_a_setting_with_a_good_value() {
                 .into_iter()
                 .map(|(name, value)| (OsString::from(name), OsString::from(value)))
                 .collect(),
+            // The service's configuration file, which its first start writes, names these.
+            sets: ["certificate", "key", "trust"]
+                .map(|file| format!("broker.tls.{file}.file={file}.pem"))
+                .into(),
             ..LoadOptions::default()
         };
         let config = load(&options)
             .unwrap_or_else(|errors| panic!("{name}: {errors}"))
             .config;
-        config.check_mode_is_chosen().unwrap();
+        assert_eq!(config.security_mode(), SecurityMode::On);
         assert_eq!(config.node_id.unwrap().get() as usize, number + 1);
         let advertised = config.advertised_listen.unwrap();
-        assert_eq!(config.seeds[number], advertised, "{name} is a seed");
+        assert_eq!(config.seeds[number], format!("{name}:{BROKER_PORT}"));
         let (host, port) = advertised.split_once(':').unwrap();
         assert_eq!(host, *name);
         assert_eq!(config.listen, format!("0.0.0.0:{port}"));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_tests::kafka_connection::KafkaConnection;
 
-use crate::command::{DEADLINE, Running, wait_until};
+use crate::command::{DEADLINE, Running, administrator, wait_until};
 use crate::compose::{BROKERS, Partition, Project};
 
 const TOPIC: &str = "events";
@@ -121,9 +121,14 @@ fn assert_all_there(project: &Project, sent: u64) {
 /// Asserts that each Kafka listener names all brokers by the addresses of its own network.
 #[track_caller]
 fn assert_kafka_listeners(project: &Project) {
+    let (tls, _files) = administrator(|name| {
+        let path = format!("/etc/highwater/{name}");
+        project.compose(&["run", "--rm", "-T", "client", "cat", &path])
+    });
     let assert_names = |address: &str, expected: &[String]| {
         let named = || {
-            let mut connection = KafkaConnection::open(address.parse().unwrap());
+            let mut connection = KafkaConnection::open(address.parse().unwrap())
+                .with_tls_to(&project.publish_on, &tls);
             let brokers = connection.ask(&MetadataRequest::default(), 12).brokers;
             let addresses = brokers.iter().map(|at| format!("{}:{}", at.host, at.port));
             addresses.collect::<Vec<_>>()
@@ -195,13 +200,25 @@ fn a_cluster_survives_a_kill_and_a_cut_network() {
     assert_all_there(&project, sent);
 
     // From the host, through the published ports and the advertised listeners.
+    let as_admin = |args: &[&str]| {
+        let config = ["--client-config", "/etc/highwater/client.toml"];
+        project.on_the_host(&[args, &config].concat()).ok()
+    };
     for broker in BROKERS {
         let address = format!("broker{broker}:{}", 7170 + broker);
-        let list = project.on_the_host(&["topic", "list", "-b", &address]);
+        let list = as_admin(&["topic", "list", "-b", &address]);
         assert!(list.contains(TOPIC), "{list}");
     }
-    let text = project.on_the_host(&["consume", TOPIC, "-e", "-b", "broker1:7171"]);
+    let text = as_admin(&["consume", TOPIC, "-e", "-b", "broker1:7171"]);
     assert_eq!(text.lines().count() as u64, sent);
+
+    let stranger = project.on_the_host(&["topic", "list", "-b", "broker1:7171"]);
+    assert!(
+        !stranger.ok && stranger.stderr.contains("TLS"),
+        "{stranger:?}"
+    );
+    let mounts = project.inspect(1, "{{range .Mounts}}{{.Name}} {{end}}");
+    assert!(!mounts.contains("authorities"), "{mounts}");
 
     println!("stop all, start all: the volumes keep what there is");
     project.compose(&["down"]);

@@ -1,12 +1,17 @@
 //! Commands with a time limit, and the images that they need.
 
+use std::fs::Permissions;
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use highwater_tests::workspace_root;
+
+use highwater_client::{ClientConfig, ClientTls};
+use tempfile::TempDir;
 
 /// Time limit of every command and condition. Only building an image may take longer.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
@@ -196,4 +201,16 @@ pub(crate) fn unique() -> (String, String) {
 /// The path of the compose file.
 pub(crate) fn compose_file() -> PathBuf {
     workspace_root().join("docker-compose.yml")
+}
+
+/// TLS with the administrator's certificate, and the directory with its files. `read` gets a file of that user out of a container.
+pub(crate) fn administrator(read: impl Fn(&str) -> String) -> (ClientTls, TempDir) {
+    let dir = tempfile::tempdir().unwrap();
+    for name in ["client.toml", "nodes-ca.pem", "user.pem", "user.key"] {
+        let path = dir.path().join(name);
+        std::fs::write(&path, read(name)).unwrap();
+        std::fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+    }
+    let config = ClientConfig::read(dir.path().join("client.toml")).unwrap();
+    (config.tls.unwrap(), dir)
 }

@@ -194,17 +194,19 @@ impl Project {
         seen.unwrap()
     }
 
-    /// Runs the `highwater` command on the host's network, where `/etc/hosts` contains the names of the brokers.
+    /// Runs the `highwater` command on the host's network, where `/etc/hosts` contains the names of the brokers. The
+    /// administrator's files are in `/etc/highwater`.
     #[track_caller]
-    pub(crate) fn on_the_host(&self, args: &[&str]) -> String {
+    pub(crate) fn on_the_host(&self, args: &[&str]) -> Run {
         let mut command = Command::new("docker");
-        command.args(["run", "--rm", "--network", "host"]);
+        command.args(["run", "--rm", "--network", "host", "--volume"]);
+        command.arg(format!("{}_admin-keys:/etc/highwater:ro", self.name));
         for broker in BROKERS {
             let host = format!("broker{broker}:{}", self.publish_on);
             command.args(["--add-host", &host]);
         }
         command.args([image(), "highwater"]).args(args);
-        run(&mut command, "").ok()
+        run(&mut command, "")
     }
 
     /// All remaining containers, volumes and networks of the project.

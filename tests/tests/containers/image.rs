@@ -5,7 +5,7 @@ use std::process::Command;
 use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_tests::kafka_connection::KafkaConnection;
 
-use crate::command::{Run, docker, image, run, unique, wait_until};
+use crate::command::{Run, administrator, docker, image, run, unique, wait_until};
 
 /// A container and its volume. Both are removed when it is dropped.
 struct Container {
@@ -98,7 +98,12 @@ fn clients_of_kafka_on_the_host_are_served() {
     let container = Container::start_with(&["--publish", &format!("{host}:9092:9092")]);
     container.wait_until_healthy();
     let address = format!("{host}:9092").parse().unwrap();
-    let metadata = KafkaConnection::open(address).ask(&MetadataRequest::default(), 12);
+    let (tls, _files) = administrator(|name| {
+        let path = format!("/var/lib/highwater/security/user-admin/{name}");
+        docker(&["exec", &container.name, "cat", &path]).ok()
+    });
+    let mut connection = KafkaConnection::open(address).with_tls_to("localhost", &tls);
+    let metadata = connection.ask(&MetadataRequest::default(), 12);
     let [broker] = &metadata.brokers[..] else {
         panic!("{metadata:?}");
     };
