@@ -28,8 +28,8 @@ fn numbered(sequence: u32) -> ProduceRequest {
 /// Breaks the checksum of the first partition's batch.
 fn damaged(mut request: ProduceRequest) -> ProduceRequest {
     let records = &mut request.topic_data[0].partition_data[0].records;
-    let mut bytes = records.take().unwrap().to_vec();
-    *bytes.last_mut().unwrap() ^= 1;
+    let mut bytes = records.take().expect("it has a batch").to_vec();
+    *bytes.last_mut().expect("it has a record") ^= 1;
     *records = Some(bytes.into());
     request
 }
