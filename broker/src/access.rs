@@ -18,6 +18,7 @@ pub(crate) mod tests;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use highwater_config::SecurityMode;
 use highwater_coordination::authorizer::{Ruling, Subject};
@@ -41,6 +42,9 @@ pub(crate) const CLUSTER: Resource<'static> = (ResourceKind::Cluster, Acl::ANY);
 
 /// A name in a refusal is cut to this length: it is repeated for each partition, and logged.
 const NAME_BYTES_MAX: usize = 255;
+
+/// Changes of one request that get a line each in the audit log. Further ones are counted.
+const CHANGES_MAX: usize = 1000;
 
 /// An API with its rule.
 pub(crate) trait Guarded: Request {
@@ -71,6 +75,8 @@ pub(crate) struct Rights<'a> {
     /// `None` in the mode `off`. Not the metadata that requests see, which waits for logs to be created: a right that was
     /// withdrawn must not wait for that.
     applied: Option<Arc<Applied>>,
+    /// Number of changes that were recorded.
+    changes: AtomicUsize,
 }
 
 /// Why an operation is allowed or not.
@@ -145,6 +151,7 @@ impl<'a> Rights<'a> {
             origin,
             api,
             applied,
+            changes: AtomicUsize::new(0),
         }
     }
 
@@ -172,6 +179,7 @@ impl<'a> Rights<'a> {
             Principal::Node(_) if self.origin.link.is_some() && !is_on(Mutant::ForwardedAsNode) => {
                 Err(Ground::NotLoggedIn)
             }
+            Principal::Node(node) if applied.image.was_removed(*node) => Err(Ground::NotLoggedIn),
             // A broker asks for its metrics, or for its admin endpoint, which has checked its own caller.
             Principal::Node(_) => Err(Ground::Administrator),
             Principal::Anonymous => Err(Ground::NotLoggedIn),
@@ -347,7 +355,13 @@ impl<'a> Rights<'a> {
             Outcome::Allowed => {}
         }
         if changes {
-            return audit.change(&event);
+            audit.check_writable()?;
+            // The queue of changes is for those who may make them, and no request fills it alone.
+            let is_by_right = outcome == Outcome::Allowed && !matches!(ground, Ground::OwnPassword);
+            if is_by_right && self.changes.fetch_add(1, Ordering::Relaxed) < CHANGES_MAX {
+                audit.change(&event);
+                return Ok(());
+            }
         }
         audit.count(event);
         Ok(())

@@ -31,6 +31,9 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// Maximum number of different events that are counted. In the second half, events lose their resource and reason.
 const COUNTED_MAX: usize = 10_000;
 
+/// The detail of a counted event is cut to this length.
+const DETAIL_BYTES_MAX: usize = 512;
+
 /// Maximum bytes of changes that wait to be written.
 const QUEUED_BYTES_MAX: usize = 8 << 20;
 
@@ -211,37 +214,43 @@ impl Audit {
     }
 
     /// Records an event that clients can repeat at will.
-    pub(crate) fn count(&self, event: Event) {
+    pub(crate) fn count(&self, mut event: Event) {
+        event.detail = event
+            .detail
+            .map(|detail| detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)].to_owned());
         let now_ms = self.clock.now().millis();
         if self.writer.is_some() && !self.mailbox.backlog.lock().count(event, now_ms) {
             self.metrics.access().audit_dropped();
         }
     }
 
-    /// Records a change that is about to be made. With `audit.required`, refuses it if lines cannot be written.
-    pub(crate) fn change(&self, event: &Event) -> Result<(), Refusal> {
-        if self.writer.is_none() {
-            return Ok(());
-        }
-        let mut line = Vec::new();
-        event.write(self.clock.now().millis(), 1, &mut line);
-        let mut backlog = self.mailbox.backlog.lock();
-        let is_full = backlog.changes.len() > QUEUED_BYTES_MAX;
-        if self.config.is_required == Switch::On
-            && (is_full || backlog.is_failing)
-            && !is_on(Mutant::ChangeNotAudited)
-        {
+    /// With `audit.required`, refuses a change while lines cannot be written.
+    pub(crate) fn check_writable(&self) -> Result<(), Refusal> {
+        let backlog = self.mailbox.backlog.lock();
+        let is_stuck = backlog.is_failing || backlog.changes.len() > QUEUED_BYTES_MAX;
+        if is_stuck && self.config.is_required == Switch::On && !is_on(Mutant::ChangeNotAudited) {
             return Err(Refusal {
                 code: ErrorCode::Busy,
                 message: "the audit log cannot be written, and audit.required is on; see the broker's log".to_owned(),
             });
         }
+        Ok(())
+    }
+
+    /// Records a change that is about to be made.
+    pub(crate) fn change(&self, event: &Event) {
+        if self.writer.is_none() {
+            return;
+        }
+        let mut line = Vec::new();
+        event.write(self.clock.now().millis(), 1, &mut line);
+        let mut backlog = self.mailbox.backlog.lock();
+        let is_full = backlog.changes.len() > QUEUED_BYTES_MAX;
         match is_full {
             true => self.metrics.access().audit_dropped(),
             false => backlog.changes.append(&mut line),
         }
         self.mailbox.wake.notify_one();
-        Ok(())
     }
 }
 

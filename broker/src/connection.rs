@@ -430,7 +430,10 @@ impl Connection<'_> {
                 }
             }
         }
-        self.inbox.after_frames(&self.budget);
+        // A request that is held back is a part of the receive buffer, whose memory has to stay reserved.
+        if self.throttle.bytes() == 0 {
+            self.inbox.after_frames(&self.budget);
+        }
         Ok(is_exhausted)
     }
 
@@ -522,7 +525,7 @@ impl Connection<'_> {
 
     /// Adjusts the reservation to the memory in use, without waiting.
     fn adjust_reservation(&mut self) {
-        let postponed = self.postponed.as_ref().map_or(0, Bytes::len) + self.throttle.bytes();
+        let postponed = self.postponed.as_ref().map_or(0, Bytes::len);
         self.try_reserve(self.in_flight_bytes + self.outbox.held + self.writer.held() + postponed);
     }
 
@@ -581,7 +584,11 @@ impl Connection<'_> {
             return Some(End::Closed);
         }
         self.throttle.on_tick(self.shared, &self.peer);
-        let holds_request = self.postponed.is_some() || self.throttle.until().is_some();
+        // A producer without acknowledgements closes when it has sent all. Its requests are still handled after a short wait.
+        let waits_long =
+            |until: tokio::time::Instant| until.into_std() > Instant::now() + HALF_CLOSED_MAX;
+        let holds_request =
+            self.postponed.is_some() || self.throttle.until().is_some_and(waits_long);
         if holds_request && self.half_closed.is_none() {
             // Nothing is read, which would find out that the client is gone.
             let readable = self.reader.socket.ready(Interest::READABLE).now_or_never();
@@ -601,7 +608,7 @@ impl Connection<'_> {
         if !self.may_read() {
             self.inbox.reservation.leave_queue();
         }
-        if quiet >= TICK {
+        if quiet >= TICK && self.throttle.bytes() == 0 {
             self.inbox.release();
         }
         None
@@ -616,6 +623,9 @@ impl Connection<'_> {
         let own = usize::from(self.shortage.is_some()) + usize::from(waits_for_memory);
         let others_wait = self.budget.is_short_for_others(&self.reservation, own, now);
 
+        if others_wait && self.throttle.bytes() > FREE_BYTES {
+            return true;
+        }
         if others_wait && self.in_flight_bytes > FREE_RESPONSE_BYTES {
             self.peer.waiting_fetches.notify_waiters();
         }

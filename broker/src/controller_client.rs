@@ -238,7 +238,13 @@ impl ControllerClient {
                 address: origin.and_then(|origin| Some(origin.address?.to_string())),
                 request: Bytes::from(frame).slice(size_of::<u32>()..),
             };
-            let answer = self.peers.call(node, &wrapped, timeout).await?;
+            let answer = match self.peers.call(node, &wrapped, timeout).await {
+                // The build of the controller has no rules, and no wrapper.
+                Err(RequestError::NoCommonVersion { .. }) => {
+                    return self.peers.call(node, request, timeout).await;
+                }
+                answer => answer?,
+            };
             match unwrapped::<R>(answer.response, version) {
                 // The controller has an older build.
                 Err(refusal)

@@ -32,6 +32,12 @@ const fn period(limit: QuotaLimit) -> Duration {
     }
 }
 
+/// The time in which a rate allows this amount.
+fn cost(limit: QuotaLimit, amount: u64, rate: u64) -> Duration {
+    let nanos = period(limit).as_nanos() * u128::from(amount) / u128::from(rate.max(1));
+    Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).min(DEBT_MAX)
+}
+
 /// What one user, client or address has used.
 #[derive(Debug)]
 pub(crate) struct Account {
@@ -61,8 +67,7 @@ impl State {
             return Duration::ZERO;
         };
         let debt = self.debt(limit, now);
-        let nanos = period(limit).as_nanos() * u128::from(amount) / u128::from(rate.max(1));
-        let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).min(DEBT_MAX);
+        let cost = cost(limit, amount, rate);
         let paid = &mut self.paid[limit as usize];
         *paid = Some((paid.map_or(now, |paid| paid.max(now)) + cost).min(now + DEBT_MAX));
         debt
@@ -185,6 +190,16 @@ impl Payers {
                 .charge(limit, amount as u64, Instant::now())
         });
         debts.max().unwrap_or_default()
+    }
+
+    /// Takes a charge back.
+    pub(crate) fn refund(&self, limit: QuotaLimit, amount: usize) {
+        for account in self.accounts() {
+            let mut state = account.state.lock();
+            let charged = state.paid[limit as usize].zip(state.limits[limit as usize]);
+            state.paid[limit as usize] =
+                charged.and_then(|(paid, rate)| paid.checked_sub(cost(limit, amount as u64, rate)));
+        }
     }
 
     /// The time for which the next request would wait, for a response.

@@ -4,6 +4,9 @@ use highwater_replica::refusal::Refusal;
 
 use super::Guard;
 
+/// Refusals of one request that have a message. Otherwise a short name could cost a hundred times its size.
+const MESSAGES_MAX: usize = 100;
+
 /// The results of the parts that were taken out of a request, each with its position.
 pub(super) struct Refused<U>(Vec<(usize, U)>);
 
@@ -17,8 +20,12 @@ pub(super) fn sift<T, U>(
     parts.retain(|part| {
         position += 1;
         let checked = check(part);
-        let checked =
-            checked.map_err(|refusal| refused.push((position - 1, result(part, refusal))));
+        let checked = checked.map_err(|mut refusal| {
+            if refused.len() >= MESSAGES_MAX {
+                refusal.message = String::new();
+            }
+            refused.push((position - 1, result(part, refusal)));
+        });
         checked.is_ok()
     });
     Refused(refused)

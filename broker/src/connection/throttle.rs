@@ -28,6 +28,10 @@ pub(super) struct Throttle {
     /// The quotas and the caller for which the seats were taken.
     known: Option<(Arc<Quotas>, Arc<Caller>)>,
     seats: Vec<Seat>,
+    /// Whether the client's name was known then. A Kafka client gives it with its first request.
+    had_name: bool,
+    /// What the request that is held back has been charged.
+    charged: Vec<(QuotaLimit, usize)>,
     /// The request that was held back, and until when it is.
     frame: Option<Bytes>,
     until: Option<Instant>,
@@ -35,19 +39,20 @@ pub(super) struct Throttle {
 
 /// Whose quotas apply to a connection. Brokers have none, and neither have administrators, who must be able to change them.
 fn holders(shared: &Shared, image: &ClusterImage, peer: &Peer) -> Vec<(QuotaEntity, String)> {
-    let Some(client) = peer
-        .client
-        .as_ref()
-        .filter(|client| client.node_id.is_none() && !peer.caller.is_local_administrator)
-    else {
+    let client = peer.client.as_ref();
+    if peer.caller.is_local_administrator {
         return Vec::new();
-    };
+    }
     let user = match &peer.caller.principal {
         Principal::Node(_) => return Vec::new(),
         Principal::User(name) if image.security().is_administrator(name) => return Vec::new(),
         Principal::User(name) => Some((QuotaEntity::User, name.to_string())),
         // It can only log in, and may turn out to be an administrator.
         Principal::Anonymous if shared.config.security_mode() == SecurityMode::On => {
+            return Vec::new();
+        }
+        // A broker of an open cluster has nothing but its word.
+        Principal::Anonymous if client.is_some_and(|client| client.node_id.is_some()) => {
             return Vec::new();
         }
         Principal::Anonymous => None,
@@ -58,7 +63,7 @@ fn holders(shared: &Shared, image: &ClusterImage, peer: &Peer) -> Vec<(QuotaEnti
     [
         user,
         address,
-        Some((QuotaEntity::Client, client.name.clone())),
+        client.map(|client| (QuotaEntity::Client, client.name.clone())),
     ]
     .into_iter()
     .flatten()
@@ -72,6 +77,17 @@ fn refused(peer: &Peer, frame: Bytes, refusal: &Refusal) -> Response {
             Response::error(refusal.code, &refusal.message, header.correlation)
         }
         _ => Response::none(),
+    }
+}
+
+/// A request that was never carried out costs nothing. Otherwise a client that gives up and tries again would wait ever longer.
+impl Drop for Throttle {
+    fn drop(&mut self) {
+        if self.frame.is_some() {
+            for (limit, amount) in &self.charged {
+                Payers::of(&self.seats).refund(*limit, *amount);
+            }
+        }
     }
 }
 
@@ -103,6 +119,7 @@ impl Throttle {
                 ApiKey::Fetch.code().to_be_bytes(),
             ),
         };
+        let waits_as_new = !wait.is_zero();
         wait = wait.max(peer.payers.charge(QuotaLimit::Requests, 1));
         if frame.starts_with(&produce) {
             wait = wait.max(peer.payers.charge(QuotaLimit::ProduceBytes, frame.len()));
@@ -114,6 +131,18 @@ impl Throttle {
             return Ok(Some(frame));
         }
         shared.metrics.access().quota_delayed();
+        self.charged = vec![
+            (QuotaLimit::Requests, 1),
+            (QuotaLimit::NewConnections, usize::from(waits_as_new)),
+            (
+                QuotaLimit::ProduceBytes,
+                if frame.starts_with(&produce) {
+                    frame.len()
+                } else {
+                    0
+                },
+            ),
+        ];
         (self.frame, self.until) = (Some(frame), Some(Instant::now() + wait));
         Ok(None)
     }
@@ -123,11 +152,13 @@ impl Throttle {
     fn follow(&mut self, shared: &Shared, peer: &mut Peer) -> Result<Duration, Refusal> {
         let image = shared.metadata.published().load();
         let quotas = image.security().quotas();
-        let is_same_caller = self
-            .known
-            .as_ref()
-            .is_some_and(|(_, caller)| Arc::ptr_eq(caller, &peer.caller));
-        if peer.client.is_none()
+        let is_same_caller = self.had_name == peer.client.is_some()
+            && self
+                .known
+                .as_ref()
+                .is_some_and(|(_, caller)| Arc::ptr_eq(caller, &peer.caller));
+        // Hello is small, and may come from a broker.
+        if peer.client.is_none() && peer.kafka_listener.is_none()
             || is_same_caller
                 && self
                     .known
@@ -140,11 +171,20 @@ impl Throttle {
             .into_iter()
             .filter_map(|holder| {
                 let limits = quotas.limits(holder.0, &holder.1);
+                let holder = match holder {
+                    // Anybody can use any name, and must not use up the quota of another user's clients.
+                    (QuotaEntity::Client, name) => (
+                        QuotaEntity::Client,
+                        format!("{name} of {}", peer.caller.principal),
+                    ),
+                    holder => holder,
+                };
                 (limits != Limits::default()).then(|| shared.accounts.enter(holder, limits))
             });
         let before = std::mem::replace(&mut self.seats, seats.collect());
         self.known = Some((Arc::clone(quotas), Arc::clone(&peer.caller)));
         peer.payers = Payers::of(&self.seats);
+        self.had_name = peer.client.is_some();
         let mut wait = Duration::ZERO;
         if !is_same_caller {
             for seat in self

@@ -251,3 +251,46 @@ async fn topics_that_have_used_up_their_storage_take_no_more_until_there_is_room
     assert_eq!(written(&produce).await, ErrorCode::None);
     world.broker.shutdown().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_user_cannot_escape_its_quota_or_use_up_that_of_another_and_pays_only_for_what_is_done() {
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    let produce = frame(&world.produce(None));
+    let passes = |mut peer: Peer, frame: Bytes| {
+        let passed = Throttle::default().pass(world.shared(), &mut peer, frame);
+        (
+            passed.unwrap().is_some(),
+            peer.payers.throttle_ms(QuotaLimit::ProduceBytes),
+        )
+    };
+    set(
+        &world,
+        (QuotaEntity::Client, None),
+        QuotaLimit::ProduceBytes,
+        Some(1),
+    )
+    .await;
+    let (is_passed, debt) = passes(peer(user("alice"), None), produce.clone());
+    assert!(is_passed);
+    // Each of these is held back, and its connection ends.
+    for link in [None, None, Some(NodeId::new(7))] {
+        assert!(!passes(peer(user("alice"), link), produce.clone()).0);
+    }
+    assert!(passes(peer(user("alice"), None), frame(&TOPICS)).1 <= debt);
+    assert!(passes(peer(user("bob"), None), produce).0);
+
+    set(
+        &world,
+        (QuotaEntity::User, None),
+        QuotaLimit::ProduceBytes,
+        Some(1),
+    )
+    .await;
+    let first_of_kafka = || {
+        let mut peer = peer(user("carol"), None);
+        (peer.client, peer.kafka_listener) = (None, Some("kafka".into()));
+        passes(peer, Bytes::from(vec![0; 1000])).0
+    };
+    assert_eq!([first_of_kafka(), first_of_kafka()], [true, false]);
+    world.broker.shutdown().await.unwrap();
+}

@@ -172,6 +172,10 @@ fn topics(
             .map(|topic| described(topic, nodes))
             .collect();
     };
+    let refused = found
+        .iter()
+        .filter(|topic| topic.error == ErrorCode::NotAuthorized);
+    let refused: HashSet<_> = refused.map(|topic| topic.name.clone()).collect();
     // A topic that is named several times is described once.
     let mut found: HashMap<String, m::TopicMetadata> = found
         .into_iter()
@@ -179,12 +183,13 @@ fn topics(
         .collect();
     let topics = asked.into_iter().filter_map(|asked| match &asked {
         Asked::Id(_, None) => Some(failed(asked, UNKNOWN_TOPIC_ID)),
-        Asked::Name(name) => found.remove(name).map(|topic| described(topic, nodes)),
-        Asked::Id(id, Some(name)) => found.remove(name).map(|topic| match topic.error {
-            // Who knows the id of a topic does not learn its name this way.
-            ErrorCode::NotAuthorized => failed(Asked::Id(*id, None), TOPIC_AUTHORIZATION_FAILED),
-            _ => described(topic, nodes),
-        }),
+        // Who knows the id of a topic does not learn its name this way, nor by guesses beside it.
+        Asked::Id(_, Some(name)) if refused.contains(name) => {
+            Some(failed(asked, TOPIC_AUTHORIZATION_FAILED))
+        }
+        Asked::Name(name) | Asked::Id(_, Some(name)) => {
+            found.remove(name).map(|topic| described(topic, nodes))
+        }
     });
     topics.collect()
 }

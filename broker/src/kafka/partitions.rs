@@ -148,6 +148,10 @@ impl<P> Plan<P> {
     ) -> Vec<(usize, i32)> {
         let mut removed = Vec::new();
         for (at, planned) in self.topics.iter_mut().enumerate() {
+            // Another answer than the refusal would tell that the topic exists.
+            if planned.found == Err(ErrorCode::NotAuthorized) {
+                continue;
+            }
             let taken = planned.partitions.extract_if(.., |(index, asked)| {
                 is_removed(&planned.topic, *index, asked)
             });

@@ -260,6 +260,8 @@ impl Translate for DeleteTopicsRequest {
                 // Who knows the id of a topic does not learn its name this way.
                 let (name, error_message) = match error_code {
                     TOPIC_AUTHORIZATION_FAILED if !topic_id.is_nil() => (None, None),
+                    // The whole request may have failed, without a look at the rules.
+                    code if code != NONE && !topic_id.is_nil() => (None, error_message),
                     _ => (name, error_message),
                 };
                 DeletableTopicResult {
