@@ -238,12 +238,14 @@ impl<'a> Rights<'a> {
         self.settle(ground, Some((AclOperation::Alter, CLUSTER)), Some(detail))
     }
 
-    /// Whether this is the caller's name, and has a password. Who has logged in with a certificate or a token must not give
+    /// Whether the caller has logged in with the password of this user. Who has logged in with a certificate or a token must not give
     /// himself a password, which would outlast them.
     fn has_password_of(&self, name: &str) -> bool {
         self.standing().is_ok_and(|(applied, own)| {
             let user = applied.image.security().identities().user(name);
-            own == name && user.is_some_and(|user| !user.passwords.is_empty())
+            let mut passwords = user.into_iter().flat_map(|user| &user.passwords);
+            own == name
+                && passwords.any(|keys| self.origin.caller.proof.as_ref() == Some(&keys.stored_key))
         })
     }
 

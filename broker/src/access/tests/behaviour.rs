@@ -429,13 +429,18 @@ async fn users_change_only_their_own_passwords_and_logins_are_recorded() {
         .add(vec![Acl::allow("User:*", All, Cluster, "*").denying()])
         .await;
     for (caller, request, is_allowed) in [
+        ("alice by certificate", change("alice", None), false),
         ("alice", change("alice", None), true),
         ("alice", change("alice", Some(true)), false),
         ("alice", change("root", None), false),
         ("with-certificate", change("with-certificate", None), false),
         ("root", change("bob", None), true),
     ] {
-        let refusal = ask(world.shared(), user(caller), &request).await.err();
+        let logged_in = Caller {
+            proof: (caller == "alice").then(|| Masked::new([1; 32])),
+            ..user(caller.trim_end_matches(" by certificate"))
+        };
+        let refusal = ask(world.shared(), logged_in, &request).await.err();
         assert_eq!(
             refusal.map(|(code, _)| code),
             (!is_allowed).then_some(ErrorCode::NotAuthorized),
