@@ -9,20 +9,28 @@ use std::time::Duration;
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{Offset, OffsetSpec, Until};
+use highwater_config::BrokerConfig;
 use highwater_tests::{admin_http, embedded, workspace_root};
 
 #[path = "kafka_clients/exchange.rs"]
 mod exchange;
+#[path = "kafka_clients/logins.rs"]
+mod logins;
 #[path = "kafka_clients/system_calls.rs"]
 mod system_calls;
 
 const BROKERS: usize = 3;
 
 async fn start() -> EmbeddedCluster {
+    start_with(|_| ()).await
+}
+
+async fn start_with(configure: impl Fn(&mut BrokerConfig)) -> EmbeddedCluster {
     let started = EmbeddedCluster::start_with(BROKERS, |_, config| {
         // No other program uses the ports of this address while the broker is down.
         let (host, _) = config.listen.rsplit_once(':').unwrap();
         config.kafka.listeners = Some(vec![format!("kafka://{host}:0")]);
+        configure(config);
     });
     started.await.unwrap()
 }

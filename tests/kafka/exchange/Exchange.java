@@ -1,4 +1,5 @@
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -22,8 +23,24 @@ public class Exchange {
         }
     }
 
+    static Map<String, Object> settings(String servers, Map<String, String> others) {
+        var settings = new HashMap<String, Object>(others);
+        settings.put("bootstrap.servers", servers);
+        if (System.getenv("LOGIN") != null) {
+            var login = System.getenv("LOGIN").split(" ", 4);
+            var module = login[0].equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
+            settings.put("security.protocol", "SASL_SSL");
+            settings.put("sasl.mechanism", login[0]);
+            settings.put("sasl.jaas.config", "org.apache.kafka.common.security.%s required username=\"%s\" password=\"%s\";"
+                .formatted(module, login[1], login[2]));
+            settings.put("ssl.truststore.type", "PEM");
+            settings.put("ssl.truststore.location", login[3]);
+        }
+        return settings;
+    }
+
     static void produce(String servers, String lines, String codec) {
-        var settings = Map.<String, Object>of("bootstrap.servers", servers, "compression.type", codec);
+        var settings = settings(servers, Map.of("compression.type", codec));
         try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
             lines.lines().map(line -> line.split(":", 2)).forEach(parts -> {
                 var record = new ProducerRecord<>(TOPIC, parts[0].isEmpty() ? null : parts[0], parts[1].isEmpty() ? null : parts[1]);
@@ -34,7 +51,7 @@ public class Exchange {
     }
 
     static void consume(String servers, String group, int count) {
-        var settings = Map.<String, Object>of("bootstrap.servers", servers, "group.id", group, "auto.offset.reset", "earliest");
+        var settings = settings(servers, Map.of("group.id", group, "auto.offset.reset", "earliest"));
         try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
             consumer.subscribe(List.of(TOPIC));
             while (count > 0) {

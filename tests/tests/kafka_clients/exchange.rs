@@ -8,6 +8,8 @@
 //! - `SERVERS produce LINES CODEC...` sends the lines `KEY:VALUE` with each codec, which the header `codec` names. An empty key
 //!   or value is null.
 //! - `SERVERS consume GROUP COUNT` prints `OFFSET KEY VALUE HEADER` for so many records, and commits.
+//!
+//! With the variable `LOGIN`, which is `MECHANISM USER PASSWORD TRUST-FILE`, all but rskafka use TLS and log in.
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{NewTopic, Offset, PartitionId, Until};
@@ -20,12 +22,12 @@ use highwater_tests::raw::RawClient;
 use super::Runtime::{self, Java3, Java4, OldPython, Python, Rskafka, Shell};
 use super::{BROKERS, driver, finish, requests, start};
 
-const TOPIC: &str = "exchange";
+pub(super) const TOPIC: &str = "exchange";
 /// Records of each client and codec.
 const RECORDS: usize = 20;
 
 /// The drivers, and the newest versions of Produce and Fetch that their clients have.
-const CLIENTS: [(Runtime, &str, u32, u32); 10] = [
+pub(super) const CLIENTS: [(Runtime, &str, u32, u32); 10] = [
     (Java4, "exchange/Exchange.java", 13, 18),
     (Java3, "exchange/Exchange.java", 11, 17),
     (Python, "exchange/python.py confluent-kafka", 10, 16),
