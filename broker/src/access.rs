@@ -29,7 +29,7 @@ use highwater_protocol::messages::{Acl, AclOperation, ResourceKind};
 use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 
-use crate::audit::{Event, Outcome};
+use crate::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
 use crate::caller::Caller;
 use crate::mutant::{Mutant, is_on};
 use crate::quorum::Applied;
@@ -120,8 +120,8 @@ impl fmt::Display for Ground<'_> {
             Self::OwnPassword => f.write_str("own password"),
             Self::Rule(ruling) => ruling.rule().fmt(f),
             Self::NoRule => f.write_str("no rule"),
-            Self::NotLoggedIn => f.write_str("not logged in"),
-            Self::NoBroker => f.write_str("not this node"),
+            Self::NotLoggedIn => f.write_str(NOT_LOGGED_IN),
+            Self::NoBroker => f.write_str(NOT_THIS_NODE),
         }
     }
 }

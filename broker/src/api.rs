@@ -82,6 +82,7 @@ use self::reply::Sender;
 pub(crate) use self::response::Response;
 pub(crate) use self::write_markers::write as write_markers;
 use crate::access::{Guarded, Origin, Rights};
+use crate::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
 use crate::caller::Caller;
 use crate::kafka;
 use crate::login::Login;
@@ -153,6 +154,14 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// Records the refusal of a request that has not got as far as the rule of its API.
+    pub(crate) fn audit_refusal(&self, shared: &Shared, api: &'static str, reason: &str) {
+        shared.audit.count(Event {
+            reason: Some(reason.to_owned()),
+            ..Event::new(&self.caller, self.remote, api, Outcome::Refused)
+        });
+    }
+
     /// Whether the sender is a client or another broker.
     fn asker(&self) -> Asker {
         match self.node_id() {
@@ -303,9 +312,11 @@ pub(crate) fn dispatch(
         received,
     };
     if let Err(refusal) = gate::check_login(shared, api, peer) {
+        peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
         return Answer::Last(sender.refuse(api, shared, &refusal));
     }
     if let Err(refusal) = nodes::check_request(shared, peer, api) {
+        peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
         return Answer::Last(sender.refuse(api, shared, &refusal));
     }
     if let Err(refusal) = gate::check(shared, api, peer.node_id()) {
@@ -360,6 +371,7 @@ impl Incoming<'_> {
             && peer.node_id().is_none()
             && let Err(refusal) = nodes::check_claim(shared, peer, joining.node_id)
         {
+            peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
             return Answer::Now(sender.refuse(api, shared, &refusal));
         }
         let call = Call {

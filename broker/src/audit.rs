@@ -25,6 +25,11 @@ use crate::clock::Clock;
 use crate::metrics::Metrics;
 use crate::mutant::{Mutant, is_on};
 
+/// The reason of a refusal for a client without a valid login.
+pub(crate) const NOT_LOGGED_IN: &str = "not logged in";
+/// The reason of a refusal for a peer without the certificate of a member, or with that of another one.
+pub(crate) const NOT_THIS_NODE: &str = "not this node";
+
 /// Equal events are counted for this time.
 const WINDOW: Duration = Duration::from_secs(60);
 

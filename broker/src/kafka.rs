@@ -57,6 +57,7 @@ use uuid::Uuid;
 use self::rules::Guarded;
 use crate::access::{Origin, Rights};
 use crate::api::{Answer, Answered, Client, Peer, Response, carry_out, translated};
+use crate::audit::NOT_LOGGED_IN;
 use crate::shared::Shared;
 
 /// Clients' names are cut to this length, because they are logged.
@@ -139,6 +140,7 @@ pub(crate) fn dispatch(
         return CLOSE;
     };
     if !sasl::allows(shared, peer, api) {
+        peer.audit_refusal(shared, api.name(), NOT_LOGGED_IN);
         return CLOSE;
     }
     let (client, body) = match read_client(api, start.version, rest, REQUEST_ELEMENTS_MAX) {

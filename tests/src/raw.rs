@@ -548,7 +548,9 @@ fn tcp_socket(address: SocketAddr) -> io::Result<Socket> {
     Socket::new(domain, Type::STREAM, Some(Protocol::TCP))
 }
 
-fn hello(node_id: Option<NodeId>, cluster_id: Option<ClusterId>) -> HelloRequest {
+/// The Hello of a client, or of a broker.
+#[must_use]
+pub fn hello(node_id: Option<NodeId>, cluster_id: Option<ClusterId>) -> HelloRequest {
     HelloRequest {
         node_id,
         magic: HELLO_MAGIC,

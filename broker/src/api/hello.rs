@@ -5,6 +5,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse};
 
 use super::{Answer, Call, Client, Handle, Peer, Reply};
+use crate::audit::NOT_THIS_NODE;
 use crate::login;
 use crate::shared::Shared;
 
@@ -34,6 +35,7 @@ fn greet(
     if request.node_id.is_some()
         && let Err(refusal) = super::nodes::check_claim(shared, peer, request.node_id)
     {
+        peer.audit_refusal(shared, ApiKey::Hello.name(), NOT_THIS_NODE);
         return Answer::Last(reply.refuse(shared, refusal));
     }
     // Brokers name their quorum, because an abandoned quorum of the same cluster has other

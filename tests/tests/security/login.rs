@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::{
-    Client, ConnectError, Credentials, ErrorCode, NewTopic, ScramHash, UserChange,
+    Client, ConnectError, Credentials, ErrorCode, NewTopic, NodeId, ScramHash, UserChange,
 };
 use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{AuthenticateRequest, MetadataRequest};
 use highwater_security::scram::ClientStart;
-use highwater_tests::raw::RawClient;
+use highwater_tests::embedded::eventually;
+use highwater_tests::raw::{RawClient, hello};
 use highwater_tests::secured::{PASSWORD, Secured};
 
 /// The password of `admin`.
@@ -190,4 +191,29 @@ async fn all_brokers_know_a_user_hide_an_unknown_one_and_close_when_it_is_delete
         assert!(connection.until_closed().is_empty());
     }
     anonymous.assert_served();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_and_false_brokers_are_in_the_audit_log() {
+    let files = Files::new();
+    let audit = files.0.dir().join("audit");
+    let broker = EmbeddedBroker::start_with(|config| {
+        files.configure(config, SecurityMode::On);
+        config.audit.file = Some(audit.clone());
+    });
+    let broker = broker.await.unwrap();
+    let metadata = MetadataRequest { topics: None };
+    files.stranger(&broker).call(&metadata).unwrap_err();
+    let claim = hello(Some(NodeId::new(1)), Some(broker.running().cluster_id()));
+    let raw = RawClient::connect(broker.address()).unwrap();
+    let mut raw = raw.with_tls(&files.0.trust()).unwrap();
+    raw.call(&claim).unwrap_err();
+    for (api, reason) in [("Metadata", "not logged in"), ("Hello", "not this node")] {
+        eventually(reason, || async {
+            let text = std::fs::read_to_string(&audit).unwrap_or_default();
+            let mut lines = text.lines();
+            lines.any(|line| line.contains(api) && line.contains(reason))
+        })
+        .await;
+    }
 }
