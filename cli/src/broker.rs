@@ -13,7 +13,7 @@ use crate::args;
 use crate::config::fault_lines;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
-use crate::security::{Secured, secure};
+use crate::security::{Secured, check_stays_closed, secure};
 
 /// Arguments of `highwater broker`.
 #[derive(Debug, Args)]
@@ -104,6 +104,7 @@ pub(crate) fn run(args: &BrokerArgs) -> Outcome {
         options.sets.extend(made.settings());
     }
     let loaded = checked(&options)?;
+    check_stays_closed(&loaded.config)?;
     start_logging(&loaded.config)?;
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");

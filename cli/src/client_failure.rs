@@ -11,6 +11,14 @@ use crate::exit::{Exit, Failure};
 
 const START_ONE: &str = "is a broker running there? start one with `highwater broker`, or name another with -b HOST:PORT";
 
+/// `None` instead of a refusal for lack of a right, for what a command can do without.
+pub(crate) fn if_allowed<T>(result: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
+    match result {
+        Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         let failure = Self {
@@ -165,6 +173,11 @@ impl From<SendError> for Failure {
                 .hint(format!("create it with `highwater topic create {topic}`")),
             SendError::UnknownPartition { .. } => Self::error(text).exit(Exit::NotFound),
             SendError::InvalidTopic(_) => Self::error(text).exit(Exit::Usage),
+            SendError::DeliveryTimedOut { .. } if broker_code == Some(ErrorCode::QuotaExceeded) => {
+                Self::error(text)
+                    .exit(Exit::Timeout)
+                    .hint("`highwater quota list` shows the quotas")
+            }
             SendError::DeliveryTimedOut { .. } => Self::error(text)
                 .exit(Exit::Timeout)
                 .hint("the broker may be busy: try again, or with a larger --timeout"),

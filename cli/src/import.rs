@@ -16,6 +16,7 @@ use serde_json::json;
 use self::partition::{Copied, PartitionCopy, partition_of};
 use self::source::Source;
 use crate::args::{ConnectArgs, OutputArgs};
+use crate::client_failure::if_allowed;
 use crate::connect::connect;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
@@ -181,15 +182,15 @@ async fn check_target(
                 .hint("--as names another topic for the copy"));
         }
         let settings = admin.describe_configs(topic, Some(&["cleanup.policy", "retention.ms"]));
-        let settings: Vec<_> = settings
-            .await?
-            .iter()
-            .map(|setting| format!("{}={}", setting.key, setting.value))
-            .collect();
-        output::note(format_args!(
-            "settings are not copied: topic {topic} has {}",
-            settings.join(" and ")
-        ));
+        if let Some(settings) = if_allowed(settings.await)? {
+            let settings = settings
+                .iter()
+                .map(|setting| format!("{}={}", setting.key, setting.value));
+            output::note(format_args!(
+                "settings are not copied: topic {topic} has {}",
+                settings.collect::<Vec<_>>().join(" and ")
+            ));
+        }
         if described.partitions.len() > partitions.unsigned_abs() as usize {
             output::note(
                 "it has more partitions than its source, so new records of a key may go to another partition",

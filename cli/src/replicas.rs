@@ -7,6 +7,8 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use serde_json::{Value, json};
 
+use crate::client_failure::if_allowed;
+
 /// `1,2,3`.
 pub(crate) fn join(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
@@ -119,11 +121,9 @@ pub(crate) async fn isr_mins(
         {
             continue;
         }
-        let configs = match admin
-            .describe_configs(&topic.name, Some(&["min.insync.replicas"]))
-            .await
-        {
-            Ok(configs) => configs,
+        let configs = admin.describe_configs(&topic.name, Some(&["min.insync.replicas"]));
+        let configs = match if_allowed(configs.await) {
+            Ok(configs) => configs.unwrap_or_default(),
             // The topic was deleted after it was listed.
             Err(error) if error.broker_code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                 continue;

@@ -14,7 +14,7 @@ use highwater_security::pki::{Holder, Pki, PkiError, Rotation};
 use serde_json::json;
 
 use self::directory::Node;
-pub(crate) use self::single::{Secured, secure};
+pub(crate) use self::single::{Secured, check_stays_closed, secure};
 use crate::args::{ConnectArgs, OutputArgs, parse_duration};
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};

@@ -11,6 +11,7 @@ use super::feed::{Feed, FeedOptions, Flow, Origin, RecordFormat};
 use super::input::Input;
 use super::line::LineFormat;
 use super::{ProduceArgs, in_transaction};
+use crate::client_failure::if_allowed;
 use crate::connect::connect;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
@@ -84,13 +85,14 @@ async fn producer(args: &ProduceArgs, client: &Client) -> Result<ProducerBuilder
         .delivery_timeout(args.connect.timeout))
 }
 
-/// The largest batch that the topic accepts.
+/// The largest batch that the topic accepts, if the user may know that.
 async fn message_bytes_max(args: &ProduceArgs, client: &Client) -> Result<usize, Failure> {
     let keys = ["max.message.bytes"];
     let configs = client
         .admin()
         .describe_configs(args.topic.as_str(), Some(&keys))
-        .await?;
+        .await;
+    let configs = if_allowed(configs)?.unwrap_or_default();
     let value = configs.iter().find(|config| config.key == keys[0]);
     let bytes = value.and_then(|config| highwater_config::units::parse_size(&config.value).ok());
     Ok(bytes

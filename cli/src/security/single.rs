@@ -11,6 +11,9 @@ use highwater_security::tls::{Facts, now};
 use super::directory::{self, Node};
 use crate::exit::Failure;
 
+/// The directory of the certificates, in the data directory.
+const DIR: &str = "security";
+
 /// A start renews certificates that have less than this many seconds left.
 const RENEWED_WITHIN: i64 = 180 * 24 * 3600;
 
@@ -19,6 +22,18 @@ const RENEWED_WITHIN: i64 = 180 * 24 * 3600;
 pub(crate) struct Secured {
     pki: Pki,
     node: NodeId,
+}
+
+/// Refuses to open a closed broker because the flag was forgotten. Users that anybody creates meanwhile would stay valid.
+pub(crate) fn check_stays_closed(config: &BrokerConfig) -> Result<(), Failure> {
+    if config.security.mode.is_some() || !config.data_dir.join(DIR).exists() {
+        return Ok(());
+    }
+    let dir = config.data_dir.display();
+    Err(
+        Failure::usage(format!("the broker of {dir} has run with --secure"))
+            .hint("add --secure, or open it with --set security.mode=off"),
+    )
 }
 
 /// Makes what is missing for a broker with this configuration.
@@ -37,7 +52,7 @@ pub(crate) fn secure(config: &BrokerConfig) -> Result<Secured, Failure> {
     hosts.dedup();
     let id = config.node_id.unwrap_or(NodeId::new(1));
     let node = [Node { id, hosts }];
-    let dir = config.data_dir.join("security");
+    let dir = config.data_dir.join(DIR);
     let pki = match Pki::open(&dir) {
         Ok(pki) => pki,
         Err(_) => directory::init(&dir, None, &node, YEAR)?,

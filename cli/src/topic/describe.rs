@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::Context;
 use super::bounds::partition_bounds;
+use crate::client_failure::if_allowed;
 use crate::consume::Bounds;
 use crate::exit::{Exit, Outcome};
 use crate::output::{self, Column, Rows};
@@ -70,7 +71,12 @@ async fn look_up(name: &str, context: &Context) -> Result<Described, AdminError>
         .map(|partition| partition.partition)
         .collect();
     let bounds = partition_bounds(&admin, name, &online).await?;
-    let configs = admin.describe_configs(name, None).await?;
+    let configs = if_allowed(admin.describe_configs(name, None).await)?.unwrap_or_else(|| {
+        output::note(format_args!(
+            "the settings of {name} are left out: they need DescribeConfigs"
+        ));
+        Vec::new()
+    });
     Ok(Described {
         topic,
         bounds,

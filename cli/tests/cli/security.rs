@@ -63,6 +63,9 @@ fn a_secure_broker_needs_one_flag_and_its_clients_one_variable() {
     }
 
     broker.stop();
+    let data = dir.path().to_str().unwrap();
+    let forgotten = run(&["broker", "--data-dir", data, "--listen", "127.0.0.1:0"]);
+    assert!(forgotten.fails(64).contains("add --secure"));
     let _broker = Broker::start_in(dir.path(), &["--secure"]);
     assert_eq!(
         as_user(&admin, "consume orders -o start -e", b"").ok(),
@@ -142,4 +145,51 @@ fn an_open_broker_is_a_finding() {
         checked.status == 2 && checked.stdout.contains("--secure"),
         "{checked:?}"
     );
+}
+
+#[test]
+fn a_user_may_do_what_the_commands_have_allowed_until_it_is_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start_in(dir.path(), &["--secure"]);
+    let admin = dir.path().join("security/user-admin");
+    let as_admin = |line: &str| as_user(&admin, line, b"").ok();
+    let shop = tempfile::tempdir().unwrap();
+    let (shop, trust) = (shop.path(), admin.join("nodes-ca.pem"));
+    let address = &broker.address;
+    let config = format!(
+        "bootstrap = ['{address}']\ntls.trust.file = {trust:?}\nuser = 'shop'\npassword.file = 'password'"
+    );
+    std::fs::write(shop.join("client.toml"), config).unwrap();
+    as_admin("topic create orders");
+    as_admin(&format!(
+        "user create shop --generate {}/password",
+        shop.display()
+    ));
+    assert!(as_admin("user list").contains("shop"));
+    let assert_refused = |line: &str, reason: &str| {
+        let refused = as_user(shop, line, b"hello\n");
+        assert!(
+            refused.status != 0 && refused.stderr.contains(reason),
+            "{refused:?}"
+        );
+    };
+
+    assert_refused("topic delete orders -y", "User:shop may not");
+    as_admin("acl allow shop write --topic orders");
+    assert!(as_admin("acl list shop").contains("orders"));
+    as_user(shop, "produce orders", b"hello\n").ok();
+    as_user(shop, "topic describe orders", b"").ok();
+    assert_refused("consume orders -o start -e", "User:shop may not Read");
+    assert_refused(
+        "user create other --no-password",
+        "User:shop may not Alter Cluster",
+    );
+    as_admin("quota set --for-user shop produce-bytes=10MiB");
+    assert!(as_admin("quota list").contains("shop"));
+    assert!(as_admin("token create scraper --for shop").starts_with("hwt_"));
+
+    as_admin("user delete shop -y");
+    assert!(!as_admin("token list").contains("scraper"));
+    assert_refused("produce orders", "authentication failed");
+    assert_eq!(as_admin("consume orders -o start -e"), "hello\n");
 }
