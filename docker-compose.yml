@@ -31,8 +31,7 @@ x-broker: &broker
   image: ${IMAGE:-highwater:latest}
   build: .
   restart: unless-stopped
-  # The file names the certificates.
-  command: ["highwater", "broker", "--config", "/etc/highwater/highwater.toml"]
+  command: ["highwater", "broker"]
   depends_on:
     certificates:
       condition: service_completed_successfully
@@ -60,6 +59,8 @@ x-broker: &broker
     start_period: 2m
 
 x-environment: &environment
+  # It names the certificates. The health check reads it, too.
+  HIGHWATER_CONFIG: /etc/highwater/highwater.toml
   HIGHWATER_SECURITY_MODE: "${SECURITY:-on}"
   HIGHWATER_CLUSTER_SEEDS: broker1:7175,broker2:7175,broker3:7175
   HIGHWATER_ADMIN_LISTEN: 0.0.0.0:7180
