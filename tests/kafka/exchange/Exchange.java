@@ -6,6 +6,7 @@ import java.util.Objects;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -15,7 +16,13 @@ public class Exchange {
 
     public static void main(String[] arguments) {
         if (arguments[1].equals("consume")) {
-            consume(arguments[0], arguments[2], Integer.parseInt(arguments[3]));
+            try {
+                consume(arguments[0], arguments[2], Integer.parseInt(arguments[3]));
+            } catch (KafkaException exception) {
+                // The launcher of source files cannot print an exception that another thread has made.
+                exception.printStackTrace();
+                System.exit(1);
+            }
             return;
         }
         for (String codec : List.of(arguments).subList(3, arguments.length)) {
