@@ -10,6 +10,8 @@
 mod in_flight;
 mod inbox;
 mod outbox;
+mod throttle;
+mod wire;
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,17 +23,25 @@ use futures_util::FutureExt;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::FrameError;
 use highwater_protocol::ids::CorrelationId;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest, Ready};
+use highwater_protocol::principal::Principal;
+use highwater_security::tls::FIRST_BYTE;
+use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tracing::debug;
 
 use self::in_flight::InFlight;
 use self::inbox::Inbox;
 use self::outbox::Outbox;
+use self::throttle::Throttle;
+use self::wire::{Reader, Wire, Writer};
 use crate::admission::{Budget, FREE_BYTES, FREE_RESPONSE_BYTES, Reservation, Waiter};
+use crate::api::nodes::is_removed;
 use crate::api::{self, Answer, Peer, Response};
+use crate::caller::Caller;
+use crate::certificates::Credential;
+use crate::handshake::linger;
 use crate::kafka;
+use crate::login;
 use crate::pace::{Direction, Pace};
 use crate::shared::Shared;
 use crate::slots::Slot;
@@ -59,9 +69,6 @@ const SHORT_TICK: Duration = Duration::from_millis(500);
 /// A client that has closed its side gets the responses that are ready within this time.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
 
-/// Time for the client to read the last response before the socket is closed.
-const LINGER_MAX: Duration = Duration::from_millis(200);
-
 /// During shutdown, requests that clients have already sent are still handled if they arrive within
 /// this time.
 const DRAIN_GRACE: Duration = Duration::from_millis(20);
@@ -78,6 +85,10 @@ enum End {
     Frame(FrameError),
     Refused,
     HandshakeTimeout,
+    /// The password of its login was changed, or its token has expired.
+    LoginEnded,
+    /// The certificate of the other end no longer counts.
+    Distrusted(String),
     IdleTimeout,
     /// The client sends a frame, or reads its responses, too slowly.
     TooSlow,
@@ -93,6 +104,8 @@ enum End {
 pub(crate) enum Dialect {
     /// Highwater's own.
     Native,
+    /// Highwater's own, through the listener for brokers.
+    Brokers,
     /// Kafka's, through the listener with this name.
     Kafka(Arc<str>),
 }
@@ -100,16 +113,30 @@ pub(crate) enum Dialect {
 /// Serves a connection until it ends.
 pub(crate) async fn serve(
     shared: Arc<Shared>,
-    mut stream: TcpStream,
+    stream: TcpStream,
     address: SocketAddr,
     dialect: Dialect,
     slot: &Slot,
 ) {
     let share = slot.share();
     let local = stream.local_addr().ok();
-    let (reader, writer) = stream.split();
+    let opened = Instant::now();
+    let Some(wire) = Wire::open(&shared, stream, address, &dialect, slot).await else {
+        return;
+    };
+    let principal = wire.principal();
+    let is_node = matches!(principal, Principal::Node(_)) && !is_removed(&shared, &principal);
+    if let Some(pending) = slot.pending().filter(|_| is_node) {
+        pending.release();
+    }
+    let Wire {
+        mut stream,
+        encryption,
+        credential,
+    } = wire;
+    let (reader, writer) = wire::split(&mut stream, encryption.as_deref());
     let kafka_listener = match dialect {
-        Dialect::Native => None,
+        Dialect::Native | Dialect::Brokers => None,
         // Its own copy: requests count references to it, and would otherwise contend for the counter.
         Dialect::Kafka(listener) => Some(Arc::from(&*listener)),
     };
@@ -119,6 +146,7 @@ pub(crate) async fn serve(
         outbox: Outbox::default(),
         in_flight: InFlight::new(kafka_listener.is_some()),
         postponed: None,
+        throttle: Throttle::default(),
         all_overlap: false,
         in_flight_bytes: 0,
         reservation: Reservation::empty(share),
@@ -128,11 +156,17 @@ pub(crate) async fn serve(
         peer: Peer {
             local,
             remote: Some(address),
-            is_beyond_limits: slot.pending().is_some(),
+            is_beyond_limits: slot.pending().is_some() && !is_node,
+            is_encrypted: encryption.is_some(),
+            caller: Arc::new(Caller {
+                principal,
+                ..Caller::default()
+            }),
             kafka_listener,
             ..Peer::default()
         },
-        opened: Instant::now(),
+        credential,
+        opened,
         last_heard: Instant::now(),
         received: 0,
         frames_seen: 0,
@@ -140,21 +174,26 @@ pub(crate) async fn serve(
         receiving: Pace::new(Direction::Receiving),
         half_closed: None,
         is_closing: false,
+        is_admitted: false,
         reader,
         writer,
         shared: &shared,
     };
-    if connection.peer.kafka_listener.is_some() {
-        // There is no handshake: the first request can be a large one.
-        let frame_bytes_max = shared.config.network.frame_bytes_max;
-        connection.inbox.accept(frame_bytes_max);
-    }
+    connection.admit();
     let end = connection.run().await;
     let (client, version) = match &connection.peer.client {
         Some(client) => (client.name.as_str(), client.version.as_str()),
         None => ("", ""),
     };
     match &end {
+        End::Frame(FrameError::TooLarge { length, .. })
+            if length.to_be_bytes()[..2] == [FIRST_BYTE, 3] =>
+        {
+            shared
+                .foreign
+                .note(address, &"it uses TLS, but security.mode is off");
+        }
+        End::Distrusted(reason) => shared.foreign.note(address, reason),
         End::Frame(error) => {
             let reason = format!("it does not use the protocol of this port: {error}");
             shared.foreign.note(address, &reason);
@@ -162,23 +201,13 @@ pub(crate) async fn serve(
         End::Io(error) => debug!(%address, client, version, %error, "connection failed"),
         other => debug!(%address, client, version, end = ?other, "connection ended"),
     }
+    if let Some(encryption) = &encryption {
+        encryption.close(&stream);
+    }
     if matches!(end, End::Frame(_) | End::Refused | End::Draining) {
         // On the heap: its buffer would otherwise be part of every open connection.
         Box::pin(linger(&mut stream)).await;
     }
-}
-
-/// Closes our side and reads for another moment. Closing a socket with unread bytes resets the
-/// connection, and the client could lose the last responses.
-async fn linger(stream: &mut TcpStream) {
-    let close = async {
-        stream.shutdown().await?;
-        let mut rest = [0; 4096];
-        while stream.read(&mut rest).await? > 0 {}
-        io::Result::Ok(())
-    };
-    // The connection is closed in any case.
-    let _ = tokio::time::timeout(LINGER_MAX, close).await;
 }
 
 struct Connection<'a> {
@@ -186,13 +215,16 @@ struct Connection<'a> {
     slot: &'a Slot,
     /// The budget from which this connection reserves memory.
     budget: Budget,
-    reader: ReadHalf<'a>,
-    writer: WriteHalf<'a>,
+    reader: Reader<'a>,
+    writer: Writer<'a>,
+    /// The certificate of the other end.
+    credential: Option<Credential>,
     inbox: Inbox,
     outbox: Outbox,
     in_flight: InFlight,
     /// A request of a Kafka client that waits for the end of those before it.
     postponed: Option<Bytes>,
+    throttle: Throttle,
     /// Whether a further produce request of a Kafka client may begin: all requests in flight are such requests, and none
     /// can leave a gap.
     all_overlap: bool,
@@ -218,6 +250,8 @@ struct Connection<'a> {
     half_closed: Option<Instant>,
     /// The last response is being sent; nothing more is read.
     is_closing: bool,
+    /// The client has said Hello if its protocol has that, and has logged in if it must.
+    is_admitted: bool,
 }
 
 impl Connection<'_> {
@@ -258,6 +292,9 @@ impl Connection<'_> {
             if turn_bytes >= TURN_BYTES {
                 turn_bytes = 0;
                 // With a client that never pauses, the branches below are never reached.
+                if let Some(end) = self.distrust().or_else(|| self.check_login()) {
+                    return end;
+                }
                 if draining_since.is_none() && shared.draining.is_cancelled() {
                     draining_since = Some(Instant::now());
                     tick.as_mut()
@@ -269,12 +306,21 @@ impl Connection<'_> {
                 // The buffer already holds requests, which no read would announce.
                 continue;
             }
+            if let Some(until) = self.throttle.until()
+                && until < tick.deadline()
+            {
+                tick.as_mut().reset(until);
+            }
             let may_read = self.may_read();
             tokio::select! {
                 biased;
                 Some((response, bytes)) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     self.in_flight_bytes -= bytes;
                     turn_bytes += response.held();
+                    if let Some(caller) = self.peer.login.settle() {
+                        self.peer.caller = caller;
+                        self.admit();
+                    }
                     if let Err(end) = self.answer(response, bytes) {
                         let _ = self.outbox.write(&self.writer, self.shared);
                         return end;
@@ -289,7 +335,7 @@ impl Connection<'_> {
                     }
                     Err(error) => return End::Io(error),
                 },
-                ready = self.writer.writable(), if !self.outbox.is_empty() => {
+                ready = self.writer.socket.writable(), if !self.outbox.is_empty() => {
                     if let Err(error) = ready {
                         return End::Io(error);
                     }
@@ -314,7 +360,7 @@ impl Connection<'_> {
     fn handle_frames(&mut self, turn_bytes: &mut usize) -> Result<bool, End> {
         let mut is_exhausted = false;
         while !is_exhausted && self.may_read() && *turn_bytes < TURN_BYTES {
-            let frame = match self.next_frame() {
+            let frame = match self.next_allowed() {
                 Ok(Some(frame)) => frame,
                 Ok(None) => {
                     is_exhausted = true;
@@ -372,9 +418,9 @@ impl Connection<'_> {
                 && self.peer.kafka_listener.is_none()
                 && let Some(client) = &self.peer.client
             {
-                self.inbox
-                    .accept(self.shared.config.network.frame_bytes_max);
-                if client.node_id.is_some() {
+                let is_broker = client.node_id.is_some();
+                self.admit();
+                if is_broker && self.is_admitted {
                     if let Some(pending) = self.slot.pending() {
                         pending.keep();
                     }
@@ -385,8 +431,57 @@ impl Connection<'_> {
                 }
             }
         }
-        self.inbox.after_frames(&self.budget);
+        // A request that is held back is a part of the receive buffer, whose memory has to stay reserved.
+        if self.throttle.bytes() == 0 {
+            self.inbox.after_frames(&self.budget);
+        }
         Ok(is_exhausted)
+    }
+
+    /// Sets the size limit of frames for what is known of the client. Kafka's protocol has no Hello: where no login is
+    /// required, the first request can be a large one.
+    fn admit(&mut self) {
+        if login::is_required(self.shared, &self.peer)
+            || is_removed(self.shared, &self.peer.caller.principal)
+        {
+            self.inbox.accept(login::FRAME_BYTES_MAX);
+        } else if self.peer.client.is_some() || self.peer.kafka_listener.is_some() {
+            self.is_admitted = true;
+            let frame_bytes_max = self.shared.config.network.frame_bytes_max;
+            self.inbox.accept(frame_bytes_max);
+        }
+    }
+
+    /// Ends a connection whose client has not introduced itself in time, or whose login is over. Requests in flight get the
+    /// time until the next call: one of them may be the change of the password.
+    fn check_login(&mut self) -> Option<End> {
+        if (self.peer.client.is_none() || !self.is_admitted)
+            && self.opened.elapsed() >= self.shared.config.network.handshake_timeout
+        {
+            return Some(End::HandshakeTimeout);
+        }
+        if !self.peer.login.has_ended(self.shared) {
+            return None;
+        }
+        let is_idle = self.in_flight.is_empty() && self.outbox.is_empty();
+        let was_closing = std::mem::replace(&mut self.is_closing, true);
+        (is_idle || was_closing).then_some(End::LoginEnded)
+    }
+
+    /// The next request, unless a quota holds it back.
+    fn next_allowed(&mut self) -> Result<Option<Bytes>, FrameError> {
+        if let Some(frame) = self.throttle.take_due() {
+            return Ok(Some(frame));
+        }
+        let Some(frame) = self.next_frame()? else {
+            return Ok(None);
+        };
+        let passed = self.throttle.pass(self.shared, &mut self.peer, frame);
+        Ok(passed.unwrap_or_else(|last| {
+            self.outbox.push(last);
+            self.is_closing = true;
+            None
+        }))
     }
 
     /// The next request, if it may begin. The requests of a Kafka client have effects in their order, so each one waits for
@@ -432,7 +527,7 @@ impl Connection<'_> {
     /// Adjusts the reservation to the memory in use, without waiting.
     fn adjust_reservation(&mut self) {
         let postponed = self.postponed.as_ref().map_or(0, Bytes::len);
-        self.try_reserve(self.in_flight_bytes + self.outbox.held + postponed);
+        self.try_reserve(self.in_flight_bytes + self.outbox.held + self.writer.held() + postponed);
     }
 
     fn try_reserve(&mut self, bytes: usize) -> bool {
@@ -451,20 +546,35 @@ impl Connection<'_> {
     fn may_read(&self) -> bool {
         let network = &self.shared.config.network;
         !self.is_closing
+            && !self.peer.login.is_pending()
             && self.half_closed.is_none()
             && (self.postponed.is_none() || self.in_flight.is_empty())
             && self.shortage.is_none()
+            && self.throttle.until().is_none()
             && (self.in_flight.len() as u64) < u64::from(network.connection_in_flight_requests_max)
             && self.outbox.held < RESPONSE_BYTES_MAX
             && (self.outbox.bytes as u64) < network.connection_in_flight_bytes_max
     }
 
+    fn distrust(&mut self) -> Option<End> {
+        if is_removed(self.shared, &self.peer.caller.principal) {
+            return Some(End::Distrusted(
+                "its node was removed from the cluster".to_owned(),
+            ));
+        }
+        let checked = self
+            .credential
+            .as_mut()?
+            .check(self.shared.certificates.as_ref()?);
+        checked.err().map(End::Distrusted)
+    }
+
     fn on_tick(&mut self) -> Option<End> {
+        if let Some(end) = self.distrust().or_else(|| self.check_login()) {
+            return Some(end);
+        }
         let network = &self.shared.config.network;
         let quiet = self.last_heard.elapsed();
-        if self.peer.client.is_none() && self.opened.elapsed() >= network.handshake_timeout {
-            return Some(End::HandshakeTimeout);
-        }
         if self.in_flight.is_empty() && self.outbox.is_empty() && quiet >= network.idle_timeout {
             return Some(End::IdleTimeout);
         }
@@ -474,9 +584,15 @@ impl Connection<'_> {
         {
             return Some(End::Closed);
         }
-        if self.postponed.is_some() && self.half_closed.is_none() {
+        self.throttle.on_tick(self.shared, &self.peer);
+        // A producer without acknowledgements closes when it has sent all. Its requests are still handled after a short wait.
+        let waits_long =
+            |until: tokio::time::Instant| until.into_std() > Instant::now() + HALF_CLOSED_MAX;
+        let holds_request =
+            self.postponed.is_some() || self.throttle.until().is_some_and(waits_long);
+        if holds_request && self.half_closed.is_none() {
             // Nothing is read, which would find out that the client is gone.
-            let readable = self.reader.ready(Interest::READABLE).now_or_never();
+            let readable = self.reader.socket.ready(Interest::READABLE).now_or_never();
             if readable.is_some_and(|ready| ready.is_ok_and(Ready::is_read_closed)) {
                 self.half_closed = Some(Instant::now());
             }
@@ -493,7 +609,7 @@ impl Connection<'_> {
         if !self.may_read() {
             self.inbox.reservation.leave_queue();
         }
-        if quiet >= TICK {
+        if quiet >= TICK && self.throttle.bytes() == 0 {
             self.inbox.release();
         }
         None
@@ -508,6 +624,9 @@ impl Connection<'_> {
         let own = usize::from(self.shortage.is_some()) + usize::from(waits_for_memory);
         let others_wait = self.budget.is_short_for_others(&self.reservation, own, now);
 
+        if others_wait && self.throttle.bytes() > FREE_BYTES {
+            return true;
+        }
         if others_wait && self.in_flight_bytes > FREE_RESPONSE_BYTES {
             self.peer.waiting_fetches.notify_waiters();
         }

@@ -13,13 +13,14 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::fetch::FetchSessions;
 use highwater_replica::partitions::Partitions;
 use highwater_replica::topic_settings::TopicSettings;
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::addresses::Addresses;
 use crate::admission::Budgets;
 use crate::api::DiskTurns;
+use crate::audit::Audit;
+use crate::certificates::Certificates;
 use crate::clock::Clock;
 use crate::cluster_tasks::ClusterTasks;
 use crate::controller::{Controller, ControllerSettings};
@@ -27,17 +28,19 @@ use crate::controller_client::ControllerClient;
 use crate::coordinators::Coordinators;
 use crate::disk_space::DiskSpace;
 use crate::foreign::ForeignPeers;
-use crate::formation::Newcomer;
+use crate::formation::{Asked, Newcomer};
 use crate::identity::{Identity, Stage};
 use crate::lease::Lease;
 use crate::life::{BrokerEpochCell, Heartbeats};
+use crate::login::Logins;
 use crate::machine::{Limits, Machine};
 use crate::metadata::Metadata;
 use crate::metrics::Metrics;
 use crate::opening::{Directory, advertised};
-use crate::peers::Peers;
+use crate::peers::{Dialing, Peers};
 use crate::producer_ids::{ProducerIdBlock, ProducerIds};
 use crate::quorum::{Quorum, QuorumOptions, SNAPSHOT_ENTRIES, raft_dir};
+use crate::quotas::Accounts;
 use crate::readiness::Readiness;
 use crate::server::StartError;
 use crate::shared::Shared;
@@ -50,8 +53,9 @@ const PRODUCER_IDS_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Joining {
     pub(crate) config: BrokerConfig,
     pub(crate) address: SocketAddr,
-    /// The listeners for clients with Kafka's protocol.
-    pub(crate) kafka: Vec<Listener>,
+    /// The listeners for brokers, and for clients with Kafka's protocol.
+    pub(crate) others: Vec<Listener>,
+    pub(crate) certificates: Option<Arc<Certificates>>,
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) metadata_versions: MetadataVersions,
@@ -64,9 +68,9 @@ pub(crate) struct Joined {
 }
 
 impl Joining {
-    pub(crate) async fn join(self, listener: &TcpListener) -> Result<Joined, StartError> {
+    pub(crate) async fn join(self, asked: Asked<'_>) -> Result<Joined, StartError> {
         let mut listeners = vec![advertised(&self.config, self.address)];
-        listeners.extend(self.kafka.iter().cloned());
+        listeners.extend(self.others.iter().cloned());
         let opening = self.config.clone();
         let directory = tokio::task::spawn_blocking(move || Directory::open(&opening))
             .await
@@ -82,11 +86,12 @@ impl Joining {
             incarnation,
             listeners: listeners.clone(),
             metadata_versions: self.metadata_versions.clone(),
+            dialing: Dialing::new(self.certificates.clone()),
         };
         let identity = match directory.identity {
             Some(own) => {
                 let seeds = &self.config.seeds;
-                let newer = look_for_successor(seeds, &own, incarnation).await?;
+                let newer = look_for_successor(&newcomer.dialing, seeds, &own, incarnation).await?;
                 match newer.map(|newer| newer.quorum).or(own.successor) {
                     None => own,
                     Some(newer) => {
@@ -97,7 +102,7 @@ impl Joining {
                         );
                         self.readiness
                             .waits_for("joining the new quorum of its cluster");
-                        let identity = newcomer.rejoin(listener, &own).await?;
+                        let identity = newcomer.rejoin(asked, &own).await?;
                         identity.write(&self.config.data_dir)?;
                         identity
                     }
@@ -105,7 +110,7 @@ impl Joining {
             }
             None => {
                 self.readiness.waits_for("looking for its cluster");
-                let identity = newcomer.settle(listener).await?;
+                let identity = newcomer.settle(asked).await?;
                 identity.write(&self.config.data_dir)?;
                 info!(node = %identity.node_id, cluster = %identity.cluster_id, stage = ?identity.stage, "this broker belongs to a cluster");
                 identity
@@ -136,15 +141,24 @@ impl Joining {
             readiness,
             metrics,
             metadata_versions,
-            kafka: _,
+            certificates,
+            others: _,
         } = self;
+        let clock = Arc::new(Clock::default());
+        let audit = Audit::start(&config, Arc::clone(&clock), Arc::clone(&metrics))
+            .map_err(StartError::Audit)?;
         let engine = directory.engine;
         let runtime = tasks.runtime();
-        let addresses = Arc::new(Addresses::default());
+        let addresses = Addresses::new(config.security_mode());
+        let dialing = Dialing {
+            certificates: certificates.clone(),
+            addresses: Some(Arc::clone(&addresses)),
+        };
         let peers = Peers::new(
             identity.node_id,
             identity.quorum_id(),
             addresses.book(),
+            dialing.clone(),
             runtime.clone(),
         );
         let options = QuorumOptions {
@@ -193,11 +207,13 @@ impl Joining {
                 healing: config.healing.clone(),
                 coordinators: config.coordinators.clone(),
                 frame_bytes_max: config.network.frame_bytes_max,
+                first_user_password_file: config.login.first_user_password_file.clone(),
             },
             runtime.clone(),
         );
         let controller_client = Arc::new(ControllerClient::new(
             identity.node_id,
+            config.security_mode(),
             Arc::clone(&quorum),
             Arc::clone(&peers),
             Arc::clone(&controller),
@@ -221,15 +237,18 @@ impl Joining {
             cluster_id: identity.cluster_id,
             node_id: identity.node_id,
             directory: engine.dir_id(),
+            logins: Logins::new(&config),
             incarnation,
             broker_epoch,
             listeners,
             metadata_versions,
             identity,
-            clock: Arc::new(Clock::default()),
+            clock,
             engine,
             quorum,
             addresses,
+            certificates,
+            dialing,
             controller,
             producer_ids,
             fetch_sessions: FetchSessions::default(),
@@ -244,6 +263,8 @@ impl Joining {
             limits,
             budgets: Budgets::new(limits.in_flight_bytes_max),
             connections: AtomicUsize::new(0),
+            audit,
+            accounts: Accounts::default(),
             foreign: ForeignPeers::default(),
             disk,
             coordinators,

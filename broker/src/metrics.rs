@@ -4,13 +4,16 @@
 //! The request path only increments atomics at fixed positions, without locks or label look-ups.
 //! The state of partitions and of the storage engine is read during a scrape ([`Scrape`]).
 
+mod access;
 mod compaction;
 mod coordinators;
 mod histogram;
 mod kafka;
+mod logins;
 mod process;
 mod replication;
 mod scrape;
+mod tls;
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,15 +31,18 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+use self::access::AccessCounters;
 pub(crate) use self::compaction::CompactionCounters;
 pub(crate) use self::coordinators::CoordinatorMetrics;
 use self::histogram::DurationHistogram;
 use self::kafka::KafkaMetrics;
+use self::logins::LoginCounters;
 pub(crate) use self::replication::ReplicationCounters;
 pub(crate) use self::scrape::{
     ClusterScrape, CompactionScrape, ControllerScrape, CoordinatorScrape, DurationBuckets,
     GroupScrape, PartitionScrape, Scrape, StorageScrape, TransactionScrape, UnstableScrape,
 };
+pub(crate) use self::tls::TlsMetrics;
 
 /// Prefix of all names except those of the process, which all programs have.
 const PREFIX: &str = "highwater";
@@ -61,6 +67,9 @@ pub(crate) struct Metrics {
     coordinators: Arc<CoordinatorMetrics>,
     kafka: Arc<KafkaMetrics>,
     compaction: CompactionCounters,
+    logins: LoginCounters,
+    tls: Arc<TlsMetrics>,
+    access: AccessCounters,
 }
 
 impl Metrics {
@@ -73,6 +82,9 @@ impl Metrics {
         let kafka = Arc::new(KafkaMetrics::new());
         registry.register_collector(Box::new(Arc::clone(&kafka)));
         let compaction = CompactionCounters::new(&mut registry);
+        let logins = LoginCounters::new(&mut registry);
+        let tls = Arc::new(TlsMetrics::new(&mut registry));
+        let access = AccessCounters::new(&mut registry);
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "The broker's version", build);
 
@@ -132,7 +144,15 @@ impl Metrics {
             coordinators,
             kafka,
             compaction,
+            logins,
+            tls,
+            access,
         }
+    }
+
+    /// The counters of refusals.
+    pub(crate) fn access(&self) -> &AccessCounters {
+        &self.access
     }
 
     /// The replication counters.
@@ -148,6 +168,16 @@ impl Metrics {
     /// The metrics of clients with Kafka's protocol.
     pub(crate) fn kafka(&self) -> &KafkaMetrics {
         &self.kafka
+    }
+
+    /// The counters of logins.
+    pub(crate) fn logins(&self) -> &LoginCounters {
+        &self.logins
+    }
+
+    /// The metrics of TLS.
+    pub(crate) fn tls(&self) -> &Arc<TlsMetrics> {
+        &self.tls
     }
 
     /// The counters of compaction.

@@ -11,6 +11,14 @@ use crate::exit::{Exit, Failure};
 
 const START_ONE: &str = "is a broker running there? start one with `highwater broker`, or name another with -b HOST:PORT";
 
+/// `None` instead of a refusal for lack of a right, for what a command can do without.
+pub(crate) fn if_allowed<T>(result: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
+    match result {
+        Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         let failure = Self {
@@ -29,7 +37,12 @@ impl From<ConnectError> for Failure {
             ConnectError::InvalidAddress { .. } | ConnectError::NoSeeds => failure
                 .exit(Exit::Usage)
                 .hint("an address is HOST:PORT, such as -b 127.0.0.1:7171"),
-            ConnectError::AuthenticationNeeded { .. } => failure.exit(Exit::Denied),
+            ConnectError::AuthenticationNeeded { .. } => failure
+                .exit(Exit::Denied)
+                .hint("name a user with --user and --password-file"),
+            ConnectError::Login { .. } | ConnectError::Tls { .. } => failure.exit(Exit::Denied),
+            ConnectError::Refused { code: ErrorCode::AuthenticationRequired, .. } => failure.exit(Exit::Denied)
+                .hint("name a client.toml with --client-config or HIGHWATER_CLIENT_CONFIG, or use --tls-trust"),
             ConnectError::Refused { code, .. } => failure.of_broker(*code),
             _ => failure,
         }
@@ -160,6 +173,11 @@ impl From<SendError> for Failure {
                 .hint(format!("create it with `highwater topic create {topic}`")),
             SendError::UnknownPartition { .. } => Self::error(text).exit(Exit::NotFound),
             SendError::InvalidTopic(_) => Self::error(text).exit(Exit::Usage),
+            SendError::DeliveryTimedOut { .. } if broker_code == Some(ErrorCode::QuotaExceeded) => {
+                Self::error(text)
+                    .exit(Exit::Timeout)
+                    .hint("`highwater quota list` shows the quotas")
+            }
             SendError::DeliveryTimedOut { .. } => Self::error(text)
                 .exit(Exit::Timeout)
                 .hint("the broker may be busy: try again, or with a larger --timeout"),
@@ -261,6 +279,11 @@ fn meaning(code: ErrorCode) -> (Exit, Option<&'static str>) {
             Exit::NotFound,
             Some("`highwater txn list` lists all transactional ids"),
         ),
+        ErrorCode::IdentityNotFound => (
+            Exit::NotFound,
+            Some("`highwater user list` and `highwater token list` show the names"),
+        ),
+        ErrorCode::AuthenticationFailed | ErrorCode::AuthenticationRequired => (Exit::Denied, None),
         ErrorCode::GroupNotEmpty => (
             Exit::Error,
             Some("`highwater group describe NAME --members` shows which clients to stop"),
@@ -273,6 +296,7 @@ fn meaning(code: ErrorCode) -> (Exit, Option<&'static str>) {
             Exit::NotFound,
             Some("`highwater node list` lists all nodes"),
         ),
+        ErrorCode::NotAuthorized => (Exit::Denied, None),
         ErrorCode::RequestTimedOut => (Exit::Timeout, None),
         ErrorCode::NotController => (
             Exit::Error,

@@ -1,8 +1,11 @@
 //! Administration: topics, their settings and offsets, consumer groups, transactions, and the cluster.
 
+mod acls;
 mod cluster;
 mod groups;
+mod identities;
 mod offsets;
+mod quotas;
 mod topics;
 mod transactions;
 mod types;
@@ -18,9 +21,10 @@ use crate::error::AdminError;
 pub use groups::{GroupDescription, GroupList, GroupMember, GroupPosition};
 pub use highwater_protocol::messages::{
     GroupEngine, GroupState, ListedGroup, ListedTransaction, Listener, ListenerSecurity,
-    RaiseMetadataVersionResponse,
+    RaiseMetadataVersionResponse, ReloadCertificatesResponse,
 };
 pub use highwater_protocol::transaction_record::TransactionState;
+pub use identities::UserChange;
 pub use transactions::{
     OpenTransaction, OpenTransactions, TransactionDescription, TransactionList,
 };

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use highwater_protocol::ids::NodeId;
 
+use crate::audit::AuditConfig;
 use crate::error::ConfigErrors;
+use crate::login::LoginConfig;
 use crate::relations::FRAME_OVERHEAD_BYTES;
+use crate::security::{SecurityConfig, TlsConfig};
 use crate::table::{Place, SETTINGS};
 use crate::topic::TopicConfig;
 
@@ -33,10 +36,18 @@ pub struct BrokerConfig {
     pub advertised_listen: Option<String>,
     /// `shutdown.timeout`: how long an orderly shutdown may take.
     pub shutdown_timeout: Duration,
+    /// `oidc.*`, and the settings of `security.*` about logins
+    pub login: LoginConfig,
     /// `admin.*`
     pub admin: AdminConfig,
     /// `kafka.*`
     pub kafka: KafkaConfig,
+    /// `security.*`
+    pub security: SecurityConfig,
+    /// `tls.*`, `broker.*`
+    pub tls: TlsConfig,
+    /// `audit.*`
+    pub audit: AuditConfig,
     /// `log.*`
     pub log: LogConfig,
     /// `network.*`
@@ -60,6 +71,8 @@ pub struct AdminConfig {
     pub listen: Option<String>,
     /// `admin.hosts`: names besides its own under which it may be asked.
     pub hosts: Vec<String>,
+    /// `admin.metrics.open`
+    pub opens_metrics: Switch,
     /// `admin.connections.max`
     pub connections_max: usize,
     /// `admin.request.bytes.max`
@@ -283,9 +296,11 @@ impl Default for BrokerConfig {
             listen: String::new(),
             advertised_listen: None,
             shutdown_timeout: Duration::ZERO,
+            login: LoginConfig::blank(),
             admin: AdminConfig {
                 listen: None,
                 hosts: Vec::new(),
+                opens_metrics: Switch::Off,
                 connections_max: 0,
                 request_bytes_max: 0,
                 request_timeout: Duration::ZERO,
@@ -295,6 +310,9 @@ impl Default for BrokerConfig {
                 advertised: Vec::new(),
                 creates_topics: Switch::Off,
             },
+            security: SecurityConfig::default(),
+            tls: TlsConfig::default(),
+            audit: AuditConfig::default(),
             log: LogConfig {
                 level: String::new(),
                 format: LogFormat::Text,

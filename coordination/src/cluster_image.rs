@@ -6,6 +6,8 @@
 //! that: records of an earlier incarnation of a broker, of a removed node or of an earlier state of a
 //! partition are ignored.
 
+mod error;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -17,7 +19,9 @@ use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{BrokerEndpoint, ConfigEntry, Listener};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
-use thiserror::Error;
+
+pub use self::error::ApplyError;
+use crate::security_image::SecurityImage;
 
 /// The cluster's state. Cheap to clone, because clones share the topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +35,7 @@ pub struct ClusterImage {
     removed: BTreeSet<NodeId>,
     producer_id_next: ProducerId,
     deleted: Arc<DeletedTopics>,
+    security: SecurityImage,
 }
 
 impl Default for ClusterImage {
@@ -44,6 +49,7 @@ impl Default for ClusterImage {
             removed: BTreeSet::new(),
             producer_id_next: ProducerId::ZERO,
             deleted: Arc::default(),
+            security: SecurityImage::default(),
         }
     }
 }
@@ -176,13 +182,22 @@ impl BrokerImage {
         &self.listeners
     }
 
-    /// Where clients and other brokers connect.
+    /// Where clients connect, and brokers without certificates.
     ///
     /// # Panics
     /// Never: a record without such a listener is not applied.
     #[must_use]
     pub fn for_clients(&self) -> &Listener {
         clients_among(&self.listeners).expect("a broker without a listener for clients is refused")
+    }
+
+    /// Where other brokers connect with their certificates; `None` if its security is off.
+    #[must_use]
+    pub fn for_brokers(&self) -> Option<&Listener> {
+        let mut listeners = self.listeners.iter();
+        listeners.find(|listener| {
+            listener.security == highwater_protocol::messages::ListenerSecurity::MutualTls
+        })
     }
 
     /// The broker's address for clients.
@@ -210,53 +225,6 @@ fn clients_among(listeners: &[Listener]) -> Option<&Listener> {
         .find(|listener| listener.name == Listener::CLIENTS)
 }
 
-/// Why a record does not fit the image: the metadata log is damaged or from a newer version.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub enum ApplyError {
-    /// A record about a topic that was never created.
-    #[error("metadata record about unknown topic {id}")]
-    UnknownTopic {
-        /// The topic's id.
-        id: TopicId,
-    },
-    /// A record about a partition that the topic does not have.
-    #[error("metadata record about unknown partition {partition} of topic {topic}")]
-    UnknownPartition {
-        /// The topic.
-        topic: TopicName,
-        /// The partition.
-        partition: PartitionId,
-    },
-    /// A record about a node that never joined, or was removed.
-    #[error("metadata record about unknown node {node_id}")]
-    UnknownNode {
-        /// The node.
-        node_id: NodeId,
-    },
-    /// A broker that clients cannot connect to.
-    #[error("metadata record about node {node_id} without a listener for clients")]
-    NoListener {
-        /// The node.
-        node_id: NodeId,
-    },
-    /// Two existing topics with the same name.
-    #[error("metadata record creates topic {name} a second time under another id")]
-    NameTaken {
-        /// The name.
-        name: TopicName,
-    },
-    /// Fewer partitions than before, or more than there may be.
-    #[error("metadata record gives topic {topic} {total} partitions; it has {now}")]
-    Partitions {
-        /// The topic.
-        topic: TopicName,
-        /// Current number of partitions.
-        now: usize,
-        /// Number of partitions in the record.
-        total: u32,
-    },
-}
-
 impl ClusterImage {
     /// The cluster, once it exists.
     #[must_use]
@@ -268,6 +236,12 @@ impl ClusterImage {
     #[must_use]
     pub fn metadata_version(&self) -> MetadataVersion {
         self.metadata_version
+    }
+
+    /// Who is known, and who may do what.
+    #[must_use]
+    pub fn security(&self) -> &SecurityImage {
+        &self.security
     }
 
     /// The first producer id that has not been allocated.
@@ -506,6 +480,29 @@ impl ClusterImage {
                 (topic.replicas, topic.isr_min) = (*replicas, *isr_min);
                 Ok(())
             }
+            MetadataRecord::UserChanged { .. }
+            | MetadataRecord::UserDeleted { .. }
+            | MetadataRecord::TokenChanged { .. }
+            | MetadataRecord::LoginSecretChosen { .. } => {
+                self.security.apply_identity(record);
+                Ok(())
+            }
+            MetadataRecord::AclAdded { acl } => {
+                self.security.acls.insert(acl);
+                Ok(())
+            }
+            MetadataRecord::AclRemoved { acl } => {
+                self.security.acls.remove(acl);
+                Ok(())
+            }
+            MetadataRecord::QuotaChanged { quota } => {
+                Arc::make_mut(&mut self.security.quotas).set(quota);
+                Ok(())
+            }
+            MetadataRecord::StorageQuotaReached { prefix, reached } => {
+                Arc::make_mut(&mut self.security.quotas).set_full(prefix, *reached);
+                Ok(())
+            }
             MetadataRecord::MetadataVersionRaised { version } => {
                 self.metadata_version = self.metadata_version.max(*version);
                 Ok(())
@@ -571,6 +568,9 @@ impl ClusterImage {
             .chain(removed)
             .chain(brokers)
             .chain(topics)
+            .chain(self.security.identities().records())
+            .chain(self.security.acls.records())
+            .chain(self.security.quotas.records())
             .collect()
     }
 

@@ -8,7 +8,10 @@
 //! - [`internal_topics`] the topics of coordinators, which grow with the cluster
 //! - [`nodes`] membership in the cluster: its creation, joining, draining, removing
 //! - [`brokers`] the lifecycle of a broker: registration, heartbeats, fencing, shutdown
+//! - [`acls`] adding and removing rules of who may do what
+//! - [`quotas`] setting quotas, and judging the storage of topics
 //! - [`metadata_version`] newer formats for the cluster
+//! - [`identities`] users and tokens
 //! - [`isr`] proposals of leaders
 //! - [`election`] elections on request
 //! - [`moves`] moves of replicas
@@ -20,8 +23,10 @@ use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 
+pub mod acls;
 pub mod brokers;
 pub mod election;
+pub mod identities;
 pub mod internal_topics;
 pub mod isr;
 mod listeners;
@@ -30,6 +35,7 @@ pub mod moves;
 pub mod nodes;
 pub mod producer_ids;
 pub mod quorum_recovery;
+pub mod quotas;
 mod refusal;
 pub mod topics;
 

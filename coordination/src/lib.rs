@@ -5,6 +5,9 @@
 //! clock, no async and no randomness, so that every decision can be tested alone and replayed.
 //!
 //! - [`cluster_image`] the state that results from the metadata log; changes only by applying a record
+//! - [`security_image`] its part about users and what they may do
+//! - [`authorizer`] the rules, and whether they allow an operation
+//! - [`quotas`] how much users, clients, addresses and topics may use
 //! - [`controller`] commands in, records and a reply out
 //! - [`active_controller`] what the controller decides unasked: sessions, fencing, healing, balancing
 //! - [`partition_change`] the rules of in-sync replicas, eligible replicas and elections
@@ -30,6 +33,7 @@
 #![forbid(unsafe_code)]
 
 pub mod active_controller;
+pub mod authorizer;
 pub mod balance;
 mod balance_board;
 pub mod broker_registry;
@@ -39,6 +43,7 @@ pub mod controller;
 mod failure_domains;
 pub mod groups;
 pub mod healing;
+pub mod identities;
 pub mod image_changes;
 mod leader_spread;
 pub mod lease;
@@ -52,8 +57,10 @@ pub mod partition_health;
 pub mod partition_leader;
 pub mod placement;
 pub mod quorum_members;
+pub mod quotas;
 pub mod reassignment;
 mod replica_sizes;
 pub mod safe_mode;
+pub mod security_image;
 pub mod shard;
 pub mod transactions;

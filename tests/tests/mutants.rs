@@ -219,14 +219,71 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
             "quorum::tests::invalid_messages::invalid_messages_are_rejected_and_the_node_continues",
             "quorum::tests::invalid_messages::a_damaged_snapshot_is_rejected_and_the_node_continues",
         ],
+        BrokerMutant::LoginNotRequired => {
+            &["login::tests::a_closed_broker_answers_a_stranger_nothing_but_hello_and_authenticate"]
+        }
+        BrokerMutant::LoginNeverEnds => &[
+            "login::tests::a_login_ends_with_its_password_and_belongs_to_one_user",
+            "login::tests::a_login_ends_with_its_token_unless_it_is_renewed",
+        ],
+        BrokerMutant::RoutesOpen | BrokerMutant::TokensNeverExpire => {
+            &["admin::tests::callers::every_route_needs_a_valid_token_and_exactly_its_rule"]
+        }
+        BrokerMutant::MandateNotChecked => {
+            &["login::tests::a_request_in_flight_does_not_undo_the_reset_of_a_password"]
+        }
+        BrokerMutant::GuessesNotLimited => {
+            &["login::tests::guesses_are_limited_even_if_their_logins_began_together"]
+        }
         BrokerMutant::KeylessAccepted => {
             &["api::compacted_topic_tests::records_without_a_key_are_refused"]
         }
         BrokerMutant::RefusedBatchOvertaken => {
             &["kafka::gaps::tests::batches_are_held_back_until_the_producer_goes_back"]
         }
+        BrokerMutant::AllowedWithoutRule => {
+            &["access::tests::native::every_api_needs_exactly_its_rule"]
+        }
+        BrokerMutant::ForwardedAsNode => {
+            &["access::tests::behaviour::a_forwarded_request_has_the_rights_of_its_client"]
+        }
+        BrokerMutant::CallerNotForwarded => {
+            &["access::tests::behaviour::the_controller_learns_whose_request_it_is"]
+        }
+        BrokerMutant::AnyNodeAccepted => {
+            &["access::tests::native::every_api_needs_exactly_its_rule"]
+        }
+        BrokerMutant::TransactionalIdNotChecked => {
+            &["access::tests::native::every_api_needs_exactly_its_rule"]
+        }
+        BrokerMutant::WaitingFetchKeepsRight => {
+            &["access::tests::behaviour::a_fetch_that_has_waited_looks_again"]
+        }
+        BrokerMutant::ListsShowAll => {
+            &["access::tests::behaviour::lists_have_only_what_the_caller_may_see"]
+        }
+        BrokerMutant::ClassicGroupsOpen => {
+            &["access::tests::kafka::every_api_needs_exactly_its_rule"]
+        }
+        BrokerMutant::PlanNotChecked => &["access::tests::kafka::every_api_needs_exactly_its_rule"],
+        BrokerMutant::ChangeNotAudited => {
+            &["access::tests::behaviour::changes_wait_for_an_audit_log_that_is_required"]
+        }
+        BrokerMutant::QuotaOnlyAnnounced => {
+            &["connection::throttle::tests::a_client_that_ignores_its_quota_is_slowed_down"]
+        }
         BrokerMutant::SenderNotChecked => {
             &["api::replication_tests::a_follower_that_lies_commits_nothing_beyond_what_is_there"]
+        }
+        BrokerMutant::BrokerByItsWord => {
+            &["tls_tests::neither_a_stranger_nor_a_user_speaks_as_a_broker"]
+        }
+        BrokerMutant::NodeNameNotChecked => &["tls_tests::a_node_speaks_only_for_itself"],
+        BrokerMutant::RemovedNodeHeard => {
+            &["tls_tests::a_removed_node_is_refused_with_its_valid_certificate"]
+        }
+        BrokerMutant::CertificateCheckedOnce => {
+            &["tls_tests::a_connection_ends_with_its_certificate"]
         }
         BrokerMutant::VotesForTheAsking => {
             &["quorum::tests::members::a_node_that_does_not_store_the_log_gets_no_vote"]

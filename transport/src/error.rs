@@ -47,6 +47,14 @@ pub enum ConnectError {
         /// Description of its response.
         reason: String,
     },
+    /// One end refuses the certificate of the other, or the other end does not use TLS.
+    #[error("no TLS connection to {address}: {reason}")]
+    Tls {
+        /// Address of the other end.
+        address: Arc<str>,
+        /// The reason.
+        reason: String,
+    },
     /// The broker refused the handshake.
     #[error("{address} refused the connection: {message} ({code})")]
     Refused {
@@ -75,9 +83,18 @@ pub enum ConnectError {
         /// The broker at the address.
         found: NodeId,
     },
-    /// The broker requires authentication that this client does not support.
+    /// The client has given up its login.
+    #[error("cannot log in to {address}: {reason}")]
+    Login {
+        /// Address of the broker.
+        address: Arc<str>,
+        /// The reason.
+        reason: String,
+    },
+    /// The broker requires a login, and this client has no credentials.
     #[error(
-        "{address} requires authentication by one of {mechanisms:?}, which this client does not support"
+        "{address} requires a login ({}) or a certificate, and this client has neither",
+        mechanisms.join(", ")
     )]
     AuthenticationNeeded {
         /// Address of the broker.
@@ -106,7 +123,9 @@ impl ConnectError {
             Self::NoSeeds
             | Self::InvalidAddress { .. }
             | Self::NotHighwater { .. }
+            | Self::Tls { .. }
             | Self::WrongCluster { .. }
+            | Self::Login { .. }
             | Self::AuthenticationNeeded { .. } => false,
         }
     }
@@ -126,9 +145,11 @@ impl ConnectError {
             Self::Io { .. } => "ConnectFailed",
             Self::TimedOut { .. } => "ConnectTimedOut",
             Self::NotHighwater { .. } => "NotHighwater",
+            Self::Tls { .. } => "TlsFailed",
             Self::Refused { code, .. } => code.name(),
             Self::WrongCluster { .. } => "WrongCluster",
             Self::WrongNode { .. } => "WrongNode",
+            Self::Login { .. } => "LoginFailed",
             Self::AuthenticationNeeded { .. } => "AuthenticationNeeded",
             Self::UnknownBroker { .. } => "UnknownBroker",
         }

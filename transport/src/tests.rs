@@ -64,6 +64,7 @@ impl Broker {
 
 fn dialer() -> Dialer {
     Dialer {
+        credentials: None,
         name: "test".into(),
         node_id: None,
         cluster_id: None,
@@ -71,6 +72,7 @@ fn dialer() -> Dialer {
         frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
         silence_max: SILENCE_MAX,
         on_silence: None,
+        tls: None,
     }
 }
 

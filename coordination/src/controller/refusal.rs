@@ -9,6 +9,7 @@ use highwater_protocol::limits::{PARTITIONS_PER_TOPIC_MAX, REPLICAS_PER_BROKER_M
 use highwater_protocol::metadata_version::UnknownMetadataVersion;
 use thiserror::Error;
 
+use super::identities::IdentityError;
 use super::internal_topics::CHANGEABLE;
 use crate::reassignment::ReassignmentError;
 
@@ -21,6 +22,9 @@ pub enum ControllerError {
     /// The topic name is not valid.
     #[error(transparent)]
     Name(#[from] TopicNameError),
+    /// A user or a token cannot be changed.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
     /// The topic belongs to coordinators.
     #[error(
         "topic {name} is internal: the cluster creates it, and it has the state of consumer groups or transactions"
@@ -51,6 +55,12 @@ pub enum ControllerError {
         since: MetadataVersion,
         /// The version in force.
         in_force: MetadataVersion,
+    },
+    /// A rule or a quota is not valid, or there would be too many.
+    #[error("{problem}")]
+    InvalidRule {
+        /// What is wrong, and the remedy.
+        problem: String,
     },
     /// A topic with this name exists.
     #[error("topic {name} already exists")]
@@ -391,6 +401,8 @@ impl ControllerError {
             Self::NotActive => ErrorCode::NotController,
             Self::Name(_) | Self::InternalTopic { .. } => ErrorCode::InvalidTopic,
             Self::NotInForce { .. } => ErrorCode::Unsupported,
+            Self::Identity(error) => error.code(),
+            Self::InvalidRule { .. } => ErrorCode::InvalidRequest,
             Self::Reassignment(error) => error.code(),
             Self::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
             Self::UnknownTopic { .. } | Self::UnknownPartition { .. } => {

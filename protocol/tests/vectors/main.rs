@@ -8,9 +8,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod access_messages;
 mod batches;
 mod cluster_messages;
 mod group_messages;
+mod identity_messages;
 mod messages;
 mod metadata_records;
 mod transaction_messages;
