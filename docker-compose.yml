@@ -23,7 +23,7 @@
 # administrator. Clients on the host need its files, or a user that it has created:
 #
 #   mkdir -m 700 admin && docker-compose run --rm -T client tar -cC /etc/highwater . | tar -xC admin
-#   highwater --client-config admin/client.toml topic list
+#   highwater topic list --client-config admin/client.toml
 #
 # `SECURITY=permissive docker-compose up -d` also lets everybody in without TLS and login, for experiments.
 
