@@ -100,7 +100,7 @@ impl Ground<'_> {
         }
     }
 
-    /// What the client is told. Which rule denies is for the audit log: it may name a group or a prefix that is secret.
+    /// The advice for the client. Only the audit log names the denying rule: it may name a group or a prefix that is secret.
     fn advice(self) -> &'static str {
         match self {
             Self::Administrator | Self::OwnPassword | Self::NoRule => {

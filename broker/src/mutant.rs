@@ -53,6 +53,6 @@ highwater_protocol::mutants! {
     PlanNotChecked,
     /// With `audit.required`, changes are made although the audit log cannot be written.
     ChangeNotAudited,
-    /// A client is told to pause, but its requests are not held back.
+    /// A response asks the client to pause, but its requests are not held back.
     QuotaOnlyAnnounced,
 }

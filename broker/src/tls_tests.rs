@@ -212,7 +212,7 @@ async fn the_node_of_another_cluster_is_refused() {
     assert_says(&refused.unwrap_err(), "refuses our certificate");
 }
 
-/// Whoever answers at the address of a node must have that node's certificate.
+/// The peer at the address of a node must have that node's certificate.
 #[tokio::test]
 async fn a_broker_sends_nothing_to_the_wrong_certificate() {
     let (closed, other) = (Closed::start().await, Closed::start().await);

@@ -15,7 +15,7 @@ use crate::caller::Caller;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
-/// The file in the data directory whose token is an administrator, from this machine only. Whoever can read it has the data
+/// The file in the data directory whose token is an administrator, from this machine only. A reader of this file has the data
 /// anyway, and so no cluster is locked for good.
 const LOCAL_TOKEN_FILE: &str = "admin.token";
 
@@ -27,7 +27,7 @@ pub(super) fn write_local_token(data_dir: &Path) -> io::Result<Masked> {
 }
 
 /// The caller who has shown this token. `local` is the digest of the local one. A token cannot be guessed, so failures are
-/// not limited, and whoever has one may know why it is refused.
+/// not limited, and its holder may know why it is refused.
 pub(super) fn bearer(
     shared: &Shared,
     local: Option<&Masked>,

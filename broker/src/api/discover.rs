@@ -16,7 +16,7 @@ impl Handle for DiscoverRequest {
     }
 }
 
-/// A node that has shown its certificate is told where the controller accepts it.
+/// A node that has shown its certificate gets the controller's address for brokers.
 fn discover(shared: &Shared, is_node: bool) -> DiscoverResponse {
     let image = &shared.quorum.applied().image;
     let controller = shared.quorum.leader().and_then(|node_id| {

@@ -50,7 +50,7 @@ impl Failures {
         let mut state = self.state.lock();
         let key = self.key(&state, address, user);
         if state.forgiven.len() >= ENTRIES_MAX {
-            // Whoever has this many addresses gains little if half of them are forgotten.
+            // An attacker with this many addresses gains little if half of them are forgotten.
             let mut room = 0..ENTRIES_MAX / 2;
             let forgiven = &mut state.forgiven;
             forgiven.retain(|_, at| *at > now && room.next().is_some());

@@ -145,7 +145,7 @@ impl Attempt {
         } else if identity.is_some_and(|identity| identity != claims.user) {
             "the authorization identity is not the user of the token"
         } else if local.is_some() {
-            // Otherwise, whoever can call an account `admin` at the provider is the administrator here.
+            // Otherwise, an account named `admin` at the provider would be the administrator here.
             "the cluster has a user of this name, so the provider cannot vouch for it"
         } else {
             let expires = claims.expires;
