@@ -26,6 +26,8 @@ COPY replica/Cargo.toml replica/
 COPY transport/Cargo.toml transport/
 COPY client/Cargo.toml client/
 COPY broker/Cargo.toml broker/
+COPY diagnosis/Cargo.toml diagnosis/
+COPY console/Cargo.toml console/
 COPY verify/Cargo.toml verify/
 COPY rig/Cargo.toml rig/
 COPY cli/Cargo.toml cli/
@@ -53,6 +55,8 @@ COPY replica replica
 COPY transport transport
 COPY client client
 COPY broker broker
+COPY diagnosis diagnosis
+COPY console console
 COPY verify verify
 COPY rig rig
 COPY cli cli

@@ -150,6 +150,19 @@ fn crates_depend_only_as_the_map_says() {
                 "highwater-transport",
             ][..],
         ),
+        (
+            "highwater-diagnosis",
+            &["highwater-client", "highwater-protocol"][..],
+        ),
+        (
+            "highwater-console",
+            &[
+                "highwater-client",
+                "highwater-diagnosis",
+                "highwater-protocol",
+                "highwater-security",
+            ][..],
+        ),
         ("highwater-verify", &["highwater-client"][..]),
         ("highwater-rig", &["highwater-client"][..]),
         (
@@ -171,6 +184,8 @@ fn crates_depend_only_as_the_map_says() {
                 "highwater-broker",
                 "highwater-client",
                 "highwater-config",
+                "highwater-console",
+                "highwater-diagnosis",
                 "highwater-kafka",
                 "highwater-storage",
                 "highwater-protocol",

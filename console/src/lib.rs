@@ -1,0 +1,2 @@
+//! The web console of a Highwater cluster.
+#![forbid(unsafe_code)]
