@@ -93,6 +93,8 @@ fn unsafe_code_is_in_the_mapping_module_alone() {
         "transport",
         "client",
         "broker",
+        "diagnosis",
+        "console",
         "verify",
         "tests",
     ] {
