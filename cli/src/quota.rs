@@ -19,6 +19,7 @@ const LIMITS: [(&str, bool, &str); QuotaLimit::ALL.len()] = [
     ("new-connections", false, " a second"),
     ("new-partitions", false, " a minute"),
     ("storage-bytes", true, ""),
+    ("memory", true, ""),
 ];
 
 /// Arguments of `highwater quota`.
@@ -27,12 +28,12 @@ const LIMITS: [(&str, bool, &str); QuotaLimit::ALL.len()] = [
 Limits of a user, a client or an address, on each broker:
   produce-bytes, fetch-bytes, requests, new-connections   a second
   new-partitions                                          a minute
-  connections                                             at a time
+  connections, memory                                     at a time
 Limit of the topics with a prefix, in the whole cluster: storage-bytes
 
 Examples:
   highwater quota set --for-user '*' produce-bytes=10MiB connections=100     the default for each user
-  highwater quota set --for-user importer produce-bytes=200MiB
+  highwater quota set --for-user importer produce-bytes=200MiB memory=512MiB
   highwater quota set --topic-prefix team-a. storage-bytes=500GiB
   highwater quota delete --for-user importer produce-bytes")]
 pub(crate) struct QuotaArgs {

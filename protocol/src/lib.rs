@@ -39,6 +39,7 @@ pub mod metadata_version;
 pub mod mutants;
 pub mod partitioner;
 pub mod principal;
+pub mod producer_owner;
 pub mod record;
 pub mod record_batch;
 #[cfg(test)]

@@ -179,7 +179,7 @@ impl ProducerShare {
     /// allocated.
     pub(crate) fn was_allocated(&self, id: ProducerId) -> bool {
         let end = self.budget.allocated_below.load(Ordering::Relaxed);
-        end == 0 || id.get() < end
+        end == 0 || id.serial().get() < end
     }
 
     /// See [`ProducerBudget::on_active_removed`].

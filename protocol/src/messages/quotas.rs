@@ -33,6 +33,8 @@ wire_enum! {
         NewPartitions = 5,
         /// Bytes of the leaders' logs in the whole cluster.
         StorageBytes = 6,
+        /// Bytes of memory for requests and responses in flight.
+        Memory = 7,
     }
 }
 
@@ -107,7 +109,7 @@ impl QuotaEntity {
 
 impl QuotaLimit {
     /// All values, in the order of their numbers.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::ProduceBytes,
         Self::FetchBytes,
         Self::Requests,
@@ -115,5 +117,6 @@ impl QuotaLimit {
         Self::NewConnections,
         Self::NewPartitions,
         Self::StorageBytes,
+        Self::Memory,
     ];
 }
