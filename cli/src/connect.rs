@@ -1,7 +1,6 @@
 //! The connection to the cluster.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use highwater_client::{Admin, Client, ClientConfig, ClientConfigError, ClientSettings};
@@ -42,7 +41,11 @@ impl ConnectArgs {
         let failure = |error: ClientConfigError| {
             Failure::new(Exit::Error, "invalid_client_config", error.to_string())
         };
-        let mut settings = match self.client_config.clone().or_else(usual_file) {
+        let mut settings = match self
+            .client_config
+            .clone()
+            .or_else(ClientSettings::usual_file)
+        {
             Some(path) => ClientSettings::read(&path).map_err(failure)?,
             None => ClientSettings::default(),
         };
@@ -66,12 +69,6 @@ impl ConnectArgs {
         }
         Ok(config)
     }
-}
-
-fn usual_file() -> Option<PathBuf> {
-    let of = |variable| std::env::var_os(variable).map(PathBuf::from);
-    let dir = of("XDG_CONFIG_HOME").or_else(|| Some(of("HOME")?.join(".config")))?;
-    Some(dir.join("highwater/client.toml")).filter(|file| file.exists())
 }
 
 /// Connects to the first broker that responds.

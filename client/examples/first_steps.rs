@@ -18,12 +18,13 @@ pub(crate) async fn run(broker: &str) -> Result<(), Box<dyn Error>> {
     let producer = client.producer().build();
     let record = ProducerRecord::new("greetings", "hello").key("en");
     let ack = producer.send(record).await?;
-    println!("acknowledged at offset {:?}", ack.offset);
+    println!("acknowledged: {ack}");
     producer.close(Duration::from_secs(5)).await?;
 
     let mut reader = client.reader("greetings").until(Until::End).build().await?;
     while let Some(record) = reader.next().await? {
-        println!("read {:?} at {}", record.value, record.offset);
+        let text = record.text().unwrap_or("(no text)");
+        println!("read {text} at {}", record.offset);
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! `client.toml`: how to reach a cluster and prove who one is.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use highwater_security::tls::{ClientTls, KeyFiles, TlsFileError};
@@ -55,7 +56,46 @@ pub enum ClientConfigError {
 #[derive(Debug, Clone, Default)]
 pub struct ClientSettings(BTreeMap<String, String>);
 
+/// The environment variable of each setting. The command line reads the same ones.
+const VARIABLES: [(&str, &str); 7] = [
+    ("bootstrap", "HIGHWATER_BOOTSTRAP"),
+    ("tls.trust.file", "HIGHWATER_CLIENT_TLS_TRUST_FILE"),
+    (
+        "tls.certificate.file",
+        "HIGHWATER_CLIENT_TLS_CERTIFICATE_FILE",
+    ),
+    ("tls.key.file", "HIGHWATER_CLIENT_TLS_KEY_FILE"),
+    ("user", "HIGHWATER_CLIENT_USER"),
+    ("password.file", "HIGHWATER_CLIENT_PASSWORD_FILE"),
+    ("oidc.token.file", "HIGHWATER_CLIENT_OIDC_TOKEN_FILE"),
+];
+
 impl ClientSettings {
+    /// The user's own `highwater/client.toml` in `$XDG_CONFIG_HOME` or `~/.config`, if it exists.
+    #[must_use]
+    pub fn usual_file() -> Option<PathBuf> {
+        let of = |variable| std::env::var_os(variable).map(PathBuf::from);
+        let dir = of("XDG_CONFIG_HOME").or_else(|| Some(of("HOME")?.join(".config")))?;
+        Some(dir.join("highwater/client.toml")).filter(|file| file.exists())
+    }
+
+    fn from_variables(get: impl Fn(&str) -> Option<OsString>) -> Result<Self, ClientConfigError> {
+        let file = get("HIGHWATER_CLIENT_CONFIG").map(PathBuf::from);
+        let mut settings = match file.or_else(Self::usual_file) {
+            Some(path) => Self::read(&path)?,
+            None => Self::default(),
+        };
+        for (key, variable) in VARIABLES {
+            if let Some(value) = get(variable) {
+                let invalid = |_| ClientConfigError::Invalid(format!("{variable} is not UTF-8"));
+                settings.set(key, value.into_string().map_err(invalid)?);
+            }
+        }
+        let bootstrap = settings.0.entry("bootstrap".to_owned());
+        bootstrap.or_insert_with(|| "127.0.0.1:7171".to_owned());
+        Ok(settings)
+    }
+
     /// Reads a `client.toml`.
     ///
     /// # Errors
@@ -168,6 +208,16 @@ impl ClientConfig {
         ClientSettings::read(path.as_ref())?.load()
     }
 
+    /// The configuration that the `highwater` command would use: the file that `HIGHWATER_CLIENT_CONFIG` names, or else
+    /// [`ClientSettings::usual_file`]. `HIGHWATER_BOOTSTRAP` and `HIGHWATER_CLIENT_…` override its settings: the variable
+    /// of `tls.trust.file` is `HIGHWATER_CLIENT_TLS_TRUST_FILE`. The default address is 127.0.0.1:7171.
+    ///
+    /// # Errors
+    /// [`ClientConfigError`]
+    pub fn from_env() -> Result<Self, ClientConfigError> {
+        ClientSettings::from_variables(|name| std::env::var_os(name))?.load()
+    }
+
     /// Makes this the start of every builder that this process creates from now on, also in libraries and in
     /// [`Client::connect`](crate::Client::connect).
     pub fn install(self) {
@@ -182,6 +232,26 @@ impl ClientConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_environment_overrides_the_file_that_it_names() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |variables: &[(&str, &str)]| {
+            let mut all = BTreeMap::from_iter(variables.iter().copied());
+            all.insert("HIGHWATER_CLIENT_CONFIG", file.path().to_str().unwrap());
+            ClientSettings::from_variables(|name| all.get(name).map(OsString::from))?.load()
+        };
+        assert_eq!(read(&[]).unwrap().bootstrap, ["127.0.0.1:7171"]);
+        std::fs::write(&file, "bootstrap = [\"a:1\"]").unwrap();
+        assert_eq!(read(&[]).unwrap().bootstrap, ["a:1"]);
+        let config = read(&[("HIGHWATER_BOOTSTRAP", "b:1,c:2")]).unwrap();
+        assert_eq!(config.bootstrap, ["b:1", "c:2"]);
+        // Each of the others is incomplete alone, or names a missing file. None may be ignored or unknown.
+        for (_, variable) in &VARIABLES[1..] {
+            let error = read(&[(variable, "/missing")]).unwrap_err().to_string();
+            assert!(!error.contains("not a setting"), "{error}");
+        }
+    }
 
     #[test]
     fn a_slip_does_not_turn_tls_off() {

@@ -13,12 +13,12 @@
 //!
 //! let producer = client.producer().build();
 //! let ack = producer.send(ProducerRecord::new("greetings", "hello").key("en")).await?;
-//! assert_eq!(ack.offset.map(|offset| offset.get()), Some(0));
+//! assert_eq!(ack.to_string(), "greetings/0 at 0");
 //! producer.close(Duration::from_secs(5)).await?;
 //!
 //! let mut reader = client.reader("greetings").until(Until::End).build().await?;
 //! while let Some(record) = reader.next().await? {
-//!     assert_eq!(record.value.as_deref(), Some(&b"hello"[..]));
+//!     assert_eq!(record.text(), Some("hello"));
 //! }
 //! # Ok(()) }
 //! ```
@@ -109,6 +109,10 @@ mod reader;
 mod retry;
 mod signal;
 mod successor;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
 
 pub use admin::{
     AbsentNode, Admin, BalanceStatus, BrokerDescription, ClusterDescription, ConfigDescription,

@@ -106,7 +106,13 @@ pub struct RecordRef<'a> {
     pub headers: HeadersRef<'a>,
 }
 
-impl RecordRef<'_> {
+impl<'a> RecordRef<'a> {
+    /// The value as text. `None` for a tombstone, and for a value that is not UTF-8.
+    #[must_use]
+    pub fn text(&self) -> Option<&'a str> {
+        str::from_utf8(self.value?).ok()
+    }
+
     /// The same record as slices that keep `data` alive instead of borrowing it.
     ///
     /// # Panics
@@ -137,6 +143,14 @@ pub struct Record {
     pub value: Option<Bytes>,
     /// Its headers.
     pub headers: Headers,
+}
+
+impl Record {
+    /// The value as text. `None` for a tombstone, and for a value that is not UTF-8.
+    #[must_use]
+    pub fn text(&self) -> Option<&str> {
+        str::from_utf8(self.value.as_deref()?).ok()
+    }
 }
 
 /// Reads the records of an uncompressed batch in place. Its checksum is not compared: see

@@ -1,5 +1,6 @@
 //! Acknowledgements: one shared state per batch, and the futures that wait for it.
 
+use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -22,6 +23,15 @@ pub struct Ack {
     pub offset: Option<Offset>,
     /// Its timestamp.
     pub timestamp: Timestamp,
+}
+
+/// `orders/2 at 17`, or `orders/2` if the offset is not known.
+impl fmt::Display for Ack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.topic, self.partition)?;
+        self.offset
+            .map_or(Ok(()), |offset| write!(f, " at {offset}"))
+    }
 }
 
 /// The outcome of a batch: the offset of its first record, if it is known.
