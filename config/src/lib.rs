@@ -37,7 +37,8 @@ mod setting;
 mod suggest;
 mod table;
 mod topic;
-pub mod units;
+
+pub use highwater_protocol::units;
 
 pub use address::AddressError;
 pub use audit::AuditConfig;

@@ -10,6 +10,7 @@
 //!   [`transaction_record`] those of transactions, [`group_record`] those of groups
 //! - [`partitioner`] which partition a key belongs to; [`internal_topics`] the topics of coordinators
 //! - [`principal`] who is at the other end of a connection
+//! - [`units`] durations and sizes as people write them
 //! - [`fuzzing`] what must hold of any bytes whatever
 //! - [`mutants`] rules that tests can break
 //!
@@ -47,4 +48,5 @@ mod sample;
 pub mod schema;
 pub mod shard_record;
 pub mod transaction_record;
+pub mod units;
 mod varint;

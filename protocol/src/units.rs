@@ -211,7 +211,7 @@ impl Ratio {
 ///
 /// # Errors
 /// [`UnitError`] says what is wrong with it.
-pub(crate) fn parse_ratio(text: &str) -> Result<u64, UnitError> {
+pub fn parse_ratio(text: &str) -> Result<u64, UnitError> {
     let (number, rest) = split_number(text, RATIO_EXPECTED)?;
     if !rest.is_empty() {
         return Err(UnitError::Malformed {
@@ -223,7 +223,8 @@ pub(crate) fn parse_ratio(text: &str) -> Result<u64, UnitError> {
 }
 
 /// Writes millionths so that [`parse_ratio`] reads them back: `0.5`.
-pub(crate) fn format_ratio(millionths: u64) -> String {
+#[must_use]
+pub fn format_ratio(millionths: u64) -> String {
     let one = u64::from(Ratio::ONE.0);
     let decimals = format!("{}.{:06}", millionths / one, millionths % one);
     decimals
