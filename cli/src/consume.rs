@@ -2,11 +2,7 @@
 
 mod as_member;
 mod format;
-mod json_line;
-mod offset_range;
-mod plan;
 mod printer;
-mod record_view;
 mod run;
 
 use clap::{Args, ValueEnum};
@@ -17,7 +13,7 @@ use crate::args::{ConnectArgs, OutputFormat};
 use crate::moment::now;
 
 use format::Format;
-pub(crate) use offset_range::{Bounds, OffsetRange, Place};
+pub(crate) use highwater_client::range::{Bounds, OffsetRange, Place};
 pub(crate) use run::run;
 
 /// Arguments of `highwater consume`.

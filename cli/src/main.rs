@@ -33,7 +33,6 @@ mod import;
 mod interrupt;
 mod log;
 mod login;
-mod moment;
 mod node;
 mod output;
 mod own_brokers;
@@ -53,6 +52,7 @@ mod verify;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
+use highwater_client::moment;
 
 use crate::args::{Cli, Verb};
 use crate::exit::{Exit, Failure, Outcome};

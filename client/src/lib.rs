@@ -104,8 +104,12 @@ mod error;
 #[cfg(feature = "serde")]
 mod json;
 mod metadata;
+pub mod moment;
 mod producer;
+pub mod range;
 mod reader;
+#[cfg(feature = "serde")]
+mod record_view;
 mod retry;
 mod signal;
 mod successor;
@@ -141,6 +145,8 @@ pub use producer::{
     TransactionalProducerBuilder,
 };
 pub use reader::{OutOfRange, ReadBatch, ReadRecord, Reader, ReaderBuilder, Records, Start, Until};
+#[cfg(feature = "serde")]
+pub use record_view::RecordView;
 pub use retry::Backoff;
 
 pub use highwater_protocol::compression::Compression;

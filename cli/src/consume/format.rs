@@ -2,7 +2,8 @@
 
 use std::io::Write as _;
 
-use super::record_view::RecordView;
+use highwater_client::RecordView;
+
 use crate::escape::{EscapeError, take_escape};
 use crate::moment::format_timestamp;
 

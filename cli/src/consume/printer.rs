@@ -2,9 +2,9 @@
 
 use std::io::{self, Write};
 
+use highwater_client::RecordView;
+
 use super::format::Format;
-use super::json_line;
-use super::record_view::RecordView;
 
 /// Size of the buffer.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -63,7 +63,10 @@ impl<W: Write> Printer<W> {
                 self.buffer.push(b'\n');
             }
             Style::Format(format) => format.render(record, &mut self.buffer),
-            Style::Json => json_line::render(record, &mut self.buffer),
+            Style::Json => {
+                serde_json::to_writer(&mut self.buffer, record)?;
+                self.buffer.push(b'\n');
+            }
         }
         if self.buffer.len() >= BUFFER_BYTES {
             self.write()

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write};
 use std::time::Duration;
 
-use highwater_client::{Client, PartitionName, ReadBatch, ReadError, Reader, Start};
+use highwater_client::range::{PartitionFacts, Span};
+use highwater_client::{Client, PartitionName, ReadBatch, ReadError, Reader, RecordView, Start};
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::OffsetSpec;
 use tokio::time::sleep;
 
-use super::plan::{PartitionFacts, Span};
 use super::printer::{Printer, Style};
-use super::record_view::RecordView;
 use super::{ConsumeArgs, as_member};
 use crate::args::OutputFormat;
 use crate::connect::connect;

@@ -2,39 +2,39 @@
 
 use highwater_protocol::ids::{Offset, PartitionId};
 
-use super::offset_range::{Bounds, OffsetRange, Place};
+use super::{Bounds, OffsetRange, Place};
 
 /// A partition: its bounds, and the offsets for the times of the range.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct PartitionFacts {
+pub struct PartitionFacts {
     /// The partition.
-    pub(crate) partition: PartitionId,
+    pub partition: PartitionId,
     /// First and last offset.
-    pub(crate) bounds: Bounds,
+    pub bounds: Bounds,
     /// The first offset at or after the first time of the range, if there is one.
-    pub(crate) from_time: Option<Offset>,
+    pub from_time: Option<Offset>,
     /// The first offset at or after the second time of the range, if there is one.
-    pub(crate) until_time: Option<Offset>,
+    pub until_time: Option<Offset>,
 }
 
 /// The offsets to read in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Span {
+pub struct Span {
     /// The partition.
-    pub(crate) partition: PartitionId,
+    pub partition: PartitionId,
     /// Start position of the reader, within the bounds of the partition.
-    pub(crate) position: Offset,
+    pub position: Offset,
     /// Records before this are skipped.
-    pub(crate) from: Offset,
+    pub from: Offset,
     /// The offset behind the last record; `None` reads without end.
-    pub(crate) until: Option<Offset>,
+    pub until: Option<Offset>,
     /// Number of requested records that are deleted already.
-    pub(crate) missing: u64,
+    pub missing: u64,
 }
 
 impl Span {
     /// Plans a partition. `exit_at_end` stops at its current end, whatever the range says.
-    pub(crate) fn new(range: &OffsetRange, exit_at_end: bool, facts: &PartitionFacts) -> Self {
+    pub fn new(range: &OffsetRange, exit_at_end: bool, facts: &PartitionFacts) -> Self {
         let bounds = facts.bounds;
         let from = range.from.resolve(bounds, facts.from_time);
         let until_time = match range.from {
@@ -59,17 +59,17 @@ impl Span {
     }
 
     /// Whether there is nothing to read, now or later.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.is_done_at(self.position.max(self.from))
     }
 
     /// Whether all requested records are before `next`.
-    pub(crate) fn is_done_at(&self, next: Offset) -> bool {
+    pub fn is_done_at(&self, next: Offset) -> bool {
         self.until.is_some_and(|until| next >= until)
     }
 
     /// Whether a record was requested.
-    pub(crate) fn contains(&self, offset: Offset) -> bool {
+    pub fn contains(&self, offset: Offset) -> bool {
         offset >= self.from && self.until.is_none_or(|until| offset < until)
     }
 }

@@ -1,15 +1,19 @@
-//! The grammar of `--offset`: first and last position.
+//! Ranges of records as people type them, for `highwater consume --offset` and the console.
 //!
 //! It is the grammar of `rpk topic consume`:
 //! `start`, `end`, `N`, `+N`, `-N`, `N:M`, `:M`, `:end`, `@TIME`, `@T1:T2`, `@:T2`, `@-1h:end`.
+
+mod span;
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::moment::Moment;
 
+pub use span::{PartitionFacts, Span};
+
 /// Reason why a text is not a range of offsets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RangeError {
+pub enum RangeError {
     /// The text has none of the forms.
     #[error(
         "{0:?} is not an offset: write start, end, N, -N, +N, N:M, :end, @TIME, @T1:T2 or @-1h:end"
@@ -22,7 +26,7 @@ pub(crate) enum RangeError {
 
 /// A position that is resolved to an offset in each partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub enum Place {
     /// The first offset of the log.
     Start,
     /// The current end.
@@ -39,25 +43,28 @@ pub(crate) enum Place {
 
 /// First and last position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct OffsetRange {
+pub struct OffsetRange {
     /// The first record.
-    pub(crate) from: Place,
+    pub from: Place,
     /// The position behind the last record; `None` reads without end.
-    pub(crate) until: Option<Place>,
+    pub until: Option<Place>,
 }
 
 /// The offsets of a partition, to resolve a [`Place`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Bounds {
+pub struct Bounds {
     /// First offset.
-    pub(crate) start: Offset,
+    pub start: Offset,
     /// Offset behind the last record.
-    pub(crate) end: Offset,
+    pub end: Offset,
 }
 
 impl OffsetRange {
     /// Parses the text; relative times count from `now`.
-    pub(crate) fn parse(text: &str, now: Timestamp) -> Result<Self, RangeError> {
+    ///
+    /// # Errors
+    /// [`RangeError`] if the text is not a range, or the range ends before it starts.
+    pub fn parse(text: &str, now: Timestamp) -> Result<Self, RangeError> {
         let range = match text.strip_prefix('@') {
             Some(times) => Self::parse_times(times, now),
             None => Self::parse_offsets(text),
@@ -131,7 +138,7 @@ impl OffsetRange {
     }
 
     /// The times that must be looked up in every partition.
-    pub(crate) fn times(&self) -> impl Iterator<Item = Timestamp> {
+    pub fn times(&self) -> impl Iterator<Item = Timestamp> {
         [Some(self.from), self.until]
             .into_iter()
             .flatten()
@@ -143,12 +150,21 @@ impl OffsetRange {
 }
 
 impl Place {
+    /// Parses one position: `start`, `end`, `N`, `+N`, `-N` or `@TIME`. Relative times count from `now`.
+    #[must_use]
+    pub fn parse(text: &str, now: Timestamp) -> Option<Self> {
+        match text.strip_prefix('@') {
+            Some(time) => Some(Self::Time(Moment::parse(time).ok()?.at(now))),
+            None => parse_from(text),
+        }
+    }
+
     /// The offset in a partition. `at` is the first offset at or after the time, if this is a time
     /// and there is such a record.
     ///
     /// Relative positions are limited to the offsets of the partition. An exact offset is returned
     /// unchanged, even outside: the caller decides whether to wait for it.
-    pub(crate) fn resolve(self, bounds: Bounds, at: Option<Offset>) -> Offset {
+    pub fn resolve(self, bounds: Bounds, at: Option<Offset>) -> Offset {
         match self {
             Self::Start => bounds.start,
             Self::End => bounds.end,
@@ -316,6 +332,14 @@ mod tests {
         assert_eq!(resolve(exact(50)), 50);
         assert_eq!(resolve(ago(1)), 20);
         assert_eq!(ago(1).resolve(bounds, Some(Offset::new(15))).get(), 15);
+    }
+
+    #[test]
+    fn single_positions() {
+        assert_eq!(Place::parse("-50", NOW), Some(Place::BeforeEnd(50)));
+        assert_eq!(Place::parse("@-1h", NOW), Some(ago(1)));
+        assert_eq!(Place::parse("@2025-12-31T22:00", NOW), Some(ago(2)));
+        assert_eq!(Place::parse("3:9", NOW), None);
     }
 
     #[test]

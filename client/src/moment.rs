@@ -9,11 +9,11 @@ const DAY_MS: i64 = 86_400_000;
 #[error(
     "{0:?} is not a time: write 2026-01-31, 2026-01-31T12:00:00Z, seconds or milliseconds since 1970, or -1h"
 )]
-pub(crate) struct MomentError(String);
+pub struct MomentError(String);
 
 /// A point in time as typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Moment {
+pub enum Moment {
     /// A date, or a number since 1970.
     Absolute(Timestamp),
     /// Milliseconds before (negative) or after another time, such as now.
@@ -23,7 +23,10 @@ pub(crate) enum Moment {
 impl Moment {
     /// Reads `2026-01-31`, `2026-01-31T12:00[:00[.123]][Z|+02:00]`, 9 or 10 digits of seconds, 12 to 14
     /// of milliseconds, or a duration such as `-1h30m`.
-    pub(crate) fn parse(text: &str) -> Result<Self, MomentError> {
+    ///
+    /// # Errors
+    /// [`MomentError`] if the text has none of these forms.
+    pub fn parse(text: &str) -> Result<Self, MomentError> {
         let wrong = || MomentError(text.to_owned());
         if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
             let number: i64 = text.parse().map_err(|_| wrong())?;
@@ -40,13 +43,13 @@ impl Moment {
             Some(rest) => (-1, rest),
             None => (1, text),
         };
-        let duration = highwater_config::units::parse_duration(length).map_err(|_| wrong())?;
+        let duration = highwater_protocol::units::parse_duration(length).map_err(|_| wrong())?;
         let millis = i64::try_from(duration.as_millis()).map_err(|_| wrong())?;
         Ok(Self::Relative(sign * millis))
     }
 
     /// The timestamp; relative times are counted from `base`.
-    pub(crate) fn at(self, base: Timestamp) -> Timestamp {
+    pub fn at(self, base: Timestamp) -> Timestamp {
         match self {
             Self::Absolute(timestamp) => timestamp,
             Self::Relative(millis) => Timestamp::from_millis(base.millis().saturating_add(millis)),
@@ -55,7 +58,7 @@ impl Moment {
 }
 
 /// The wall clock.
-pub(crate) fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     let since_epoch = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or(std::time::Duration::ZERO);
@@ -63,7 +66,7 @@ pub(crate) fn now() -> Timestamp {
 }
 
 /// `2026-01-31T12:00:00.000Z`; a plain number of milliseconds outside of the years 0 to 9999.
-pub(crate) fn format_timestamp(timestamp: Timestamp) -> String {
+pub fn format_timestamp(timestamp: Timestamp) -> String {
     let (days, in_day) = (
         timestamp.millis().div_euclid(DAY_MS),
         timestamp.millis().rem_euclid(DAY_MS),

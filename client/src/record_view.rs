@@ -1,32 +1,46 @@
-//! `--output json`: one JSON object per line, which `produce --from-json` can read.
-//!
-//! Keys, values and header values are text if they are UTF-8; otherwise they are base64 in a field
-//! with the suffix `_base64`.
+//! A whole record as JSON, with the feature `serde`.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
 use serde::ser::{SerializeMap as _, SerializeSeq as _, Serializer};
 
-use super::record_view::RecordView;
-
-/// Appends the record and a line feed.
-pub(crate) fn render(record: &RecordView<'_>, out: &mut Vec<u8>) {
-    let mut serializer = serde_json::Serializer::new(&mut *out);
-    serialize(record, &mut serializer).expect("writing to memory does not fail");
-    out.push(b'\n');
+/// A record and its position. It serializes to the object that `highwater consume --output json` prints and
+/// `highwater produce --from-json` reads. Needs the feature `serde`.
+///
+/// Keys, values and header values are text if they are UTF-8; otherwise they are base64 in a field
+/// with the suffix `_base64`.
+#[derive(Debug, Clone, Copy)]
+pub struct RecordView<'a> {
+    /// The topic.
+    pub topic: &'a str,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The offset.
+    pub offset: Offset,
+    /// The producer's time.
+    pub timestamp: Timestamp,
+    /// The key, if it has one.
+    pub key: Option<&'a [u8]>,
+    /// The value; `None` is a tombstone.
+    pub value: Option<&'a [u8]>,
+    /// The headers in order; names can repeat.
+    pub headers: &'a [(&'a str, Option<&'a [u8]>)],
 }
 
-fn serialize<S: Serializer>(record: &RecordView<'_>, serializer: S) -> Result<S::Ok, S::Error> {
-    let mut map = serializer.serialize_map(None)?;
-    map.serialize_entry("topic", record.topic)?;
-    map.serialize_entry("partition", &record.partition.get())?;
-    map.serialize_entry("offset", &record.offset.get())?;
-    map.serialize_entry("timestamp", &record.timestamp.millis())?;
-    serialize_bytes(&mut map, ("key", "key_base64"), record.key)?;
-    serialize_bytes(&mut map, ("value", "value_base64"), record.value)?;
-    if !record.headers.is_empty() {
-        map.serialize_entry("headers", &Headers(record.headers))?;
+impl serde::Serialize for RecordView<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("topic", self.topic)?;
+        map.serialize_entry("partition", &self.partition.get())?;
+        map.serialize_entry("offset", &self.offset.get())?;
+        map.serialize_entry("timestamp", &self.timestamp.millis())?;
+        serialize_bytes(&mut map, ("key", "key_base64"), self.key)?;
+        serialize_bytes(&mut map, ("value", "value_base64"), self.value)?;
+        if !self.headers.is_empty() {
+            map.serialize_entry("headers", &Headers(self.headers))?;
+        }
+        map.end()
     }
-    map.end()
 }
 
 fn serialize_bytes<M: serde::ser::SerializeMap>(
@@ -69,14 +83,10 @@ impl serde::Serialize for Header<'_> {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
-
     use super::*;
 
     fn line(record: &RecordView<'_>) -> String {
-        let mut out = Vec::new();
-        render(record, &mut out);
-        String::from_utf8(out).unwrap()
+        serde_json::to_string(record).unwrap()
     }
 
     #[test]
@@ -92,7 +102,7 @@ mod tests {
         };
         assert_eq!(
             line(&record),
-            "{\"topic\":\"t\",\"partition\":1,\"offset\":2,\"timestamp\":3,\"key\":null,\"value\":\"a\\\"\\nä\"}\n"
+            "{\"topic\":\"t\",\"partition\":1,\"offset\":2,\"timestamp\":3,\"key\":null,\"value\":\"a\\\"\\nä\"}"
         );
         record.key = Some(b"");
         record.value = Some(b"\xff\x00");
@@ -100,7 +110,7 @@ mod tests {
         assert_eq!(
             line(&record),
             "{\"topic\":\"t\",\"partition\":1,\"offset\":2,\"timestamp\":3,\"key\":\"\",\"value_base64\":\"/wA=\",\
-             \"headers\":[{\"name\":\"h\",\"value\":\"1\"},{\"name\":\"h\",\"value\":null},{\"name\":\"b\",\"value_base64\":\"/w==\"}]}\n"
+             \"headers\":[{\"name\":\"h\",\"value\":\"1\"},{\"name\":\"h\",\"value\":null},{\"name\":\"b\",\"value_base64\":\"/w==\"}]}"
         );
     }
 }
