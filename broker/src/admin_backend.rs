@@ -3,7 +3,7 @@
 mod callers;
 mod cluster;
 mod groups;
-mod scrape;
+pub(crate) mod scrape;
 mod transactions;
 
 use std::sync::atomic::Ordering;

@@ -31,6 +31,7 @@ pub(crate) mod groups;
 mod hello;
 pub(crate) mod identities;
 mod init_producer_id;
+pub(crate) mod inspection;
 #[cfg(test)]
 mod kafka_fetch_tests;
 mod list_offsets;

@@ -16,6 +16,7 @@ mod description;
 mod identities;
 mod internal_topics;
 mod mandate;
+mod move_progress;
 mod partitions;
 pub(crate) mod quotas;
 mod topics;
@@ -39,6 +40,7 @@ use tokio::sync::Semaphore;
 use tracing::error;
 
 use crate::lease;
+use crate::load::Load;
 use crate::mutant::{Mutant, is_on};
 use crate::peers::Peers;
 use crate::quorum::{ProposeError, Quorum};
@@ -139,6 +141,7 @@ pub(crate) struct Controller {
     quorum: Arc<Quorum>,
     peers: Arc<Peers>,
     topic_settings: Arc<TopicSettings>,
+    load: Arc<Load>,
     settings: ControllerSettings,
     runtime: tokio::runtime::Handle,
     /// Serializes decisions.
@@ -157,6 +160,7 @@ impl Controller {
         quorum: Arc<Quorum>,
         peers: Arc<Peers>,
         topic_settings: Arc<TopicSettings>,
+        load: Arc<Load>,
         settings: ControllerSettings,
         runtime: tokio::runtime::Handle,
     ) -> Arc<Self> {
@@ -166,6 +170,7 @@ impl Controller {
             quorum,
             peers,
             topic_settings,
+            load,
             settings,
             runtime,
             turn: tokio::sync::Mutex::new(()),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use highwater_config::BrokerConfig;
+use highwater_config::{BrokerConfig, Origins};
 use highwater_protocol::ids::{IncarnationId, NodeId};
 use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -32,6 +32,7 @@ use crate::formation::{Asked, Newcomer};
 use crate::identity::{Identity, Stage};
 use crate::lease::Lease;
 use crate::life::{BrokerEpochCell, Heartbeats};
+use crate::load::Load;
 use crate::login::Logins;
 use crate::machine::{Limits, Machine};
 use crate::metadata::Metadata;
@@ -52,6 +53,7 @@ const PRODUCER_IDS_TIMEOUT: Duration = Duration::from_secs(10);
 /// A broker before it belongs to a cluster.
 pub(crate) struct Joining {
     pub(crate) config: BrokerConfig,
+    pub(crate) origins: Origins,
     pub(crate) address: SocketAddr,
     /// The listeners for brokers, and for clients with Kafka's protocol.
     pub(crate) others: Vec<Listener>,
@@ -137,6 +139,7 @@ impl Joining {
     ) -> Result<Arc<Shared>, StartError> {
         let Self {
             config,
+            origins,
             address,
             readiness,
             metrics,
@@ -197,11 +200,15 @@ impl Joining {
                 .map_err(|error| StartError::Quorum(error.to_string()))?;
         }
         let topic_settings = Arc::new(TopicSettings::new(&config));
+        let partitions = Arc::new(Partitions::default());
+        let is_loopback = address.ip().is_loopback();
+        let load = Arc::new(Load::new(Arc::clone(&partitions), is_loopback));
         let controller = Controller::new(
             (identity.node_id, incarnation),
             Arc::clone(&quorum),
             Arc::clone(&peers),
             Arc::clone(&topic_settings),
+            Arc::clone(&load),
             ControllerSettings {
                 cluster: config.cluster.clone(),
                 healing: config.healing.clone(),
@@ -226,7 +233,6 @@ impl Joining {
             Arc::clone(&controller_client),
         );
         let limits = Limits::of(Machine::take(), &config.network);
-        let partitions = Arc::new(Partitions::default());
         partitions.notify_on_progress(&engine);
         let disk = Arc::new(DiskSpace::default());
         let group_bytes_max = limits
@@ -260,6 +266,7 @@ impl Joining {
             lease: Arc::new(Lease::none()),
             heartbeats: Heartbeats::default(),
             metrics,
+            load,
             limits,
             budgets: Budgets::new(limits.in_flight_bytes_max),
             connections: AtomicUsize::new(0),
@@ -271,6 +278,7 @@ impl Joining {
             readiness,
             draining: CancellationToken::new(),
             config,
+            origins,
         }))
     }
 }

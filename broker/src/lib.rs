@@ -20,6 +20,7 @@
 //! - `certificates`: what TLS presents and trusts; `handshake`: TLS for accepted connections
 //! - `slots`, `pending`: limits of connections; `admission`: memory limits; `housekeeping`: periodic work;
 //!   `scrubber`: search for damage; `compactor`: key compaction; `clock`: the only clock
+//! - `load`: the last hour of rates and latencies; `recent_log`: the last log lines
 //! - `admin`: the HTTP endpoint; `metrics`: its metrics; `mutant`: rules that tests break on
 //!   purpose
 //!
@@ -58,6 +59,7 @@ mod kafka;
 mod lease;
 mod life;
 mod listener;
+mod load;
 mod login;
 mod loopback;
 mod machine;
@@ -74,6 +76,7 @@ mod producer_ids;
 mod quorum;
 mod quotas;
 mod readiness;
+mod recent_log;
 mod replica_fetcher;
 mod replication;
 mod scrubber;
@@ -92,4 +95,5 @@ pub use highwater_replica::panics::abort_on_panic;
 pub use identity::IdentityError;
 pub use loopback::free_loopback_addresses;
 pub use quorum::{LostQuorum, QuorumRecoveryError, RAFT_TOPIC};
+pub use recent_log::RecentLog;
 pub use server::{Broker, RunningBroker, ShutdownError, StartError};

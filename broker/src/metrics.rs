@@ -10,7 +10,8 @@ mod coordinators;
 mod histogram;
 mod kafka;
 mod logins;
-mod process;
+pub(crate) mod process;
+mod readings;
 mod replication;
 mod scrape;
 mod tls;
@@ -34,9 +35,11 @@ use prometheus_client::registry::Registry;
 use self::access::AccessCounters;
 pub(crate) use self::compaction::CompactionCounters;
 pub(crate) use self::coordinators::CoordinatorMetrics;
+pub(crate) use self::histogram::BOUNDS_US;
 use self::histogram::DurationHistogram;
 use self::kafka::KafkaMetrics;
 use self::logins::LoginCounters;
+pub(crate) use self::readings::{ApiDurations, Totals};
 pub(crate) use self::replication::ReplicationCounters;
 pub(crate) use self::scrape::{
     ClusterScrape, CompactionScrape, ControllerScrape, CoordinatorScrape, DurationBuckets,
@@ -55,6 +58,8 @@ pub(crate) struct Metrics {
     received_bytes: Counter,
     sent_bytes: Counter,
     produced_bytes: Counter,
+    produced_records: Counter,
+    produced_batches: Counter,
     fetched_bytes: Counter,
     connections: Gauge,
     connections_opened: Counter,
@@ -96,6 +101,11 @@ impl Metrics {
         let received_bytes = counter("received_bytes", "Bytes received from clients");
         let sent_bytes = counter("sent_bytes", "Bytes sent to clients");
         let produced_bytes = counter("produced_bytes", "Bytes of record batches appended");
+        let produced_records = counter("produced_records", "Records appended, updated every 10 s");
+        let produced_batches = counter(
+            "produced_batches",
+            "Record batches appended, updated every 10 s",
+        );
         let fetched_bytes = counter("fetched_bytes", "Bytes of record batches sent to readers");
         let connections_opened = counter("connections_opened", "Connections accepted");
         let connections_refused = counter(
@@ -132,6 +142,8 @@ impl Metrics {
             received_bytes,
             sent_bytes,
             produced_bytes,
+            produced_records,
+            produced_batches,
             fetched_bytes,
             connections,
             connections_opened,
@@ -207,6 +219,13 @@ impl Metrics {
     /// Counts appended record batches.
     pub(crate) fn produced(&self, bytes: usize) {
         self.produced_bytes.inc_by(bytes as u64);
+    }
+
+    /// Counts the records and batches of a step of the load. Partitions count them, to keep shared counters off the
+    /// request path.
+    pub(crate) fn produced_in_step(&self, records: u64, batches: u64) {
+        self.produced_records.inc_by(records);
+        self.produced_batches.inc_by(batches);
     }
 
     /// Counts record batches that are sent to a reader.

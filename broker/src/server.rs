@@ -29,7 +29,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use highwater_config::{BrokerConfig, SecurityMode};
+use highwater_config::{BrokerConfig, Origins, SecurityMode};
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::metadata_version::MetadataVersions;
 use thiserror::Error;
@@ -53,6 +53,7 @@ use crate::joining;
 use crate::kafka;
 use crate::life::Wish;
 use crate::listener;
+use crate::load;
 use crate::login;
 use crate::metrics::Metrics;
 use crate::network_thread::NetworkThread;
@@ -160,6 +161,13 @@ enum Ending {
 #[derive(Debug)]
 pub struct Broker;
 
+/// The inputs of a start.
+struct Launch {
+    config: BrokerConfig,
+    origins: Origins,
+    known: MetadataVersions,
+}
+
 /// A running broker. Dropping it without [`RunningBroker::shutdown`] ends it like a crash.
 #[derive(Debug)]
 pub struct RunningBroker {
@@ -189,7 +197,27 @@ impl Broker {
     /// # Cancel safety
     /// Dropping the future aborts the start.
     pub async fn start(config: BrokerConfig) -> Result<RunningBroker, StartError> {
-        Self::start_build(config, MetadataVersions::KNOWN).await
+        Self::start_with_origins(config, Origins::default()).await
+    }
+
+    /// Like [`Self::start`], with the sources of the settings, which the broker shows to administrators.
+    ///
+    /// # Errors
+    /// [`StartError`]. Nothing keeps running after an error.
+    ///
+    /// # Cancel safety
+    /// Dropping the future aborts the start.
+    pub async fn start_with_origins(
+        config: BrokerConfig,
+        origins: Origins,
+    ) -> Result<RunningBroker, StartError> {
+        let known = MetadataVersions::KNOWN;
+        Self::launch(Launch {
+            config,
+            origins,
+            known,
+        })
+        .await
     }
 
     /// Like [`Self::start`], with a build that supports other versions of the metadata, to test
@@ -198,13 +226,23 @@ impl Broker {
         config: BrokerConfig,
         known: MetadataVersions,
     ) -> Result<RunningBroker, StartError> {
-        config.validate()?;
-        config.check_mode_is_chosen()?;
+        let origins = Origins::default();
+        Self::launch(Launch {
+            config,
+            origins,
+            known,
+        })
+        .await
+    }
+
+    async fn launch(launch: Launch) -> Result<RunningBroker, StartError> {
+        launch.config.validate()?;
+        launch.config.check_mode_is_chosen()?;
         let (ending, ending_seen) = watch::channel(None);
         let (report, reported) = oneshot::channel();
         let control = std::thread::Builder::new()
             .name("hw-control".to_owned())
-            .spawn(move || control_thread(config, known, report, ending_seen))
+            .spawn(move || control_thread(launch, report, ending_seen))
             .map_err(StartError::Thread)?;
         match reported.await.unwrap_or(Err(StartError::Aborted)) {
             Ok(started) => Ok(RunningBroker {
@@ -319,8 +357,7 @@ impl RunningBroker {
 type Report = oneshot::Sender<Result<Started, StartError>>;
 
 fn control_thread(
-    config: BrokerConfig,
-    known: MetadataVersions,
+    launch: Launch,
     report: Report,
     ending: watch::Receiver<Option<Ending>>,
 ) -> Result<(), ShutdownError> {
@@ -337,7 +374,7 @@ fn control_thread(
             return Ok(());
         }
     };
-    let outcome = runtime.block_on(live(config, known, report, ending));
+    let outcome = runtime.block_on(live(launch, report, ending));
     // Blocking work that hangs on a failing disk must not prevent the process from ending.
     runtime.shutdown_timeout(Duration::from_secs(1));
     outcome
@@ -346,14 +383,13 @@ fn control_thread(
 /// Runs the broker from start to end. An aborted start, or one that waits for a cluster, can be
 /// ended as well.
 async fn live(
-    config: BrokerConfig,
-    known: MetadataVersions,
+    launch: Launch,
     report: Report,
     mut ending: watch::Receiver<Option<Ending>>,
 ) -> Result<(), ShutdownError> {
     let mut control = None;
     let started = tokio::select! {
-        started = Control::start(config, known, &mut control) => started,
+        started = Control::start(launch, &mut control) => started,
         _ = wanted_ending(&mut ending) => Err(StartError::Aborted),
     };
     match (started, control) {
@@ -396,11 +432,12 @@ struct Control {
 
 impl Control {
     /// Starts everything. Parts that must be shut down are stored in `control` as soon as they run.
-    async fn start(
-        mut config: BrokerConfig,
-        known: MetadataVersions,
-        control: &mut Option<Self>,
-    ) -> Result<Started, StartError> {
+    async fn start(launch: Launch, control: &mut Option<Self>) -> Result<Started, StartError> {
+        let Launch {
+            mut config,
+            origins,
+            known,
+        } = launch;
         let began = Instant::now();
         let readiness = Arc::new(Readiness::new());
         let metrics = Arc::new(Metrics::new());
@@ -447,6 +484,7 @@ impl Control {
 
         let node = joining::Joining {
             config,
+            origins,
             address,
             others,
             certificates: certificates.clone(),
@@ -495,6 +533,7 @@ impl Control {
         control.coordinators = Some(coordinators);
         control.chores = vec![
             tokio::spawn(housekeeping::run(Arc::clone(&shared))),
+            tokio::spawn(load::run(Arc::clone(&shared))),
             tokio::spawn(scrubber::run(Arc::clone(&shared))),
             tokio::spawn(watch_storage(Arc::clone(&shared))),
             tokio::spawn(login::provider::keep_keys(Arc::clone(&shared))),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use highwater_config::BrokerConfig;
+use highwater_config::{BrokerConfig, Origins};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionId, TopicName,
@@ -36,6 +36,7 @@ use crate::foreign::ForeignPeers;
 use crate::identity::Identity;
 use crate::lease::Lease;
 use crate::life::{BrokerEpochCell, Heartbeats};
+use crate::load::Load;
 use crate::login::Logins;
 use crate::machine::Limits;
 use crate::metadata::Metadata;
@@ -50,6 +51,8 @@ use crate::readiness::{Phase, Readiness};
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: BrokerConfig,
+    /// The sources of the settings.
+    pub(crate) origins: Origins,
     pub(crate) cluster_id: ClusterId,
     pub(crate) node_id: NodeId,
     pub(crate) directory: DirectoryId,
@@ -84,6 +87,7 @@ pub(crate) struct Shared {
     pub(crate) audit: Audit,
     pub(crate) accounts: Accounts,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) load: Arc<Load>,
     /// The configured limits, reduced to what the machine supports.
     pub(crate) limits: Limits,
     pub(crate) budgets: Budgets,

@@ -184,6 +184,7 @@ mod tests {
                 from: [1, 2, 3].map(NodeId::new).to_vec(),
                 to: [1, 2, 4].map(NodeId::new).to_vec(),
                 reason: MoveReason::Heal,
+                progress: None,
             }],
             waiting: 5,
             paused: Some("too many brokers are gone".to_owned()),

@@ -4,10 +4,11 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use highwater_broker::{Broker, abort_on_panic};
+use highwater_broker::{Broker, RecentLog, abort_on_panic};
 use highwater_config::{BrokerConfig, Flag, LoadOptions, Loaded, LogFormat, SecurityMode, load};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 
 use crate::args;
 use crate::config::fault_lines;
@@ -113,7 +114,7 @@ pub(crate) fn run(args: &BrokerArgs) -> Outcome {
         .enable_all()
         .build()
         .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(serve(loaded.config, secured))
+    runtime.block_on(serve(loaded, secured))
 }
 
 fn checked(options: &LoadOptions) -> Result<Loaded, Failure> {
@@ -132,7 +133,8 @@ fn checked(options: &LoadOptions) -> Result<Loaded, Failure> {
     })
 }
 
-async fn serve(config: BrokerConfig, secured: Option<Secured>) -> Outcome {
+async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
+    let config = loaded.config;
     // Before the start, so that a signal during a long recovery does not kill the process.
     let mut signals = StopSignals::new()?;
     // Without certificates, a broker ends with its terminal like other programs.
@@ -148,7 +150,7 @@ async fn serve(config: BrokerConfig, secured: Option<Secured>) -> Outcome {
         "highwater broker is starting"
     );
     let broker = tokio::select! {
-        started = Broker::start(config.clone()) => started.map_err(|error| {
+        started = Broker::start_with_origins(config.clone(), loaded.origins) => started.map_err(|error| {
             Failure::new(Exit::Error, "start_failed", format!("the broker did not start: {}", chain(&error)))
         })?,
         name = signals.next() => {
@@ -241,7 +243,7 @@ fn start_logging(config: &BrokerConfig) -> Result<(), Failure> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(std::io::stderr().is_terminal() && args::may_color())
-        .with_writer(std::io::stderr);
+        .with_writer(std::io::stderr.and(RecentLog::default));
     let installed = match config.log.format {
         LogFormat::Text => builder.try_init(),
         LogFormat::Json => builder.json().try_init(),

@@ -1,11 +1,14 @@
 //! Administration: topics, their settings and offsets, consumer groups, transactions, and the cluster.
 
 mod acls;
+mod brokers;
 mod cluster;
 mod groups;
 mod identities;
+mod load;
 mod offsets;
 mod quotas;
+mod settings;
 mod topics;
 mod transactions;
 mod types;
@@ -18,6 +21,7 @@ use highwater_protocol::error_code::ErrorCode;
 use crate::client::ClientCore;
 use crate::error::AdminError;
 
+pub use brokers::PerBroker;
 pub use groups::{GroupDescription, GroupList, GroupMember, GroupPosition};
 pub use highwater_protocol::messages::{
     GroupEngine, GroupState, ListedGroup, ListedTransaction, Listener, ListenerSecurity,
@@ -25,14 +29,18 @@ pub use highwater_protocol::messages::{
 };
 pub use highwater_protocol::transaction_record::TransactionState;
 pub use identities::UserChange;
+pub use load::{ClusterRates, LoadQuery, TopicTotals, sum_current, sum_history, sum_topics};
+pub use settings::{ClusterSettings, ComparedSetting, SettingValue};
 pub use transactions::{
     OpenTransaction, OpenTransactions, TransactionDescription, TransactionList,
 };
 pub use types::{
-    AbsentNode, BalanceStatus, BrokerDescription, ClusterDescription, ConfigDescription,
-    ConfigSource, CreatedTopic, Election, MoveReason, NewTopic, PartitionDescription,
-    PartitionName, PartitionOffset, PartitionOutcome, PlannedMove, QuorumDescription, QuorumMember,
-    ReplicaMove, TopicDescription, TrimmedPartition,
+    AbsentNode, ApiLoad, BalanceStatus, BrokerDescription, BrokerDiagnostics, BrokerLoad,
+    BrokerSetting, CertificateExpiry, ClusterDescription, ConfigDescription, ConfigSource,
+    CreatedTopic, Election, FollowerLag, Latency, LoadPeriod, MetricValue, MoveProgress,
+    MoveReason, NewTopic, PartitionDescription, PartitionName, PartitionOffset, PartitionOutcome,
+    PlannedMove, QuorumDescription, QuorumMember, ReplicaLoad, ReplicaMove, TopicDescription,
+    TopicLoad, TrimmedPartition,
 };
 
 /// The administrative calls of a [`Client`](crate::Client).

@@ -482,7 +482,11 @@ impl ClientCore {
 
 /// The address of a broker, to connect to.
 pub(crate) fn address_of(broker: &BrokerEndpoint) -> Arc<str> {
-    let (host, port) = (&broker.host, broker.port);
+    address(&broker.host, broker.port)
+}
+
+/// `HOST:PORT`, with brackets around an IPv6 address.
+pub(crate) fn address(host: &str, port: u16) -> Arc<str> {
     Arc::from(if host.contains(':') {
         format!("[{host}]:{port}")
     } else {

@@ -127,6 +127,12 @@ pub use admin::{
     RaiseMetadataVersionResponse, ReloadCertificatesResponse, ReplicaMove, TopicDescription,
     TransactionDescription, TransactionList, TransactionState, TrimmedPartition, UserChange,
 };
+pub use admin::{
+    ApiLoad, BrokerDiagnostics, BrokerLoad, BrokerSetting, CertificateExpiry, ClusterRates,
+    ClusterSettings, ComparedSetting, FollowerLag, Latency, LoadPeriod, LoadQuery, MetricValue,
+    MoveProgress, PerBroker, ReplicaLoad, SettingValue, TopicLoad, TopicTotals, sum_current,
+    sum_history, sum_topics,
+};
 pub use client::{Client, ClientBuilder};
 pub use config::{ClientConfig, ClientConfigError, ClientSettings};
 pub use consumer::{

@@ -233,6 +233,15 @@ apis! {
     /// Find the ends of leader epochs.
     EndOfEpoch = 14, versions 1..=1, EndOfEpochRequest => EndOfEpochResponse,
         asked by Clients, answered by Leader, repeat Freely, needs Recovery;
+    /// The work of one broker, now and in the last hour.
+    DescribeLoad = 15, versions 1..=1, DescribeLoadRequest => DescribeLoadResponse,
+        asked by Both, answered by AnyBroker, repeat Freely, needs Hello;
+    /// The settings of one broker.
+    DescribeSettings = 16, versions 1..=1, DescribeSettingsRequest => DescribeSettingsResponse,
+        asked by Clients, answered by AnyBroker, repeat Freely, needs Hello;
+    /// The last log lines and all metrics of one broker.
+    DumpDiagnostics = 17, versions 1..=1, DumpDiagnosticsRequest => DumpDiagnosticsResponse,
+        asked by Clients, answered by AnyBroker, repeat Freely, needs Hello;
 
     /// Find the coordinators of groups or transactional ids.
     FindCoordinator = 22, versions 1..=1, FindCoordinatorRequest => FindCoordinatorResponse,
@@ -344,7 +353,7 @@ apis! {
     ElectLeaders = 65, versions 1..=1, ElectLeadersRequest => ElectLeadersResponse,
         asked by Clients, answered by Controller, repeat Harmless, needs Hello;
     /// Plan, run, show or cancel balancing; show healing.
-    Balance = 66, versions 1..=1, BalanceRequest => BalanceResponse,
+    Balance = 66, versions 1..=2, BalanceRequest => BalanceResponse,
         asked by Clients, answered by Controller, repeat Harmless, needs Hello;
     /// Allow the cluster to use newer formats, which excludes older builds.
     RaiseMetadataVersion = 67, versions 1..=1, RaiseMetadataVersionRequest => RaiseMetadataVersionResponse,

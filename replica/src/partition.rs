@@ -10,6 +10,7 @@
 //!
 //! - `follow` how a follower handles the answers of its leader
 //! - `lead` what a leader does for producers, followers and the controller
+//! - `traffic` counts of its appends
 //! - `transactions` what it does for transactions, and how far they let readers of committed records read
 
 use std::sync::Arc;
@@ -44,12 +45,14 @@ mod follow;
 mod lead;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod transactions;
 
 pub use follow::Followed;
 pub use lead::{
     Acknowledgement, Appended, FollowerRefusal, ForFollower, Lead, PartitionAppendError,
 };
+pub use traffic::Traffic;
 pub use transactions::TransactionalWrite;
 
 /// A partition that this broker holds.
@@ -86,6 +89,7 @@ struct State {
     /// Where a follower announces that its durable end has moved.
     reports: Option<Arc<DirtyKeys>>,
     volume: Volume,
+    traffic: Traffic,
 }
 
 #[derive(Debug)]
@@ -140,6 +144,7 @@ impl Partition {
                 unwritten_epoch: None,
                 reports: None,
                 volume: Volume::default(),
+                traffic: Traffic::default(),
             }),
             high_watermark: AtomicU64::new(known.get()),
             progress: Progress::default(),

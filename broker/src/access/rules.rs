@@ -8,8 +8,8 @@ mod topics;
 
 use std::fmt;
 
-use highwater_protocol::messages::AclOperation::{Describe, Write};
-use highwater_protocol::messages::ResourceKind::TransactionalId;
+use highwater_protocol::messages::AclOperation::{Describe, DescribeConfigs, Write};
+use highwater_protocol::messages::ResourceKind::{Topic, TransactionalId};
 use highwater_protocol::messages::{self as m, BalanceAction, UserPresence};
 use highwater_replica::refusal::Refusal;
 use serde_json::json;
@@ -43,6 +43,9 @@ whole! {
         true => rights.check_node(None),
         false => rights.check(Describe, CLUSTER),
     };
+    DescribeSettingsRequest => |_, rights| rights.check(DescribeConfigs, CLUSTER);
+    // Log lines name every topic, user and client, whatever the rules say. The audit log records who has read them.
+    DumpDiagnosticsRequest => |request, rights| rights.check_change(&Json(request));
     BalanceRequest => |request, rights| match request.action {
         BalanceAction::Plan | BalanceAction::Status => rights.check(Describe, CLUSTER),
         BalanceAction::Run | BalanceAction::Cancel => rights.check_change(&Json(request)),
@@ -61,6 +64,19 @@ whole! {
     RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, WriteMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest
         => |_, rights| rights.check_node(None);
+}
+
+impl Guarded for m::DescribeLoadRequest {
+    fn guard(&mut self, rights: &Rights<'_>) -> Guard<Self::Response> {
+        if rights.is_link() {
+            return rights.check_node(None).map(|()| None);
+        }
+        rights.check(Describe, CLUSTER)?;
+        Ok(Some(Box::new(|rights, response| {
+            let topics = &mut response.topics;
+            topics.retain(|topic| rights.may(Describe, (Topic, &topic.name)));
+        })))
+    }
 }
 
 impl Guarded for m::AlterUserRequest {

@@ -19,7 +19,15 @@ use crate::metrics::{
 };
 use crate::shared::Shared;
 
-pub(super) fn scrape(shared: &Shared) -> Scrape {
+/// Only the part of the state that has counters.
+pub(crate) fn counters(shared: &Shared) -> Scrape {
+    Scrape {
+        storage: Some(storage(&shared.engine.stats())),
+        ..Scrape::default()
+    }
+}
+
+pub(crate) fn scrape(shared: &Shared) -> Scrape {
     let online = shared.partitions.online();
     let partitions = online.iter().map(|partition| {
         let view = log_view(partition);
@@ -36,6 +44,7 @@ pub(super) fn scrape(shared: &Shared) -> Scrape {
         }
     });
     Scrape {
+        is_brief: false,
         topics: shared.metadata.image().topics().len() as u64,
         partitions: partitions.collect(),
         partitions_offline: shared.partitions.offline_count() as u64,

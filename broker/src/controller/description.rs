@@ -167,7 +167,11 @@ impl ControllerRequest for BalanceRequest {
         match self.action {
             BalanceAction::Plan => Ok(controller.ask_copy(ActiveController::plan_balancing).0),
             BalanceAction::Run => Ok(controller.run_balancing()),
-            BalanceAction::Status => Ok(controller.moves_under_way()),
+            BalanceAction::Status => {
+                let mut status = controller.moves_under_way();
+                controller.measure_moves(&mut status.moves).await;
+                Ok(status)
+            }
             BalanceAction::Cancel => {
                 let this = Arc::clone(controller);
                 controller

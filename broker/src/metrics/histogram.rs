@@ -10,6 +10,19 @@ use prometheus_client::encoding::{MetricEncoder, NoLabelSet};
 /// the rest.
 const BOUNDED: usize = 27;
 
+/// The upper bounds of the buckets, in µs.
+pub(crate) const BOUNDS_US: [u64; BOUNDED] = {
+    let (mut bounds, mut place) = ([0; BOUNDED], 0);
+    while place < BOUNDED {
+        bounds[place] = 1 << place;
+        place += 1;
+    }
+    bounds
+};
+
+/// The number of durations in each bucket.
+pub(crate) type Counts = [u64; BOUNDED + 1];
+
 /// Durations in buckets of doubling size.
 #[derive(Debug)]
 pub(super) struct DurationHistogram {
@@ -34,10 +47,13 @@ impl DurationHistogram {
     }
 
     pub(super) fn count(&self) -> u64 {
+        self.counts().iter().sum()
+    }
+
+    pub(super) fn counts(&self) -> Counts {
         self.buckets
-            .iter()
+            .each_ref()
             .map(|bucket| bucket.load(Ordering::Relaxed))
-            .sum()
     }
 
     pub(super) fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {

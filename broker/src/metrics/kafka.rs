@@ -82,6 +82,11 @@ impl KafkaMetrics {
         *counts.entry(name.to_owned()).or_default() += 1;
     }
 
+    /// The name of each API, and the durations of its requests.
+    pub(super) fn durations(&self) -> impl Iterator<Item = (&'static str, &DurationHistogram)> {
+        self.apis.iter().map(|api| (api.key.name(), &api.duration))
+    }
+
     /// Counts a response, and the time since the request was received.
     pub(crate) fn answered(&self, key: ApiKey, version: i16, took: Duration) {
         let api = self.apis.iter().find(|api| api.key == key);

@@ -149,8 +149,14 @@ fn parse_max_fds(text: &str) -> Option<u64> {
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
+/// The CPU time that this process has used, in ms.
+pub(crate) fn cpu_ms() -> Option<u64> {
+    let stat = parse_stat(&fs::read_to_string("/proc/self/stat").ok()?)?;
+    Some((stat.cpu_seconds * 1000.0).round() as u64)
+}
+
 /// Newer kernels tell the number as the size of the directory, older ones make one count.
-fn open_fds() -> Option<u64> {
+pub(crate) fn open_fds() -> Option<u64> {
     let directory = "/proc/self/fd";
     match fs::metadata(directory).ok()?.len() {
         0 => Some(fs::read_dir(directory).ok()?.count() as u64),

@@ -52,6 +52,11 @@ impl ReplicationCounters {
         }
     }
 
+    /// Bytes from leaders, and to followers.
+    pub(super) fn bytes(&self) -> (u64, u64) {
+        (self.bytes_in.get(), self.bytes_out.get())
+    }
+
     /// Counts records from a leader.
     pub(crate) fn received(&self, bytes: usize) {
         self.bytes_in.inc_by(bytes as u64);

@@ -20,6 +20,8 @@ use prometheus_client::metrics::gauge::ConstGauge;
 /// The state of a broker at one moment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Scrape {
+    /// Whether to leave out the offsets and sizes of partitions, which are most of the text.
+    pub(crate) is_brief: bool,
     /// Number of topics.
     pub(crate) topics: u64,
     /// Online partitions on this broker.
@@ -182,6 +184,9 @@ impl Collector for Scrape {
 impl Scrape {
     fn encode_partitions(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         type Read = fn(&PartitionScrape) -> u64;
+        if self.is_brief {
+            return self.encode_unstable(encoder);
+        }
         let families: [(&str, &str, Read); 6] = [
             ("partition_log_start", "Log start offset", |p| p.log_start),
             ("partition_high_watermark", "High watermark", |p| {

@@ -137,6 +137,7 @@ fn what_was_observed_is_rendered() {
 #[test]
 fn the_state_of_the_moment_is_rendered() {
     let scrape = Scrape {
+        is_brief: false,
         topics: 1,
         partitions: vec![PartitionScrape {
             topic: TopicName::new("orders").unwrap(),

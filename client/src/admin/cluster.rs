@@ -84,12 +84,8 @@ impl Admin {
         &self,
         node: NodeId,
     ) -> Result<ReloadCertificatesResponse, AdminError> {
-        if self.core.brokers.live(node).is_none() {
-            // For its address.
-            self.core.look_up_topics(Some(Vec::new())).await?;
-        }
         let request = m::ReloadCertificatesRequest { reserved: false };
-        Ok(self.core.ask(node, &request).await?)
+        self.ask_broker(node, &request).await
     }
 
     /// Begins to move everything off a node and keeps new replicas away, or ends that. Returns how
@@ -188,7 +184,7 @@ impl Admin {
         self.balance(BalanceAction::Run).await
     }
 
-    /// The moves that are under way, whatever began them, and which nodes are gone.
+    /// The moves that are under way with their progress, whatever began them, and which nodes are gone.
     ///
     /// # Errors
     /// [`AdminError`] if no broker responds, or none can reach the controller.

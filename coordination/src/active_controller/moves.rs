@@ -208,6 +208,7 @@ impl ActiveController {
             from: planned.from.clone(),
             to: planned.target.replicas.clone(),
             reason: planned.target.reason,
+            progress: None,
         });
         let response = BalanceResponse {
             moves: moves.collect(),
@@ -239,6 +240,7 @@ impl ActiveController {
                 from: moving.from,
                 to: moving.to,
                 reason: moving.reason,
+                progress: None,
             });
         BalanceResponse {
             moves: moves.collect(),

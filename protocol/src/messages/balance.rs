@@ -68,6 +68,22 @@ wire_struct! {
         pub to: Vec<NodeId>;
         /// The reason.
         pub reason: MoveReason;
+        /// After `Status`: how much is copied; `None` if a broker that would know does not respond.
+        pub progress: Option<MoveProgress>, since 2;
+    }
+}
+
+wire_struct! {
+    /// The progress of a move, summed over its new replicas.
+    pub struct MoveProgress non_exhaustive {
+        /// Bytes that the new replicas have; at most `total_bytes`.
+        pub done_bytes: u64;
+        /// Bytes that they need: the size of the leader's log for each of them.
+        pub total_bytes: u64;
+        /// Bytes per second that they have copied lately.
+        pub bytes_per_second: u64;
+        /// Time until they have caught up at this rate, in ms; `None` if they are not gaining on the leader.
+        pub left_ms: Option<u64>;
     }
 }
 

@@ -520,6 +520,7 @@ fn balance() {
             from: nodes(&[1, 2]),
             to: nodes(&[1, 3]),
             reason: MoveReason::Heal,
+            progress: None,
         }],
         waiting: 7,
         paused: message("2 of 3 nodes are gone"),

@@ -13,6 +13,7 @@ mod batches;
 mod cluster_messages;
 mod group_messages;
 mod identity_messages;
+mod load_messages;
 mod messages;
 mod metadata_records;
 mod transaction_messages;

@@ -262,6 +262,9 @@ impl Partition {
             return Ok(false);
         }
         self.on_follower(|follower| follower.on_appended(end));
+        if !result.records.is_empty() {
+            self.state.lock().traffic.replicated_bytes += result.records.len() as u64;
+        }
         if !result.records.is_empty() && self.log.options().durability == Durability::Synced {
             self.log.request_flush();
         }

@@ -309,7 +309,8 @@ impl Partition {
             })?;
         let epoch = leader.epoch();
         let appended = write(epoch)?;
-        if !appended.is_duplicate() {
+        if let IdempotentAppend::Appended(new) = &appended {
+            state_now.traffic.on_produced(new);
             let volume = &mut state_now.volume;
             volume.on_appended(bytes as u64, appended.end_offset());
         }

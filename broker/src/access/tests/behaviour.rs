@@ -26,6 +26,9 @@ async fn lists_have_only_what_the_caller_may_see() {
     let rules = [Topic, Group, TransactionalId]
         .map(|kind| Acl::allow("Group:team", Describe, kind, "own-").prefixed());
     world.add(rules.into()).await;
+    world
+        .add(vec![Acl::allow("User:watcher", Describe, Cluster, "*")])
+        .await;
 
     let all_groups = m::ListGroupsRequest { states: Vec::new() };
     let all_ids = m::ListTransactionsRequest {
@@ -75,6 +78,23 @@ async fn lists_have_only_what_the_caller_may_see() {
         "{}",
         seen[3]
     );
+
+    // Describe on the cluster shows the load, but no name of a topic or a group that the caller may not describe.
+    let load = m::DescribeLoadRequest {
+        history_steps: 1,
+        recent_minutes: 1,
+        metrics: true,
+        detail: m::LoadDetail::Replicas,
+        topics: None,
+    };
+    let all = format!("{:?}", ask(shared, administrator(), &load).await);
+    assert!(has_others(&all), "{all}");
+    let watcher = Caller {
+        groups: vec!["team".into()],
+        ..user("watcher")
+    };
+    let seen = format!("{:?}", ask(shared, watcher, &load).await);
+    assert!(!has_others(&seen) && seen.contains(own.topic), "{seen}");
     world.broker.shutdown().await.unwrap();
 }
 

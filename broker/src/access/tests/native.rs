@@ -326,6 +326,11 @@ impl Protocol for Native {
             | ApiKey::DescribeTokens
             | ApiKey::DescribeAcls
             | ApiKey::DescribeQuotas => (of_cluster(Describe), example),
+            ApiKey::DescribeLoad => {
+                let of_client = (of_cluster(Describe), example.clone());
+                return vec![of_client, (Rule::Node(OTHER), example)];
+            }
+            ApiKey::DescribeSettings => (of_cluster(DescribeConfigs), example),
             ApiKey::Balance => {
                 use m::BalanceAction::{Cancel, Plan, Run, Status};
                 let actions = [
@@ -364,6 +369,7 @@ impl Protocol for Native {
             | ApiKey::CreateToken
             | ApiKey::RevokeToken
             | ApiKey::ReloadCertificates
+            | ApiKey::DumpDiagnostics
             | ApiKey::AlterQuotas
             | ApiKey::CreateAcls
             | ApiKey::DeleteAcls => (of_cluster(Alter), example),

@@ -187,6 +187,7 @@ impl AdminBackend for FakeBackend {
                 from: nodes(&[1, 2]),
                 to: nodes(&[2, 3]),
                 reason: MoveReason::Drain,
+                progress: None,
             }],
             waiting: 1,
             paused: Some("safe mode".to_owned()),

@@ -1,0 +1,219 @@
+//! The load of this broker over time: the last hour in steps of 10 s, for DescribeLoad.
+//!
+//! The request path only counts, as it does for the metrics. [`run`] reads the counters once per step, and every figure
+//! is the difference of two readings. The history has a fixed length.
+//!
+//! - `reading` the counters at one moment, and the period between two such moments
+//! - `replicas` sizes, offsets and rates of topics and replicas
+
+mod reading;
+mod replicas;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use highwater_protocol::ids::Timestamp;
+use highwater_protocol::limits::REPLICAS_PER_BROKER_MAX;
+use highwater_protocol::messages::{
+    CertificateExpiry, DescribeLoadRequest, DescribeLoadResponse, LOAD_RECENT_MINUTES_MAX,
+    LOAD_STEP_MS, LOAD_STEPS_MAX, LoadDetail, LoadPeriod, TopicLoad,
+};
+use highwater_replica::partitions::Partitions;
+use parking_lot::Mutex;
+
+use self::reading::{Reading, Snapshot};
+use self::replicas::{Census, Marks};
+use crate::admin_backend::scrape;
+use crate::metrics::{Scrape, process};
+use crate::shared::Shared;
+
+const STEPS_PER_MINUTE: u64 = 60_000 / LOAD_STEP_MS as u64;
+
+/// The timer and the wall clock drift apart, so a step may end this much before its multiple of 10 s, in ms.
+const EARLY_MS: i64 = 1000;
+
+/// The readings that a broker keeps.
+#[derive(Debug)]
+pub(crate) struct Load {
+    partitions: Arc<Partitions>,
+    is_loopback: bool,
+    start: Reading,
+    past: Mutex<Past>,
+}
+
+#[derive(Debug)]
+struct Past {
+    /// The end of the last step.
+    last: Arc<Mark>,
+    /// The end of the step before it, where the period `current` begins.
+    before: Arc<Mark>,
+    steps: VecDeque<LoadPeriod>,
+    steps_taken: u64,
+    /// One for each minute, the oldest first; never empty.
+    minutes: VecDeque<Arc<Snapshot>>,
+}
+
+/// The end of a step.
+#[derive(Debug)]
+struct Mark {
+    reading: Reading,
+    replicas: Marks,
+}
+
+impl Load {
+    /// `is_loopback` says whether the listener for clients is bound to a loopback address.
+    pub(crate) fn new(partitions: Arc<Partitions>, is_loopback: bool) -> Self {
+        let start = Reading::start();
+        let mark = Arc::new(Mark {
+            reading: start.clone(),
+            replicas: Marks::default(),
+        });
+        let past = Past {
+            last: Arc::clone(&mark),
+            before: mark,
+            steps: VecDeque::with_capacity(LOAD_STEPS_MAX.into()),
+            steps_taken: 0,
+            minutes: [Arc::new(Snapshot::empty(start.clone()))].into(),
+        };
+        Self {
+            partitions,
+            is_loopback,
+            start,
+            past: Mutex::new(past),
+        }
+    }
+
+    /// The topics with a replica here, by name; with `only`, those among them.
+    pub(crate) fn topics(&self, detail: LoadDetail, only: Option<&[String]>) -> Vec<TopicLoad> {
+        if detail == LoadDetail::Broker {
+            return Vec::new();
+        }
+        let before = Arc::clone(&self.past.lock().before);
+        let since = (&before.replicas, before.reading.at.elapsed());
+        replicas::topics(self.partitions.online(), since, detail, only)
+    }
+
+    /// Ends a step.
+    fn step(&self, shared: &Shared, end: Timestamp) {
+        let (last, steps_taken) = {
+            let past = self.past.lock();
+            (Arc::clone(&past.last), past.steps_taken + 1)
+        };
+        let online = self.partitions.online();
+        let (census, replicas) = Census::with_marks(&online, &last.replicas);
+        let reading = Reading::take(shared, &last.reading, &census);
+        let step = reading.since(&last.reading, end);
+        shared
+            .metrics
+            .produced_in_step(step.produced_records, step.produced_batches);
+        let minute = steps_taken.is_multiple_of(STEPS_PER_MINUTE).then(|| {
+            let values = shared.metrics.values(scrape::counters(shared));
+            Snapshot::take(shared, reading.clone(), values)
+        });
+
+        let mut past = self.past.lock();
+        past.last = Arc::new(Mark { reading, replicas });
+        past.before = last;
+        past.steps_taken = steps_taken;
+        if past.steps.len() == usize::from(LOAD_STEPS_MAX) {
+            past.steps.pop_front();
+        }
+        past.steps.push_back(step);
+        past.minutes.extend(minute.map(Arc::new));
+        if past.minutes.len() > usize::from(LOAD_RECENT_MINUTES_MAX) + 1 {
+            past.minutes.pop_front();
+        }
+    }
+}
+
+impl Past {
+    /// The newest snapshot that is at least so old, or else the oldest.
+    fn snapshot(&self, minutes: u8, now: Instant) -> Arc<Snapshot> {
+        let age = Duration::from_mins(minutes.clamp(1, LOAD_RECENT_MINUTES_MAX).into());
+        let mut newest_first = self.minutes.iter().rev();
+        let old_enough = newest_first.find(|one| now.duration_since(one.reading.at) >= age);
+        Arc::clone(old_enough.unwrap_or(&self.minutes[0]))
+    }
+}
+
+/// Takes the steps until the broker stops. They end at the same moments on all brokers, so that clients can add them up.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let step_ms = i64::from(LOAD_STEP_MS);
+    let last_end = |now: i64| (now + EARLY_MS).div_euclid(step_ms) * step_ms;
+    loop {
+        let now = shared.clock.now().millis();
+        let wait_ms = last_end(now) + step_ms - now;
+        tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
+        let end = Timestamp::from_millis(last_end(shared.clock.now().millis()));
+        shared.load.step(&shared, end);
+    }
+}
+
+/// Answers a request, with all topics that it asks for: the caller removes those that the client may not see.
+pub(crate) fn describe(shared: &Shared, request: &DescribeLoadRequest) -> DescribeLoadResponse {
+    let load = &shared.load;
+    let (last, before, recent, history) = {
+        let past = load.past.lock();
+        let older = past.steps.len();
+        let older = older.saturating_sub(request.history_steps.into());
+        (
+            Arc::clone(&past.last),
+            Arc::clone(&past.before),
+            past.snapshot(request.recent_minutes, Instant::now()),
+            past.steps.range(older..).cloned().collect(),
+        )
+    };
+    let online = load.partitions.online();
+    let census = Census::take(&online, &last.replicas);
+    let reading = Reading::take(shared, &last.reading, &census);
+    let topics = load.topics(request.detail, request.topics.as_deref());
+    let metrics = request.metrics.then(|| {
+        let brief = Scrape {
+            is_brief: true,
+            ..scrape::scrape(shared)
+        };
+        recent.with_growth(shared.metrics.values(brief))
+    });
+    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let descriptors = shared.limits.machine.descriptors;
+    // Last, because clients compare it with their own clocks.
+    let now = shared.clock.now();
+    DescribeLoadResponse {
+        node_id: shared.node_id,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime_ms: reading.millis_since(&load.start),
+        security_mode: shared.config.security_mode().as_str().to_owned(),
+        listeners: shared.listeners.clone(),
+        is_loopback: load.is_loopback,
+        certificates: certificates(shared),
+        disk_total_bytes: shared.disk.total_bytes(),
+        disk_free_bytes_min: shared.config.storage.min_free_bytes,
+        open_files: process::open_fds(),
+        open_files_max: (descriptors != u64::MAX).then_some(descriptors),
+        connections_max: count(shared.limits.connections_max),
+        replicas: count(online.len()),
+        replicas_offline: count(load.partitions.offline_count()),
+        replicas_max: REPLICAS_PER_BROKER_MAX,
+        leaders: census.leaders,
+        current: reading.since(&before.reading, now),
+        recent: reading.since(&recent.reading, now),
+        total: reading.since(&load.start, now),
+        history,
+        apis: recent.apis_since(shared),
+        metrics: metrics.unwrap_or_default(),
+        topics,
+    }
+}
+
+fn certificates(shared: &Shared) -> Vec<CertificateExpiry> {
+    let Some(certificates) = &shared.certificates else {
+        return Vec::new();
+    };
+    let set = certificates.in_force();
+    let expiries = set.tls.expiries.iter().map(|expiry| CertificateExpiry {
+        certificate: expiry.role.to_owned(),
+        expires: Timestamp::from_millis(expiry.at.saturating_mul(1000)),
+    });
+    expiries.collect()
+}
