@@ -16,6 +16,7 @@ use crate::config::ConfigArgs;
 use crate::conformance::ConformanceArgs;
 use crate::consume::ConsumeArgs;
 use crate::demo::DemoArgs;
+use crate::doctor::DoctorArgs;
 use crate::group::GroupArgs;
 use crate::health::HealthArgs;
 use crate::import::ImportArgs;
@@ -97,6 +98,8 @@ pub(crate) enum Verb {
     Balance(BalanceArgs),
     /// Make, check, renew and revoke the certificates of a cluster
     Security(SecurityArgs),
+    /// Find what is wrong with a cluster, and what to do about it
+    Doctor(DoctorArgs),
     /// Ask a broker whether it is ready, for health checks
     Health(HealthArgs),
     /// Start a new metadata quorum after the old one was lost permanently, offline
@@ -136,6 +139,7 @@ impl Verb {
             Self::Partition(args) => args.output.json(),
             Self::Balance(args) => args.output.json(),
             Self::Security(args) => args.output.json(),
+            Self::Doctor(args) => args.output.json(),
             Self::Verify(args) => args.output.json(),
             Self::Conformance(args) => args.output.json(),
             Self::Log(args) => args.output.json(),

@@ -25,6 +25,7 @@ mod conformance;
 mod connect;
 mod consume;
 mod demo;
+mod doctor;
 mod escape;
 mod exit;
 mod group;
@@ -104,6 +105,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::Partition(args) => block_on(partition::run(&args)),
         Verb::Balance(args) => block_on(balance::run(&args)),
         Verb::Security(args) => block_on(security::run(&args)),
+        Verb::Doctor(args) => block_on(doctor::run(&args)),
         Verb::Health(args) => block_on(health::run(&args)),
         Verb::Quorum(args) => block_on(quorum::run(&args)),
         Verb::Verify(args) => block_on(verify::run(&args)),

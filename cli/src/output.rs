@@ -1,10 +1,9 @@
 //! Results on stdout: a table for people, JSON for programs.
 
 use std::io::{self, Write as _};
-use std::time::Duration;
 
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
-use highwater_config::units::format_duration;
+pub(crate) use highwater_diagnosis::text::{bytes, count, short_duration};
 use serde::Serialize;
 
 use crate::exit::Failure;
@@ -87,42 +86,8 @@ fn finish(result: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
-/// `1536` as `1.5 KiB`.
-pub(crate) fn bytes(count: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let mut value = count as f64;
-    let mut unit = 0;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 {
-        format!("{count} B")
-    } else {
-        format!("{value:.1} {}", UNITS[unit])
-    }
-}
-
-/// `1 record`, `2 records`.
-pub(crate) fn count(number: u64, singular: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{number} {singular}{plural}")
-}
-
-/// Without digits that nobody reads: `0s`, `250ms`, `12s`, `3h12m`.
-pub(crate) fn short_duration(duration: Duration) -> String {
-    match duration.as_secs() {
-        0 if duration.is_zero() => "0s".to_owned(),
-        0 => format_duration(Duration::from_millis(duration.as_millis() as u64)),
-        seconds @ 1..60 => format!("{seconds}s"),
-        seconds @ 60..3600 => format!("{}m{}s", seconds / 60, seconds % 60),
-        seconds @ 3600..86_400 => format!("{}h{}m", seconds / 3600, seconds % 3600 / 60),
-        seconds => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3600),
-    }
-}
-
 /// Removes control characters from external text, so that it cannot move the cursor.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { '\u{fffd}' } else { c })
         .collect()
@@ -148,29 +113,5 @@ mod tests {
         let mut rows = Rows::new(&[Column::Text("NAME")]);
         rows.push(["a\x1b[2Jb".to_owned()]);
         assert_eq!(rows.to_string(), "NAME\na\u{fffd}[2Jb\n");
-    }
-
-    #[test]
-    fn sizes_and_counts() {
-        assert_eq!(bytes(0), "0 B");
-        assert_eq!(bytes(1023), "1023 B");
-        assert_eq!(bytes(1536), "1.5 KiB");
-        assert_eq!(bytes(u64::MAX), "16384.0 PiB");
-        assert_eq!(count(1, "record"), "1 record");
-        assert_eq!(count(0, "record"), "0 records");
-    }
-
-    #[test]
-    fn durations_are_short() {
-        for (millis, expected) in [
-            (0, "0s"),
-            (7, "7ms"),
-            (1999, "1s"),
-            (61_000, "1m1s"),
-            (3_720_000, "1h2m"),
-            (90_000_000, "1d1h"),
-        ] {
-            assert_eq!(short_duration(Duration::from_millis(millis)), expected);
-        }
     }
 }

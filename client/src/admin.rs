@@ -8,6 +8,7 @@ mod identities;
 mod load;
 mod offsets;
 mod quotas;
+mod requests;
 mod settings;
 mod topics;
 mod transactions;

@@ -52,6 +52,9 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         in_flight_bytes_max: shared.limits.in_flight_bytes_max,
         admission_waiting: shared.budgets.waiting() as u64,
         disk_is_low: shared.is_disk_low(),
+        disk_total_bytes: shared.disk.total_bytes(),
+        disk_min_free_bytes: shared.config.storage.min_free_bytes,
+        clock_seconds: shared.clock.now().millis() as f64 / 1000.0,
         storage: Some(storage(&shared.engine.stats())),
         cluster: Some(cluster(shared, &online)),
         coordinators: vec![

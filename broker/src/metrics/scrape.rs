@@ -36,6 +36,12 @@ pub(crate) struct Scrape {
     pub(crate) admission_waiting: u64,
     /// Whether appends are rejected because the disk is nearly full.
     pub(crate) disk_is_low: bool,
+    /// Size of the disk with the data directory.
+    pub(crate) disk_total_bytes: u64,
+    /// `storage.min.free.bytes`
+    pub(crate) disk_min_free_bytes: u64,
+    /// The wall clock, in seconds since the Unix epoch.
+    pub(crate) clock_seconds: f64,
     /// The storage engine, once it is open.
     pub(crate) storage: Option<StorageScrape>,
     /// The cluster as this broker sees it, after it has joined.
@@ -167,6 +173,23 @@ impl Collector for Scrape {
         )?;
         let help = "Whether appends are rejected because the disk is nearly full";
         gauge(&mut encoder, "disk_low", help, u64::from(self.disk_is_low))?;
+        let help = "Size of the disk that holds the data directory";
+        gauge(
+            &mut encoder,
+            "disk_total_bytes",
+            help,
+            self.disk_total_bytes,
+        )?;
+        let help = "Free bytes below which appends are rejected";
+        gauge(
+            &mut encoder,
+            "disk_min_free_bytes",
+            help,
+            self.disk_min_free_bytes,
+        )?;
+        let help = "The broker's wall clock, in seconds since the Unix epoch";
+        let clock = encoder.encode_descriptor("clock_seconds", help, None, MetricType::Gauge)?;
+        ConstGauge::new(self.clock_seconds).encode(clock)?;
         self.encode_partitions(&mut encoder)?;
         if let Some(storage) = &self.storage {
             storage.encode(&mut encoder)?;

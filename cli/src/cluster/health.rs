@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use highwater_client::{AdminError, BrokerDescription, ClusterDescription, TopicDescription};
-use highwater_protocol::ids::{BrokerEpoch, NodeId};
+use highwater_diagnosis::{
+    Counts, Finding, Gap, LoadScope, Scope, State, Verdict, findings, verdict,
+};
+use highwater_protocol::ids::NodeId;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::args::{ConnectArgs, OutputArgs};
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output;
-use crate::replicas::{self, Condition, IsrMins};
+use crate::{doctor, output, replicas};
 
 /// Interval at which the cluster is checked during a wait.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -20,7 +21,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The exit status is 0 if the cluster is healthy, 2 if something is missing, and with --wait 3 if it was
-still missing when --timeout was over.
+still missing when --timeout was over. `highwater doctor` checks much more.
 
 Examples:
   highwater cluster health
@@ -40,93 +41,39 @@ enum Wanted {
     Writable,
 }
 
-/// What is missing.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The state of the cluster, and what it follows from.
 struct Health {
     controller: Option<NodeId>,
-    brokers: usize,
-    fenced: Vec<NodeId>,
-    partitions: usize,
-    offline: usize,
-    below_min_isr: usize,
-    at_min_isr: usize,
-    under_replicated: usize,
-    moving: usize,
+    counts: Counts,
+    findings: Vec<Finding>,
+    verdict: Verdict,
 }
 
 impl Health {
-    fn of(cluster: &ClusterDescription, topics: &[TopicDescription], mins: &IsrMins) -> Self {
-        // Nodes that never registered may not exist, so they do not count as missing.
-        let started = |broker: &&BrokerDescription| broker.broker_epoch != BrokerEpoch::ZERO;
-        let brokers = cluster.brokers.iter().filter(started);
-        let fenced = brokers.clone().filter(|broker| broker.fenced);
-        let mut health = Self {
-            controller: cluster.controller_id,
-            brokers: brokers.count(),
-            fenced: fenced.map(|broker| broker.node_id).collect(),
-            ..Self::default()
-        };
-        for topic in topics {
-            for partition in &topic.partitions {
-                health.partitions += 1;
-                health.moving += usize::from(partition.is_moving());
-                let isr_min = replicas::isr_min(mins, &topic.name, partition);
-                let condition = Condition::of(partition, isr_min);
-                health.offline += usize::from(condition == Condition::Offline);
-                health.below_min_isr += usize::from(condition == Condition::BelowMinIsr);
-                health.at_min_isr += usize::from(condition == Condition::AtMinIsr);
-                health.under_replicated += usize::from(condition < Condition::Healthy);
-            }
-        }
-        health
-    }
-
-    fn is_writable(&self) -> bool {
-        self.controller.is_some() && self.offline == 0 && self.below_min_isr == 0
-    }
-
-    fn is_healthy(&self) -> bool {
-        self.is_writable() && self.fenced.is_empty() && self.under_replicated == 0
-    }
-
     fn is(&self, wanted: Wanted) -> bool {
         match wanted {
-            Wanted::Healthy => self.is_healthy(),
-            Wanted::Writable => self.is_writable(),
-        }
-    }
-
-    fn state(&self) -> &'static str {
-        match (self.is_healthy(), self.is_writable()) {
-            (true, _) => "healthy",
-            (false, true) => "degraded",
-            (false, false) => "impaired",
+            Wanted::Healthy => self.verdict.state == State::Healthy,
+            Wanted::Writable => self.verdict.state <= State::Degraded,
         }
     }
 
     fn to_json(&self) -> Value {
-        json!({
-            "state": self.state(),
-            "controller_id": self.controller,
-            "brokers": self.brokers,
-            "fenced": self.fenced,
-            "partitions": self.partitions,
-            "offline": self.offline,
-            "below_min_isr": self.below_min_isr,
-            "at_min_isr": self.at_min_isr,
-            "under_replicated": self.under_replicated,
-            "moving": self.moving,
-        })
+        let mut object = json!(self.counts);
+        object["state"] = json!(self.verdict.state);
+        object["sentence"] = json!(self.verdict.sentence);
+        object["controller_id"] = json!(self.controller);
+        object["findings"] = json!(self.findings);
+        object
     }
 
     fn to_text(&self) -> String {
-        let controller = self.controller;
-        let fenced = if self.fenced.is_empty() {
+        let (controller, counts) = (self.controller, &self.counts);
+        let fenced = if counts.fenced.is_empty() {
             String::new()
         } else {
-            format!(", missing {}", replicas::join(&self.fenced))
+            format!(", missing {}", replicas::join(&counts.fenced))
         };
-        format!(
+        let mut text = format!(
             "\
 state             {}
 controller        {}
@@ -138,25 +85,30 @@ at min isr        {}
 under-replicated  {}
 moving            {}
 ",
-            self.state(),
+            self.verdict.state.name(),
             controller.map_or_else(|| "none".to_owned(), |node| node.to_string()),
-            self.brokers,
-            self.partitions,
-            self.offline,
-            self.below_min_isr,
-            self.at_min_isr,
-            self.under_replicated,
-            self.moving,
-        )
+            counts.brokers,
+            counts.partitions,
+            counts.offline,
+            counts.below_min_isr,
+            counts.at_min_isr,
+            counts.under_replicated,
+            counts.moving,
+        );
+        for finding in &self.findings {
+            text.push('\n');
+            text += &doctor::describe(finding);
+        }
+        text
     }
 }
 
 /// Does it.
 pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &OutputArgs) -> Outcome {
     let Some(wanted) = args.wait else {
-        let health = look(&Session::open(connect, output).await?).await?;
+        let health = look(&Session::open(connect, output).await?, connect.timeout).await?;
         print(&health, output.json())?;
-        return Ok(if health.is_healthy() {
+        return Ok(if health.is(Wanted::Healthy) {
             Exit::Ok
         } else {
             Exit::Findings
@@ -166,7 +118,7 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
     loop {
         // Nobody may be there yet: that is what is waited for.
         let last = match Session::open(connect, output).await {
-            Ok(session) => wait(&session, wanted, deadline).await,
+            Ok(session) => wait(&session, wanted, connect.timeout, deadline).await,
             Err(failure) => Err(failure),
         };
         match last {
@@ -185,9 +137,14 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
 }
 
 /// Looks until it is as wanted or the time is over; returns what was last seen.
-async fn wait(session: &Session, wanted: Wanted, deadline: Instant) -> Result<Health, Failure> {
+async fn wait(
+    session: &Session,
+    wanted: Wanted,
+    timeout: Duration,
+    deadline: Instant,
+) -> Result<Health, Failure> {
     loop {
-        let health = look(session).await?;
+        let health = look(session, timeout).await?;
         if health.is(wanted) || Instant::now() + PERIOD >= deadline {
             return Ok(health);
         }
@@ -195,12 +152,34 @@ async fn wait(session: &Session, wanted: Wanted, deadline: Instant) -> Result<He
     }
 }
 
-async fn look(session: &Session) -> Result<Health, AdminError> {
-    let admin = session.admin();
-    let cluster = admin.describe_cluster().await?;
-    let topics = admin.list_all_topics().await?;
-    let mins = replicas::isr_mins(&admin, &topics).await?;
-    Ok(Health::of(&cluster, &topics, &mins))
+/// Keeps the findings that make a cluster less than healthy. `doctor` shows the others.
+async fn look(session: &Session, timeout: Duration) -> Result<Health, Failure> {
+    let scope = Scope {
+        controller: true,
+        load: LoadScope::Brokers,
+        ..Scope::BASIC
+    };
+    let survey = doctor::survey(session, scope, timeout).await;
+    let cluster = survey.cluster.as_ref().map_err(failure)?;
+    survey.topics.as_ref().map_err(failure)?;
+    let mut findings = findings(&survey);
+    findings.retain(|finding| finding.check.effect != State::Healthy);
+    Ok(Health {
+        controller: cluster.controller_id,
+        counts: survey.counts(),
+        verdict: verdict(&survey, &findings),
+        findings,
+    })
+}
+
+fn failure(gap: &Gap) -> Failure {
+    let message = format!("cannot describe the cluster: {gap}");
+    match gap {
+        Gap::TimedOut(_) => Failure::new(Exit::Timeout, "TimedOut", message),
+        Gap::Refused(_) => Failure::new(Exit::Denied, "NotAuthorized", message),
+        Gap::Unreachable(_) => Failure::new(Exit::Error, "ConnectFailed", message),
+        Gap::Failed(_) | Gap::NotAsked => Failure::error(message),
+    }
 }
 
 fn print(health: &Health, json: bool) -> Result<(), Failure> {
@@ -208,79 +187,5 @@ fn print(health: &Health, json: bool) -> Result<(), Failure> {
         output::print_json(&health.to_json())
     } else {
         output::print(health.to_text())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use highwater_client::{ClusterId, TopicId};
-
-    use super::*;
-    use crate::node::sample as broker;
-    use crate::replicas::sample as partition;
-
-    fn cluster(fenced: &[u32]) -> ClusterDescription {
-        let brokers = (1..=3).map(|node| {
-            let mut broker = broker(node);
-            broker.fenced = fenced.contains(&node);
-            broker
-        });
-        ClusterDescription {
-            cluster_id: ClusterId::random(),
-            metadata_version: highwater_protocol::ids::MetadataVersion::FIRST,
-            controller_id: Some(NodeId::new(1)),
-            brokers: brokers.collect(),
-            topics: 1,
-            partitions: 4,
-        }
-    }
-
-    fn topics(isrs: &[&[u32]]) -> Vec<TopicDescription> {
-        let partitions = isrs
-            .iter()
-            .zip(0..)
-            .map(|(isr, n)| partition(n, &[1, 2, 3], isr));
-        vec![TopicDescription {
-            name: "orders".to_owned(),
-            topic_id: TopicId::random(),
-            partitions: partitions.collect(),
-        }]
-    }
-
-    #[test]
-    fn what_is_missing_is_counted() {
-        let all: &[&[u32]] = &[&[1, 2, 3], &[1, 2], &[1], &[]];
-        let health = Health::of(&cluster(&[3]), &topics(all), &IsrMins::new());
-        assert_eq!(
-            health.to_text(),
-            "\
-state             impaired
-controller        1
-brokers           3, missing 3
-partitions        4
-offline           1
-below min isr     1
-at min isr        1
-under-replicated  3
-moving            0
-"
-        );
-        assert_eq!(health.to_json()["fenced"], json!([3]));
-        assert!(!health.is(Wanted::Writable));
-    }
-
-    #[test]
-    fn degraded_is_writable_and_healthy_is_all_there() {
-        let isr: &[&[u32]] = &[&[1, 2]];
-        let health = Health::of(&cluster(&[]), &topics(isr), &IsrMins::new());
-        assert_eq!(health.state(), "degraded");
-        assert!(health.is(Wanted::Writable) && !health.is(Wanted::Healthy));
-        let isr: &[&[u32]] = &[&[3, 2, 1]];
-        let health = Health::of(&cluster(&[]), &topics(isr), &IsrMins::new());
-        assert!(health.is(Wanted::Healthy));
-        let mut nobody = cluster(&[]);
-        nobody.controller_id = None;
-        let health = Health::of(&nobody, &topics(isr), &IsrMins::new());
-        assert_eq!(health.state(), "impaired");
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use highwater_client::{GroupDescription, GroupPosition, PartitionName, Timestamp};
+use highwater_diagnosis::Lag;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -90,17 +91,9 @@ impl View {
         owners.collect()
     }
 
-    fn lag(&self) -> u64 {
-        self.positions.iter().filter_map(GroupPosition::lag).sum()
-    }
-
-    fn waiting(&self) -> Duration {
-        let waiting = self.positions.iter().filter_map(|p| p.waiting);
-        waiting.max().unwrap_or_default()
-    }
-
     fn to_json(&self) -> Value {
         let group = &self.group;
+        let lag = Lag::of(&self.positions);
         let owners = self.owners();
         let positions = self.positions.iter().map(|position| {
             json!({
@@ -141,8 +134,8 @@ impl View {
             "epoch": group.epoch.get(),
             "assignor": group.assignor,
             "note": group.note,
-            "lag_records": self.lag(),
-            "lag_seconds": self.waiting().as_secs_f64(),
+            "lag_records": lag.records,
+            "lag_seconds": lag.time.as_secs_f64(),
             "members": members.collect::<Vec<_>>(),
             "partitions": positions.collect::<Vec<_>>(),
         })
@@ -150,6 +143,7 @@ impl View {
 
     fn to_text(&self, shows_members: bool) -> String {
         let group = &self.group;
+        let lag = Lag::of(&self.positions);
         let coordinator = group.coordinator;
         let coordinator = coordinator.map_or_else(|| "unknown".to_owned(), |node| node.to_string());
         let mut text = format!(
@@ -163,8 +157,8 @@ lag          {}, {}
             group.name,
             state_name(group.state),
             group.members.len(),
-            output::count(self.lag(), "record"),
-            short_duration(self.waiting()),
+            output::count(lag.records, "record"),
+            short_duration(lag.time),
         );
         if let Some(note) = &group.note {
             text.push_str(&format!("note         {note}\n"));

@@ -2,12 +2,13 @@
 
 use clap::{Args, ValueEnum};
 use highwater_client::{PartitionDescription, TopicDescription};
+use highwater_diagnosis::{Condition, IsrMins};
 use serde_json::Value;
 
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
 use crate::output::{self, Column, Rows};
-use crate::replicas::{self, Condition, IsrMins};
+use crate::replicas;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -71,7 +72,7 @@ pub(super) async fn run(args: &ListArgs, session: &Session) -> Outcome {
         }
         topics
     };
-    let mins = replicas::isr_mins(&admin, &topics).await?;
+    let mins = IsrMins::ask(&admin, &topics).await?;
     let lines = select(&topics, &mins, args.only);
     if session.json {
         output::print_json(&lines.iter().map(to_json).collect::<Vec<_>>())?;
@@ -89,13 +90,10 @@ pub(super) async fn run(args: &ListArgs, session: &Session) -> Outcome {
 
 fn select<'a>(topics: &'a [TopicDescription], mins: &IsrMins, only: Option<Only>) -> Vec<Line<'a>> {
     let all = topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| {
-            let isr_min = replicas::isr_min(mins, &topic.name, partition);
-            Line {
-                topic: &topic.name,
-                partition,
-                condition: Condition::of(partition, isr_min),
-            }
+        topic.partitions.iter().map(|partition| Line {
+            topic: &topic.name,
+            partition,
+            condition: mins.condition(&topic.name, partition),
         })
     });
     all.filter(|line| only.is_none_or(|only| only.fits(line.partition, line.condition)))
@@ -166,7 +164,7 @@ mod tests {
     fn each_condition_selects_its_partitions() {
         let topics = topics();
         let numbers = |only| {
-            let lines = select(&topics, &IsrMins::new(), only);
+            let lines = select(&topics, &IsrMins::default(), only);
             let numbers = lines.iter().map(|line| line.partition.partition.get());
             numbers.collect::<Vec<_>>()
         };
@@ -180,7 +178,7 @@ mod tests {
     #[test]
     fn lines_tell_all_there_is_to_know() {
         let topics = topics();
-        let lines = select(&topics, &IsrMins::new(), None);
+        let lines = select(&topics, &IsrMins::default(), None);
         assert_eq!(
             to_rows(&lines).to_string(),
             "\

@@ -85,7 +85,13 @@ impl Admin {
     }
 
     /// Sends a request to this broker, once.
-    pub(super) async fn ask_broker<R: Request>(
+    ///
+    /// # Errors
+    /// [`AdminError`] if the broker does not respond, or refuses the whole request.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the request may be carried out nevertheless.
+    pub async fn ask_broker<R: Request>(
         &self,
         node: NodeId,
         request: &R,

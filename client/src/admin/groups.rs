@@ -100,6 +100,21 @@ pub struct GroupPosition {
 }
 
 impl GroupPosition {
+    /// A position in a partition whose leader has not been asked yet.
+    #[must_use]
+    pub fn new(partition: PartitionName, committed: Option<m::CommittedOffset>) -> Self {
+        Self {
+            partition,
+            committed: committed.as_ref().map(|committed| committed.offset),
+            committed_at: committed.as_ref().map(|committed| committed.committed_at),
+            metadata: committed.and_then(|committed| committed.metadata),
+            start: None,
+            end: None,
+            next_record: None,
+            waiting: None,
+        }
+    }
+
     /// The number of offsets that the group has not handled. Compacted partitions have fewer records. `None` if nothing is
     /// committed, or if the leader does not respond.
     #[must_use]
@@ -222,10 +237,13 @@ impl Admin {
         };
         let mut positions: BTreeMap<PartitionName, GroupPosition> = BTreeMap::new();
         for (partition, committed) in committed {
-            positions.insert(partition.clone(), position(partition, Some(committed)));
+            positions.insert(
+                partition.clone(),
+                GroupPosition::new(partition, Some(committed)),
+            );
         }
         for partition in owned {
-            let position = || position(partition.clone(), None);
+            let position = || GroupPosition::new(partition.clone(), None);
             positions.entry(partition.clone()).or_insert_with(position);
         }
         let mut positions: Vec<_> = positions.into_values().collect();
@@ -466,17 +484,4 @@ pub(super) fn named(
     let mut partitions: Vec<_> = partitions.collect();
     partitions.sort();
     partitions
-}
-
-fn position(partition: PartitionName, committed: Option<m::CommittedOffset>) -> GroupPosition {
-    GroupPosition {
-        partition,
-        committed: committed.as_ref().map(|committed| committed.offset),
-        committed_at: committed.as_ref().map(|committed| committed.committed_at),
-        metadata: committed.and_then(|committed| committed.metadata),
-        start: None,
-        end: None,
-        next_record: None,
-        waiting: None,
-    }
 }

@@ -1,0 +1,26 @@
+//! The one list of conditions that need attention.
+//!
+//! A new check needs a test that plants its fault, and its alert rule needs series that make it fire; the tests of this
+//! crate and of `highwater monitoring` fail without them. A healthy cluster must have no finding above a note.
+
+mod brokers;
+mod groups;
+mod machines;
+mod partitions;
+mod security;
+mod storage;
+
+use crate::check::Check;
+
+/// All checks. Causes come before their consequences.
+pub fn checks() -> impl Iterator<Item = &'static Check> {
+    let lists = [
+        brokers::CHECKS,
+        partitions::CHECKS,
+        storage::CHECKS,
+        machines::CHECKS,
+        groups::CHECKS,
+        security::CHECKS,
+    ];
+    lists.into_iter().flatten()
+}

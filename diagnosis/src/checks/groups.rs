@@ -1,0 +1,248 @@
+//! Consumer groups, transactions and their coordinators.
+
+use std::time::Duration;
+
+use highwater_client::GroupPosition;
+
+use crate::check::{Check, Judge, Seen, Severity, alert, grown};
+use crate::finding::Subject;
+use crate::report::State;
+use crate::survey::{Group, Part, Survey};
+use crate::text::{argument, count, listed, short_duration};
+
+/// A group that has not committed for this long while records wait is stuck. So is an open transaction.
+const STUCK: Duration = Duration::from_secs(5 * 60);
+
+/// A group whose next record is older than this is behind.
+const BEHIND: Duration = Duration::from_secs(15 * 60);
+
+/// Longer than the default of `transaction.max.timeout`, after which a coordinator aborts a transaction.
+const HANGING: Duration = Duration::from_secs(20 * 60);
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        code: "coordinator-unavailable",
+        severity: Severity::Critical,
+        effect: State::Impaired,
+        title: "A coordinator is unavailable",
+        meaning: "A coordinator cannot read its log, so its groups or transactional ids cannot work.",
+        remedy: "The broker's log has the reason (`a coordinator is unavailable`). Start the newer build, or let another replica lead the partition.",
+        command: None,
+        see: Some("OPERATIONS.md#consumer-groups"),
+        alert: alert("highwater_coordinators{state=\"unavailable\"} > 0", 1),
+        judge: Judge::Broker(|reading| {
+            let number = reading
+                .gauge("coordinators{state=\"unavailable\"}")
+                .filter(|n| *n > 0.0)?;
+            Some(format!(
+                "has {}",
+                count(number as u64, "unavailable coordinator")
+            ))
+        }),
+    },
+    Check {
+        code: "coordinator-loading",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "A coordinator is reading its log",
+        meaning: "Its groups or transactional producers wait until it has finished.",
+        remedy: "A large `__offsets` or `__transactions` takes long. If this lasts for minutes, the broker's log says whether the disk is at fault.",
+        command: None,
+        see: Some("OPERATIONS.md#consumer-groups"),
+        alert: alert("highwater_coordinators{state=\"loading\"} > 0", 5),
+        judge: Judge::Passing(|reading| {
+            let number = reading
+                .gauge("coordinators{state=\"loading\"}")
+                .filter(|n| *n > 0.0)?;
+            Some(format!(
+                "is loading {}",
+                count(number as u64, "coordinator")
+            ))
+        }),
+    },
+    Check {
+        code: "group-stuck",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "A group is stuck",
+        meaning: "A group has members, but has not moved in a partition for 5 minutes while records wait.",
+        remedy: "Look at the member that owns the partition: it hangs, fails on one record, or does not commit. An open transaction also holds back readers of committed records.",
+        command: Some("highwater group list"),
+        see: Some("OPERATIONS.md#consumer-groups"),
+        // The age of the next record grows as fast as time passes, so it is still the same record.
+        alert: alert(
+            "max by (job, group, topic) (highwater_group_lag_seconds > 300 and delta(highwater_group_lag_seconds[5m]) > 280)",
+            2,
+        ),
+        judge: Judge::Survey(|survey| groups(survey, |group| stuck(survey, group))),
+    },
+    Check {
+        code: "group-behind",
+        severity: Severity::Note,
+        effect: State::Healthy,
+        title: "A group is far behind",
+        meaning: "The next record of a group with members is older than 15 minutes.",
+        remedy: "Unless the group is catching up, add members, up to one for each partition, or make them faster.",
+        command: Some("highwater group list"),
+        see: Some("OPERATIONS.md#consumer-groups"),
+        alert: alert(
+            "max by (job, group, topic) (highwater_group_lag_seconds) > 900",
+            15,
+        ),
+        judge: Judge::Survey(|survey| {
+            groups(survey, |group| {
+                let lag = group
+                    .lag()
+                    .filter(|lag| group.members > 0 && lag.time > BEHIND)?;
+                let (records, time) = (count(lag.records, "record"), short_duration(lag.time));
+                let predicate = format!("is {records} and {time} behind");
+                stuck(survey, group)
+                    .is_none()
+                    .then(|| seen(group, &predicate))
+            })
+        }),
+    },
+    Check {
+        code: "group-overtaken",
+        severity: Severity::Note,
+        effect: State::Healthy,
+        title: "Records were deleted before a group read them",
+        meaning: "Retention or a trim has moved the start of a partition past the group's committed offset.",
+        remedy: "Raise `retention.ms` or `retention.bytes` if the group needs every record. Delete the group if it is no longer used.",
+        command: Some("highwater group list"),
+        see: Some("OPERATIONS.md#consumer-groups"),
+        alert: None,
+        judge: Judge::Survey(|survey| {
+            groups(survey, |group| {
+                let missed = group.positions.iter().flatten().filter_map(|position| {
+                    let (start, committed) = (position.start?, position.committed?);
+                    (committed < start)
+                        .then(|| (&position.partition, start.records_since(committed)))
+                });
+                let (partitions, records): (Vec<_>, Vec<u64>) = missed.unzip();
+                let records = count(records.into_iter().reduce(u64::saturating_add)?, "record");
+                let partitions = listed(partitions.iter());
+                Some(seen(
+                    group,
+                    &format!("has missed up to {records} of {partitions}"),
+                ))
+            })
+        }),
+    },
+    Check {
+        code: "members-expiring",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "Members of groups keep timing out",
+        meaning: "Members are removed because they are silent, and each removal stops a part of their group.",
+        remedy: "Look at the logs of the members: they are killed, block their runtime, or lose the network.",
+        command: Some("highwater group list"),
+        see: Some("OPERATIONS.md#consumer-groups"),
+        alert: alert(
+            "increase(highwater_group_rebalances_total{reason=\"session_expired\"}[10m]) >= 5",
+            10,
+        ),
+        judge: Judge::Broker(|reading| {
+            let selector = "group_rebalances{reason=\"session_expired\"}";
+            grown(reading, selector, 5, ("has seen", "expired session"))
+        }),
+    },
+    Check {
+        code: "transaction-stuck",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "A transaction has been open for long",
+        meaning: "A transaction has been open for more than 5 minutes. Readers of committed records get nothing new from its partitions.",
+        remedy: "Look at its producer. `highwater txn abort` ends the transaction before its timeout does.",
+        command: Some("highwater txn list --older 5m"),
+        see: Some("TRANSACTIONS.md"),
+        alert: alert("highwater_transaction_oldest_seconds > 300", 1),
+        judge: Judge::Survey(|survey| {
+            let all = survey.transactions.as_ref()?;
+            Ok(Seen::fold(all.open.iter().filter_map(|one| {
+                let id = &one.transactional_id;
+                let age = survey.age(*all.coordinators.get(id)?, one.begun?);
+                let evidence = format!(
+                    "The transaction of {id} has been open for {}.",
+                    short_duration(age)
+                );
+                let seen = Seen::new(Subject::Transaction(id.clone()), evidence);
+                let command = format!("highwater txn describe {}", argument(id));
+                (age > STUCK).then(|| seen.since(Some(age)).command(command))
+            })))
+        }),
+    },
+    Check {
+        code: "transaction-hanging",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "A transaction does not end",
+        meaning: "A partition has had an open transaction for more than 20 minutes, so probably no coordinator knows it. Readers of committed records wait, and compaction stops there.",
+        remedy: "List the transactions that no coordinator knows, and end them with `highwater txn abort`.",
+        command: Some("highwater txn hanging"),
+        see: Some("TRANSACTIONS.md"),
+        alert: alert(
+            "max by (job, topic, partition) (highwater_partition_oldest_transaction_seconds) > 1200",
+            1,
+        ),
+        judge: Judge::Broker(|reading| {
+            let seconds = reading.gauge("partition_oldest_transaction_seconds")?;
+            let age = Duration::try_from_secs_f64(seconds)
+                .ok()
+                .filter(|age| *age > HANGING)?;
+            Some(format!(
+                "has a partition with a transaction that began {} ago",
+                short_duration(age)
+            ))
+        }),
+    },
+];
+
+fn groups(survey: &Survey, judge: impl Fn(&Group) -> Option<Seen>) -> Part<Option<Seen>> {
+    Ok(Seen::fold(
+        survey.groups.as_ref()?.groups.iter().filter_map(judge),
+    ))
+}
+
+/// `predicate` is the rest of a sentence that begins with the group.
+fn seen(group: &Group, predicate: &str) -> Seen {
+    let name = &group.name;
+    Seen::new(
+        Subject::Group(name.clone()),
+        format!("Group {name} {predicate}."),
+    )
+    .command(format!("highwater group describe {}", argument(name)))
+}
+
+/// Both the record and the commit must be old: a group that replays old records commits, and a group on a quiet topic has
+/// had no reason to.
+fn stuck(survey: &Survey, group: &Group) -> Option<Seen> {
+    let standstill = |position: &GroupPosition| {
+        let since_commit = survey.age(group.coordinator, position.committed_at?);
+        Some(since_commit.min(position.waiting?)).filter(|time| *time > STUCK)
+    };
+    let positions = group
+        .positions
+        .as_ref()
+        .ok()
+        .filter(|_| group.members > 0)?;
+    let stuck: Vec<_> = positions
+        .iter()
+        .filter(|p| standstill(p).is_some())
+        .collect();
+    let since = stuck
+        .iter()
+        .filter_map(|position| standstill(position))
+        .max()?;
+    let records = stuck
+        .iter()
+        .filter_map(|p| p.lag())
+        .fold(0, u64::saturating_add);
+    let predicate = format!(
+        "has not moved in {} for {}, and is {} behind there",
+        listed(stuck.iter().map(|position| &position.partition)),
+        short_duration(since),
+        count(records, "record"),
+    );
+    Some(seen(group, &predicate).since(Some(since)))
+}

@@ -1,0 +1,180 @@
+//! Disks, logs and their compaction.
+
+use std::time::Duration;
+
+use crate::check::{Check, Judge, Severity, alert, grown};
+use crate::report::State;
+use crate::text::{bytes, count, short_duration};
+
+/// The forecast warns this long before a disk is full.
+const FORECAST: Duration = Duration::from_secs(24 * 3600);
+
+/// A slower 99th percentile of syncs is a finding.
+const SYNC_MAX: Duration = Duration::from_secs(1);
+
+/// With fewer syncs, a single slow one would be the 99th percentile.
+const SYNCS_MIN: u64 = 100;
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        code: "disk-low",
+        severity: Severity::Critical,
+        effect: State::Impaired,
+        title: "A disk is full",
+        meaning: "Less than `storage.min.free.bytes` is free, so the broker refuses writes.",
+        remedy: "Free space: reduce `retention.ms` or `retention.bytes`, trim or delete topics, or enlarge the disk.",
+        command: Some("highwater node list"),
+        see: Some("OPERATIONS.md#disk-full"),
+        alert: alert("highwater_disk_low == 1", 1),
+        judge: Judge::Broker(|reading| {
+            let free = bytes(reading.load.current.disk_free_bytes);
+            let least = bytes(reading.load.disk_free_bytes_min);
+            let is_low = reading.gauge("disk_low")? > 0.0;
+            is_low.then(|| format!("refuses writes: {free} are free, and it needs {least}"))
+        }),
+    },
+    Check {
+        code: "disk-filling",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "A disk will be full within a day",
+        meaning: "At the rate of the last hour, the broker will refuse writes within 24 hours.",
+        remedy: "Reduce `retention.ms` or `retention.bytes`, enlarge the disk, or add brokers.",
+        command: Some("highwater node list"),
+        see: Some("OPERATIONS.md#disk-full"),
+        alert: alert(
+            "predict_linear(highwater_disk_free_bytes[1h], 86400) < highwater_disk_min_free_bytes",
+            30,
+        ),
+        judge: Judge::Broker(|reading| {
+            let left = reading
+                .disk_full_in()
+                .filter(|left| !left.is_zero() && *left < FORECAST)?;
+            let free = bytes(reading.load.current.disk_free_bytes);
+            Some(format!(
+                "has {free} free, which at this rate lasts for {}",
+                short_duration(left)
+            ))
+        }),
+    },
+    Check {
+        code: "replica-offline",
+        severity: Severity::Warning,
+        effect: State::Degraded,
+        title: "Replicas are damaged",
+        meaning: "The storage of replicas has failed or is damaged.",
+        remedy: "The broker rebuilds them from other replicas. Its log says which and why (`partition is offline`).",
+        command: Some("highwater partition list --only under-replicated"),
+        see: Some("STORAGE.md#scrubbing"),
+        alert: alert("highwater_partitions_offline > 0", 5),
+        judge: Judge::Broker(|reading| {
+            let offline = reading.load.replicas_offline;
+            (offline > 0).then(|| format!("has {} offline", count(offline.into(), "replica")))
+        }),
+    },
+    Check {
+        code: "disk-errors",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "A disk has lost or refused data",
+        meaning: "The scrubber has found a damaged segment, or a sync has failed.",
+        remedy: "The replica is rebuilt from the others. If this happens again on the same broker, replace the disk.",
+        command: None,
+        see: Some("OPERATIONS.md#replace-a-node-or-its-disk"),
+        alert: alert(
+            "increase(highwater_scrub_damaged_segments_total[10m]) > 0 or increase(highwater_sync_failures_total[10m]) > 0",
+            0,
+        ),
+        judge: Judge::Broker(|r| {
+            grown(
+                r,
+                "scrub_damaged_segments",
+                1,
+                ("has found", "damaged segment"),
+            )
+            .or_else(|| grown(r, "sync_failures", 1, ("has had", "failed sync")))
+        }),
+    },
+    Check {
+        code: "slow-sync",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "A disk syncs slowly",
+        meaning: "One sync in a hundred takes more than a second, and every `synced` record waits for a sync.",
+        remedy: "Check the disk and the other programs that use it. Drain the broker if the disk is failing.",
+        command: None,
+        see: Some("OPERATIONS.md#take-a-node-away"),
+        alert: alert(
+            "histogram_quantile(0.99, rate(highwater_sync_duration_seconds_bucket[5m])) > 1",
+            10,
+        ),
+        judge: Judge::Broker(|reading| {
+            let sync = &reading.load.recent.sync;
+            let [p50, p99] = [sync.p50_us, sync.p99_us].map(Duration::from_micros);
+            // A disk that is always this slow completes few syncs.
+            let is_slow =
+                p99 > SYNC_MAX && sync.count >= SYNCS_MIN || p50 > SYNC_MAX && sync.count >= 5;
+            let (syncs, p50, p99) = (sync.count, short_duration(p50), short_duration(p99));
+            is_slow.then(|| format!("needs {p99} for a sync at the 99th percentile, and {p50} at the median of {syncs}"))
+        }),
+    },
+    Check {
+        code: "compaction-failing",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "Compaction fails",
+        meaning: "A log cannot be compacted, so it grows, and its other replicas must keep their tombstones.",
+        remedy: "The broker's log names the partition and the reason (`a log cannot be compacted`).",
+        command: None,
+        see: Some("OPERATIONS.md#compacted-topics"),
+        alert: alert("increase(highwater_compaction_failed_total[10m]) > 0", 0),
+        judge: Judge::Broker(|r| {
+            grown(r, "compaction_failed", 1, ("has had", "failed compaction"))
+        }),
+    },
+    Check {
+        code: "compaction-memory",
+        severity: Severity::Note,
+        effect: State::Healthy,
+        title: "Compaction lacks memory",
+        meaning: "`compaction.memory` does not hold the new keys of a partition, so every pass reads the whole partition for a part of them.",
+        remedy: "If this lasts, raise `compaction.memory`, or use more partitions.",
+        command: None,
+        see: Some("OPERATIONS.md#compacted-topics"),
+        alert: alert("highwater_compaction_map_used_ratio >= 1", 360),
+        judge: Judge::Passing(|reading| {
+            let is_full = reading.gauge("compaction_map_used_ratio")? >= 1.0;
+            is_full.then(|| "has used all of compaction.memory in its last pass".to_owned())
+        }),
+    },
+    Check {
+        code: "compaction-behind",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "Compaction is slower than the producers",
+        meaning: "The bytes that wait for compaction have grown for hours, and are most of the topic.",
+        remedy: "If the broker's log says `compaction waits for disk space`, free some. Otherwise raise `compaction.rate`.",
+        command: None,
+        see: Some("OPERATIONS.md#compacted-topics"),
+        alert: alert(
+            "delta(highwater_compaction_dirty_bytes[1h]) > 0 and highwater_compaction_dirty_bytes > 0.75 * sum without (partition) (highwater_partition_size_bytes)",
+            180,
+        ),
+        judge: Judge::AlertOnly,
+    },
+    Check {
+        code: "tombstones-kept",
+        severity: Severity::Note,
+        effect: State::Healthy,
+        title: "Tombstones cannot be removed",
+        meaning: "A replica has not compacted its log for hours, so the others must keep all tombstones.",
+        remedy: "Find the broker that is missing, or whose compaction fails.",
+        command: Some("highwater doctor"),
+        see: Some("OPERATIONS.md#compacted-topics"),
+        alert: alert(
+            "highwater_compaction_unsettled_records > 0 and delta(highwater_compaction_unsettled_records[3h]) > 0",
+            180,
+        ),
+        judge: Judge::AlertOnly,
+    },
+];

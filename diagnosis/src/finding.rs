@@ -1,0 +1,158 @@
+//! The application of the checks to a survey.
+
+use std::fmt;
+use std::time::Duration;
+
+use highwater_client::{NodeId, PartitionName};
+use serde::{Serialize, Serializer};
+use serde_json::json;
+
+use crate::check::{Check, Judge, Seen, Severity};
+use crate::checks::checks;
+use crate::survey::{Gap, Part, Survey};
+use crate::text::listed;
+
+/// Number of subjects that a finding keeps.
+const SUBJECTS_MAX: usize = 20;
+
+/// The thing that a finding is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Subject {
+    /// The cluster as a whole.
+    Cluster,
+    /// A broker.
+    Broker(NodeId),
+    /// A topic.
+    Topic(String),
+    /// A partition.
+    Partition(PartitionName),
+    /// A consumer group.
+    Group(String),
+    /// A transactional id.
+    Transaction(String),
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cluster => f.write_str("cluster"),
+            Self::Broker(node) => write!(f, "broker {node}"),
+            Self::Partition(name) => name.fmt(f),
+            Self::Topic(name) | Self::Group(name) | Self::Transaction(name) => f.write_str(name),
+        }
+    }
+}
+
+impl Serialize for Subject {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let object = match self {
+            Self::Cluster => json!({ "kind": "cluster" }),
+            Self::Broker(node) => json!({ "kind": "broker", "node_id": node }),
+            Self::Topic(name) => json!({ "kind": "topic", "name": name }),
+            Self::Partition(name) => json!({ "kind": "partition", "name": name.to_string() }),
+            Self::Group(name) => json!({ "kind": "group", "name": name }),
+            Self::Transaction(name) => json!({ "kind": "transaction", "name": name }),
+        };
+        object.serialize(serializer)
+    }
+}
+
+/// All cases of one check's condition in a survey.
+#[derive(Debug, Clone)]
+pub struct Finding {
+    /// The check.
+    pub check: &'static Check,
+    /// That of the check, or a note if the condition may be passing.
+    pub severity: Severity,
+    /// The first 20 subjects.
+    pub subjects: Vec<Subject>,
+    /// The number of all subjects.
+    pub count: usize,
+    /// Sentences with the observed names and numbers. Clients choose some of these names.
+    pub evidence: String,
+    /// What to do.
+    pub remedy: String,
+    /// The command to begin with, quoted for a shell.
+    pub command: Option<String>,
+    /// For how long the condition has lasted, if that is known.
+    pub since: Option<Duration>,
+}
+
+impl Serialize for Finding {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let object = json!({
+            "code": self.check.code,
+            "severity": self.severity,
+            "title": self.check.title,
+            "subjects": self.subjects,
+            "count": self.count,
+            "evidence": self.evidence,
+            "remedy": self.remedy,
+            "command": self.command,
+            "since_seconds": self.since.map(|since| since.as_secs()),
+        });
+        object.serialize(serializer)
+    }
+}
+
+/// The findings of all checks, the most severe first.
+#[must_use]
+pub fn findings(survey: &Survey) -> Vec<Finding> {
+    let found = checks().filter_map(|check| {
+        let mut seen = apply(check, survey).ok()??;
+        let count = seen.subjects.len();
+        seen.subjects.truncate(SUBJECTS_MAX);
+        Some(Finding {
+            check,
+            severity: match check.judge {
+                Judge::Passing(_) => Severity::Note,
+                _ => check.severity,
+            },
+            subjects: seen.subjects,
+            count,
+            evidence: seen.evidence,
+            remedy: check.remedy.replace('`', ""),
+            command: seen.command.or(check.command.map(str::to_owned)),
+            since: seen.since,
+        })
+    });
+    let mut found: Vec<Finding> = found.collect();
+    found.sort_by_key(|finding| finding.severity);
+    found
+}
+
+/// The checks for which a part of the survey is missing, with the reason. Parts outside the scope do not count.
+#[must_use]
+pub fn unchecked(survey: &Survey) -> Vec<(&'static Check, String)> {
+    let loads = survey.loads.iter();
+    let silent: Vec<_> = loads
+        .filter_map(|(node, load)| Some((node, load.as_ref().err()?)))
+        .collect();
+    let without_loads = silent.first().map(|(_, gap)| {
+        let brokers = listed(silent.iter().map(|(node, _)| Subject::Broker(**node)));
+        format!("no figures of {brokers}: {gap}")
+    });
+    let reasons = checks().filter_map(|check| {
+        let reason = match (apply(check, survey), &check.judge) {
+            (Err(Gap::NotAsked), _) => None,
+            (Err(gap), _) => Some(gap.to_string()),
+            (Ok(_), Judge::Broker(_) | Judge::Passing(_)) => without_loads.clone(),
+            (Ok(_), _) => None,
+        };
+        Some((check, reason?))
+    });
+    reasons.collect()
+}
+
+pub(crate) fn apply(check: &Check, survey: &Survey) -> Part<Option<Seen>> {
+    match check.judge {
+        Judge::Survey(judge) => judge(survey),
+        Judge::Broker(judge) | Judge::Passing(judge) => {
+            survey.require_loads()?;
+            let readings = survey.readings();
+            let cases = readings.filter_map(|(node, one)| Some(Seen::broker(node, &judge(one)?)));
+            Ok(Seen::fold(cases))
+        }
+        Judge::AlertOnly => Err(Gap::NotAsked),
+    }
+}

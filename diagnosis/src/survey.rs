@@ -1,0 +1,439 @@
+//! The state of a cluster at one moment, as a client sees it.
+//!
+//! Every request has a deadline, and every part records its own failure, so that a dead broker or a missing right leaves
+//! the rest intact. The number of requests follows the number of brokers, not that of topics or groups.
+
+mod addresses;
+mod groups;
+mod transactions;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Mutex;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use futures_util::future::join_all;
+use highwater_client::{
+    Admin, AdminError, BalanceStatus, BrokerDescription, BrokerEpoch, ClusterDescription,
+    ErrorCode, LoadQuery, NodeId, PartitionDescription, QuorumDescription, Timestamp,
+    TopicDescription,
+};
+use serde::Serialize;
+
+pub use self::addresses::Probe;
+pub use self::groups::{Group, Groups};
+pub use self::transactions::Transactions;
+use crate::condition::{Condition, IsrMins};
+use crate::lag::Paces;
+use crate::reading::Reading;
+use crate::text::short_duration;
+
+/// A broker waits this long for the controller before it describes the cluster by itself.
+const WAIT_FOR_CONTROLLER: Duration = Duration::from_secs(2);
+
+/// A part of a survey, or the reason why it is missing.
+pub type Part<T> = Result<T, Gap>;
+
+/// The reason why a part of a survey is missing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Gap {
+    /// The [`Scope`] does not include it.
+    NotAsked,
+    /// There was no response within this time.
+    TimedOut(Duration),
+    /// The client lacks a right.
+    Refused(String),
+    /// There is no connection to the broker.
+    Unreachable(String),
+    /// The broker responded with an error.
+    Failed(String),
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotAsked => f.write_str("not requested"),
+            Self::TimedOut(after) => write!(f, "no response within {}", short_duration(*after)),
+            Self::Refused(why) | Self::Unreachable(why) | Self::Failed(why) => f.write_str(why),
+        }
+    }
+}
+
+impl From<AdminError> for Gap {
+    fn from(error: AdminError) -> Self {
+        match error.broker_code() {
+            Some(ErrorCode::NotAuthorized) => Self::Refused(error.to_string()),
+            None if error.is_retriable() => Self::Unreachable(error.to_string()),
+            _ => Self::Failed(error.to_string()),
+        }
+    }
+}
+
+/// The parts of a survey besides brokers and topics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Scope {
+    /// The metadata quorum and the moves of replicas.
+    pub controller: bool,
+    /// The load of every broker.
+    pub load: LoadScope,
+    /// Consumer groups.
+    pub groups: GroupScope,
+    /// Open transactions.
+    pub transactions: bool,
+    /// A connection attempt to every advertised address.
+    pub addresses: bool,
+    /// Time limit of each request.
+    pub deadline: Duration,
+}
+
+/// How much of its load a broker reports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoadScope {
+    /// Nothing.
+    None,
+    /// Its metrics, the last 10 minutes as `recent`, and an hour of history.
+    Brokers,
+    /// The same, and its topics.
+    Topics,
+    /// The same, and its replicas.
+    Replicas,
+}
+
+/// How much a survey says about consumer groups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GroupScope {
+    /// Nothing.
+    None,
+    /// All groups, without their lag.
+    Names,
+    /// All groups, and the lag of at most 1,000, those with members first.
+    Lag,
+    /// All groups, and the lag of these.
+    Named(Vec<String>),
+}
+
+impl Scope {
+    /// Brokers and topics.
+    pub const BASIC: Self = Self {
+        controller: false,
+        load: LoadScope::None,
+        groups: GroupScope::None,
+        transactions: false,
+        addresses: false,
+        deadline: Duration::from_secs(2),
+    };
+
+    /// All that the brokers can tell.
+    pub const OVERVIEW: Self = Self::whole(false);
+
+    /// All that the checks need.
+    pub const EVERYTHING: Self = Self::whole(true);
+
+    const fn whole(addresses: bool) -> Self {
+        Self {
+            controller: true,
+            load: LoadScope::Brokers,
+            groups: GroupScope::Lag,
+            transactions: true,
+            addresses,
+            deadline: Duration::from_secs(2),
+        }
+    }
+}
+
+/// The state of a cluster.
+#[derive(Debug, Clone)]
+pub struct Survey {
+    /// The start of the survey, by the client's clock.
+    pub at: Timestamp,
+    /// The brokers and the controller.
+    pub cluster: Part<ClusterDescription>,
+    /// The topics that the client may describe, by name, with the internal ones.
+    pub topics: Part<Vec<TopicDescription>>,
+    /// `min.insync.replicas` where it matters.
+    pub isr_mins: IsrMins,
+    /// The metadata quorum.
+    pub quorum: Part<QuorumDescription>,
+    /// Moves of replicas, and absent brokers.
+    pub moves: Part<BalanceStatus>,
+    /// The load of every broker that has ever started; empty if it was not requested.
+    pub loads: BTreeMap<NodeId, Part<Reading>>,
+    /// Consumer groups.
+    pub groups: Part<Groups>,
+    /// Open transactions.
+    pub transactions: Part<Transactions>,
+    /// The advertised addresses of the active brokers.
+    pub addresses: Part<Vec<Probe>>,
+}
+
+/// The numbers that the state of a cluster follows from.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Counts {
+    /// Brokers that have ever started.
+    pub brokers: usize,
+    /// Those of them that serve no clients.
+    pub fenced: Vec<NodeId>,
+    /// All partitions.
+    pub partitions: usize,
+    /// Partitions that no broker serves.
+    pub offline: usize,
+    /// Partitions with fewer in-sync replicas than `min.insync.replicas`.
+    pub below_min_isr: usize,
+    /// Partitions with exactly that many, but not all.
+    pub at_min_isr: usize,
+    /// Partitions with a replica out of sync, including the three kinds above.
+    pub under_replicated: usize,
+    /// Partitions whose replicas are being moved.
+    pub moving: usize,
+}
+
+impl Survey {
+    /// The condition of a partition.
+    #[must_use]
+    pub fn condition(&self, topic: &str, partition: &PartitionDescription) -> Condition {
+        self.isr_mins.condition(topic, partition)
+    }
+
+    /// The loads of the brokers that responded.
+    pub fn readings(&self) -> impl Iterator<Item = (NodeId, &Reading)> {
+        let loads = self.loads.iter();
+        loads.filter_map(|(node, reading)| Some((*node, reading.as_ref().ok()?)))
+    }
+
+    /// Counts brokers and partitions. Missing parts count as empty.
+    #[must_use]
+    pub fn counts(&self) -> Counts {
+        let brokers = self.brokers().unwrap_or_default();
+        let fenced = brokers.iter().filter(|broker| broker.fenced);
+        let mut counts = Counts {
+            brokers: brokers.len(),
+            fenced: fenced.map(|broker| broker.node_id).collect(),
+            ..Counts::default()
+        };
+        for topic in self.topics.iter().flatten() {
+            for partition in &topic.partitions {
+                let condition = self.condition(&topic.name, partition);
+                counts.partitions += 1;
+                counts.moving += usize::from(partition.is_moving());
+                counts.offline += usize::from(condition == Condition::Offline);
+                counts.below_min_isr += usize::from(condition == Condition::BelowMinIsr);
+                counts.at_min_isr += usize::from(condition == Condition::AtMinIsr);
+                counts.under_replicated += usize::from(condition < Condition::Healthy);
+            }
+        }
+        counts
+    }
+
+    /// The brokers that have ever started. Nodes that never registered may not exist, so they are not missing.
+    pub(crate) fn brokers(&self) -> Part<Vec<&BrokerDescription>> {
+        let all = self.cluster.as_ref()?.brokers.iter();
+        Ok(all
+            .filter(|b| b.broker_epoch != BrokerEpoch::ZERO)
+            .collect())
+    }
+
+    /// Fails unless some broker has reported its load.
+    pub(crate) fn require_loads(&self) -> Part<()> {
+        if self.readings().next().is_some() {
+            return Ok(());
+        }
+        let mut gaps = self.loads.values().filter_map(|load| load.as_ref().err());
+        let gap = gaps.next().or(self.topics.as_ref().err());
+        Err(gap.cloned().unwrap_or(Gap::NotAsked))
+    }
+
+    /// The time since a moment of a broker's clock, which may differ from the client's.
+    pub(crate) fn age(&self, node: NodeId, moment: Timestamp) -> Duration {
+        let reading = self.loads.get(&node).and_then(|load| load.as_ref().ok());
+        let now = reading.map_or(self.at, |reading| reading.load.current.end);
+        let millis = now.millis().saturating_sub(moment.millis());
+        Duration::from_millis(millis.try_into().unwrap_or(0))
+    }
+
+    fn missing(at: Timestamp, gap: &Gap) -> Self {
+        Self {
+            at,
+            cluster: Err(gap.into()),
+            topics: Err(gap.into()),
+            isr_mins: IsrMins::default(),
+            quorum: Err(gap.into()),
+            moves: Err(gap.into()),
+            loads: BTreeMap::new(),
+            groups: Err(gap.into()),
+            transactions: Err(gap.into()),
+            addresses: Err(gap.into()),
+        }
+    }
+}
+
+/// Lets `?` pass on the gap of a borrowed part.
+impl From<&Self> for Gap {
+    fn from(gap: &Self) -> Self {
+        gap.clone()
+    }
+}
+
+/// Takes surveys of one cluster. Remembers the offsets of groups, for their [`Pace`](crate::Pace).
+#[derive(Debug)]
+pub struct Surveyor {
+    admin: Admin,
+    paces: Mutex<Paces>,
+}
+
+impl Surveyor {
+    /// A surveyor with the rights of this client.
+    #[must_use]
+    pub fn new(admin: Admin) -> Self {
+        Self {
+            admin,
+            paces: Mutex::default(),
+        }
+    }
+
+    /// Asks the cluster for all parts at the same time.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the responses.
+    pub async fn survey(&self, scope: &Scope) -> Survey {
+        let (admin, deadline, at) = (&self.admin, scope.deadline, now());
+        let active = match within(deadline, admin.active_brokers()).await {
+            Ok(active) => active,
+            Err(gap) => return Survey::missing(at, &gap),
+        };
+        let nodes: Vec<NodeId> = active.iter().map(|broker| broker.node_id).collect();
+        let topics_and_groups = async {
+            let (topics, listed) = tokio::join!(
+                within(deadline, admin.list_all_topics()),
+                groups::list(admin, &nodes, scope)
+            );
+            let known = topics.as_deref().unwrap_or_default();
+            let (isr_mins, groups) =
+                tokio::join!(within(deadline, IsrMins::ask(admin, known)), async {
+                    Ok(groups::locate(admin, listed?, &topics, scope).await)
+                });
+            (topics, isr_mins.unwrap_or_default(), groups)
+        };
+        let loads_and_addresses = async {
+            let loads = self.loads(&nodes, scope).await;
+            let probes = if_asked(scope.addresses, async {
+                Ok(addresses::probe(&active, &loads, deadline).await)
+            });
+            let probes = probes.await;
+            (loads, probes)
+        };
+        let (
+            cluster,
+            quorum,
+            moves,
+            (topics, isr_mins, mut groups),
+            (loads, addresses),
+            transactions,
+        ) = tokio::join!(
+            within(deadline + WAIT_FOR_CONTROLLER, admin.describe_cluster()),
+            if_asked(scope.controller, within(deadline, admin.describe_quorum())),
+            if_asked(scope.controller, within(deadline, admin.balance_status())),
+            topics_and_groups,
+            loads_and_addresses,
+            if_asked(
+                scope.transactions,
+                transactions::list(admin, &nodes, deadline)
+            ),
+        );
+        if let (Ok(groups), Ok(mut paces)) = (&mut groups, self.paces.lock()) {
+            paces.update(&mut groups.groups, Instant::now());
+        }
+        let mut survey = Survey {
+            at,
+            cluster,
+            topics,
+            isr_mins,
+            quorum,
+            moves,
+            loads,
+            groups,
+            transactions,
+            addresses,
+        };
+        if scope.load != LoadScope::None {
+            let brokers = survey.brokers().unwrap_or_default();
+            let nodes: Vec<NodeId> = brokers.iter().map(|broker| broker.node_id).collect();
+            for node in nodes {
+                let inactive = || Err(Gap::Failed("the broker serves no clients".to_owned()));
+                survey.loads.entry(node).or_insert_with(inactive);
+            }
+        }
+        survey
+    }
+
+    async fn loads(&self, nodes: &[NodeId], scope: &Scope) -> BTreeMap<NodeId, Part<Reading>> {
+        let query = LoadQuery::new()
+            .metrics()
+            .recent(Reading::RECENT)
+            .history(Duration::from_secs(3600));
+        let query = &match scope.load {
+            LoadScope::None => return BTreeMap::new(),
+            LoadScope::Brokers => query,
+            LoadScope::Topics => query.topics(),
+            LoadScope::Replicas => query.replicas(),
+        };
+        let loads = of_each(nodes, scope.deadline, |node| async move {
+            let (sent, began) = (now(), Instant::now());
+            let load = self.admin.describe_load(node, query).await?;
+            Ok(Reading::new(load, sent, began.elapsed()))
+        });
+        loads.await.into_iter().collect()
+    }
+}
+
+fn now() -> Timestamp {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    let millis = since.unwrap_or_default().as_millis();
+    Timestamp::from_millis(millis.try_into().unwrap_or(i64::MAX))
+}
+
+async fn within<T>(
+    deadline: Duration,
+    asking: impl Future<Output = Result<T, AdminError>>,
+) -> Part<T> {
+    let answer = tokio::time::timeout(deadline, asking).await;
+    Ok(answer.map_err(|_| Gap::TimedOut(deadline))??)
+}
+
+async fn if_asked<T>(is_asked: bool, asking: impl Future<Output = Part<T>>) -> Part<T> {
+    match is_asked {
+        true => asking.await,
+        false => Err(Gap::NotAsked),
+    }
+}
+
+/// Asks several brokers at the same time.
+async fn of_each<T, F: Future<Output = Result<T, AdminError>>>(
+    nodes: &[NodeId],
+    deadline: Duration,
+    ask: impl Fn(NodeId) -> F,
+) -> Vec<(NodeId, Part<T>)> {
+    let mut asking = Vec::new();
+    for node in nodes {
+        asking.push(within(deadline, ask(*node)));
+    }
+    let answers = join_all(asking).await;
+    nodes.iter().copied().zip(answers).collect()
+}
+
+/// Responses by broker, and the brokers without one.
+type Responses<T> = (Vec<(NodeId, T)>, Vec<(NodeId, Gap)>);
+
+/// Separates responses from gaps. Without any response the whole part is missing.
+fn responses<T>(parts: Vec<(NodeId, Part<T>)>) -> Part<Responses<T>> {
+    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    for (node, part) in parts {
+        match part {
+            Ok(response) => found.push((node, response)),
+            Err(gap) => missing.push((node, gap)),
+        }
+    }
+    match missing.first() {
+        Some((_, gap)) if found.is_empty() => Err(gap.into()),
+        _ => Ok((found, missing)),
+    }
+}

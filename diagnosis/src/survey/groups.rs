@@ -1,0 +1,354 @@
+//! Consumer groups with their lag, in four round trips to each broker: the groups, their committed offsets, the ends of
+//! their partitions, and the age of the first records that wait.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use highwater_client::{
+    Admin, AdminError, ErrorCode, GroupEngine, GroupPosition, GroupState, NodeId, OffsetSpec,
+    PartitionId, PartitionName, TopicDescription, TopicId,
+};
+use highwater_protocol::messages as m;
+
+use super::{Gap, GroupScope, Part, Scope, of_each, responses};
+use crate::lag::{Lag, Pace};
+
+/// Maximum number of groups whose lag a survey measures. One request may name that many.
+const MEASURED_MAX: usize = 1000;
+
+/// Maximum number of records whose age a survey requests from one leader. Each may be a read of the disk.
+const AGES_MAX: usize = 2000;
+
+/// A broker accepts this many different look-ups of one partition in a request.
+const LOOKUPS_MAX: usize = 16;
+
+/// The consumer groups of a cluster.
+#[derive(Debug, Clone, Default)]
+pub struct Groups {
+    /// The groups that the client may describe, by name.
+    pub groups: Vec<Group>,
+    /// Coordinators that are reading their log. Their groups are missing.
+    pub loading: u32,
+    /// Brokers whose groups are missing.
+    pub missing: Vec<(NodeId, Gap)>,
+}
+
+/// A consumer group.
+#[derive(Debug, Clone)]
+pub struct Group {
+    /// Its name.
+    pub name: String,
+    /// Its state.
+    pub state: GroupState,
+    /// The protocol of its members.
+    pub engine: GroupEngine,
+    /// Number of members.
+    pub members: u32,
+    /// The broker that coordinates it.
+    pub coordinator: NodeId,
+    /// Its committed offsets, by partition.
+    pub positions: Part<Vec<GroupPosition>>,
+    /// Known from the second survey on.
+    pub pace: Option<Pace>,
+}
+
+impl Group {
+    /// How far the group is behind, if the survey has measured that.
+    #[must_use]
+    pub fn lag(&self) -> Option<Lag> {
+        self.positions.as_deref().ok().map(Lag::of)
+    }
+
+    /// The topics in which the group has committed offsets, by name.
+    #[must_use]
+    pub fn topics(&self) -> Vec<&str> {
+        let positions = self.positions.iter().flatten();
+        let mut topics: Vec<&str> = positions.map(|p| p.partition.topic.as_str()).collect();
+        topics.dedup();
+        topics
+    }
+}
+
+/// Asks every broker for the groups that it coordinates.
+pub(super) async fn list(admin: &Admin, nodes: &[NodeId], scope: &Scope) -> Part<Groups> {
+    if scope.groups == GroupScope::None {
+        return Err(Gap::NotAsked);
+    }
+    let request = m::ListGroupsRequest { states: Vec::new() };
+    let asking = of_each(nodes, scope.deadline, |node| {
+        admin.ask_broker(node, &request)
+    });
+    let (found, missing) = responses(asking.await)?;
+    let mut all = Groups {
+        missing,
+        ..Groups::default()
+    };
+    for (coordinator, response) in found {
+        all.loading += response.loading;
+        all.groups
+            .extend(response.groups.into_iter().map(|group| Group {
+                name: group.group_id,
+                state: group.state,
+                engine: group.engine,
+                members: group.members,
+                coordinator,
+                positions: Err(Gap::NotAsked),
+                pace: None,
+            }));
+    }
+    all.groups.sort_by(|a, b| a.name.cmp(&b.name));
+    // A group that moves between two responses is in both.
+    all.groups.dedup_by(|a, b| a.name == b.name);
+    Ok(all)
+}
+
+/// Finds the positions of the groups that the scope selects.
+pub(super) async fn locate(
+    admin: &Admin,
+    mut all: Groups,
+    topics: &Part<Vec<TopicDescription>>,
+    scope: &Scope,
+) -> Groups {
+    let mut chosen: Vec<&mut Group> = all.groups.iter_mut().collect();
+    match &scope.groups {
+        GroupScope::None | GroupScope::Names => chosen.clear(),
+        GroupScope::Lag => chosen.sort_by_key(|group| group.members == 0),
+        GroupScope::Named(names) => chosen.retain(|group| names.contains(&group.name)),
+    }
+    chosen.truncate(MEASURED_MAX);
+    match topics {
+        Ok(topics) if !chosen.is_empty() => {
+            find_committed(admin, &mut chosen, topics, scope.deadline).await;
+            let leaders = Leaders {
+                admin,
+                topics,
+                silent: &all.missing,
+                deadline: scope.deadline,
+            };
+            let mut positions = Vec::new();
+            for group in chosen {
+                positions.extend(group.positions.iter_mut().flatten());
+            }
+            leaders.find_ends(positions).await;
+        }
+        Ok(_) => {}
+        Err(gap) => {
+            for group in chosen {
+                group.positions = Err(gap.into());
+            }
+        }
+    }
+    all
+}
+
+async fn find_committed(
+    admin: &Admin,
+    groups: &mut [&mut Group],
+    topics: &[TopicDescription],
+    deadline: Duration,
+) {
+    let mut requests = BTreeMap::new();
+    for group in groups.iter() {
+        let request = requests
+            .entry(group.coordinator)
+            .or_insert(m::OffsetFetchRequest {
+                groups: Vec::new(),
+                stable_only: false,
+            });
+        request.groups.push(m::OffsetFetchGroup {
+            group_id: group.name.clone(),
+            topics: None,
+        });
+    }
+    let nodes: Vec<NodeId> = requests.keys().copied().collect();
+    let asking = of_each(&nodes, deadline, |node| {
+        admin.ask_broker(node, &requests[&node])
+    });
+    let (mut results, mut gaps) = (HashMap::new(), HashMap::new());
+    for (node, response) in asking.await {
+        match response {
+            Ok(found) => results.extend(found.groups.into_iter().map(|g| (g.group_id.clone(), g))),
+            Err(gap) => gaps.extend([(node, gap)]),
+        }
+    }
+    let names: HashMap<TopicId, &str> = topics.iter().map(|t| (t.topic_id, &*t.name)).collect();
+    for group in groups {
+        group.positions = match (results.remove(&group.name), gaps.get(&group.coordinator)) {
+            (Some(result), _) => positions(result, &names),
+            (None, Some(gap)) => Err(gap.into()),
+            (None, None) => Err(Gap::Failed("the response lacks the group".to_owned())),
+        };
+    }
+}
+
+fn positions(
+    result: m::OffsetFetchGroupResult,
+    names: &HashMap<TopicId, &str>,
+) -> Part<Vec<GroupPosition>> {
+    if result.error != ErrorCode::None {
+        return Err(Gap::from(AdminError::Refused {
+            subject: result.group_id,
+            code: result.error,
+            message: result.message.unwrap_or_default(),
+        }));
+    }
+    let mut positions = Vec::new();
+    for topic in result.topics {
+        // The topic was deleted, or the client may not describe it.
+        let Some(name) = names.get(&topic.topic_id) else {
+            continue;
+        };
+        let committed = topic
+            .partitions
+            .into_iter()
+            .filter(|p| p.committed.is_some());
+        positions.extend(committed.map(|one| {
+            GroupPosition::new(PartitionName::new(*name, one.partition), one.committed)
+        }));
+    }
+    positions.sort_by(|a, b| a.partition.cmp(&b.partition));
+    Ok(positions)
+}
+
+/// A partition and its leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Led {
+    leader: NodeId,
+    topic: TopicId,
+    partition: PartitionId,
+}
+
+type Lookup = (Led, OffsetSpec);
+
+/// Looks offsets up.
+struct Leaders<'a> {
+    admin: &'a Admin,
+    /// By name.
+    topics: &'a [TopicDescription],
+    /// Brokers that have let a deadline pass already.
+    silent: &'a [(NodeId, Gap)],
+    deadline: Duration,
+}
+
+impl Leaders<'_> {
+    async fn find_ends(&self, positions: Vec<&mut GroupPosition>) {
+        let mut led = Vec::new();
+        let mut lookups = Vec::new();
+        for position in positions {
+            if let (Some(at), Some(offset)) = (self.led(&position.partition), position.committed) {
+                lookups.extend([(at, OffsetSpec::Earliest), (at, OffsetSpec::Latest)]);
+                led.push((at, offset, position));
+            }
+        }
+        let ends = self.look_up(lookups).await;
+        let mut lookups = Vec::new();
+        let mut ages = HashMap::<NodeId, usize>::new();
+        for (at, committed, position) in &mut led {
+            let offset = |spec| ends.get(&(*at, spec)).and_then(|found| found.offset);
+            position.start = offset(OffsetSpec::Earliest);
+            position.end = offset(OffsetSpec::Latest);
+            let Some(end) = position.end else { continue };
+            let next = position
+                .start
+                .map_or(*committed, |start| start.max(*committed));
+            if next >= end {
+                position.waiting = Some(Duration::ZERO);
+                continue;
+            }
+            // This estimate stays if the leader is not asked for the record, or does not respond.
+            position.next_record = Some(next);
+            let asked = ages.entry(at.leader).or_default();
+            *asked += 1;
+            if *asked <= AGES_MAX {
+                lookups.push((*at, OffsetSpec::FromOffset(*committed)));
+            }
+        }
+        let records = self.look_up(lookups).await;
+        for (at, committed, position) in led {
+            if let Some(found) = records.get(&(at, OffsetSpec::FromOffset(committed))) {
+                position.next_record = found.offset;
+                position.waiting = Some(Duration::from_millis(found.age_ms.unwrap_or(0)));
+            }
+        }
+    }
+
+    fn led(&self, name: &PartitionName) -> Option<Led> {
+        let place = self
+            .topics
+            .binary_search_by(|topic| topic.name.cmp(&name.topic));
+        let topic = &self.topics[place.ok()?];
+        let leader = topic
+            .partitions
+            .get(name.partition.get() as usize)?
+            .leader?;
+        let is_silent = self.silent.iter().any(|(node, _)| *node == leader);
+        (!is_silent).then_some(Led {
+            leader,
+            topic: topic.topic_id,
+            partition: name.partition,
+        })
+    }
+
+    /// The results of those look-ups that succeed.
+    async fn look_up(
+        &self,
+        lookups: Vec<Lookup>,
+    ) -> HashMap<Lookup, m::ListOffsetsPartitionResult> {
+        let mut specs = HashMap::<Led, Vec<OffsetSpec>>::new();
+        for (at, spec) in lookups {
+            let of_partition = specs.entry(at).or_default();
+            if !of_partition.contains(&spec) {
+                of_partition.push(spec);
+            }
+        }
+        let mut rounds = BTreeMap::<(NodeId, usize), Vec<Lookup>>::new();
+        for (at, specs) in specs {
+            for (round, specs) in specs.chunks(LOOKUPS_MAX).enumerate() {
+                let lookups = rounds.entry((at.leader, round)).or_default();
+                lookups.extend(specs.iter().map(|spec| (at, *spec)));
+            }
+        }
+        let nodes: BTreeSet<NodeId> = rounds.keys().map(|(node, _)| *node).collect();
+        let nodes: Vec<NodeId> = nodes.into_iter().collect();
+        let rounds = &rounds;
+        let asking = of_each(&nodes, self.deadline, |node| async move {
+            let mut found = Vec::new();
+            for (_, lookups) in rounds.range((node, 0)..=(node, usize::MAX)) {
+                let response = self.admin.ask_broker(node, &request(lookups)).await?;
+                let results = response
+                    .topics
+                    .into_iter()
+                    .flat_map(|topic| topic.partitions);
+                found.extend(lookups.iter().copied().zip(results));
+            }
+            Ok(found)
+        });
+        let found = asking
+            .await
+            .into_iter()
+            .flat_map(|(_, found)| found)
+            .flatten();
+        found
+            .filter(|(_, result)| result.error == ErrorCode::None)
+            .collect()
+    }
+}
+
+fn request(lookups: &[Lookup]) -> m::ListOffsetsRequest {
+    let topics = lookups
+        .chunk_by(|a, b| a.0.topic == b.0.topic)
+        .map(|of_topic| {
+            let partitions = of_topic.iter().map(|(at, spec)| m::ListOffsetsPartition {
+                partition: at.partition,
+                leader_epoch: None,
+                spec: *spec,
+            });
+            m::ListOffsetsTopic {
+                topic_id: of_topic[0].0.topic,
+                partitions: partitions.collect(),
+            }
+        });
+    m::ListOffsetsRequest {
+        topics: topics.collect(),
+    }
+}

@@ -1,0 +1,113 @@
+//! Sizes, counts, durations and names in sentences.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+/// Number of names that a sentence lists.
+pub(crate) const NAMED_MAX: usize = 3;
+
+/// `1536` as `1.5 KiB`.
+#[must_use]
+pub fn bytes(count: u64) -> String {
+    const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+    let mut value = count as f64;
+    let mut unit = 0;
+    while value >= 1024.0 && unit + 1 < UNITS.len() {
+        value /= 1024.0;
+        unit += 1;
+    }
+    if unit == 0 {
+        format!("{count} B")
+    } else {
+        format!("{value:.1} {}", UNITS[unit])
+    }
+}
+
+/// `1 record`, `2 records`.
+#[must_use]
+pub fn count(number: u64, singular: &str) -> String {
+    let plural = if number == 1 { "" } else { "s" };
+    format!("{number} {singular}{plural}")
+}
+
+/// Without digits that nobody reads: `0s`, `250ms`, `12s`, `3h12m`.
+#[must_use]
+pub fn short_duration(duration: Duration) -> String {
+    match duration.as_secs() {
+        0 if duration.is_zero() => "0s".to_owned(),
+        0 => format!("{}ms", duration.as_millis()),
+        seconds @ 1..60 => format!("{seconds}s"),
+        seconds @ 60..3600 => format!("{}m{}s", seconds / 60, seconds % 60),
+        seconds @ 3600..86_400 => format!("{}h{}m", seconds / 3600, seconds % 3600 / 60),
+        seconds => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}
+
+/// `a`, `a and b`, `a, b, c and 9 more`.
+pub(crate) fn listed(names: impl ExactSizeIterator<Item = impl Display>) -> String {
+    let more = names.len().saturating_sub(NAMED_MAX);
+    let mut names: Vec<_> = names.take(NAMED_MAX).map(|name| name.to_string()).collect();
+    if more > 0 {
+        names.push(format!("{more} more"));
+    }
+    let last = names.pop().unwrap_or_default();
+    match names.is_empty() {
+        true => last,
+        false => format!("{} and {last}", names.join(", ")),
+    }
+}
+
+/// A name as the last argument of a command. Strangers choose the names of groups and transactions, and an operator
+/// pastes the command into a shell.
+pub(crate) fn argument(name: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:".contains(c);
+    let end_of_options = if name.starts_with('-') { "-- " } else { "" };
+    if !name.is_empty() && name.chars().all(is_plain) {
+        return format!("{end_of_options}{name}");
+    }
+    let name = name.replace(char::is_control, "\u{fffd}");
+    format!("{end_of_options}'{}'", name.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_lists_are_cut() {
+        assert_eq!(listed(1..2), "1");
+        assert_eq!(listed(1..4), "1, 2 and 3");
+        assert_eq!(listed(1..13), "1, 2, 3 and 9 more");
+    }
+
+    #[test]
+    fn a_name_cannot_become_a_command_or_an_option() {
+        assert_eq!(argument("billing-7"), "billing-7");
+        assert_eq!(argument("a'; rm x\n"), "'a'\\''; rm x\u{fffd}'");
+        assert_eq!(argument("-y"), "-- -y");
+    }
+
+    #[test]
+    fn sizes_and_counts() {
+        assert_eq!(bytes(0), "0 B");
+        assert_eq!(bytes(1023), "1023 B");
+        assert_eq!(bytes(1536), "1.5 KiB");
+        assert_eq!(bytes(u64::MAX), "16384.0 PiB");
+        assert_eq!(count(1, "record"), "1 record");
+        assert_eq!(count(0, "record"), "0 records");
+    }
+
+    #[test]
+    fn durations_are_short() {
+        for (millis, expected) in [
+            (0, "0s"),
+            (7, "7ms"),
+            (1999, "1s"),
+            (61_000, "1m1s"),
+            (3_720_000, "1h2m"),
+            (90_000_000, "1d1h"),
+        ] {
+            assert_eq!(short_duration(Duration::from_millis(millis)), expected);
+        }
+    }
+}
