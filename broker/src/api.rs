@@ -48,6 +48,7 @@ mod replica_logs;
 mod replication_tests;
 mod reply;
 mod response;
+mod restore_batches;
 #[cfg(test)]
 mod test_peer;
 pub(crate) mod transactions;

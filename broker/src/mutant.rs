@@ -17,6 +17,8 @@ highwater_protocol::mutants! {
     TokensNeverExpire,
     /// A compacted topic accepts records without a key, which stay for ever.
     KeylessAccepted,
+    /// RestoreBatches appends to any topic, past the checks for producers.
+    LiveTopicRestored,
     /// A connection that says Hello as one broker may send requests in the name of another. A
     /// client's fetch can then commit records in the name of a follower.
     SenderNotChecked,

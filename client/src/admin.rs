@@ -1,6 +1,7 @@
 //! Administration: topics, their settings and offsets, consumer groups, transactions, and the cluster.
 
 mod acls;
+mod batches;
 mod brokers;
 mod cluster;
 mod groups;

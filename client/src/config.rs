@@ -144,6 +144,12 @@ impl ClientSettings {
         self.0.insert(key.to_owned(), value.into());
     }
 
+    /// One value, if it is set.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.0.get(key).map(String::as_str)
+    }
+
     /// Reads the files that the settings name.
     ///
     /// # Errors

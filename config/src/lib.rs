@@ -58,8 +58,9 @@ pub use security::{
     BROKER_PORT, CertificateName, ClientCertificates, SecurityConfig, SecurityMode, TlsConfig,
 };
 pub use setting::{Choice, Kind, Setting, ValueError};
+pub use suggest::nearest_word;
 pub use table::{SETTINGS, find};
 pub use topic::{
-    CleanupPolicy, CompressionPolicy, Durability, TimestampPolicy, TopicConfig, TopicOverrides,
-    TopicSetting, TopicSettingSource, topic_settings,
+    CleanupPolicy, CompressionPolicy, Durability, RESTORE_ID, TimestampPolicy, TopicConfig,
+    TopicOverrides, TopicSetting, TopicSettingSource, topic_settings,
 };

@@ -1,29 +1,32 @@
 //! "Did you mean": the nearest name by edit distance.
 
 use crate::setting::Setting;
+use crate::table::find;
 
 /// The name or alias nearest to `key`, if one is near enough to be worth saying.
 pub(crate) fn nearest(
     key: &str,
     settings: impl IntoIterator<Item = &'static Setting>,
 ) -> Option<String> {
-    let wanted = comparable(key);
+    let names = settings
+        .into_iter()
+        .flat_map(|setting| std::iter::once(setting.key).chain(setting.aliases.iter().copied()));
+    // The canonical name is what one should write, also if an alias is what was nearly hit.
+    Some(find(nearest_word(key, names)?)?.key.to_owned())
+}
+
+/// The word that `text` is probably a misspelling of, if there is one.
+pub fn nearest_word<'a>(text: &str, words: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let wanted = comparable(text);
     if wanted.len() > 128 {
         return None;
     }
-    let mut best: Option<(usize, &'static str)> = None;
-    for setting in settings {
-        for name in std::iter::once(&setting.key).chain(setting.aliases) {
-            let distance = distance(&wanted, &comparable(name));
-            // The canonical name is what one should write, also if an alias is what was nearly hit.
-            if best.is_none_or(|(least, _)| distance < least) {
-                best = Some((distance, setting.key));
-            }
-        }
-    }
-    let (distance, name) = best?;
+    let distances = words
+        .into_iter()
+        .map(|word| (distance(&wanted, &comparable(word)), word));
+    let (distance, word) = distances.min_by_key(|(distance, _)| *distance)?;
     // A third of the letters wrong is another word, not a slip.
-    (distance <= (wanted.chars().count() / 3).clamp(1, 5)).then(|| name.to_owned())
+    (distance <= (wanted.chars().count() / 3).clamp(1, 5)).then_some(word)
 }
 
 /// Case and separators are what people mix up most: they do not count.

@@ -4,16 +4,24 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::metadata_version::RESTORE;
 
 use crate::broker::Switch;
 use crate::error::{ConfigErrors, Fault};
 use crate::origin::Origin;
 use crate::refused;
 use crate::relations;
-use crate::setting::{Setting, Value};
+use crate::setting::{Setting, Value, ValueError};
 use crate::suggest;
 use crate::table::{Place, SETTINGS, find};
 use crate::units::Ratio;
+
+/// The setting that marks a topic as being restored. It is not in the table of settings: it has no default, a topic can get it
+/// only when it is created, and requests that replace all settings must not remove it.
+pub const RESTORE_ID: &str = "restore.id";
+
+const RESTORE_ID_DOC: &str = "The topic is being restored from a backup. Until this setting is removed, producers and \
+    consumers have to wait, and retention and compaction pause.";
 
 /// When a byte counts as written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -109,6 +117,8 @@ pub struct TopicConfig {
     pub index_interval_bytes: u32,
     /// `verify.compressed.batches`
     pub verify_compressed: Switch,
+    /// [`RESTORE_ID`]; `None`: the topic is live.
+    pub restore_id: Option<u64>,
 }
 
 impl Default for TopicConfig {
@@ -135,6 +145,7 @@ impl Default for TopicConfig {
             timestamp_after_max: None,
             index_interval_bytes: 0,
             verify_compressed: Switch::On,
+            restore_id: None,
         };
         for setting in topic_settings() {
             if let Place::Topic { put, .. } = setting.place {
@@ -169,6 +180,7 @@ pub fn topic_settings() -> impl Iterator<Item = &'static Setting> {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TopicOverrides {
     values: BTreeMap<&'static str, Value>,
+    restore_id: Option<u64>,
 }
 
 /// A topic setting with its value in force: what a description of the topic shows.
@@ -209,6 +221,16 @@ impl TopicOverrides {
         let mut overrides = Self::default();
         let mut faults = Vec::new();
         for (key, value) in pairs {
+            if key.as_ref() == RESTORE_ID {
+                let changed = overrides.change(RESTORE_ID, Some(value.as_ref()));
+                faults.extend(
+                    changed
+                        .err()
+                        .into_iter()
+                        .flat_map(ConfigErrors::into_faults),
+                );
+                continue;
+            }
             match parse_one(key.as_ref(), value.as_ref()) {
                 Ok((setting, value)) => {
                     if overrides.values.insert(setting.key, value).is_some() {
@@ -231,6 +253,7 @@ impl TopicOverrides {
     /// The fault, if the name or the value is wrong.
     pub fn change(&mut self, key: &str, value: Option<&str>) -> Result<(), ConfigErrors> {
         match value {
+            _ if key == RESTORE_ID => self.restore_id = value.map(parse_restore_id).transpose()?,
             Some(value) => {
                 let (setting, value) = parse_one(key, value)?;
                 self.values.insert(setting.key, value);
@@ -246,7 +269,7 @@ impl TopicOverrides {
     /// Whether the topic has no value of its own.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.values.is_empty()
+        self.values.is_empty() && self.restore_id.is_none()
     }
 
     /// Names and values as they are written, in the order of the names.
@@ -268,7 +291,8 @@ impl TopicOverrides {
     #[must_use]
     pub fn newer_than(&self, in_force: MetadataVersion) -> Option<(&'static str, MetadataVersion)> {
         let since = |(key, value): (&&'static str, &Value)| Some((*key, find(key)?.since(value)));
-        let mut values = self.values.iter().filter_map(since);
+        let restore = self.restore_id.map(|_| (RESTORE_ID, RESTORE));
+        let mut values = self.values.iter().filter_map(since).chain(restore);
         values.find(|(_, since)| *since > in_force)
     }
 
@@ -294,6 +318,7 @@ impl TopicOverrides {
     #[must_use]
     pub fn apply(&self, defaults: &TopicConfig) -> TopicConfig {
         let mut config = defaults.clone();
+        config.restore_id = self.restore_id;
         for (key, value) in &self.values {
             if let Some(Place::Topic { put, .. }) = find(key).map(|setting| setting.place) {
                 put(&mut config, value.clone());
@@ -325,8 +350,25 @@ impl TopicOverrides {
                 doc: setting.doc,
             });
         }
+        described.extend(self.restore_id.map(|id| TopicSetting {
+            key: RESTORE_ID,
+            value: id.to_string(),
+            source: TopicSettingSource::Topic,
+            doc: RESTORE_ID_DOC,
+        }));
         described
     }
+}
+
+fn parse_restore_id(text: &str) -> Result<u64, ConfigErrors> {
+    text.parse().map_err(|_| {
+        ConfigErrors::one(Fault::BadValue {
+            origin: Origin::Topic,
+            key: RESTORE_ID.to_owned(),
+            value: text.to_owned(),
+            problem: ValueError::NotANumber,
+        })
+    })
 }
 
 fn parse_one(key: &str, text: &str) -> Result<(&'static Setting, Value), ConfigErrors> {

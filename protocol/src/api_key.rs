@@ -242,6 +242,9 @@ apis! {
     /// The last log lines and all metrics of one broker.
     DumpDiagnostics = 17, versions 1..=1, DumpDiagnosticsRequest => DumpDiagnosticsResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Hello;
+    /// Append batches at their offsets to a topic that is being restored.
+    RestoreBatches = 18, versions 1..=1, RestoreBatchesRequest => RestoreBatchesResponse,
+        asked by Clients, answered by Leader, repeat Harmless, needs Recovery;
 
     /// Find the coordinators of groups or transactional ids.
     FindCoordinator = 22, versions 1..=1, FindCoordinatorRequest => FindCoordinatorResponse,

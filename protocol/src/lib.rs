@@ -43,6 +43,7 @@ pub mod principal;
 pub mod producer_owner;
 pub mod record;
 pub mod record_batch;
+pub mod restored_batch;
 #[cfg(test)]
 mod sample;
 pub mod schema;

@@ -46,6 +46,9 @@ pub const ASSIGNED_REPLICAS: MetadataVersion = MetadataVersion::new(2);
 /// The version that introduces users, tokens, access rules and quotas.
 pub const SECURITY: MetadataVersion = MetadataVersion::new(3);
 
+/// The version that introduces topics that are being restored. An older build would serve them before they are complete.
+pub const RESTORE: MetadataVersion = MetadataVersion::new(3);
+
 impl MetadataVersions {
     /// What this build knows.
     pub const KNOWN: Self = Self {

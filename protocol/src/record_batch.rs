@@ -437,6 +437,15 @@ pub fn set_transactional(batch: &mut [u8]) {
     seal(batch);
 }
 
+/// Takes exactly one batch of records out of its transaction and its producer's sequence, and computes its checksum again.
+///
+/// # Panics
+/// When `batch` is not exactly one whole batch.
+pub fn clear_producer(batch: &mut [u8]) {
+    batch[ATTRIBUTES_AT + 1] &= !(TRANSACTIONAL_BIT as u8);
+    set_producer(batch, None);
+}
+
 /// Id, epoch and base sequence as the header has them.
 fn producer_fields(producer: Option<ProducerStamp>) -> (i64, i16, i32) {
     match producer {

@@ -21,6 +21,7 @@ use arc_swap::{ArcSwap, Guard};
 use highwater_config::TopicConfig;
 use highwater_coordination::partition_follower::PartitionFollower;
 use highwater_coordination::partition_leader::{PartitionLeader, WrittenMeans};
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicName,
 };
@@ -35,6 +36,7 @@ use tokio::sync::Notify;
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
 use crate::progress::{Progress, Watch};
+use crate::refusal::Refusal;
 use crate::volume::Volume;
 
 #[cfg(test)]
@@ -287,6 +289,21 @@ impl Partition {
         self.log.set_options(options);
         self.config.store(config);
         becomes_synced
+    }
+
+    /// Whether producers and consumers may use the partition.
+    ///
+    /// # Errors
+    /// A refusal with `code` while the topic is being restored.
+    pub fn check_live(&self, code: ErrorCode) -> Result<(), Refusal> {
+        if self.config.load().restore_id.is_none() {
+            return Ok(());
+        }
+        let message = format!(
+            "topic {} is being restored from a backup, and opens when `highwater backup restore` is complete",
+            self.topic
+        );
+        Err(Refusal { code, message })
     }
 
     /// How far the log was compacted; `None` if the topic is not compacted.

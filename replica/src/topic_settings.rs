@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use highwater_config::{
-    BrokerConfig, CleanupPolicy, ConfigErrors, Durability as ConfiguredDurability, TopicConfig,
-    TopicOverrides, TopicSetting, topic_settings,
+    BrokerConfig, CleanupPolicy, ConfigErrors, Durability as ConfiguredDurability, RESTORE_ID,
+    TopicConfig, TopicOverrides, TopicSetting, topic_settings,
 };
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::{MetadataVersion, TopicId};
@@ -45,6 +45,9 @@ pub enum TopicSettingsError {
         /// The version in force.
         in_force: MetadataVersion,
     },
+    /// A request gives an existing topic the mark of a restore.
+    #[error("only a new topic can have `{RESTORE_ID}`; an existing one can only lose it")]
+    RestoreOfExisting,
     /// More entries than there are settings.
     #[error(
         "{entries} settings in one request: topics have {entries_max}, and each may be named once"
@@ -70,7 +73,8 @@ const VALUE_BYTES_MAX: usize = 1024;
 fn check_size<'a>(
     values: impl ExactSizeIterator<Item = Option<&'a str>>,
 ) -> Result<(), TopicSettingsError> {
-    let (entries, entries_max) = (values.len(), topic_settings().count());
+    // One more for `restore.id`.
+    let (entries, entries_max) = (values.len(), topic_settings().count() + 1);
     if entries > entries_max {
         return Err(TopicSettingsError::TooManyEntries {
             entries,
@@ -182,6 +186,9 @@ impl TopicSettings {
         let mut overrides = overrides(own)?;
         for change in changes {
             change.key = canonical(&change.key);
+            if change.key == RESTORE_ID && change.value.is_some() {
+                return Err(TopicSettingsError::RestoreOfExisting);
+            }
             if change.value.is_none() {
                 change.value = self.default_to_store(&change.key);
             }
@@ -297,8 +304,10 @@ impl TopicSettings {
     pub fn log_options(&self, config: &TopicConfig) -> LogOptions {
         let millis =
             |duration: std::time::Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        let deletes = config.cleanup_policy.deletes();
-        let compacts = config.cleanup_policy.compacts();
+        // A restore compares the log with its backup before anything may be removed.
+        let is_live = config.restore_id.is_none();
+        let deletes = is_live && config.cleanup_policy.deletes();
+        let compacts = is_live && config.cleanup_policy.compacts();
         LogOptions {
             segment_bytes: config.segment_bytes,
             segment_ms: millis(config.segment_ms),

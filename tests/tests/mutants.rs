@@ -238,6 +238,9 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::KeylessAccepted => {
             &["api::compacted_topic_tests::records_without_a_key_are_refused"]
         }
+        BrokerMutant::LiveTopicRestored => {
+            &["api::restore_batches::tests::a_topic_is_either_restored_or_live"]
+        }
         BrokerMutant::RefusedBatchOvertaken => {
             &["kafka::gaps::tests::batches_are_held_back_until_the_producer_goes_back"]
         }

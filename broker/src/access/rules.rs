@@ -8,7 +8,7 @@ mod topics;
 
 use std::fmt;
 
-use highwater_protocol::messages::AclOperation::{Describe, DescribeConfigs, Write};
+use highwater_protocol::messages::AclOperation::{Describe, DescribeConfigs, Read, Write};
 use highwater_protocol::messages::ResourceKind::{Topic, TransactionalId};
 use highwater_protocol::messages::{self as m, BalanceAction, UserPresence};
 use highwater_replica::refusal::Refusal;
@@ -33,6 +33,10 @@ whole! {
     HelloRequest, AuthenticateRequest => |_, _| Ok(());
     // No rule is needed. Kafka demanded one on the cluster, and idempotent producers failed everywhere (KIP-679).
     InitProducerIdRequest => |_, rights| rights.check_logged_in();
+
+    RestoreBatchesRequest => |request, rights| {
+        rights.check_topic(Write, request.topic_id).and_then(|()| rights.check_topic(Read, request.topic_id))
+    };
 
     InitTransactionsRequest, EndTransactionRequest, AbortTransactionRequest
         => |request, rights| rights.check(Write, (TransactionalId, &request.transactional_id));

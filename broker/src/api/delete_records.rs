@@ -70,7 +70,9 @@ fn one(shared: &Shared, (key, before): &Trim) -> DeleteRecordsPartitionResult {
 fn trim(shared: &Shared, key: Key, before: Option<Offset>) -> Result<Offset, Refusal> {
     let partition = shared.leader(key, None)?;
     check_not_internal(partition.topic())?;
-    if !partition.config().cleanup_policy.deletes() {
+    let config = partition.config();
+    // A restore sets the log start, which a compacted topic may have from an earlier policy.
+    if !config.cleanup_policy.deletes() && config.restore_id.is_none() {
         let topic = partition.topic();
         return Err(Refusal {
             code: ErrorCode::PreconditionFailed,

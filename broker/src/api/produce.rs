@@ -273,6 +273,7 @@ fn check(
 ) -> Result<Arc<Partition>, Rejection> {
     let partition = shared.leader(key, asked.leader_epoch)?;
     check_not_internal(partition.topic())?;
+    partition.check_live(ErrorCode::Busy)?;
     check_lease(shared)?;
     let batch_bytes_max = shared.config.network.batch_bytes_max();
     verify(
@@ -290,7 +291,7 @@ fn check(
 
 /// The lease is checked again before the response. This first check avoids appending records that the next leader would not
 /// have.
-fn check_lease(shared: &Shared) -> Result<(), Refusal> {
+pub(super) fn check_lease(shared: &Shared) -> Result<(), Refusal> {
     if shared.lease.is_valid() {
         return Ok(());
     }
@@ -300,7 +301,7 @@ fn check_lease(shared: &Shared) -> Result<(), Refusal> {
     })
 }
 
-fn check_disk(shared: &Shared) -> Result<(), Refusal> {
+pub(super) fn check_disk(shared: &Shared) -> Result<(), Refusal> {
     if !shared.is_disk_low() {
         return Ok(());
     }
@@ -314,7 +315,7 @@ fn check_disk(shared: &Shared) -> Result<(), Refusal> {
     })
 }
 
-fn check_storage(shared: &Shared, partition: &Partition) -> Result<(), Refusal> {
+pub(super) fn check_storage(shared: &Shared, partition: &Partition) -> Result<(), Refusal> {
     let image = shared.metadata.published().load();
     let Some(prefix) = image
         .security()
@@ -468,7 +469,7 @@ fn batch_refusal(partition: &Partition, error: &BatchError) -> Refusal {
     Refusal { code, message }
 }
 
-fn append_refusal(partition: &Partition, error: &PartitionAppendError) -> Refusal {
+pub(super) fn append_refusal(partition: &Partition, error: &PartitionAppendError) -> Refusal {
     let message = format!(
         "topic {} partition {}: {error}",
         partition.topic(),

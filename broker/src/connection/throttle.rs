@@ -121,7 +121,10 @@ impl Throttle {
         };
         let waits_as_new = !wait.is_zero();
         wait = wait.max(peer.payers.charge(QuotaLimit::Requests, 1));
-        if frame.starts_with(&produce) {
+        let restores = peer.kafka_listener.is_none()
+            && frame.starts_with(&ApiKey::RestoreBatches.code().to_be_bytes());
+        let appends = restores || frame.starts_with(&produce);
+        if appends {
             wait = wait.max(peer.payers.charge(QuotaLimit::ProduceBytes, frame.len()));
         } else if frame.starts_with(&fetch) {
             // Its bytes are counted with its response.
@@ -136,11 +139,7 @@ impl Throttle {
             (QuotaLimit::NewConnections, usize::from(waits_as_new)),
             (
                 QuotaLimit::ProduceBytes,
-                if frame.starts_with(&produce) {
-                    frame.len()
-                } else {
-                    0
-                },
+                if appends { frame.len() } else { 0 },
             ),
         ];
         (self.frame, self.until) = (Some(frame), Some(Instant::now() + wait));

@@ -225,7 +225,7 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the responses.
     pub async fn group_positions(&self, name: &str) -> Result<Vec<GroupPosition>, AdminError> {
-        let committed = self.committed(name).await?;
+        let committed = self.group_offsets(name).await?;
         let owned = match self.describe_group(name).await {
             Ok(group) => group
                 .members
@@ -277,8 +277,14 @@ impl Admin {
         Ok(partitions.find_map(|partition| Some(partition.committed?.offset)))
     }
 
-    /// The committed offsets of a group, by partition.
-    async fn committed(
+    /// The committed offsets of a group, by partition. Unlike [`Self::group_positions`], this asks no leader.
+    ///
+    /// # Errors
+    /// [`AdminError`] if the coordinator does not respond.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the responses.
+    pub async fn group_offsets(
         &self,
         name: &str,
     ) -> Result<BTreeMap<PartitionName, m::CommittedOffset>, AdminError> {
@@ -349,6 +355,24 @@ impl Admin {
         self.commit_positions(name, offsets, None).await
     }
 
+    /// Like [`Self::set_group_offsets`], with the text that a consumer has committed with each offset.
+    ///
+    /// # Errors
+    /// Those of [`Self::set_group_offsets`].
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the offsets may be set nevertheless.
+    pub async fn set_group_offsets_with_metadata(
+        &self,
+        name: &str,
+        offsets: &BTreeMap<PartitionName, (Offset, Option<String>)>,
+    ) -> Result<(), AdminError> {
+        let offsets = offsets
+            .iter()
+            .map(|(at, (offset, metadata))| (at, (*offset, metadata.clone())));
+        self.commit(name, offsets.collect(), None).await
+    }
+
     /// Commits offsets of a group without members, also as a part of a transaction.
     pub(crate) async fn commit_positions(
         &self,
@@ -356,18 +380,29 @@ impl Admin {
         offsets: &BTreeMap<PartitionName, Offset>,
         transaction: Option<&m::CommitInTransaction>,
     ) -> Result<(), AdminError> {
+        let offsets = offsets.iter().map(|(at, offset)| (at, (*offset, None)));
+        self.commit(name, offsets.collect(), transaction).await
+    }
+
+    /// `offsets` are sorted by topic.
+    async fn commit(
+        &self,
+        name: &str,
+        offsets: Vec<(&PartitionName, (Offset, Option<String>))>,
+        transaction: Option<&m::CommitInTransaction>,
+    ) -> Result<(), AdminError> {
         let mut topics: Vec<m::OffsetCommitTopic> = Vec::new();
-        let offsets: Vec<_> = offsets.iter().collect();
         for of_topic in offsets.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
             let topic = self.describe_topic(&of_topic[0].0.topic).await?;
-            let partitions = of_topic
-                .iter()
-                .map(|(at, offset)| m::OffsetCommitPartition {
-                    partition: at.partition,
-                    offset: **offset,
-                    leader_epoch: None::<LeaderEpoch>,
-                    metadata: None,
-                });
+            let partitions =
+                of_topic
+                    .iter()
+                    .map(|(at, (offset, metadata))| m::OffsetCommitPartition {
+                        partition: at.partition,
+                        offset: *offset,
+                        leader_epoch: None::<LeaderEpoch>,
+                        metadata: metadata.clone(),
+                    });
             topics.push(m::OffsetCommitTopic {
                 topic_id: topic.topic_id,
                 partitions: partitions.collect(),

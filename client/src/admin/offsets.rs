@@ -72,7 +72,7 @@ impl Admin {
     }
 }
 
-fn topic_name(topic: &str) -> Result<TopicName, AdminError> {
+pub(super) fn topic_name(topic: &str) -> Result<TopicName, AdminError> {
     TopicName::new(topic)
         .map_err(|e| AdminError::refused(topic, ErrorCode::InvalidTopic, Some(e.to_string())))
 }
@@ -111,7 +111,7 @@ fn no_leader(topic: &Topic, partition: PartitionId) -> AdminError {
 }
 
 /// The broker that leads a partition.
-fn leader(topic: &Topic, partition: PartitionId) -> Result<NodeId, AdminError> {
+pub(super) fn leader(topic: &Topic, partition: PartitionId) -> Result<NodeId, AdminError> {
     let leader = topic.leader(partition);
     let leader = leader.ok_or_else(|| no_partition(topic, partition))?;
     leader.node.ok_or_else(|| no_leader(topic, partition))
@@ -281,7 +281,7 @@ impl ClientCore {
     //
     // Not a function that takes the attempt as an async closure: the compiler could not show that
     // its future is `Send`, so that callers could not spawn it.
-    async fn attempts(&self, name: &TopicName) -> Result<Attempts, AdminError> {
+    pub(super) async fn attempts(&self, name: &TopicName) -> Result<Attempts, AdminError> {
         let deadline = Instant::now() + self.request_timeout;
         let topic = self.topic(name).await.map_err(|e| lookup_failed(name, e))?;
         Ok(Attempts {
@@ -293,7 +293,7 @@ impl ClientCore {
 
     /// After a failed attempt: pauses and refreshes the metadata if that can help, for at most one
     /// request timeout. Otherwise returns the error.
-    async fn prepare_next(
+    pub(super) async fn prepare_next(
         &self,
         name: &TopicName,
         attempts: &mut Attempts,
@@ -327,8 +327,8 @@ impl ClientCore {
 }
 
 /// The attempts to ask the leaders of a topic.
-struct Attempts {
-    topic: Arc<Topic>,
+pub(super) struct Attempts {
+    pub(super) topic: Arc<Topic>,
     deadline: Instant,
     failures: u32,
 }

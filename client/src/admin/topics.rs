@@ -77,6 +77,21 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future discards the response; the partitions may be added nevertheless.
     pub async fn add_partitions(&self, name: &str, total: u32) -> Result<(), AdminError> {
+        self.grow(name, total, false).await
+    }
+
+    /// Checks a request of [`Self::add_partitions`] without adding partitions.
+    ///
+    /// # Errors
+    /// [`AdminError`] that the change would meet.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the response.
+    pub async fn validate_partitions(&self, name: &str, total: u32) -> Result<(), AdminError> {
+        self.grow(name, total, true).await
+    }
+
+    async fn grow(&self, name: &str, total: u32, validate_only: bool) -> Result<(), AdminError> {
         let topics = vec![m::MorePartitions {
             name: name.to_owned(),
             total,
@@ -84,7 +99,7 @@ impl Admin {
         }];
         let request = m::CreatePartitionsRequest {
             topics,
-            validate_only: false,
+            validate_only,
         };
         let result = only(
             self.ask(&request, |a| a.topics.first().map(|t| t.error))

@@ -639,6 +639,23 @@ fn alter_configs() {
 }
 
 #[test]
+fn restore_batches() {
+    let (first, end) = (Offset::ZERO, Offset::new(1000));
+    let filler = highwater_protocol::compacted_batch::filler(first, end, LeaderEpoch::ZERO);
+    let request = RestoreBatchesRequest {
+        topic_id: topic_id(),
+        partition: PartitionId::new(2),
+        restore_id: 4711,
+        timeout_ms: 15_000,
+        records: Bytes::copy_from_slice(&filler),
+        read_back: Some(first),
+    };
+    let crc = highwater_protocol::record_batch::batch_crc(&filler);
+    let stored = vec![StoredBatch { end, crc }];
+    check(116, &request, &RestoreBatchesResponse { end, stored });
+}
+
+#[test]
 fn end_of_epoch() {
     let request = EndOfEpochRequest {
         topics: vec![EndOfEpochTopic {

@@ -130,6 +130,8 @@ impl Found {
         place: (usize, usize),
     ) -> Result<FetchPartitionResult, Refusal> {
         let partition = fetches.leaders.find(key, asked.leader_epoch)?;
+        // A committed offset may be beyond the part that is restored so far, and the consumer would reset it.
+        partition.check_live(ErrorCode::OffsetNotAvailable)?;
         let high_watermark = partition.high_watermark();
         let last_stable = partition.log().last_stable(high_watermark);
         let mut result = FetchPartitionResult {

@@ -277,6 +277,31 @@ impl Partition {
         })
     }
 
+    /// Appends verified batches with `acks=all` if their offsets begin at `first` and that is the log end. Otherwise the call
+    /// counts as a duplicate of everything in the log. Also returns the log end, which the acknowledgement covers.
+    pub fn append_at(
+        &self,
+        first: Option<Offset>,
+        batches: &[u8],
+        now: Timestamp,
+    ) -> Result<(Appended, Offset), PartitionAppendError> {
+        let mut end = Offset::ZERO;
+        let appended = self.append(None, Acks::All, batches.len(), |epoch| {
+            let outcome = match self.log.end() {
+                end if first == Some(end) => {
+                    IdempotentAppend::Appended(self.log.append(batches, epoch, now)?)
+                }
+                end_offset => IdempotentAppend::Duplicate {
+                    base_offset: first,
+                    end_offset,
+                },
+            };
+            end = outcome.end_offset();
+            Ok(outcome)
+        })?;
+        Ok((appended, end))
+    }
+
     /// All appends of a leader go through this function. `write` appends `bytes` bytes to the log in the leader epoch,
     /// unless the log has them already.
     pub(super) fn append(

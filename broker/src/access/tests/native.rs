@@ -179,6 +179,14 @@ impl Protocol for Native {
                     },
                 )
             }
+            ApiKey::RestoreBatches => needs(
+                &[(Write, Topic), (Read, Topic)],
+                &m::RestoreBatchesRequest {
+                    topic_id,
+                    partition,
+                    ..vector()
+                },
+            ),
             ApiKey::OpenTransactions => needs(
                 &[(Read, Topic)],
                 &m::OpenTransactionsRequest { topics: partitions },

@@ -1,0 +1,149 @@
+//! RestoreBatches: appends batches at given offsets to a topic that was created for a restore.
+//!
+//! The append is a leader's ordinary append in its own epoch, with one condition: the batches must begin at the log end. So
+//! replication needs nothing new, and a repeated request appends nothing. `docs/BACKUP.md` has the rules.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::Offset;
+use highwater_protocol::messages::{RestoreBatchesRequest, RestoreBatchesResponse, StoredBatch};
+use highwater_protocol::record_batch::verify_batch;
+use highwater_protocol::restored_batch::verify_restored_batch;
+use highwater_replica::key::Key;
+use highwater_replica::partition::Partition;
+use highwater_replica::refusal::Refusal;
+use highwater_replica::storage_error::read_refusal;
+use tokio::time::Instant;
+
+use super::acknowledgement::{Wait, acknowledged};
+use super::produce::{append_refusal, check_disk, check_lease, check_storage};
+use super::{Answer, Call, Handle, disk_turns};
+use crate::mutant::{Mutant, is_on};
+use crate::shared::Shared;
+
+/// Bytes of the log that one request reads back.
+const READ_BACK_BYTES: usize = 1 << 20;
+
+/// Memory that a waiting request holds.
+const WAIT_BYTES: usize = 512;
+
+impl Handle for RestoreBatchesRequest {
+    fn handle(self, mut call: Call<'_, Self>) -> Answer {
+        let (wait, end) = match append(call.shared, &self) {
+            Ok(appended) => appended,
+            Err(refusal) => return call.refuse(refusal),
+        };
+        let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
+        let deadline = Instant::now() + Duration::from_millis(self.timeout_ms.into());
+        let key = (self.topic_id, self.partition);
+        let read = self.read_back.map(|from| (key, from, end));
+        // The batches are in the log, and are not kept while the request waits.
+        call.held = WAIT_BYTES;
+        call.later(async move {
+            if let Some(((), refusal)) = acknowledged(&shared, vec![wait], deadline).await.pop() {
+                return Err(refusal);
+            }
+            let mut stored =
+                disk_turns::run_all(&shared, &own, read.into_iter(), read_back).await?;
+            let stored = stored.pop().transpose()?.unwrap_or_default();
+            if !shared.lease.is_valid() {
+                return Err(Refusal {
+                    code: ErrorCode::NotLeader,
+                    message: super::acknowledgement::OVER_AFTER_APPEND.to_owned(),
+                });
+            }
+            Ok(RestoreBatchesResponse { end, stored })
+        })
+    }
+}
+
+/// Returns the log end, and the condition under which it is committed.
+fn append(shared: &Shared, request: &RestoreBatchesRequest) -> Result<(Wait<()>, Offset), Refusal> {
+    let partition = shared.leader((request.topic_id, request.partition), None)?;
+    check_restoring(&partition, request.restore_id)?;
+    check_lease(shared)?;
+    // `max.message.bytes` may have been higher when the batches were written.
+    let first = verify(&request.records, shared.config.network.batch_bytes_max())?;
+    if first.is_some() {
+        check_disk(shared)?;
+        check_storage(shared, &partition)?;
+    }
+    let (appended, end) = partition
+        .append_at(first, &request.records, shared.clock.now())
+        .map_err(|error| append_refusal(&partition, &error))?;
+    if !appended.is_duplicate {
+        shared.metrics.produced(request.records.len());
+    }
+    let wait = Wait {
+        partition,
+        epoch: appended.epoch,
+        when: appended.ack,
+        place: (),
+    };
+    Ok((wait, end))
+}
+
+fn check_restoring(partition: &Partition, restore_id: u64) -> Result<(), Refusal> {
+    let problem = match partition.config().restore_id {
+        Some(id) if id == restore_id => return Ok(()),
+        _ if is_on(Mutant::LiveTopicRestored) => return Ok(()),
+        Some(_) => "belongs to another restore",
+        None => "is not being restored",
+    };
+    Err(Refusal {
+        code: ErrorCode::PreconditionFailed,
+        message: format!("topic {} {problem}", partition.topic()),
+    })
+}
+
+/// Verifies all batches, and returns the first offset if there is one.
+fn verify(mut records: &[u8], bytes_max: u32) -> Result<Option<Offset>, Refusal> {
+    let (mut first, mut next) = (None, None);
+    while !records.is_empty() {
+        let header = verify_restored_batch(records, bytes_max).map_err(|error| Refusal {
+            code: error.code(),
+            message: error.to_string(),
+        })?;
+        if let Some(next) = next.filter(|next| *next != header.base_offset) {
+            return Err(Refusal {
+                code: ErrorCode::InvalidBatch,
+                message: format!("a batch begins at {}, not at {next}", header.base_offset),
+            });
+        }
+        first = first.or(Some(header.base_offset));
+        next = Some(header.next_offset());
+        records = &records[header.batch_bytes as usize..];
+    }
+    Ok(first)
+}
+
+fn read_back(
+    shared: &Shared,
+    (key, from, end): &(Key, Offset, Offset),
+) -> Result<Vec<StoredBatch>, Refusal> {
+    let partition = shared.leader(*key, None)?;
+    let log = partition.log();
+    let slice = log
+        .read(*from, *end, READ_BACK_BYTES)
+        .and_then(|slice| log.bring_in(&slice).map(|()| slice))
+        .map_err(|error| read_refusal(&partition, &error))?;
+    let (mut rest, mut stored) = (&slice.records[..], Vec::new());
+    while !rest.is_empty() {
+        let header = verify_batch(rest).map_err(|error| Refusal {
+            code: ErrorCode::CorruptBatch,
+            message: format!("the log of topic {} is damaged: {error}", partition.topic()),
+        })?;
+        stored.push(StoredBatch {
+            end: header.next_offset(),
+            crc: header.crc,
+        });
+        rest = &rest[header.batch_bytes as usize..];
+    }
+    Ok(stored)
+}
+
+#[cfg(test)]
+#[path = "restore_batches_tests.rs"]
+mod tests;

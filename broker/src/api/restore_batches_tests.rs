@@ -1,0 +1,185 @@
+#![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
+
+use bytes::Bytes;
+use highwater_config::RESTORE_ID;
+use highwater_protocol::compacted_batch::filler;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::control_batch::Marker;
+use highwater_protocol::ids::{
+    LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, Sequence, TopicId,
+};
+use highwater_protocol::messages as m;
+use highwater_protocol::record_batch::{ProducerStamp, batch_crc, set_producer, stamp};
+use highwater_protocol::transaction_record::TransactionResult;
+
+use super::*;
+use crate::EmbeddedBroker;
+use crate::api::compacted_topic_tests::{batch, produce, until};
+use crate::api::test_peer::{call, call_as};
+
+const ID: u64 = 7;
+
+async fn create(shared: &Arc<Shared>) -> (TopicId, Arc<Partition>) {
+    let configs = [(RESTORE_ID, "7"), ("cleanup.policy", "delete,compact")];
+    let configs = configs.map(|(key, value)| m::ConfigEntry {
+        key: key.to_owned(),
+        value: value.to_owned(),
+    });
+    let request = m::CreateTopicsRequest {
+        topics: vec![m::NewTopic {
+            name: "orders".to_owned(),
+            partitions: Some(1),
+            replicas: None,
+            configs: configs.into(),
+            assigned: Vec::new(),
+        }],
+        validate_only: false,
+    };
+    let topic_id = call(shared, &request).await.topics[0].topic_id.unwrap();
+    let led = || shared.leader((topic_id, PartitionId::ZERO), None).ok();
+    until("the partition is led", || led().is_some()).await;
+    (topic_id, led().unwrap())
+}
+
+async fn set_id(shared: &Arc<Shared>, value: Option<&str>) -> ErrorCode {
+    let changes = vec![m::ConfigChange {
+        key: RESTORE_ID.to_owned(),
+        value: value.map(str::to_owned),
+    }];
+    let name = "orders".to_owned();
+    let request = m::AlterConfigsRequest {
+        topics: vec![m::TopicConfigChanges { name, changes }],
+        validate_only: false,
+    };
+    call(shared, &request).await.topics[0].error
+}
+
+/// Returns the log end.
+async fn restore(
+    shared: &Arc<Shared>,
+    (topic_id, restore_id): (TopicId, u64),
+    records: Vec<u8>,
+) -> Result<u64, ErrorCode> {
+    let request = RestoreBatchesRequest {
+        topic_id,
+        partition: PartitionId::ZERO,
+        restore_id,
+        timeout_ms: 60_000,
+        records: records.into(),
+        read_back: None,
+    };
+    Ok(call_as(None, shared, &request).await?.end.get())
+}
+
+/// A batch with one record, and a leader epoch of another cluster.
+fn at(shared: &Shared, offset: u64) -> Vec<u8> {
+    let mut bytes = batch(shared, Compression::None, &[Some("k")], b"v").to_vec();
+    stamp(&mut bytes, Offset::new(offset), LeaderEpoch::new(99));
+    bytes
+}
+
+fn gap(first: u64, end: u64) -> Vec<u8> {
+    filler(Offset::new(first), Offset::new(end), LeaderEpoch::ZERO).to_vec()
+}
+
+#[tokio::test]
+async fn batches_are_appended_only_at_the_log_end() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shared = broker.running().shared();
+    let (topic, partition) = create(shared).await;
+    let first = [gap(0, 500), at(shared, 500)].concat();
+    for records in [first.clone(), first, at(shared, 502), Vec::new()] {
+        assert_eq!(restore(shared, (topic, ID), records).await, Ok(501));
+    }
+    let position = partition.log().position();
+    assert_eq!(position.latest_epoch, partition.leads_in());
+    assert_eq!(partition.high_watermark(), Offset::new(501));
+}
+
+#[tokio::test]
+async fn a_restore_writes_no_producer_state_and_no_damage() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shared = broker.running().shared();
+    let (topic, partition) = create(shared).await;
+    let (id, epoch) = (ProducerId::new(1), ProducerEpoch::ZERO);
+    let mut idempotent = at(shared, 0);
+    let base_sequence = Some(Sequence::ZERO);
+    let producer = ProducerStamp {
+        id,
+        epoch,
+        base_sequence,
+    };
+    set_producer(&mut idempotent, Some(producer));
+    let marker = Marker {
+        producer: id,
+        epoch,
+        result: TransactionResult::Commit,
+        coordinator_epoch: LeaderEpoch::ZERO,
+    };
+    let mut flipped = at(shared, 0);
+    flipped[61] ^= 4;
+    let mut malformed = flipped.clone();
+    let crc = batch_crc(&malformed);
+    malformed[17..21].copy_from_slice(&crc.to_be_bytes());
+    for (records, code) in [
+        (idempotent, ErrorCode::InvalidBatch),
+        (marker.to_batch(shared.clock.now()), ErrorCode::InvalidBatch),
+        ([gap(0, 5), at(shared, 6)].concat(), ErrorCode::InvalidBatch),
+        (flipped, ErrorCode::CorruptBatch),
+        (malformed, ErrorCode::CorruptBatch),
+        (at(shared, 1 << 44), ErrorCode::CorruptBatch),
+    ] {
+        assert_eq!(restore(shared, (topic, ID), records).await, Err(code));
+    }
+    assert_eq!(partition.log().end(), Offset::ZERO);
+}
+
+#[tokio::test]
+async fn a_topic_is_either_restored_or_live() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shared = broker.running().shared();
+    let (topic_id, partition) = create(shared).await;
+    let fetch = m::FetchRequest {
+        replica: None,
+        wait_ms_max: 0,
+        bytes_min: 0,
+        bytes_max: 1000,
+        isolation: m::Isolation::ReadUncommitted,
+        topics: vec![m::FetchTopic {
+            topic_id,
+            partitions: vec![m::FetchPartition {
+                partition: PartitionId::ZERO,
+                leader_epoch: None,
+                offset: Offset::ZERO,
+                last_epoch: None,
+                durable_end: None,
+                log_start: None,
+                bytes_max: 1000,
+                clean_end: None,
+            }],
+        }],
+    };
+    let of_clients = async || {
+        let fetched = call_as(None, shared, &fetch).await.unwrap();
+        let produced = produce(shared, topic_id, Bytes::from(at(shared, 0))).await;
+        [fetched.topics[0].partitions[0].error, produced.error]
+    };
+    let removes_records = || {
+        let options = partition.log().options();
+        [options.retention_ms.is_some(), options.compaction.is_some()]
+    };
+    let refused = Err(ErrorCode::PreconditionFailed);
+    assert_eq!(restore(shared, (topic_id, 8), gap(0, 9)).await, refused);
+    assert!(of_clients().await.iter().all(|code| code.is_retriable()));
+    assert_eq!(removes_records(), [false; 2]);
+
+    assert_eq!(set_id(shared, None).await, ErrorCode::None);
+    until("the topic is live", || {
+        partition.config().restore_id.is_none()
+    })
+    .await;
+    assert_eq!(restore(shared, (topic_id, ID), gap(0, 9)).await, refused);
+    assert_eq!(set_id(shared, Some("7")).await, ErrorCode::InvalidConfig);
+    assert_eq!(of_clients().await, [ErrorCode::None; 2]);
+    assert_eq!(removes_records(), [true; 2]);
+}

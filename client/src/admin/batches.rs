@@ -1,0 +1,118 @@
+//! Stored batches, as backups need them: read unchanged, and restored at their offsets.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_protocol::api_key::Request;
+use highwater_protocol::ids::{Offset, PartitionId};
+use highwater_protocol::messages as m;
+
+use super::offsets::{leader, topic_name};
+use super::{Admin, TopicDescription, check, only};
+use crate::error::AdminError;
+
+/// Bytes that one read asks for.
+const READ_BYTES: u32 = 4 << 20;
+
+/// Time for which a read at the last stable offset waits for records.
+const READ_WAIT: Duration = Duration::from_millis(250);
+
+impl Admin {
+    /// Stored batches below the last stable offset, from the one that contains `offset`, with the aborted transactions among
+    /// them. The topic is identified by its id, so a new topic with its name is never read. Checksums are not verified.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `OffsetOutOfRange` if the partition does not have the offset.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the response.
+    pub async fn read_batches(
+        &self,
+        topic: &TopicDescription,
+        partition: PartitionId,
+        offset: Offset,
+    ) -> Result<m::FetchPartitionResult, AdminError> {
+        let partitions = vec![m::FetchPartition {
+            partition,
+            leader_epoch: None,
+            offset,
+            last_epoch: None,
+            durable_end: None,
+            log_start: None,
+            bytes_max: READ_BYTES,
+            clean_end: None,
+        }];
+        let request = m::FetchRequest {
+            replica: None,
+            wait_ms_max: millis(READ_WAIT.min(self.core.request_timeout / 4)),
+            bytes_min: 1,
+            bytes_max: READ_BYTES,
+            isolation: m::Isolation::ReadCommitted,
+            topics: vec![m::FetchTopic {
+                topic_id: topic.topic_id,
+                partitions,
+            }],
+        };
+        let subject = format!("{}/{partition}", topic.name);
+        let result = |response: m::FetchResponse| {
+            let mut result = only(only(response.topics, &subject)?.partitions, &subject)?;
+            check(&subject, result.error, result.message.take())?;
+            Ok(result)
+        };
+        self.ask_leader(topic, partition, &request, result).await
+    }
+
+    /// Appends batches to a topic that was created with the setting `restore.id`, if they begin at the log end. Returns the
+    /// committed log end in either case. With `read_back`, the leader also verifies the batches from that offset on.
+    ///
+    /// # Errors
+    /// [`AdminError`]; `PreconditionFailed` if the topic does not have this `restore_id`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the batches may be appended nevertheless.
+    pub async fn restore_batches(
+        &self,
+        topic: &TopicDescription,
+        partition: PartitionId,
+        restore_id: u64,
+        records: Bytes,
+        read_back: Option<Offset>,
+    ) -> Result<m::RestoreBatchesResponse, AdminError> {
+        let request = m::RestoreBatchesRequest {
+            topic_id: topic.topic_id,
+            partition,
+            restore_id,
+            timeout_ms: millis(self.core.request_timeout / 2),
+            records,
+            read_back,
+        };
+        self.ask_leader(topic, partition, &request, Ok).await
+    }
+
+    /// Repeats a request at the current leader until `result` accepts the response, for at most the request timeout.
+    async fn ask_leader<R: Request, T>(
+        &self,
+        topic: &TopicDescription,
+        partition: PartitionId,
+        request: &R,
+        result: impl Fn(R::Response) -> Result<T, AdminError>,
+    ) -> Result<T, AdminError> {
+        let name = topic_name(&topic.name)?;
+        let mut attempts = self.core.attempts(&name).await?;
+        loop {
+            let response = match leader(&attempts.topic, partition) {
+                Ok(node) => self.core.ask(node, request).await.map_err(AdminError::from),
+                Err(error) => Err(error),
+            };
+            let error = match response.and_then(&result) {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            self.core.prepare_next(&name, &mut attempts, error).await?;
+        }
+    }
+}
+
+fn millis(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}
