@@ -9,7 +9,7 @@ mod transactions;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 
-use highwater_config::SecurityMode;
+use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_coordination::cluster_image::TopicImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, Timestamp};
@@ -48,6 +48,7 @@ pub(crate) struct Backend {
     shared: OnceLock<Weak<Shared>>,
     client: OnceLock<ClusterClient>,
     mode: SecurityMode,
+    console: Option<String>,
     /// The digest of `admin.token`.
     local_token: OnceLock<Masked>,
 }
@@ -56,14 +57,15 @@ impl Backend {
     pub(crate) fn new(
         readiness: Arc<Readiness>,
         metrics: Arc<Metrics>,
-        mode: SecurityMode,
+        config: &BrokerConfig,
     ) -> Self {
         Self {
             readiness,
             metrics,
             shared: OnceLock::new(),
             client: OnceLock::new(),
-            mode,
+            mode: config.security_mode(),
+            console: config.console.listen.clone(),
             local_token: OnceLock::new(),
         }
     }
@@ -157,6 +159,10 @@ impl AdminBackend for Backend {
             Phase::Stopping => view.status = Status::Stopping,
         }
         view
+    }
+
+    fn console(&self) -> Option<&str> {
+        self.console.as_deref()
     }
 
     fn limits(&self) -> Option<LimitsView> {

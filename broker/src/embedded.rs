@@ -112,6 +112,7 @@ impl EmbeddedBroker {
             ..BrokerConfig::default()
         };
         config.admin.listen = Some("127.0.0.1:0".to_owned());
+        config.console.listen = None;
         config.kafka.listeners = Some(vec!["kafka://127.0.0.1:0".to_owned()]);
         change(&mut config);
         let running = Broker::start_build(config.clone(), known.clone()).await?;

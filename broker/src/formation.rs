@@ -29,6 +29,7 @@ use highwater_protocol::messages::{
     DiscoverRequest, DiscoverResponse, JoinClusterRequest, JoinClusterResponse, Listener,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_transport::PendingConnections;
 use highwater_transport::RequestError;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -39,7 +40,6 @@ use crate::certificates::Certificates;
 use crate::handshake::{self, Port};
 use crate::identity::{Identity, Stage};
 use crate::peers::Dialing;
-use crate::pending::PendingConnections;
 use crate::succession::{Successor, look_for_successor, newest};
 
 /// Time limit for the response of a seed.

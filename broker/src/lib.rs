@@ -18,7 +18,7 @@
 //!   transactions
 //! - `peers`, `addresses`: connections to other brokers
 //! - `certificates`: what TLS presents and trusts; `handshake`: TLS for accepted connections
-//! - `slots`, `pending`: limits of connections; `admission`: memory limits; `housekeeping`: periodic work;
+//! - `slots`: limits of connections; `admission`: memory limits; `housekeeping`: periodic work;
 //!   `scrubber`: search for damage; `compactor`: key compaction; `clock`: the only clock
 //! - `load`: the last hour of rates and latencies; `recent_log`: the last log lines
 //! - `admin`: the HTTP endpoint; `metrics`: its metrics; `mutant`: rules that tests break on
@@ -71,7 +71,6 @@ mod network_thread;
 mod opening;
 mod pace;
 mod peers;
-mod pending;
 mod producer_ids;
 mod quorum;
 mod quotas;
@@ -95,5 +94,6 @@ pub use highwater_replica::panics::abort_on_panic;
 pub use identity::IdentityError;
 pub use loopback::free_loopback_addresses;
 pub use quorum::{LostQuorum, QuorumRecoveryError, RAFT_TOPIC};
+pub use readiness::StartProgress;
 pub use recent_log::RecentLog;
 pub use server::{Broker, RunningBroker, ShutdownError, StartError};

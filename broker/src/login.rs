@@ -10,7 +10,6 @@
 //! A client learns only that its login has failed, and an id; the log has the reason under that id. Users and passwords
 //! come from the metadata that this broker has applied, so that administrators can also log in while it starts.
 
-mod failures;
 pub(crate) mod first_user;
 mod https;
 mod judge;
@@ -28,12 +27,12 @@ use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{AuthenticateResponse, PasswordKeys};
 use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
+use highwater_security::failures::Failures;
 use highwater_security::jwt::CLOCK_SKEW_MS;
 use highwater_security::sasl::Mechanism;
 use highwater_security::scram::ServerChallenged;
 use tokio::sync::oneshot;
 
-use self::failures::Failures;
 use self::judge::Attempt;
 use self::plain::PlainPasswords;
 use self::provider::Provider;

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use highwater_transport::Pending;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
 use crate::connection::{self, Dialect};
-use crate::pending::Pending;
 use crate::shared::Shared;
 use crate::slots::Slot;
 

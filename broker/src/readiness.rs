@@ -1,4 +1,7 @@
-//! The progress of a start, for `/readyz` and the log.
+//! The progress of a start, for `/readyz`, the console and the log.
+
+use std::fmt;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
@@ -46,5 +49,33 @@ impl Readiness {
 
     pub(crate) fn phase(&self) -> Phase {
         self.phase.lock().clone()
+    }
+}
+
+/// How far the start of a broker is. Its text names no addresses, so strangers may see it.
+#[derive(Debug, Clone)]
+pub struct StartProgress(pub(crate) Arc<Readiness>);
+
+impl Default for StartProgress {
+    fn default() -> Self {
+        Self(Arc::new(Readiness::new()))
+    }
+}
+
+impl fmt::Display for StartProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.phase() {
+            Phase::Starting => f.write_str("opening the data directory"),
+            Phase::Joining { .. } => f.write_str("waiting for the other brokers of its cluster"),
+            Phase::Recovering {
+                partitions_done,
+                partitions_total,
+            } => write!(
+                f,
+                "recovering partitions: {partitions_done} of {partitions_total}"
+            ),
+            Phase::Serving => f.write_str("serving"),
+            Phase::Stopping => f.write_str("stopping"),
+        }
     }
 }

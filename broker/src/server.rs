@@ -58,7 +58,7 @@ use crate::login;
 use crate::metrics::Metrics;
 use crate::network_thread::NetworkThread;
 use crate::opening::{advertised, advertised_to_brokers};
-use crate::readiness::{Phase, Readiness};
+use crate::readiness::{Phase, StartProgress};
 use crate::scrubber;
 use crate::shared::Shared;
 
@@ -166,6 +166,7 @@ struct Launch {
     config: BrokerConfig,
     origins: Origins,
     known: MetadataVersions,
+    progress: StartProgress,
 }
 
 /// A running broker. Dropping it without [`RunningBroker::shutdown`] ends it like a crash.
@@ -197,25 +198,28 @@ impl Broker {
     /// # Cancel safety
     /// Dropping the future aborts the start.
     pub async fn start(config: BrokerConfig) -> Result<RunningBroker, StartError> {
-        Self::start_with_origins(config, Origins::default()).await
+        Self::start_with(config, Origins::default(), StartProgress::default()).await
     }
 
-    /// Like [`Self::start`], with the sources of the settings, which the broker shows to administrators.
+    /// Like [`Self::start`], with the sources of the settings, which the broker shows to administrators. Clones of
+    /// `progress` show how far the start is.
     ///
     /// # Errors
     /// [`StartError`]. Nothing keeps running after an error.
     ///
     /// # Cancel safety
     /// Dropping the future aborts the start.
-    pub async fn start_with_origins(
+    pub async fn start_with(
         config: BrokerConfig,
         origins: Origins,
+        progress: StartProgress,
     ) -> Result<RunningBroker, StartError> {
         let known = MetadataVersions::KNOWN;
         Self::launch(Launch {
             config,
             origins,
             known,
+            progress,
         })
         .await
     }
@@ -231,6 +235,7 @@ impl Broker {
             config,
             origins,
             known,
+            progress: StartProgress::default(),
         })
         .await
     }
@@ -437,9 +442,10 @@ impl Control {
             mut config,
             origins,
             known,
+            progress,
         } = launch;
         let began = Instant::now();
-        let readiness = Arc::new(Readiness::new());
+        let readiness = progress.0;
         let metrics = Arc::new(Metrics::new());
         let certificates = Certificates::load(&config, Arc::clone(metrics.tls()))?;
         if let Some(certificates) = &certificates {
@@ -477,7 +483,7 @@ impl Control {
         let backend = Arc::new(Backend::new(
             Arc::clone(&readiness),
             Arc::clone(&metrics),
-            config.security_mode(),
+            &config,
         ));
         let admin = start_admin(&config, &backend, certificates.clone()).await?;
         let admin_address = admin.as_ref().map(admin::AdminServer::address);

@@ -1,23 +1,24 @@
 //! Limits the number of connections, in total and from one address.
 //!
 //! A connection takes a slot before it has said Hello. If all slots are taken, a few more connections are accepted as
-//! pending (`pending.rs`): a broker of the cluster may stay, a client is refused. So clients cannot lock other
+//! pending (`PendingConnections`): a broker of the cluster may stay, a client is refused. So clients cannot lock other
 //! brokers out.
 //!
 //! Connections to the listener for brokers take no slot. They are pending until they have shown the certificate of a node.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use highwater_config::SecurityMode;
+pub(crate) use highwater_security::failures::origin;
+use highwater_transport::{Pending, PendingConnections};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::admission::Share;
 use crate::connection::Dialect;
-use crate::pending::{Pending, PendingConnections};
 use crate::shared::Shared;
 
 /// Maximum number of TLS handshakes of one address that are in progress. Further ones wait.
@@ -153,18 +154,6 @@ impl Drop for Slot {
         let shared = &self.slots.shared;
         shared.connections.fetch_sub(1, Ordering::AcqRel);
         shared.metrics.connection_closed();
-    }
-}
-
-/// The address for which a connection counts. With IPv6 that is the network of 64 bits: a single machine can use
-/// all of its addresses.
-pub(crate) fn origin(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => {
-            let network = u128::from(address) >> 64 << 64;
-            IpAddr::V6(Ipv6Addr::from(network))
-        }
-        address @ IpAddr::V4(_) => address,
     }
 }
 

@@ -231,6 +231,17 @@ impl Client {
         self.core.brokers.cluster().expect("connect() learned it")
     }
 
+    /// Succeeds if a connection to some broker is open or can be opened. Sends no request on an open one.
+    ///
+    /// # Errors
+    /// [`ConnectError`]. If it is not retriable, the client is of no more use: for example, its password was changed.
+    ///
+    /// # Cancel safety
+    /// Dropping the future aborts the attempt without side effects.
+    pub async fn check_connection(&self) -> Result<(), ConnectError> {
+        self.core.brokers.any(&[]).await.map(drop)
+    }
+
     /// Creates a builder for a producer.
     pub fn producer(&self) -> ProducerBuilder {
         ProducerBuilder::new(Arc::clone(&self.core))

@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_protocol::ids::NodeId;
 
 use crate::audit::AuditConfig;
+use crate::console::ConsoleConfig;
 use crate::error::ConfigErrors;
 use crate::login::LoginConfig;
 use crate::relations::FRAME_OVERHEAD_BYTES;
@@ -40,6 +41,8 @@ pub struct BrokerConfig {
     pub login: LoginConfig,
     /// `admin.*`
     pub admin: AdminConfig,
+    /// `console.*`
+    pub console: ConsoleConfig,
     /// `kafka.*`
     pub kafka: KafkaConfig,
     /// `security.*`
@@ -305,6 +308,7 @@ impl Default for BrokerConfig {
                 request_bytes_max: 0,
                 request_timeout: Duration::ZERO,
             },
+            console: ConsoleConfig::default(),
             kafka: KafkaConfig {
                 listeners: None,
                 advertised: Vec::new(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use highwater_protocol::ids::NodeId;
 
 use crate::broker::{LogFormat, Switch};
+use crate::console::ConsoleAllow;
 use crate::security::{CertificateName, ClientCertificates, SecurityMode};
 use crate::setting::Value;
 use crate::topic::{CleanupPolicy, CompressionPolicy, Durability, TimestampPolicy};
@@ -152,6 +153,7 @@ word_field!(Switch { On = "on", Off = "off" });
 word_field!(SecurityMode { Off = "off", Permissive = "permissive", On = "on" });
 word_field!(ClientCertificates { Accepted = "accepted", Demanded = "demanded" });
 word_field!(CertificateName { CommonName = "common-name", SanUri = "san-uri" });
+word_field!(ConsoleAllow { Overview = "overview", Records = "records", Changes = "changes" });
 word_field!(LogFormat { Text = "text", Json = "json" });
 word_field!(Durability { Synced = "synced", Replicated = "replicated" });
 word_field!(CleanupPolicy {

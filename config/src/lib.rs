@@ -19,6 +19,7 @@
 mod address;
 mod audit;
 mod broker;
+mod console;
 mod environment;
 mod error;
 mod explain;
@@ -47,6 +48,7 @@ pub use broker::{
     KafkaConfig, LogConfig, LogFormat, NetworkConfig, NewTopicConfig, ReplicationConfig,
     StorageConfig, Switch,
 };
+pub use console::{ConsoleAllow, ConsoleConfig};
 pub use environment::{ENVIRONMENT_PREFIX, variable};
 pub use error::{ConfigErrors, Fault};
 pub use explain::{Explanation, explain};

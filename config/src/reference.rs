@@ -121,6 +121,7 @@ fn section_of(setting: &Setting) -> &'static str {
     }
     match setting.key.split('.').next() {
         Some("admin") => "Admin HTTP endpoint",
+        Some("console") => "Console",
         Some("log") => "Logging",
         Some("audit") => "Audit",
         Some("security" | "broker" | "tls") => "Security",

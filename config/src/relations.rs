@@ -6,6 +6,7 @@ use highwater_protocol::messages::Listener;
 
 use crate::address;
 use crate::broker::{BrokerConfig, KafkaConfig};
+use crate::console::ConsoleAllow;
 use crate::error::{ConfigErrors, Fault};
 use crate::origin::Origin;
 use crate::security::{self, SecurityMode};
@@ -107,6 +108,14 @@ pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
         relation(
             &["admin.listen", "listen"],
             format!("both listen on {}", config.listen),
+        );
+    }
+    let console = config.console.listen.as_ref();
+    let console = console.filter(|console| !console.ends_with(":0"));
+    if let Some(console) = console.filter(|console| **console == config.listen) {
+        relation(
+            &["console.listen", "listen"],
+            format!("both listen on {console}"),
         );
     }
     let cluster = &config.cluster;
@@ -258,6 +267,15 @@ pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
     {
         warnings.push(format!(
             "`admin.listen` is {admin}: it has no authentication unless `security.mode` is on, everyone who can reach the port can delete topics"
+        ));
+    }
+    if let Some(console) = &config.console.listen
+        && is_open
+        && !is_loopback(console)
+        && let Some(allow @ (ConsoleAllow::Records | ConsoleAllow::Changes)) = config.console.allow
+    {
+        warnings.push(format!(
+            "`console.listen` is {console} and `console.allow` is {allow}: there is no login unless `security.mode` is on, everyone who can reach the port can read all records"
         ));
     }
     let told = config.advertised_listen.as_ref().unwrap_or(&config.listen);

@@ -145,6 +145,11 @@ const RECOMPRESSION: &str =
 const LOG_FORMATS: &[Choice] = &[word("text", &[]), word("json", &[])];
 const SWITCH: &[Choice] = &[word("on", &["true"]), word("off", &["false"])];
 const SECURITY_MODES: &[Choice] = &[word("off", &[]), word("permissive", &[]), word("on", &[])];
+const CONSOLE_LEVELS: &[Choice] = &[
+    word("overview", &[]),
+    word("records", &[]),
+    word("changes", &[]),
+];
 const CLIENT_CERTIFICATES: &[Choice] = &[word("accepted", &[]), word("demanded", &[])];
 const CERTIFICATE_NAMES: &[Choice] = &[word("common-name", &[]), word("san-uri", &[])];
 const DURABILITIES: &[Choice] = &[word("synced", &[]), word("replicated", &[])];
@@ -244,6 +249,18 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "admin.request.timeout" => broker admin.request_timeout, time(100, HOUR), "30s";
     "Time limit for an admin request, from its first byte to its response, and for an idle connection."
+
+    "console.listen" => broker console.listen, Kind::Address { port_zero: true }, "127.0.0.1:7170", none "off";
+    "Address of the web console. If `security.mode` is on, it uses HTTPS with the broker's certificate, and viewers log in. If the default port is in use, the broker starts without a console. With off there is none."
+
+    "console.allow" => broker console.allow, Kind::Choice(CONSOLE_LEVELS), "auto", none "auto";
+    "The most that viewers of the console may do. overview: see the state of the cluster. records: also read records. changes: also change things. A viewer who has logged in also needs the rights of its user. With auto it is changes on a loopback address or if `security.mode` is on, and otherwise overview."
+
+    "console.hosts" => broker console.hosts, Kind::Hosts, "";
+    "Host names under which browsers may reach the console, besides IP addresses, localhost, the name of the machine, and the hosts of `console.listen` and `advertised.listen`. Names without a dot are also accepted, unless `console.listen` is a loopback address. Other names are rejected, so that no web page can read the console under its own host name (DNS rebinding)."
+
+    "console.trust.file" => broker console.trust, Kind::Path, "auto", none "auto";
+    "PEM file with the authorities that have signed `tls.certificate.file` of the other brokers. The console is a client of all brokers, and checks their certificates. With auto it is `broker.tls.trust.file`."
 
     "oidc.issuer" => broker login.oidc.issuer, Kind::Text, "none", none "none";
     "The identity provider whose tokens clients may log in with (OAUTHBEARER, only over TLS), exactly as the claim iss has it."

@@ -139,6 +139,8 @@ impl Launch {
         }
         command
             .args(["broker", "--listen", &self.listen])
+            // As a setting, so that `--console` among the arguments overrides it.
+            .args(["--set", "console.listen=off"])
             .args(["--admin", "127.0.0.1:0", "--data-dir"])
             .arg(&self.data_dir)
             .args(&self.arguments)
@@ -384,7 +386,7 @@ impl Drop for BrokerProcess {
     }
 }
 
-/// `highwater broker 1 ready: client HOST:PORT admin HOST:PORT data DIR`
+/// `highwater broker 1 ready: client HOST:PORT admin HOST:PORT console URL data DIR`
 #[derive(Debug, Clone)]
 struct ReadyLine {
     text: String,

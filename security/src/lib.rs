@@ -3,7 +3,9 @@
 //! `ring` is the only provider. Nothing here uses a socket or a runtime.
 #![forbid(unsafe_code)]
 
+pub mod failures;
 pub mod fuzzing;
+pub mod hosts;
 pub mod jwt;
 pub mod pki;
 pub mod random;

@@ -5,7 +5,8 @@
 //! facts     what a certificate says: its node or user, and its end
 //! nodes     the check of a node's certificate, the same in both directions
 //! broker    everything that a broker presents and trusts
-//! client    the same for a client
+//! client    the same for a client; pinned: for the client inside a broker
+//! server    what the console presents
 //! ```
 //!
 //! TLS 1.3 and 1.2, with the ciphers that rustls offers. Sessions are never resumed: connections live long, and a resumed
@@ -16,6 +17,8 @@ mod client;
 mod facts;
 mod files;
 mod nodes;
+mod pinned;
+mod server;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +33,7 @@ pub use self::broker::{BrokerFiles, BrokerTls, ClientCertificates, Expiry, UserN
 pub use self::client::ClientTls;
 pub use self::facts::{Facts, NodeName};
 pub use self::files::KeyFiles;
+pub use self::server::ServerTls;
 use crate::SecretFileError;
 
 /// The first byte of a TLS connection. As the start of a first request in plain text it would announce 369 MB.

@@ -163,6 +163,7 @@ fn crates_depend_only_as_the_map_says() {
                 "highwater-diagnosis",
                 "highwater-protocol",
                 "highwater-security",
+                "highwater-transport",
             ][..],
         ),
         ("highwater-verify", &["highwater-client"][..]),

@@ -11,12 +11,14 @@
 //!   +- pending         requests without a response yet
 //!   +- reader          the task that matches responses to requests and expires requests
 //!   +- silence         decides when to give up a broker that no longer responds
+//! accepted, timed_stream    for servers: limits on the connections of strangers, and on writes that nobody reads
 //! ```
 //!
 //! A connection does not reconnect. Backoff, the choice of a broker and the check of its identity
 //! belong to the callers.
 #![forbid(unsafe_code)]
 
+mod accepted;
 mod buffers;
 mod connection;
 mod dialer;
@@ -30,10 +32,13 @@ mod silence;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod timed_stream;
 mod write_queue;
 
+pub use accepted::{Pending, PendingConnections};
 pub use connection::{Answer, Completion, Connection, TurnedAway, Written};
 pub use dialer::{Dialer, OnSilence, Tls, ask};
 pub use encryption::{CIPHERTEXT_BYTES_MAX, Encryption, tls_failure};
 pub use error::{ConnectError, RequestError};
 pub use login::Credentials;
+pub use timed_stream::TimedStream;

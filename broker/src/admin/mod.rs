@@ -8,17 +8,16 @@
 //! that a client can make the endpoint hold is limited: connections, head, body, time and unread
 //! responses.
 
-mod allowed_hosts;
 mod entrance;
 mod error;
 mod groups;
 mod identities;
 mod routes;
 mod server;
+mod signpost;
 mod slots;
 #[cfg(test)]
 mod tests;
-mod timed_stream;
 mod transactions;
 mod visit;
 
@@ -58,6 +57,11 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
     /// except `metrics`, `limits` and those about callers are called only while this returns [`Status::Serving`] or
     /// [`Status::Fenced`].
     fn readiness(&self) -> ReadinessView;
+
+    /// The address of the console of this broker, as `HOST:PORT`.
+    fn console(&self) -> Option<&str> {
+        None
+    }
 
     /// The mode of the broker; known from its start on.
     fn security_mode(&self) -> SecurityMode;

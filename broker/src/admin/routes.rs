@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::extract::{DefaultBodyLimit, FromRequest, Path, Request, State};
+use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -19,11 +20,11 @@ use highwater_protocol::messages::AclOperation::{
     Alter, Delete, Describe, DescribeConfigs, Read, Write,
 };
 use highwater_protocol::messages::ResourceKind::{Group, Topic, TransactionalId};
+use highwater_security::hosts::AllowedHosts;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
-use super::allowed_hosts::AllowedHosts;
 use super::visit::{Need, admit};
 use super::{AdminBackend, AdminError, NewTopic, Status, Visit, groups, identities, transactions};
 use crate::access::CLUSTER;
@@ -114,7 +115,7 @@ pub(super) fn router(
         backend,
         request_timeout: config.request_timeout,
         opens_metrics: config.opens_metrics,
-        allowed_hosts: AllowedHosts::new(config, address),
+        allowed_hosts: AllowedHosts::new(config.hosts.clone(), address),
         request_bytes_max,
         large_responses,
     });
@@ -123,6 +124,8 @@ pub(super) fn router(
         router.route(route.path, (route.handler)().route_layer(admit))
     });
     table
+        // For people, and no part of the API.
+        .route("/", get(super::signpost::page))
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(DefaultBodyLimit::max(request_bytes_max))
@@ -131,6 +134,16 @@ pub(super) fn router(
 }
 
 impl App {
+    /// Browsers always send a host, so a request without one is allowed.
+    fn allows_host(&self, request: &Request) -> bool {
+        let named = request.uri().authority().map(Authority::as_str);
+        let header = request.headers().get_all(header::HOST).iter();
+        let mut hosts = header
+            .map(|value| value.to_str().unwrap_or("?"))
+            .chain(named);
+        hosts.all(|host| self.allowed_hosts.contains(host))
+    }
+
     pub(super) fn check_serving(&self) -> Result<(), AdminError> {
         match self.backend.readiness().status {
             // A broker's view of the cluster is needed most when the broker is cut off.
@@ -188,7 +201,7 @@ pub(super) fn no_free_slot() -> Response {
 /// Checks that apply to every request: the time limit, the host name, and that no web page changes
 /// anything.
 async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
-    if !is_health_check(request.uri().path()) && !app.allowed_hosts.allow(&request) {
+    if !is_health_check(request.uri().path()) && !app.allows_host(&request) {
         let message = "the host name of the request is not a name of this broker";
         return AdminError::of_http(StatusCode::MISDIRECTED_REQUEST, "UnknownHost", message)
             .hint("use an IP address or localhost, or add the name to admin.hosts")

@@ -9,6 +9,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::response::IntoResponse;
 use highwater_config::AdminConfig;
+use highwater_transport::TimedStream;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -24,7 +25,6 @@ use super::AdminBackend;
 use super::entrance::Entrance;
 use super::routes;
 use super::slots::Slots;
-use super::timed_stream::TimedStream;
 use crate::certificates::Certificates;
 
 /// Maximum size of a request head.

@@ -1,7 +1,7 @@
 //! Connection slots of the admin endpoint.
 //!
 //! A connection needs a slot as soon as it sends a request other than a health check. If no slot is
-//! free, it waits. Until it has a slot it is pending (`pending.rs`): it has sent nothing yet, has only
+//! free, it waits. Until it has a slot it is pending (`PendingConnections`): it has sent nothing yet, has only
 //! sent health checks, or is waiting. A health check is answered within milliseconds, so a pending
 //! connection that is closed in favour of another has been idle. Clients that occupy all slots, or
 //! that open hundreds of connections with half a request, therefore cannot block the health checks of
@@ -11,11 +11,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_transport::{Pending, PendingConnections};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
-
-use crate::pending::{Pending, PendingConnections};
 
 /// Maximum number of pending connections.
 const PENDING_MAX: usize = 64;

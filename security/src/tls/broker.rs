@@ -275,7 +275,7 @@ fn expiry(role: &'static str, path: &Path, at: i64) -> Expiry {
     Expiry { role, path, at }
 }
 
-fn in_force(path: &Path, key: &CertifiedKey) -> Result<Facts, TlsFileError> {
+pub(super) fn in_force(path: &Path, key: &CertifiedKey) -> Result<Facts, TlsFileError> {
     let facts = Facts::in_file(path, &key.cert[0])?;
     let now = super::now();
     let problem = if now > facts.not_after {
@@ -288,7 +288,10 @@ fn in_force(path: &Path, key: &CertifiedKey) -> Result<Facts, TlsFileError> {
     Err(TlsFileError::of(path, problem))
 }
 
-fn server(key: &Arc<CertifiedKey>, verifier: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
+pub(super) fn server(
+    key: &Arc<CertifiedKey>,
+    verifier: Arc<dyn ClientCertVerifier>,
+) -> Arc<ServerConfig> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("ring has ciphers for both versions")

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustls::ClientConfig;
-use rustls::client::Resumption;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::sign::SingleCertAndKey;
 
 use super::files::{Reading, roots};
+use super::pinned::Pinned;
 use super::{KeyFiles, TlsFileError, provider};
 
 /// TLS for a client. The certificate of a broker must name the host to which the client connects.
@@ -22,6 +23,7 @@ pub struct ClientTls(Arc<Files>);
 struct Files {
     trust: PathBuf,
     own: Option<KeyFiles>,
+    pinned: Option<PathBuf>,
     last: Mutex<Arc<ClientConfig>>,
 }
 
@@ -34,15 +36,49 @@ impl ClientTls {
         trust: impl Into<PathBuf>,
         own: Option<KeyFiles>,
     ) -> Result<Self, TlsFileError> {
-        let trust = trust.into();
-        let last = Mutex::new(load(&trust, own.as_ref())?);
-        Ok(Self(Arc::new(Files { trust, own, last })))
+        Self::new(trust.into(), own, None)
+    }
+
+    /// For a client inside a broker. It has no certificate, and also accepts the broker's own `certificate` under any host name.
+    ///
+    /// # Errors
+    /// [`TlsFileError`]
+    pub fn inside_broker(trust: PathBuf, certificate: PathBuf) -> Result<Self, TlsFileError> {
+        Self::new(trust, None, Some(certificate))
+    }
+
+    fn new(
+        trust: PathBuf,
+        own: Option<KeyFiles>,
+        pinned: Option<PathBuf>,
+    ) -> Result<Self, TlsFileError> {
+        let last = Mutex::new(load(&trust, own.as_ref(), pinned.as_deref())?);
+        Ok(Self(Arc::new(Files {
+            trust,
+            own,
+            pinned,
+            last,
+        })))
+    }
+
+    /// Whether the client shows a certificate, and so has the rights of a user.
+    #[must_use]
+    pub fn has_certificate(&self) -> bool {
+        self.0.own.is_some()
+    }
+
+    /// The same trust, without the client's certificate.
+    ///
+    /// # Errors
+    /// [`TlsFileError`]
+    pub fn without_certificate(&self) -> Result<Self, TlsFileError> {
+        Self::new(self.0.trust.clone(), None, self.0.pinned.clone())
     }
 
     /// The configuration for a new connection. Reads the files.
     #[must_use]
     pub fn config(&self) -> Arc<ClientConfig> {
-        let loaded = load(&self.0.trust, self.0.own.as_ref());
+        let loaded = load(&self.0.trust, self.0.own.as_ref(), self.0.pinned.as_deref());
         let mut last = self.0.last.lock();
         if let Ok(loaded) = loaded {
             *last = loaded;
@@ -51,12 +87,29 @@ impl ClientTls {
     }
 }
 
-fn load(trust: &Path, own: Option<&KeyFiles>) -> Result<Arc<ClientConfig>, TlsFileError> {
+fn load(
+    trust: &Path,
+    own: Option<&KeyFiles>,
+    pinned: Option<&Path>,
+) -> Result<Arc<ClientConfig>, TlsFileError> {
     let mut reading = Reading::new();
+    let roots = roots(trust, &reading.certificates(trust)?)?;
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .expect("ring has ciphers for both versions")
-        .with_root_certificates(roots(trust, &reading.certificates(trust)?)?);
+        .expect("ring has ciphers for both versions");
+    let builder = match pinned {
+        None => builder.with_root_certificates(roots),
+        Some(path) => {
+            let others = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
+            let verifier = Pinned {
+                certificate: reading.certificates(path)?.swap_remove(0),
+                others: others.map_err(|error| TlsFileError::of(trust, error))?,
+            };
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
+        }
+    };
     let mut config = match own {
         Some(own) => {
             let key = SingleCertAndKey::from(reading.certified_key(own)?);

@@ -253,7 +253,9 @@ async fn from_another_machine_a_token_needs_tls_and_the_local_one_is_refused() {
     let (shared, old) = (world.shared(), local_token(&world));
     // As the next start would make it.
     let (readiness, metrics) = (Arc::clone(&shared.readiness), Arc::clone(&shared.metrics));
-    let backend = Backend::new(readiness, metrics, SecurityMode::Permissive);
+    let mut permissive = highwater_config::BrokerConfig::default();
+    permissive.security.mode = Some(SecurityMode::Permissive);
+    let backend = Backend::new(readiness, metrics, &permissive);
     backend.attach(shared);
     let local = local_token(&world);
     for (token, host, is_encrypted, is_accepted) in [

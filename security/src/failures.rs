@@ -1,16 +1,14 @@
-//! Limits the guesses from an address: ten at once, then one a second.
+//! Limits the guesses from an address: by default ten at once, then one a second.
 //!
 //! Accounts are never locked, because strangers could then lock them. For the same reason, a user who has logged in from
 //! an address has an allowance of its own there: a neighbour behind the same gateway cannot use it up with other names.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-
-use crate::slots::origin;
 
 /// Failures that are allowed at once.
 const BURST: u32 = 10;
@@ -25,8 +23,10 @@ const ENTRIES_MAX: usize = 10_000;
 type Key = (IpAddr, Option<u64>);
 
 /// The recent failures of logins.
-#[derive(Debug, Default)]
-pub(super) struct Failures {
+#[derive(Debug)]
+pub struct Failures {
+    burst: u32,
+    interval: Duration,
     names: RandomState,
     state: Mutex<State>,
 }
@@ -38,15 +38,33 @@ struct State {
     regulars: HashSet<Key>,
 }
 
+impl Default for Failures {
+    fn default() -> Self {
+        Self::new(BURST, INTERVAL)
+    }
+}
+
 impl Failures {
-    /// Whether a login may be judged now.
-    pub(super) fn allows(&self, address: IpAddr, user: &str, now: Instant) -> bool {
-        let state = self.state.lock();
-        let forgiven = state.forgiven.get(&self.key(&state, address, user));
-        forgiven.is_none_or(|at| *at <= now + INTERVAL * (BURST - 1))
+    /// Allows `burst` failures at once, at least 1, and then one for each `interval`.
+    #[must_use]
+    pub fn new(burst: u32, interval: Duration) -> Self {
+        Self {
+            burst,
+            interval,
+            names: RandomState::new(),
+            state: Mutex::default(),
+        }
     }
 
-    pub(super) fn failed(&self, address: IpAddr, user: &str, now: Instant) {
+    /// Whether a login may be judged now.
+    pub fn allows(&self, address: IpAddr, user: &str, now: Instant) -> bool {
+        let state = self.state.lock();
+        let forgiven = state.forgiven.get(&self.key(&state, address, user));
+        forgiven.is_none_or(|at| *at <= now + self.interval * (self.burst - 1))
+    }
+
+    /// Counts a wrong guess.
+    pub fn failed(&self, address: IpAddr, user: &str, now: Instant) {
         let mut state = self.state.lock();
         let key = self.key(&state, address, user);
         if state.forgiven.len() >= ENTRIES_MAX {
@@ -56,10 +74,11 @@ impl Failures {
             forgiven.retain(|_, at| *at > now && room.next().is_some());
         }
         let at = state.forgiven.entry(key).or_insert(now);
-        *at = now.max(*at) + INTERVAL;
+        *at = now.max(*at) + self.interval;
     }
 
-    pub(super) fn succeeded(&self, address: IpAddr, user: &str) {
+    /// Gives the user an allowance of its own at this address.
+    pub fn succeeded(&self, address: IpAddr, user: &str) {
         let key = (origin(address), Some(self.names.hash_one(user)));
         let regulars = &mut self.state.lock().regulars;
         if regulars.len() >= ENTRIES_MAX && !regulars.contains(&key) {
@@ -75,6 +94,19 @@ impl Failures {
         } else {
             (own.0, None)
         }
+    }
+}
+
+/// The address for which a connection counts. With IPv6 that is the network of 64 bits: a single machine can use
+/// all of its addresses.
+#[must_use]
+pub fn origin(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => {
+            let network = u128::from(address) >> 64 << 64;
+            IpAddr::V6(Ipv6Addr::from(network))
+        }
+        address @ IpAddr::V4(_) => address,
     }
 }
 

@@ -1,4 +1,4 @@
-//! The host names under which the admin endpoint accepts requests.
+//! The host names under which the admin endpoint and the console accept requests.
 //!
 //! This prevents DNS rebinding: a web page can make its own host name resolve to 127.0.0.1 and then
 //! read the responses of any service there. The browser sends that name in `Host`, so the endpoint
@@ -11,39 +11,26 @@
 
 use std::net::IpAddr;
 
-use axum::extract::Request;
-use axum::http::header;
-use axum::http::uri::Authority;
-use highwater_config::AdminConfig;
-
-/// The configured host names of this broker.
+/// The host names of a server.
 #[derive(Debug)]
-pub(super) struct AllowedHosts {
+pub struct AllowedHosts {
     names: Vec<String>,
     is_loopback: bool,
 }
 
 impl AllowedHosts {
-    /// `address`: where the endpoint listens.
-    pub(super) fn new(config: &AdminConfig, address: IpAddr) -> Self {
+    /// `names` are the configured names; the server listens on `address`.
+    #[must_use]
+    pub fn new(names: Vec<String>, address: IpAddr) -> Self {
         Self {
-            names: config.hosts.clone(),
+            names,
             is_loopback: address.is_loopback(),
         }
     }
 
-    /// Whether the request's host is allowed. Browsers always send a host, so a request without one
-    /// is allowed.
-    pub(super) fn allow(&self, request: &Request) -> bool {
-        let named = request.uri().authority().map(Authority::as_str);
-        let header = request.headers().get_all(header::HOST).iter();
-        let mut hosts = header
-            .map(|value| value.to_str().unwrap_or("?"))
-            .chain(named);
-        hosts.all(|host| self.contains(host))
-    }
-
-    fn contains(&self, host: &str) -> bool {
+    /// Whether the value of a `Host` header, with or without a port, is allowed.
+    #[must_use]
+    pub fn contains(&self, host: &str) -> bool {
         let name = match host.strip_prefix('[') {
             // An IPv6 address is enclosed in brackets because it contains colons.
             Some(rest) => rest.split(']').next().unwrap_or_default(),

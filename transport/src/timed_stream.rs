@@ -11,8 +11,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
+/// A stream with a time limit for each write.
 #[derive(Debug)]
-pub(super) struct TimedStream<S> {
+pub struct TimedStream<S> {
     stream: S,
     timeout: Duration,
     /// The time-out of the pending write.
@@ -20,7 +21,8 @@ pub(super) struct TimedStream<S> {
 }
 
 impl<S> TimedStream<S> {
-    pub(super) fn new(stream: S, timeout: Duration) -> Self {
+    /// A write that makes no progress for `timeout` fails with [`io::ErrorKind::TimedOut`].
+    pub fn new(stream: S, timeout: Duration) -> Self {
         Self {
             stream,
             timeout,

@@ -1,4 +1,4 @@
-//! Connections that are accepted beyond a limit until their first request shows whether they may stay.
+//! Connections that a server has accepted from strangers, until a request shows whether they may stay.
 //!
 //! Their number is limited. When it is reached, a new connection closes an older one: the oldest of the address
 //! that has the most. A flood from one address therefore closes only its own connections.
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 /// All pending connections.
 #[derive(Debug)]
-pub(crate) struct PendingConnections {
+pub struct PendingConnections {
     max: usize,
     list: Mutex<List>,
 }
@@ -42,7 +42,7 @@ enum State {
 
 /// One of the connections, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Pending {
+pub struct Pending {
     all: Arc<PendingConnections>,
     id: u64,
     close: CancellationToken,
@@ -50,7 +50,8 @@ pub(crate) struct Pending {
 
 impl PendingConnections {
     /// At most `max` connections, and as many that are being closed.
-    pub(crate) fn new(max: usize) -> Arc<Self> {
+    #[must_use]
+    pub fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
             max,
             list: Mutex::default(),
@@ -59,7 +60,7 @@ impl PendingConnections {
 
     /// Registers a new connection, and closes another if necessary. Returns `None` if all others are kept, or if
     /// too many are still being closed.
-    pub(crate) fn register(self: &Arc<Self>, origin: IpAddr) -> Option<Pending> {
+    pub fn register(self: &Arc<Self>, origin: IpAddr) -> Option<Pending> {
         let mut list = self.list.lock();
         if list.connections.len() >= 2 * self.max {
             return None;
@@ -101,7 +102,7 @@ impl List {
 
 impl Pending {
     /// The connection may stay: no other closes it from now on. It still counts towards the maximum.
-    pub(crate) fn keep(&self) {
+    pub fn keep(&self) {
         if let Some(entry) = self.all.list.lock().connections.get_mut(&self.id)
             && matches!(entry.state, State::Pending(_))
         {
@@ -110,12 +111,12 @@ impl Pending {
     }
 
     /// The connection has proved that it is a broker's: it may stay, and no longer counts.
-    pub(crate) fn release(&self) {
+    pub fn release(&self) {
         self.all.list.lock().connections.remove(&self.id);
     }
 
     /// Cancelled when the connection must end.
-    pub(crate) fn close(&self) -> CancellationToken {
+    pub fn close(&self) -> CancellationToken {
         self.close.clone()
     }
 }
