@@ -14,6 +14,7 @@ use crate::cluster::ClusterArgs;
 use crate::completion::CompletionArgs;
 use crate::config::ConfigArgs;
 use crate::conformance::ConformanceArgs;
+use crate::console::ConsoleArgs;
 use crate::consume::ConsumeArgs;
 use crate::demo::DemoArgs;
 use crate::doctor::DoctorArgs;
@@ -44,7 +45,7 @@ Exit status: 0 done, 1 failed, 2 something was found (check, verify, conformance
 
 Try first:
   highwater demo                 see it work; needs nothing else
-  highwater broker               run a broker on 127.0.0.1:7171";
+  highwater broker               run a broker on 127.0.0.1:7171, with its console on http://127.0.0.1:7170";
 
 /// Highwater: an append-only distributed log broker.
 #[derive(Debug, Parser)]
@@ -68,6 +69,8 @@ pub(crate) struct Cli {
 pub(crate) enum Verb {
     /// Run a broker
     Broker(BrokerArgs),
+    /// Run the web console for any cluster
+    Console(ConsoleArgs),
     /// Create, list, describe, change and delete topics
     Topic(TopicArgs),
     /// Send records from files or stdin, one per line
@@ -146,7 +149,11 @@ impl Verb {
             Self::Quorum(args) => args.output.json(),
             Self::Config(args) => args.output.json(),
             Self::Bench(args) => args.output.json(),
-            Self::Broker(_) | Self::Health(_) | Self::Demo(_) | Self::Completion(_) => false,
+            Self::Broker(_)
+            | Self::Console(_)
+            | Self::Health(_)
+            | Self::Demo(_)
+            | Self::Completion(_) => false,
         }
     }
 }

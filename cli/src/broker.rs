@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use highwater_broker::{Broker, RecentLog, abort_on_panic};
+use highwater_broker::{Broker, RecentLog, StartProgress};
 use highwater_config::{BrokerConfig, Flag, LoadOptions, Loaded, LogFormat, SecurityMode, load};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -12,6 +12,7 @@ use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 
 use crate::args;
 use crate::config::fault_lines;
+use crate::console;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
 use crate::security::{Secured, check_stays_closed, secure};
@@ -25,13 +26,13 @@ comes later wins. `highwater config explain` lists them all.
 On SIGTERM or Ctrl-C the broker stops in order and leaves a clean marker; a second signal ends it at
 once, and the next start recovers the logs. SIGHUP reads the certificates again, if there are any.
 Log lines go to stderr; when the broker serves, stdout
-gets one line: `highwater broker ID ready: client HOST:PORT admin HOST:PORT data DIR`.
+gets one line: `highwater broker ID ready: client HOST:PORT admin HOST:PORT console URL data DIR`.
 
 Examples:
   highwater broker
   highwater broker --data-dir /var/lib/highwater --listen 0.0.0.0:7171 --secure
   highwater broker --config highwater.toml --set retention.ms=3d --set log.format=json
-  highwater broker --listen 127.0.0.1:0 --admin 127.0.0.1:0      any free ports")]
+  highwater broker --listen 127.0.0.1:0 --admin off --console 127.0.0.1:0      any free ports")]
 pub(crate) struct BrokerArgs {
     /// The configuration file
     #[arg(short = 'c', long, value_name = "FILE", env = "HIGHWATER_CONFIG")]
@@ -45,6 +46,9 @@ pub(crate) struct BrokerArgs {
     /// Address of the admin HTTP endpoint, or `off` [default: 127.0.0.1:7180]
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
+    /// Address of the web console, or `off` [default: 127.0.0.1:7170]
+    #[arg(long, value_name = "HOST:PORT")]
+    console: Option<String>,
     /// Node id of this broker [default: the one in the data directory, or assigned by the cluster]
     #[arg(long, value_name = "N")]
     node_id: Option<u32>,
@@ -73,6 +77,7 @@ impl BrokerArgs {
             .flag("--data-dir", "data.dir", data_dir)
             .flag("--listen", "listen", self.listen.clone())
             .flag("--admin", "admin.listen", self.admin.clone())
+            .flag("--console", "console.listen", self.console.clone())
             .flag(
                 "--node-id",
                 "node.id",
@@ -94,7 +99,7 @@ impl BrokerArgs {
 /// Runs the broker, which has its own threads and runtimes. The runtime here only waits for
 /// signals.
 pub(crate) fn run(args: &BrokerArgs) -> Outcome {
-    abort_on_panic();
+    console::abort_on_panic_outside();
     let mut options = args.load_options()?;
     let mut secured = None;
     if args.secure {
@@ -134,7 +139,7 @@ fn checked(options: &LoadOptions) -> Result<Loaded, Failure> {
 }
 
 async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
-    let config = loaded.config;
+    let mut config = loaded.config;
     // Before the start, so that a signal during a long recovery does not kill the process.
     let mut signals = StopSignals::new()?;
     // Without certificates, a broker ends with its terminal like other programs.
@@ -149,8 +154,11 @@ async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
         data_dir = %data_dir.display(),
         "highwater broker is starting"
     );
+    // Before the broker, so that it shows a long recovery.
+    let progress = StartProgress::default();
+    let console = console::open(&mut config, &progress)?;
     let broker = tokio::select! {
-        started = Broker::start_with_origins(config.clone(), loaded.origins) => started.map_err(|error| {
+        started = Broker::start_with(config.clone(), loaded.origins, progress) => started.map_err(|error| {
             Failure::new(Exit::Error, "start_failed", format!("the broker did not start: {}", chain(&error)))
         })?,
         name = signals.next() => {
@@ -169,8 +177,13 @@ async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
         Some(address) => address.to_string(),
         None => "off".to_owned(),
     };
+    let mut url = "off".to_owned();
+    if let Some(console) = &console {
+        console.connect_to(console::own_cluster(&config, broker.address())?);
+        url = console.url();
+    }
     output::print(format_args!(
-        "highwater broker {} ready: client {} admin {admin} data {}\n",
+        "highwater broker {} ready: client {} admin {admin} console {url} data {}\n",
         broker.node_id(),
         broker.address(),
         data_dir.display(),
@@ -187,6 +200,8 @@ async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
         }
     };
     tracing::info!("{name}: shutting down cleanly; a second signal ends the broker at once");
+    // The broker waits for the connections of its clients.
+    drop(console);
     let shutdown = tokio::select! {
         result = broker.shutdown() => result,
         name = signals.next() => {
@@ -213,13 +228,13 @@ fn listen(kind: SignalKind) -> Result<Signal, Failure> {
 }
 
 /// SIGTERM and SIGINT.
-struct StopSignals {
+pub(crate) struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl StopSignals {
-    fn new() -> Result<Self, Failure> {
+    pub(crate) fn new() -> Result<Self, Failure> {
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
@@ -227,7 +242,7 @@ impl StopSignals {
     }
 
     /// Waits for the next signal. Cancel safe.
-    async fn next(&mut self) -> &'static str {
+    pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
@@ -292,6 +307,7 @@ mod tests {
             data_dir: None,
             listen: None,
             admin: None,
+            console: None,
             node_id: None,
             seed: Vec::new(),
             secure: false,

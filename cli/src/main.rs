@@ -23,6 +23,7 @@ mod completion;
 mod config;
 mod conformance;
 mod connect;
+mod console;
 mod consume;
 mod demo;
 mod doctor;
@@ -90,6 +91,7 @@ fn main() -> ExitCode {
 fn run(verb: Verb) -> Outcome {
     match verb {
         Verb::Broker(args) => broker::run(&args),
+        Verb::Console(args) => block_on(console::run(&args)),
         Verb::Topic(args) => block_on(topic::run(&args)),
         Verb::Produce(args) => block_on(produce::run(&args)),
         Verb::Consume(args) => block_on(consume::run(&args)),

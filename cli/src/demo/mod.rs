@@ -9,6 +9,7 @@ mod args;
 mod board;
 mod cluster_watch;
 mod consumers;
+mod pause;
 mod screen;
 mod story;
 mod text;

@@ -15,6 +15,7 @@ use crate::demo::TOPIC;
 use crate::demo::args::DemoArgs;
 use crate::demo::board::{Board, names};
 use crate::demo::cluster_watch;
+use crate::demo::pause;
 use crate::demo::screen::{Phase, Screen};
 use crate::demo::text::FileSet;
 use crate::demo::verdict::{Kill, Verdict, millis};
@@ -65,6 +66,11 @@ pub(super) async fn tell(args: &DemoArgs, files: &FileSet, cleanup: &Cleanup) ->
         files.root().display(),
         bytes(files.bytes())
     ));
+    let console = crate::console::for_demo(seeds.clone())?;
+    note(format_args!("Watch it in the console: {}", console.url()));
+    if !args.no_pause {
+        pause::for_the_browser().await;
+    }
     let start = Instant::now();
     let load = start_load(args, files, &seeds).await?;
     let board = Arc::new(Board::new(start, PARTITIONS));

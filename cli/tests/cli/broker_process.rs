@@ -9,7 +9,7 @@ fn the_ready_line_names_all_addresses() {
     let mut broker = Broker::start();
     let data = broker.data_dir().display().to_string();
     let expected = format!(
-        "highwater broker 1 ready: client {} admin {} data {data}",
+        "highwater broker 1 ready: client {} admin {} console off data {data}",
         broker.address, broker.admin
     );
     assert_eq!(broker.ready_line, expected);

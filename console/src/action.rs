@@ -1,0 +1,211 @@
+//! Forms that change something. One handler serves both methods: it makes a [`Plan`] from the fields, which GET shows with the
+//! equivalent command, and POST carries out.
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use highwater_client::{ErrorCode, PartitionOutcome};
+use maud::{Markup, html};
+
+use crate::look::{self, Page, Section};
+use crate::problem::Problem;
+use crate::visit::{Answer, Visit};
+
+/// What an action would do.
+pub(crate) struct Plan<'a> {
+    effect: Markup,
+    command: String,
+    /// Does nothing until it is polled.
+    work: BoxFuture<'a, Answer>,
+    shown: Option<String>,
+}
+
+impl<'a> Plan<'a> {
+    pub(crate) fn new(
+        effect: Markup,
+        command: String,
+        work: impl Future<Output = Answer> + Send + 'a,
+    ) -> Self {
+        Self {
+            effect,
+            command,
+            work: work.boxed(),
+            shown: None,
+        }
+    }
+
+    /// For a plan that depends on the moment, such as the offsets of an hour ago. `shown` comes back in the field `plan`, and
+    /// the work must use that.
+    pub(crate) fn pinned(mut self, shown: String) -> Self {
+        self.shown = Some(shown);
+        self
+    }
+}
+
+/// The page of an action.
+pub(crate) struct Action {
+    section: Section,
+    title: String,
+    button: &'static str,
+    back: String,
+    inputs: Markup,
+    is_dangerous: bool,
+    typed: Option<String>,
+}
+
+impl Action {
+    /// `back` is the address behind "Cancel".
+    pub(crate) fn new(
+        section: Section,
+        title: impl Into<String>,
+        button: &'static str,
+        back: impl Into<String>,
+    ) -> Self {
+        Self {
+            section,
+            title: title.into(),
+            button,
+            back: back.into(),
+            inputs: Markup::default(),
+            is_dangerous: false,
+            typed: None,
+        }
+    }
+
+    pub(crate) fn inputs(mut self, inputs: Markup) -> Self {
+        self.inputs = inputs;
+        self
+    }
+
+    pub(crate) fn dangerous(mut self) -> Self {
+        self.is_dangerous = true;
+        self
+    }
+
+    /// It cannot be undone, so the viewer has to type this name. No link can fill it in.
+    pub(crate) fn typed(mut self, name: impl Into<String>) -> Self {
+        self.typed = Some(name.into());
+        self.dangerous()
+    }
+
+    pub(crate) async fn run(self, visit: &Visit, plan: Result<Plan<'_>, Problem>) -> Answer {
+        let acts = visit.is_post && !visit.fields.has("preview");
+        let plan = match plan {
+            Ok(plan) => plan,
+            Err(problem) => {
+                let preview = match problem.is_incomplete() && !acts {
+                    true => html! { p.muted { (problem.message) } },
+                    false => problem.notice(),
+                };
+                let status = if acts { problem.status } else { StatusCode::OK };
+                return Ok(self.show(visit, status, &preview));
+            }
+        };
+        let mut failure = None;
+        if acts && (plan.shown.is_none() || visit.fields.has("plan")) {
+            let typed = visit.fields.text("confirm").trim();
+            let outcome = match self.typed.as_ref().filter(|name| name.trim() != typed) {
+                Some(name) => Err(Problem::bad(format!(
+                    "Nothing was changed: type {name} to confirm."
+                ))),
+                None => plan.work.await,
+            };
+            match outcome {
+                Ok(response) => return Ok(response),
+                Err(problem) => failure = Some(problem),
+            }
+        }
+        let preview = html! {
+            @if let Some(problem) = &failure {
+                (problem.notice())
+                @if problem.status.is_server_error() { p { "The change may have been made nevertheless." } }
+            }
+            (plan.effect)
+            @if let Some(shown) = &plan.shown { input type="hidden" name="plan" value=(shown); }
+            p.label { "The same on the command line" }
+            (look::command(&plan.command))
+        };
+        let status = failure.map_or(StatusCode::OK, |problem| problem.status);
+        Ok(self.show(visit, status, &preview))
+    }
+
+    fn show(&self, visit: &Visit, status: StatusCode, preview: &Markup) -> Response {
+        let has_inputs = self.inputs.0.contains("<label");
+        let body = html! {
+            (look::heading(self.section, &self.title, html! {}))
+            form.stack.action method="post" action=(visit.path) autocomplete="off" data-preview {
+                (self.inputs)
+                section #preview aria-label="Preview" aria-live="polite" { (preview) }
+                @if let Some(name) = &self.typed {
+                    label {
+                        span { "This cannot be undone. Type " code { (name) } " to confirm" }
+                        input name="confirm" required spellcheck="false" autofocus[!has_inputs];
+                    }
+                }
+                div.buttons {
+                    button class=(if self.is_dangerous { "danger" } else { "primary" }) { (self.button) }
+                    @if has_inputs {
+                        noscript { button name="preview" value="1" formnovalidate { "Preview" } }
+                    }
+                    a.button href=(self.back) { "Cancel" }
+                }
+            }
+        };
+        let page = Page::new(self.section, &self.title).still().status(status);
+        page.render(visit, body)
+    }
+}
+
+/// A line of text with its label. Its value is that of the request, or else `initial`.
+pub(crate) fn input(visit: &Visit, name: &str, label: &str, initial: &str, help: &str) -> Markup {
+    let value = visit.fields.all(name).next().unwrap_or(initial);
+    html! {
+        label {
+            span { (label) }
+            input name=(name) value=(value) spellcheck="false" autocapitalize="off";
+            @if !help.is_empty() { small { (help) } }
+        }
+    }
+}
+
+/// A choice among values, each with its text.
+pub(crate) fn select<V: AsRef<str>, T: AsRef<str>>(
+    visit: &Visit,
+    name: &str,
+    label: &str,
+    options: impl IntoIterator<Item = (V, T)>,
+) -> Markup {
+    let chosen = visit.fields.text(name);
+    html! {
+        label {
+            span { (label) }
+            select name=(name) {
+                @for (value, text) in options {
+                    option value=(value.as_ref()) selected[value.as_ref() == chosen] { (text.as_ref()) }
+                }
+            }
+        }
+    }
+}
+
+pub(crate) fn checkbox(visit: &Visit, name: &str, label: &str) -> Markup {
+    html! {
+        label.check { input type="checkbox" name=(name) value="1" checked[visit.fields.has(name)]; " " (label) }
+    }
+}
+
+/// Carries a field of the address through the form.
+pub(crate) fn hidden(visit: &Visit, name: &str) -> Markup {
+    html! { input type="hidden" name=(name) value=(visit.fields.text(name)); }
+}
+
+/// Fails with the first partition that the controller has refused.
+pub(crate) fn check(outcomes: &[PartitionOutcome]) -> Result<(), Problem> {
+    let mut refused = outcomes.iter().filter(|one| one.error != ErrorCode::None);
+    let Some(first) = refused.next() else {
+        return Ok(());
+    };
+    let reason = first.message.as_deref().unwrap_or(first.error.name());
+    Err(Problem::conflict(format!("{}: {reason}.", first.name)))
+}

@@ -1,0 +1,225 @@
+//! The path of a request, and the state that all requests share.
+
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use axum::http::request::Parts;
+use axum::http::{Method, Request, StatusCode};
+use axum::response::Response;
+use highwater_security::hosts::AllowedHosts;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::fields::Fields;
+use crate::look::Header;
+use crate::pages::login;
+use crate::problem::Problem;
+use crate::viewers::{Refusal, Viewers};
+use crate::visit::{Answer, Visit, see_other};
+use crate::{Allow, Cluster, Options, assets, guard, records, routes};
+
+/// Maximum number of streams of records.
+const STREAMS_MAX: usize = 16;
+/// Maximum number of pages that are being made. Others wait.
+const PAGES_MAX: usize = 32;
+/// Maximum size of a form.
+const BODY_BYTES_MAX: usize = 4 << 20;
+/// Every connection may have a form of this size. Larger ones take turns, and need a viewer.
+const SMALL_BODY_BYTES: usize = 16 << 10;
+const LARGE_BODIES_MAX: usize = 4;
+const BODY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time limit from the head of a request to the head of its response.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The other end of a connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Peer {
+    pub(crate) address: IpAddr,
+    pub(crate) is_encrypted: bool,
+}
+
+pub(crate) struct State {
+    pub(crate) options: Options,
+    pub(crate) stop: CancellationToken,
+    pub(crate) streams: Arc<Semaphore>,
+    pub(crate) records: records::Shared,
+    hosts: AllowedHosts,
+    viewers: OnceLock<Viewers>,
+    pages: Semaphore,
+    large_bodies: Semaphore,
+    visited: Notify,
+}
+
+impl State {
+    pub(crate) fn new(options: Options) -> Self {
+        Self {
+            hosts: AllowedHosts::new(options.hosts.clone(), options.listen.ip()),
+            options,
+            stop: CancellationToken::new(),
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            records: Default::default(),
+            viewers: OnceLock::new(),
+            pages: Semaphore::new(PAGES_MAX),
+            large_bodies: Semaphore::new(LARGE_BODIES_MAX),
+            visited: Notify::new(),
+        }
+    }
+
+    pub(crate) fn connect_to(&self, cluster: Cluster) {
+        let port = self.options.listen.port();
+        self.viewers
+            .get_or_init(|| Viewers::new(cluster, port, self.stop.clone()));
+    }
+
+    /// `None` until the cluster is named.
+    pub(crate) fn viewers(&self) -> Option<&Viewers> {
+        self.viewers.get()
+    }
+
+    pub(crate) fn needs_tls(&self, remote: IpAddr) -> bool {
+        !remote.is_loopback() && !self.options.plain_text
+    }
+
+    /// Closes the clients of viewers who have left. Has no timer while there are none. Never returns.
+    pub(crate) async fn sweep(&self) {
+        loop {
+            self.visited.notified().await;
+            loop {
+                sleep(SWEEP_INTERVAL).await;
+                if !self.viewers().is_some_and(Viewers::sweep) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// The fields of the address, and those of a form of at most `bytes_max`. The permit pays for their memory.
+    async fn fields(
+        &self,
+        request: &Parts,
+        body: Body,
+        bytes_max: usize,
+    ) -> Result<(Fields, Option<SemaphorePermit<'_>>), Problem> {
+        let mut fields = Fields::default();
+        let mut permit = None;
+        // First, so that they win over those of the address.
+        if request.method == Method::POST {
+            let too_large = || {
+                let message = format!("A form may have {} KiB at most.", bytes_max >> 10);
+                Problem::new(StatusCode::PAYLOAD_TOO_LARGE, message)
+            };
+            let size = body.size_hint();
+            if size.lower() > bytes_max as u64 {
+                return Err(too_large());
+            }
+            let is_small = size.upper().is_some_and(|at| at <= SMALL_BODY_BYTES as u64);
+            if !is_small && bytes_max > SMALL_BODY_BYTES {
+                permit = self.large_bodies.acquire().await.ok();
+            }
+            let read = timeout(BODY_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await;
+            let late = |_| {
+                Problem::new(
+                    StatusCode::REQUEST_TIMEOUT,
+                    "The form did not arrive in time.",
+                )
+            };
+            fields.read(&read.map_err(late)?.map_err(|_| too_large())?)?;
+        }
+        fields.read(request.uri.query().unwrap_or_default().as_bytes())?;
+        Ok((fields, permit))
+    }
+}
+
+/// Answers a request.
+pub(crate) async fn answer(state: Arc<State>, peer: Peer, request: Request<Body>) -> Response {
+    let (request, body) = request.into_parts();
+    let mut header = Header::default();
+    let answering = respond(&state, peer, &request, body, &mut header);
+    let answered = timeout(ANSWER_TIMEOUT, answering)
+        .await
+        .unwrap_or_else(|_| {
+            let message = "The cluster did not respond in time.";
+            Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, message)
+                .hint("A change may still be made."))
+        });
+    let mut response = answered.unwrap_or_else(|problem| problem.respond(&request, &header));
+    guard::protect(response.headers_mut());
+    response
+}
+
+/// Fills `header` as soon as the viewer is known, so that the page of a problem has it, too.
+async fn respond(
+    state: &Arc<State>,
+    peer: Peer,
+    request: &Parts,
+    body: Body,
+    header: &mut Header,
+) -> Answer {
+    let path = request.uri.path();
+    let target = request.uri.path_and_query().map_or("/", |all| all.as_str());
+    // They are public, and the page of a refusal needs them.
+    if let Some(asset) = assets::find(path).filter(|_| request.method == Method::GET) {
+        return Ok(asset.respond(request.uri.query()));
+    }
+    guard::check_host(request, &state.hosts)?;
+    guard::check_origin(request)?;
+    if !peer.is_encrypted && state.needs_tls(peer.address) {
+        let host = guard::text(&request.headers, "host");
+        let host = host.ok_or_else(|| Problem::bad("The console needs HTTPS."))?;
+        return Ok(see_other(&format!("https://{host}{target}")));
+    }
+    let viewers = state.viewers().ok_or_else(|| starting(&state.options))?;
+    state.visited.notify_one();
+    if matches!(path, "/login" | "/logout") {
+        let (fields, _) = state.fields(request, body, SMALL_BODY_BYTES).await?;
+        return login::answer(viewers, peer, request, &fields).await;
+    }
+    let viewer = match viewers.admit(&request.headers, peer).await {
+        Ok(viewer) => viewer,
+        Err(Refusal::NeedsLogin) => return login::demand(request, target),
+        Err(Refusal::Unreachable(error)) => return Err(Problem::unreachable(&error)),
+    };
+    let is_trusted = state.options.listen.ip().is_loopback() || viewer.session.user.is_some();
+    let allow = state.options.allow.unwrap_or(match is_trusted {
+        true => Allow::Changes,
+        false => Allow::Overview,
+    });
+    *header = Header::of(&viewer, allow);
+    let (route, parts) = routes::find(&request.method, path)?;
+    if route.needs > allow {
+        let message = format!(
+            "This console allows {allow}, and this page needs {}.",
+            route.needs
+        );
+        return Err(Problem::new(StatusCode::FORBIDDEN, message)
+            .hint("The setting console.allow, or --allow of highwater console, decides."));
+    }
+    let (fields, _memory) = state.fields(request, body, BODY_BYTES_MAX).await?;
+    let _turn = state.pages.acquire().await;
+    let visit = Visit::new(
+        Arc::clone(state),
+        viewer.clone(),
+        allow,
+        request,
+        parts,
+        fields,
+    );
+    let answer = (route.handler)(visit).await;
+    if request.method == Method::POST {
+        // The next page shows the change.
+        viewer.link.cache.clear();
+    }
+    answer
+}
+
+fn starting(options: &Options) -> Problem {
+    let message = match &options.starting {
+        Some(progress) => format!("The broker is starting: {progress}."),
+        None => "The console is starting.".to_owned(),
+    };
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, message).hint("This page continues by itself.")
+}

@@ -1,0 +1,123 @@
+//! May a user do this with that, and by which rule?
+
+use highwater_client::{Acl, AclFilter, AclOperation, AclPermission, ResourceKind};
+use maud::{Markup, html};
+
+use super::rules::{self, OPERATIONS, RESOURCES};
+use super::{chosen, select, word};
+use crate::action;
+use crate::look::{self, Tone};
+use crate::visit::{Answer, Problem, Visit};
+
+/// The operations that a request can need.
+const ASKED: &[AclOperation] = OPERATIONS.split_at(OPERATIONS.len() - 1).0;
+
+pub(crate) async fn page(visit: Visit) -> Answer {
+    let answer = answer(&visit)
+        .await
+        .unwrap_or_else(|problem| match problem.is_incomplete() {
+            true => html! { p.muted { (problem.message) } },
+            false => problem.notice(),
+        });
+    let content = html! {
+        form.toolbar.labelled action="/access/check" autocomplete="off" data-filter {
+            (action::input(&visit, "user", "May the user", "", ""))
+            (select(&visit, "operation", "do", ASKED))
+            (select(&visit, "resource", "on the", &RESOURCES))
+            (action::input(&visit, "name", "with the name", "", ""))
+            (action::input(&visit, "groups", "Its groups at the identity provider", "", ""))
+            button { "Check" }
+        }
+        div #answer aria-live="polite" { (answer) }
+    };
+    Ok(super::tab(&visit, "Check", html! {}, Ok(content)).await)
+}
+
+async fn answer(visit: &Visit) -> Result<Markup, Problem> {
+    let user = visit.fields.needed(
+        "user",
+        "Enter a user to see whether it may, and by which rule.",
+    )?;
+    let user = user.strip_prefix("User:").unwrap_or(user);
+    let (operation, resource) = (
+        chosen(visit, "operation", ASKED)?,
+        chosen(visit, "resource", &RESOURCES)?,
+    );
+    let name = match resource {
+        ResourceKind::Cluster => Acl::ANY,
+        _ => visit.fields.needed(
+            "name",
+            &format!("Enter the name of the {}.", word(resource)),
+        )?,
+    };
+    let admin = visit.admin();
+    if admin
+        .list_users()
+        .await?
+        .iter()
+        .any(|one| one.name == user && one.administrator)
+    {
+        return Ok(look::notice(
+            Tone::Good,
+            html! { b { "Yes." } " " (user) " is an administrator, and needs no rule." },
+        ));
+    }
+    let groups = visit
+        .fields
+        .text("groups")
+        .split(',')
+        .map(|group| format!("Group:{}", group.trim()));
+    let principals: Vec<_> = groups
+        .chain([format!("User:{user}"), "User:*".to_owned()])
+        .take(100)
+        .collect();
+    let covering = async |resource, name: &str| {
+        let filter = AclFilter {
+            resource: Some(resource),
+            name: Some(name.to_owned()),
+            covering: true,
+            ..AclFilter::ALL
+        };
+        let mut rules = admin.describe_acls(filter).await?;
+        rules.retain(|rule| principals.contains(&rule.principal) && decides(rule, operation));
+        Ok::<_, Problem>(rules)
+    };
+    let mut found = covering(resource, name).await?;
+    if found.is_empty() && (resource, operation) == (ResourceKind::Topic, AclOperation::Create) {
+        found = covering(ResourceKind::Cluster, Acl::ANY).await?;
+    }
+    let (denying, allowing): (Vec<_>, Vec<_>) = found
+        .iter()
+        .partition(|rule| rule.permission == AclPermission::Deny);
+    let (tone, word, reason, deciding) = match (denying.is_empty(), allowing.is_empty()) {
+        (false, _) => (
+            Tone::Bad,
+            "No.",
+            "A rule denies it, and that wins over all rules that allow.",
+            denying,
+        ),
+        (true, false) => (
+            Tone::Good,
+            "Yes.",
+            "A rule allows it, and none denies it.",
+            allowing,
+        ),
+        (true, true) => (Tone::Bad, "No.", "No rule allows it.", allowing),
+    };
+    Ok(html! {
+        (look::notice(tone, html! { b { (word) } " " (reason) }))
+        @if !deciding.is_empty() { (rules::table(visit, &deciding)) }
+    })
+}
+
+/// Whether a rule speaks about an operation. Allowing some operations includes others; denying includes nothing.
+fn decides(rule: &Acl, asked: AclOperation) -> bool {
+    use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+    let includes = matches!(
+        (rule.operation, asked),
+        (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+    );
+    rule.operation == All
+        || rule.operation == asked
+        || (includes && rule.permission == AclPermission::Allow)
+}

@@ -1,0 +1,185 @@
+//! The users of the cluster.
+
+use highwater_client::{Secret, UserChange, UserDescription};
+use highwater_security::random;
+use maud::{Markup, html};
+
+use crate::action::{self, Action, Plan};
+use crate::address;
+use crate::look::{self, Listing, Section};
+use crate::visit::{Answer, Problem, Visit};
+
+pub(crate) async fn page(visit: Visit) -> Answer {
+    let users = visit.admin().list_users().await;
+    let content = users
+        .map(|users| list(&visit, &users))
+        .map_err(Problem::from);
+    let buttons = html! {
+        @if let Some(user) = &visit.viewer.session.user {
+            (look::button(&visit, &address::with("/access/users/password", &[("name", user)]), "Change my password"))
+        }
+        (look::button(&visit, "/access/users/create", "Create a user"))
+    };
+    Ok(super::tab(&visit, "Users", buttons, content).await)
+}
+
+fn list(visit: &Visit, users: &[UserDescription]) -> Markup {
+    if users.is_empty() {
+        return html! { section.empty { h2 { "No users yet" } p { "Applications can get their passwords before the cluster is closed." } } };
+    }
+    let listing = Listing::new(visit);
+    let users: Vec<_> = users
+        .iter()
+        .filter(|user| listing.matches(&user.name))
+        .collect();
+    let (shown, pager) = listing.page(&users);
+    let rows = html! {
+        @for user in shown {
+            @let action = |page: &str, text| look::link(visit, &address::with(&format!("/access/users/{page}"), &[("name", &user.name)]), text);
+            tr data-key=(user.name) {
+                td.name { (user.name) }
+                td {
+                    @if user.administrator { span.tag.accent { "administrator" } }
+                    @else { a href=(address::with("/access/rules", &[("q", &format!("User:{}", user.name))])) { "by rules" } }
+                }
+                td { @if user.passwords.is_empty() { span.muted { "none" } } @else { "set" } }
+                td.acts {
+                    (action("password", "Set password"))
+                    (action("role", if user.administrator { "Demote" } else { "Promote" }))
+                    (action("delete", "Delete"))
+                }
+            }
+        }
+    };
+    html! { (listing.toolbar("Filter by name", html! {})) (look::table(&["User", "Rights", "Password", ""], rows)) (pager) }
+}
+
+fn password_input() -> Markup {
+    html! {
+        label {
+            span { "Password" }
+            input type="password" name="password" autocomplete="new-password";
+            small { "Leave it empty to get a random one, which is shown once." }
+        }
+    }
+}
+
+/// Sets the password of the form, or makes one up and shows it.
+async fn save(visit: &Visit, name: &str, change: UserChange, is_new: bool) -> Answer {
+    let entered = visit.fields.get("password");
+    let password = entered.map_or_else(random::text::<24>, str::to_owned);
+    let change = change.password(Secret::new(password.clone()));
+    match is_new {
+        true => visit.admin().create_user(change).await?,
+        false => visit.admin().alter_user(change).await?,
+    };
+    Ok(match entered {
+        Some(_) => visit.done("/access", format!("The password of {name} is set.")),
+        None => super::secret(
+            visit,
+            &format!("The password of {name}"),
+            &password,
+            "/access",
+        ),
+    })
+}
+
+pub(crate) async fn create(visit: Visit) -> Answer {
+    let is_administrator = visit.fields.has("administrator");
+    let plan = visit.fields.needed("name", "Enter a name.").map(|name| {
+        let rights = if is_administrator {
+            "everything"
+        } else {
+            "only what rules allow"
+        };
+        let words = ["user", "create", name, "--administrator"];
+        let command = visit.command(&words[..3 + usize::from(is_administrator)]);
+        let change = UserChange::new(name).administrator(is_administrator);
+        Plan::new(
+            html! { p { b { (name) } " may do " (rights) "." } },
+            command,
+            save(&visit, name, change, true),
+        )
+    });
+    let inputs = html! {
+        (action::input(&visit, "name", "Name", "", ""))
+        (password_input())
+        (action::checkbox(&visit, "administrator", "Administrator"))
+    };
+    Action::new(Section::Access, "Create a user", "Create user", "/access")
+        .inputs(inputs)
+        .run(&visit, plan)
+        .await
+}
+
+fn named(visit: &Visit) -> Result<&str, Problem> {
+    visit
+        .fields
+        .get("name")
+        .ok_or_else(|| Problem::bad("Choose a user from the list."))
+}
+
+pub(crate) async fn password(visit: Visit) -> Answer {
+    let name = named(&visit)?;
+    let effect = html! { p { "Connections that have logged in with the old password are closed, also those of this console." } };
+    let work = save(&visit, name, UserChange::new(name), false);
+    let plan = Plan::new(effect, visit.command(&["user", "password", name]), work);
+    let inputs = html! { (action::hidden(&visit, "name")) (password_input()) };
+    let action = Action::new(
+        Section::Access,
+        format!("Set the password of {name}"),
+        "Set password",
+        "/access",
+    );
+    action.inputs(inputs).run(&visit, Ok(plan)).await
+}
+
+pub(crate) async fn role(visit: Visit) -> Answer {
+    let name = named(&visit)?;
+    let user = visit
+        .admin()
+        .list_users()
+        .await?
+        .into_iter()
+        .find(|user| user.name == name);
+    let user = user.ok_or_else(|| Problem::not_found(format!("There is no user {name}.")))?;
+    let (verb, button, rights) = match user.administrator {
+        true => ("demote", "Demote", "only what rules allow"),
+        false => ("promote", "Promote", "everything, whatever the rules say"),
+    };
+    let effect = html! { p { b { (name) } " may then do " (rights) "." } };
+    let plan = Plan::new(effect, visit.command(&["user", verb, name]), async {
+        // From the form, so that sending it twice does not undo it.
+        let change = UserChange::new(name).administrator(visit.fields.text("plan") == "promote");
+        visit.admin().alter_user(change).await?;
+        Ok(visit.done("/access", format!("The rights of {name} are changed.")))
+    });
+    let action = Action::new(
+        Section::Access,
+        format!("{button} {name}?"),
+        button,
+        "/access",
+    );
+    let action = action.inputs(action::hidden(&visit, "name")).dangerous();
+    action.run(&visit, Ok(plan.pinned(verb.to_owned()))).await
+}
+
+pub(crate) async fn delete(visit: Visit) -> Answer {
+    let name = named(&visit)?;
+    let effect = html! { p { "The user's connections are closed, and its tokens are revoked. Its rules and certificates stay." } };
+    let plan = Plan::new(effect, visit.command(&["user", "delete", name]), async {
+        visit.admin().delete_user(name).await?;
+        Ok(visit.done("/access", format!("User {name} is deleted.")))
+    });
+    let action = Action::new(
+        Section::Access,
+        format!("Delete {name}?"),
+        "Delete user",
+        "/access",
+    );
+    action
+        .inputs(action::hidden(&visit, "name"))
+        .typed(name)
+        .run(&visit, Ok(plan))
+        .await
+}

@@ -1,0 +1,174 @@
+//! One broker: its load, its requests and its partitions.
+
+pub(super) mod actions;
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use highwater_client::{BrokerDescription, BrokerLoad, ClusterDescription, LoadPeriod, NodeId};
+use highwater_diagnosis::{LoadScope, Reading, Scope, Survey};
+use maud::{Markup, html};
+
+use super::{brokers, load, topic};
+use crate::address;
+use crate::look::{self, Listing, Page, Section, Series};
+use crate::visit::{Answer, Problem, Visit};
+
+fn find<'a>(
+    visit: &Visit,
+    cluster: &'a ClusterDescription,
+) -> Result<&'a BrokerDescription, Problem> {
+    let node: NodeId = visit.parsed_part("node")?;
+    let found = cluster.brokers.iter().find(|broker| broker.node_id == node);
+    found.ok_or_else(|| Problem::not_found(format!("The cluster has no broker {node}.")))
+}
+
+pub(super) async fn page(visit: Visit) -> Answer {
+    let load = LoadScope::Brokers;
+    let survey = visit
+        .survey(Scope {
+            load,
+            ..Scope::BASIC
+        })
+        .await;
+    let cluster = match &survey.cluster {
+        Ok(cluster) => cluster.clone(),
+        Err(_) => visit.admin().describe_cluster().await?,
+    };
+    let broker = find(&visit, &cluster)?;
+    let (node, title) = (broker.node_id, format!("Broker {}", broker.node_id));
+    let at = |page: &str| format!("{}/{page}", address::broker(node));
+    let buttons = html! {
+        @if broker.draining { (look::button(&visit, &at("undrain"), "Undrain")) } @else { (look::button(&visit, &at("drain"), "Drain")) }
+        (look::button(&visit, &at("remove"), "Remove"))
+    };
+    let reading = survey.loads.get(&node);
+    let known = reading.and_then(|reading| reading.as_ref().ok());
+    let body = html! {
+        (look::heading(Section::Brokers, &title, buttons))
+        dl.figures {
+            (look::figure("State", brokers::state(broker, &survey)))
+            (look::figure("Leads", look::number(broker.leaders.into())))
+            (look::figure("Replicas", look::number(broker.replicas.into())))
+            @if let Some(disk) = brokers::disk(broker) { (look::figure("Disk", disk)) }
+            @if let Some(known) = known { (look::figure("Up for", look::span(Duration::from_millis(known.load.uptime_ms)))) }
+        }
+        div {
+            @if let Some(Err(gap)) = reading { (look::missing("the load", gap)) }
+            @if let Some(known) = known { (charts(known)) }
+        }
+        div.columns {
+            section { h2 { "About" } (about(broker, &cluster, known.map(|known| &known.load))) }
+            @if let Some(known) = known { section { h2 { "Requests of the last 10 minutes" } (requests(&known.load)) } }
+        }
+        (partitions(&visit, &survey, node))
+    };
+    Ok(Page::new(Section::Brokers, title).render(&visit, body))
+}
+
+fn charts(reading: &Reading) -> Markup {
+    let load = &reading.load;
+    let chart = |name, value: fn(&LoadPeriod) -> f64, format, detail| {
+        let periods = load.history.iter().chain([&load.current]);
+        let points = periods.map(|at| (at.end.millis(), value(at))).collect();
+        look::chart(&Series {
+            name,
+            points,
+            format,
+            detail,
+        })
+    };
+    let forecast = match reading.disk_full_in() {
+        Some(time) => format!("full in {}", look::span(time)),
+        None => format!("of {}", look::bytes(load.disk_total_bytes)),
+    };
+    let whole = |count| look::number(count as u64);
+    html! {
+        div.charts {
+            (load::charts(&[load]))
+            (chart("Sync latency, p99", |at| at.sync.p99_us as f64, look::micros, "of the disk".to_owned()))
+            (chart("Replication", |at| at.per_second(at.replication_received_bytes), look::rate, "received from leaders".to_owned()))
+            (chart("CPU", |at| at.per_second(at.cpu_ms) / 10.0, |percent| format!("{percent:.0} %"), "of one core".to_owned()))
+            (chart("Connections", |at| at.connections.into(), whole, format!("of {}", look::number(load.connections_max.into()))))
+            (chart("Free disk", |at| at.disk_free_bytes as f64, |bytes| look::bytes(bytes as u64), forecast))
+        }
+    }
+}
+
+fn about(
+    broker: &BrokerDescription,
+    cluster: &ClusterDescription,
+    load: Option<&BrokerLoad>,
+) -> Markup {
+    let role = match broker.voter {
+        _ if cluster.controller_id == Some(broker.node_id) => "controller",
+        true => "voter",
+        false => "learner",
+    };
+    html! {
+        dl.facts {
+            dt { "Version" } dd { (broker.version) }
+            dt { "In the quorum" } dd { (role) }
+            @if let Some(rack) = &broker.rack { dt { "Rack" } dd { (rack) } }
+            @for listener in &broker.listeners {
+                dt { "Listener " (listener.name) } dd.mono { (brokers::endpoint(&listener.host, listener.port)) }
+            }
+            @if let Some(load) = load {
+                dt { "Security" } dd { (load.security_mode) }
+                @for one in &load.certificates { dt { "Certificate " (one.certificate) } dd { "until " (look::time(one.expires.millis())) } }
+                @if let Some((open, max)) = load.open_files.zip(load.open_files_max) {
+                    dt { "Open files" } dd { (look::number(open)) " of " (look::number(max)) }
+                }
+            }
+        }
+    }
+}
+
+fn requests(load: &BrokerLoad) -> Markup {
+    let mut apis: Vec<_> = load.apis.iter().collect();
+    apis.sort_by_key(|api| (Reverse(api.latency.count), &api.api));
+    let rows = html! {
+        @for api in apis.iter().take(12) {
+            tr {
+                td { (api.api) @if api.is_kafka { " " span.tag { "Kafka" } } }
+                td.n { (look::number(api.latency.count)) }
+                td.n { (look::micros(api.latency.p50_us as f64)) }
+                td.n { (look::micros(api.latency.p99_us as f64)) }
+            }
+        }
+    };
+    html! {
+        (look::table(&["API", "#Requests", "#Median", "#p99"], rows))
+        small { "The times include requested waits, such as those of a fetch at the end of a log." }
+    }
+}
+
+/// Those with problems come first, and the internal ones last.
+fn partitions(visit: &Visit, survey: &Survey, node: NodeId) -> Markup {
+    let all = survey.topics.iter().flatten();
+    let all = all.flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|one| (topic.name.as_str(), one))
+    });
+    let own = all.filter(|(_, one)| one.replicas.contains(&node));
+    let mut rows: Vec<_> = own
+        .map(|(name, one)| (survey.condition(name, one), name, one))
+        .collect();
+    rows.sort_by_key(|(condition, name, _)| (*condition, super::topics::is_internal(name)));
+    let (shown, pager) = Listing::new(visit).page(&rows);
+    let rows = html! {
+        @for (condition, name, one) in shown {
+            tr data-key={ (name) "/" (one.partition) } {
+                td.name { a href={ (address::topic(name)) "/partitions" } { (name) "/" (one.partition) } }
+                td { @if one.leader == Some(node) { "leader" } @else { span.muted { "follower" } } }
+                td { (topic::partitions::chips(one, None)) }
+                td { (topic::condition(*condition)) }
+            }
+        }
+    };
+    html! {
+        @if !shown.is_empty() { section { h2 { "Partitions" } (look::table(&["Partition", "Role", "Replicas", "State"], rows)) (pager) } }
+    }
+}

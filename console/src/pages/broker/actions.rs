@@ -1,0 +1,100 @@
+//! Draining and removing a broker.
+
+use maud::html;
+
+use super::find;
+use crate::action::{self, Action, Plan};
+use crate::address;
+use crate::look::{self, Section, Tone};
+use crate::visit::{Answer, Problem, Visit};
+
+pub(crate) async fn drain(visit: Visit) -> Answer {
+    let cluster = visit.admin().describe_cluster().await?;
+    let broker = find(&visit, &cluster)?;
+    let node = broker.node_id;
+    let effect = html! {
+        p {
+            b { (look::count(broker.leaders, "leadership")) } " move at once, and "
+            b { (look::count(broker.replicas, "replica")) } " (" (look::bytes(broker.log_bytes)) ") as fast as they can be copied. "
+            "The broker gets no new replicas. Clients can read and write all the time."
+        }
+    };
+    let plan = Plan::new(
+        effect,
+        visit.command(&["node", "drain", &node.to_string()]),
+        async {
+            visit.admin().drain_node(node, true).await?;
+            Ok(visit.done("/changes", format!("Broker {node} is being drained.")))
+        },
+    );
+    let action = Action::new(
+        Section::Brokers,
+        format!("Drain broker {node}?"),
+        "Drain broker",
+        address::broker(node),
+    );
+    action.run(&visit, Ok(plan)).await
+}
+
+pub(crate) async fn undrain(visit: Visit) -> Answer {
+    let node = find(&visit, &visit.admin().describe_cluster().await?)?.node_id;
+    let effect = html! { p { "The broker can get replicas again. Those that were moved away come back only by balancing." } };
+    let plan = Plan::new(
+        effect,
+        visit.command(&["node", "undrain", &node.to_string()]),
+        async {
+            visit.admin().drain_node(node, false).await?;
+            Ok(visit.done(
+                &address::broker(node),
+                format!("Broker {node} can get replicas again."),
+            ))
+        },
+    );
+    let action = Action::new(
+        Section::Brokers,
+        format!("Undrain broker {node}?"),
+        "Undrain broker",
+        address::broker(node),
+    );
+    action.run(&visit, Ok(plan)).await
+}
+
+pub(crate) async fn remove(visit: Visit) -> Answer {
+    let cluster = visit.admin().describe_cluster().await?;
+    let broker = find(&visit, &cluster)?;
+    let (node, force) = (broker.node_id, visit.fields.has("force"));
+    let (id, replicas) = (node.to_string(), look::count(broker.replicas, "replica"));
+    let effect = html! {
+        p { "The broker leaves the cluster, and its node id is never used again." }
+        @if broker.replicas > 0 {
+            (look::notice(Tone::Warning, format!("Its {replicas} are rebuilt from the other brokers. Records that only it has are lost.")))
+        }
+    };
+    let words = ["node", "remove", &id, "--force"];
+    let plan = Plan::new(
+        effect,
+        visit.command(&words[..3 + usize::from(force)]),
+        async {
+            visit.admin().remove_node(node, force).await?;
+            Ok(visit.done("/brokers", format!("Broker {node} is removed.")))
+        },
+    );
+    let plan = match broker.replicas {
+        _ if !broker.fenced => {
+            Err(Problem::conflict("The broker is running.").hint("Drain it and stop it first."))
+        }
+        1.. if !force => Err(
+            Problem::conflict(format!("The broker still has {replicas}."))
+                .hint("Drain it first, or give them up."),
+        ),
+        _ => Ok(plan),
+    };
+    let inputs = html! { @if broker.replicas > 0 { (action::checkbox(&visit, "force", "Give up its replicas: its disk is lost")) } };
+    let action = Action::new(
+        Section::Brokers,
+        format!("Remove broker {node}?"),
+        "Remove broker",
+        address::broker(node),
+    );
+    action.inputs(inputs).typed(&id).run(&visit, plan).await
+}

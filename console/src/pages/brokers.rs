@@ -1,0 +1,105 @@
+//! The list of brokers.
+
+use std::time::Duration;
+
+use highwater_client::BrokerDescription;
+use highwater_diagnosis::{LoadScope, Scope, Survey};
+use maud::{Markup, html};
+
+use super::load;
+use crate::address;
+use crate::look::{self, Page, Section, Tone};
+use crate::visit::{Answer, Visit};
+
+/// A fuller disk gets the colour of a warning.
+const DISK_PERCENT_HIGH: u8 = 85;
+
+pub(super) async fn page(visit: Visit) -> Answer {
+    let survey = visit
+        .survey(Scope {
+            load: LoadScope::Brokers,
+            ..Scope::BASIC
+        })
+        .await;
+    let buttons = html! {
+        (look::button(&visit, "/changes/elect", "Elect preferred leaders"))
+        (look::button(&visit, "/changes/balance", "Balance"))
+    };
+    let body = html! { (look::heading(Section::Brokers, "Brokers", buttons)) (table(&survey)) };
+    Ok(Page::new(Section::Brokers, "Brokers").render(&visit, body))
+}
+
+pub(super) fn table(survey: &Survey) -> Markup {
+    let cluster = match &survey.cluster {
+        Ok(cluster) => cluster,
+        Err(gap) => return look::missing("the brokers", gap),
+    };
+    let has_racks = cluster.brokers.iter().any(|broker| broker.rack.is_some());
+    let rows = html! {
+        @for broker in &cluster.brokers {
+            @let reading = survey.loads.get(&broker.node_id);
+            @let now = reading.and_then(|reading| reading.as_ref().ok()).map(|reading| &reading.load.current);
+            tr data-key=(broker.node_id) {
+                td.name.nowrap {
+                    a href=(address::broker(broker.node_id)) { "Broker " (broker.node_id) }
+                    @if cluster.controller_id == Some(broker.node_id) { " " span.tag { "controller" } }
+                }
+                td { (state(broker, survey)) }
+                td.muted { (endpoint(&broker.host, broker.port)) }
+                @if has_racks { td { (broker.rack.as_deref().unwrap_or(look::NONE)) } }
+                td.n { (look::number(broker.leaders.into())) }
+                td.n { (look::number(broker.replicas.into())) }
+                (load::rate_cell(now.map(|now| now.per_second(now.produced_bytes))))
+                (load::rate_cell(now.map(|now| now.per_second(now.fetched_bytes))))
+                td.n { (look::bytes(now.map_or(broker.log_bytes, |now| now.log_bytes))) }
+                (look::cell(disk(broker)))
+            }
+        }
+    };
+    let mut columns = vec![
+        "Broker",
+        "State",
+        "Address",
+        "Rack",
+        "#Leads",
+        "#Replicas",
+        "#Written",
+        "#Read",
+        "#Stored",
+        "#Disk",
+    ];
+    columns.retain(|name| has_racks || *name != "Rack");
+    look::table(&columns, rows)
+}
+
+pub(super) fn disk(broker: &BrokerDescription) -> Option<Markup> {
+    let (free, total) = broker.disk_free_bytes.zip(broker.disk_total_bytes)?;
+    Some(look::share(
+        total.saturating_sub(free),
+        total,
+        DISK_PERCENT_HIGH,
+    ))
+}
+
+pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Markup {
+    let has_responded = survey.loads.get(&broker.node_id).map(Result::is_ok);
+    match broker.silent_ms.map(Duration::from_millis) {
+        _ if broker.fenced && has_responded == Some(true) => look::state(Tone::Warning, "fenced"),
+        Some(silent) if broker.fenced => {
+            look::state(Tone::Bad, format!("down for {}", look::span(silent)))
+        }
+        None if broker.fenced => look::state(Tone::Bad, "down"),
+        _ if broker.shutting_down => look::state(Tone::Warning, "stopping"),
+        _ if has_responded == Some(false) => look::state(Tone::Bad, "no response"),
+        _ if broker.draining && broker.replicas == 0 => look::state(Tone::Quiet, "drained"),
+        _ if broker.draining => look::state(Tone::Warning, "draining"),
+        _ => look::state(Tone::Good, "serving"),
+    }
+}
+
+pub(super) fn endpoint(host: &str, port: u16) -> String {
+    match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }
+}

@@ -1,0 +1,220 @@
+//! Setting and deleting the offsets of a group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_client::{Offset, PartitionId, PartitionName};
+use maud::{Markup, html};
+
+use crate::action::{self, Action, Plan};
+use crate::address;
+use crate::fields::parse;
+use crate::look::{self, Section, Tone};
+use crate::pages::places;
+use crate::visit::{Answer, Problem, Visit};
+
+/// The group of the path, as it is now.
+struct Group<'a> {
+    name: &'a str,
+    members: usize,
+    committed: BTreeMap<PartitionName, Offset>,
+}
+
+impl<'a> Group<'a> {
+    async fn of(visit: &'a Visit) -> Result<Self, Problem> {
+        let (name, admin) = (visit.part("group"), visit.admin());
+        let members = admin.describe_group(name).await?.members.len();
+        let positions = admin.group_positions(name).await?.into_iter();
+        let committed = positions.filter_map(|at| Some((at.partition, at.committed?)));
+        Ok(Self {
+            name,
+            members,
+            committed: committed.collect(),
+        })
+    }
+
+    fn topics(&self) -> BTreeSet<&str> {
+        self.committed.keys().map(|at| at.topic.as_str()).collect()
+    }
+
+    fn members_notice(&self) -> Markup {
+        let text = format!(
+            "The group has {}. Stop all of them first.",
+            look::count(self.members, "member")
+        );
+        html! { @if self.members > 0 { (look::notice(Tone::Warning, text)) } }
+    }
+}
+
+pub(crate) async fn reset(visit: Visit) -> Answer {
+    let group = Group::of(&visit).await?;
+    let topics = look::joined(group.topics(), ",");
+    let help =
+        "start, end, an offset, -50 for the last 50 records, @-1h, or @2026-01-31T12:00 (in UTC).";
+    let inputs = html! {
+        (action::input(&visit, "to", "Continue at", "", help))
+        div.pair {
+            (action::input(&visit, "topics", "Topics", &topics, "With commas."))
+            (action::input(&visit, "partitions", "Partitions", "", "With commas. Empty: all."))
+        }
+    };
+    let title = format!("Reset the offsets of {}", group.name);
+    let action = Action::new(
+        Section::Groups,
+        title,
+        "Set offsets",
+        address::group(group.name),
+    );
+    action
+        .inputs(inputs)
+        .dangerous()
+        .run(&visit, resetting(&visit, &group).await)
+        .await
+}
+
+async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a>, Problem> {
+    let to = visit
+        .fields
+        .needed("to", "Enter where the group shall continue.")?;
+    let mut topics: BTreeSet<String> = visit.fields.list("topics")?.into_iter().collect();
+    if visit.fields.all("topics").next().is_none() {
+        topics.extend(group.topics().into_iter().map(str::to_owned));
+    }
+    if topics.is_empty() {
+        return Err(Problem::incomplete("Enter a topic."));
+    }
+    let partitions = visit.fields.list::<PartitionId>("partitions")?;
+    let mut moves = Vec::new();
+    for topic in &topics {
+        for place in places::resolve(visit, topic, &partitions, to).await? {
+            let at = PartitionName::new(topic, place.partition);
+            let before = group.committed.get(&at).copied();
+            // Deleted records are neither read again nor skipped.
+            let from = before.map_or(place.to, |before| before.max(place.bounds.start));
+            let change = (from.records_since(place.to), place.to.records_since(from));
+            moves.push((at, before, change, place));
+        }
+    }
+    let rows = html! {
+        @for (at, before, change, place) in moves.iter().take(places::SHOWN_MAX) {
+            tr {
+                td { (at) }
+                (look::cell(before.map(|before| look::number(before.get()))))
+                td.n { (look::number(place.to.get())) }
+                td.nowrap {
+                    @match change {
+                        _ if before.is_none() => "first offset",
+                        (0, 0) => span.muted { "unchanged" },
+                        (again, 0) => { (look::number(*again)) " again" },
+                        (_, skipped) => (look::state(Tone::Warning, format!("{} skipped", look::number(*skipped)))),
+                    }
+                }
+                td { (place.first_record()) }
+            }
+        }
+    };
+    let (again, skipped) = moves
+        .iter()
+        .fold((0, 0), |sum, (_, _, one, _)| (sum.0 + one.0, sum.1 + one.1));
+    let effect = html! {
+        (group.members_notice())
+        p { b { (look::count(again, "record")) } " will be read again, and " b { (look::number(skipped)) } " will never be read." }
+        (look::table(&["Partition", "#Committed", "#New", "Change", "First record then"], rows))
+        (places::more(moves.len()))
+    };
+    let list = look::joined(&partitions, ",");
+    let mut words = vec!["group", "reset", group.name, "--to", to];
+    words.extend(topics.iter().flat_map(|topic| ["--topic", topic]));
+    words.extend(["-p", &list].into_iter().filter(|_| !list.is_empty()));
+    let shown = moves
+        .iter()
+        .map(|(at, before, _, place)| format!("{at}:{}:{}", look::joined(before, ""), place.to));
+    let plan = Plan::new(effect, visit.command(&words), set_as_shown(visit, group));
+    Ok(plan.pinned(look::joined(shown, " ")))
+}
+
+/// Sets the offsets that the viewer has seen, unless the group has moved since then.
+async fn set_as_shown(visit: &Visit, group: &Group<'_>) -> Answer {
+    let mut offsets = BTreeMap::new();
+    for entry in visit.fields.text("plan").split(' ') {
+        let mut parts = entry.split(':');
+        let mut next = || parts.next().unwrap_or_default();
+        let (at, before, to): (PartitionName, _, _) = (parse("plan", next())?, next(), next());
+        if look::joined(group.committed.get(&at), "") != before {
+            let message =
+                format!("Nothing was set: the group has committed in {at} since the preview.");
+            return Err(Problem::conflict(message).hint("Here is a new one."));
+        }
+        offsets.insert(at, parse("plan", to)?);
+    }
+    visit
+        .admin()
+        .set_group_offsets(group.name, &offsets)
+        .await?;
+    Ok(visit.done(&address::group(group.name), "The offsets are set."))
+}
+
+pub(crate) async fn forget(visit: Visit) -> Answer {
+    let group = Group::of(&visit).await?;
+    let (topics, back) = (group.topics(), address::group(group.name));
+    let topic = visit
+        .fields
+        .get("topic")
+        .or(topics.first().copied())
+        .unwrap_or_default();
+    let own = group.committed.keys().filter(|at| at.topic == topic);
+    let partitions: BTreeSet<_> = own.cloned().collect();
+    let effect = html! {
+        p {
+            "The offsets in " (look::count(partitions.len(), "partition")) " of " b { (topic) } " are deleted; the records stay. "
+            "No member may subscribe to the topic."
+        }
+    };
+    let command = visit.command(&["group", "forget", group.name, "--topic", topic]);
+    let plan = Plan::new(effect, command, async {
+        visit
+            .admin()
+            .delete_group_offsets(group.name, &partitions)
+            .await?;
+        // A group without members and offsets may be gone.
+        let next = if topics.len() > 1 { &back } else { "/groups" };
+        Ok(visit.done(next, format!("{} has forgotten {topic}.", group.name)))
+    });
+    let plan = Some(plan).filter(|_| !partitions.is_empty());
+    let plan = plan.ok_or_else(|| Problem::conflict("The group has no such offsets."));
+    let inputs = action::select(
+        &visit,
+        "topic",
+        "Topic",
+        topics.iter().map(|topic| (topic, topic)),
+    );
+    let action = Action::new(
+        Section::Groups,
+        format!("Forget a topic of {}", group.name),
+        "Delete offsets",
+        &back,
+    );
+    action.inputs(inputs).dangerous().run(&visit, plan).await
+}
+
+pub(crate) async fn delete(visit: Visit) -> Answer {
+    let group = Group::of(&visit).await?;
+    let name = group.name;
+    let effect = html! {
+        (group.members_notice())
+        p {
+            "This deletes the offsets in " b { (look::count(group.committed.len(), "partition")) } "; the records stay. "
+            "A new member would start where its own settings say."
+        }
+    };
+    let plan = Plan::new(effect, visit.command(&["group", "delete", name]), async {
+        visit.admin().delete_group(name).await?;
+        Ok(visit.done("/groups", format!("Group {name} is deleted.")))
+    });
+    let action = Action::new(
+        Section::Groups,
+        format!("Delete {name}?"),
+        "Delete group",
+        address::group(name),
+    );
+    action.typed(name).run(&visit, Ok(plan)).await
+}

@@ -1,0 +1,159 @@
+//! The list of consumer groups.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use highwater_client::{GroupState, Timestamp};
+use highwater_diagnosis::{Group, GroupScope, Lag, Pace, Scope, Survey};
+use maud::{Markup, html};
+
+use crate::address;
+use crate::look::{self, Listing, Page, Section, Tone};
+use crate::visit::{Answer, Visit};
+
+const TOPICS_SHOWN: usize = 3;
+
+pub(super) async fn page(visit: Visit) -> Answer {
+    let listing = Listing::new(&visit);
+    // Sorting by lag needs that of all groups; otherwise that of the rows is enough.
+    let groups = match listing.sorted_by() {
+        "records" | "time" => GroupScope::Lag,
+        _ => {
+            let names = visit
+                .survey(Scope {
+                    groups: GroupScope::Names,
+                    ..Scope::BASIC
+                })
+                .await;
+            let rows = rows(&names, &listing);
+            GroupScope::Named(
+                listing
+                    .page(&rows)
+                    .0
+                    .iter()
+                    .map(|group| group.name.clone())
+                    .collect(),
+            )
+        }
+    };
+    let survey = visit
+        .survey(Scope {
+            groups,
+            ..Scope::BASIC
+        })
+        .await;
+    let rows = rows(&survey, &listing);
+    let (shown, pager) = listing.page(&rows);
+    let heads = html! {
+        (listing.column("Group", "name")) (look::column("State")) (listing.column("#Members", "members")) (look::column("Topics"))
+        (listing.column("#Records behind", "records")) (listing.column("#Time behind", "time"))
+        (look::column("#Caught up in")) (look::column("#Last commit"))
+    };
+    let body = html! {
+        (look::heading(Section::Groups, "Groups", html! {}))
+        (listing.toolbar("Filter by name", html! {}))
+        div { (gaps(&survey)) }
+        @if !shown.is_empty() {
+            (look::table_with(heads, html! { @for group in shown { (row(group, survey.at)) } }))
+            (pager)
+        } @else if visit.fields.has("q") {
+            p.empty { "No group matches." }
+        } @else if survey.groups.is_ok() {
+            section.empty {
+                h2 { "No consumer groups yet" }
+                p { "The members of a group share the partitions of a topic, and the cluster remembers how far they have read." }
+                (look::command(&visit.command(&["consume", "TOPIC", "--group", "my-group"])))
+            }
+        }
+    };
+    Ok(Page::new(Section::Groups, "Groups").render(&visit, body))
+}
+
+fn rows<'a>(survey: &'a Survey, listing: &Listing<'_>) -> Vec<&'a Group> {
+    let all = survey.groups.iter().flat_map(|all| &all.groups);
+    let mut rows: Vec<_> = all.filter(|group| listing.matches(&group.name)).collect();
+    rows.sort_by_cached_key(|group| {
+        Reverse(match listing.sorted_by() {
+            "members" => Some(u64::from(group.members)),
+            "records" => group.lag().map(|lag| lag.records),
+            "time" => group.lag().map(|lag| lag.time.as_secs()),
+            _ => None,
+        })
+    });
+    rows
+}
+
+fn row(group: &Group, now: Timestamp) -> Markup {
+    let (lag, topics) = (group.lag(), group.topics());
+    html! {
+        tr data-key={ "=" (group.name) } {
+            td.name { a href=(address::group(&group.name)) { (group.name) } }
+            td { (state(group.state)) }
+            td.n { (group.members) }
+            td.list {
+                @for topic in topics.iter().take(TOPICS_SHOWN) { a href=(address::topic(topic)) { (topic) } " " }
+                @if topics.len() > TOPICS_SHOWN { span.muted { (topics.len() - TOPICS_SHOWN) " more" } }
+            }
+            (lag_cells(lag.as_ref()))
+            (look::cell(lag.as_ref().and_then(|lag| caught_up_in(lag, group.pace.as_ref()))))
+            (look::cell(lag.and_then(|lag| lag.last_commit).map(|at| ago(at, now))))
+        }
+    }
+}
+
+/// Which groups may be missing from a survey.
+pub(super) fn gaps(survey: &Survey) -> Markup {
+    html! {
+        @match &survey.groups {
+            Err(gap) => (look::missing("the groups", gap)),
+            Ok(groups) => {
+                @for (node, gap) in &groups.missing { (look::missing(&format!("the groups of broker {node}"), gap)) }
+                @if groups.loading > 0 { (look::missing("the groups of some coordinators", "they are reading their logs")) }
+            }
+        }
+    }
+}
+
+pub(super) fn state(state: GroupState) -> Markup {
+    match state {
+        GroupState::Stable => look::state(Tone::Good, "stable"),
+        GroupState::Assigning => look::state(Tone::Warning, "assigning"),
+        GroupState::Reconciling => look::state(Tone::Warning, "reconciling"),
+        GroupState::Empty => look::state(Tone::Quiet, "empty"),
+    }
+}
+
+/// If a leader did not respond, the lag is a lower bound.
+pub(super) fn records_behind(lag: &Lag) -> String {
+    format!(
+        "{}{}",
+        if lag.is_complete { "" } else { "≥ " },
+        look::number(lag.records)
+    )
+}
+
+pub(super) fn lag_cells(lag: Option<&Lag>) -> Markup {
+    html! { (look::cell(lag.map(records_behind))) (look::cell(lag.map(|lag| look::span(lag.time)))) }
+}
+
+/// `None` for a group that keeps up: between two commits it is always a few seconds behind.
+pub(super) fn caught_up_in(lag: &Lag, pace: Option<&Pace>) -> Option<String> {
+    let pace = pace.filter(|_| lag.records > 0 && lag.time >= Duration::from_secs(10))?;
+    Some(
+        pace.gone_in(lag.records)
+            .map_or_else(|| "never at this pace".to_owned(), look::span),
+    )
+}
+
+pub(super) fn since(at: Timestamp, now: Timestamp) -> Duration {
+    Duration::from_millis(
+        now.millis()
+            .saturating_sub(at.millis())
+            .max(1)
+            .unsigned_abs(),
+    )
+}
+
+pub(super) fn ago(at: Timestamp, now: Timestamp) -> String {
+    format!("{} ago", look::span(since(at, now)))
+}

@@ -1,0 +1,202 @@
+//! The state of the cluster in one word, what is wrong, and what to do.
+
+use std::collections::BTreeMap;
+
+use highwater_client::BrokerLoad;
+use highwater_diagnosis::{
+    Finding, Gap, Scope, Severity, State, Subject, Survey, findings, unchecked, verdict,
+};
+use maud::{Markup, html};
+
+use super::{brokers, first_record, load, topics};
+use crate::address;
+use crate::look::{self, Page, Section, Series, Tone};
+use crate::visit::{Answer, Visit};
+
+pub(super) async fn page(visit: Visit) -> Answer {
+    let survey = visit.survey(Scope::OVERVIEW).await;
+    if matches!(survey.cluster, Err(Gap::Refused(_))) {
+        return Ok(Page::new(Section::Overview, "Overview").render(&visit, without_rights(&survey)));
+    }
+    let findings = findings(&survey);
+    let verdict = verdict(&survey, &findings);
+    let (tone, word) = match verdict.state {
+        State::Healthy => (Tone::Good, "Healthy"),
+        State::Degraded => (Tone::Warning, "Degraded"),
+        State::Impaired => (Tone::Bad, "Impaired"),
+        State::Unknown => (Tone::Bad, "Unknown"),
+    };
+    let (advice, faults): (Vec<_>, Vec<_>) = findings
+        .iter()
+        .partition(|one| one.severity == Severity::Note);
+    let loads: Vec<_> = survey
+        .readings()
+        .map(|(_, reading)| &reading.load)
+        .collect();
+    let is_empty = topics::own(&survey).is_some_and(|count| count == 0);
+    let body = html! {
+        section class={ "verdict " (tone.class()) } data-key="verdict" {
+            div {
+                h1 { (tone.sign()) (word) }
+                p { (verdict.sentence) }
+            }
+            (totals(&survey))
+        }
+        @if !faults.is_empty() { (list("faults", &faults)) }
+        @if is_empty { (first_record::help(&visit, &survey)) }
+        div.charts data-key="charts" { (load::charts(&loads)) (stored(&survey, &loads)) }
+        section data-key="brokers" { h2 { "Brokers" } (brokers::table(&survey)) }
+        @if !advice.is_empty() { section data-key="advice" { h2 { "Advice" } (list("notes", &advice)) } }
+        details #more data-key="more" {
+            summary { "Check and measure this cluster" }
+            @for (check, reason) in unchecked(&survey) { p.muted { "Not checked here: " (check.title) " (" (reason) ")." } }
+            p { "All checks, also those from the side of a client:" }
+            (look::command(&visit.command(&["doctor"])))
+            p { "These two are load, and belong on another machine than a broker:" }
+            (look::command("highwater bench --help"))
+            (look::command("highwater verify --help"))
+        }
+    };
+    Ok(Page::new(Section::Overview, word).render(&visit, body))
+}
+
+fn without_rights(survey: &Survey) -> Markup {
+    html! {
+        section.empty {
+            h1 { "Welcome" }
+            p { "The state of the cluster needs the right Describe on Cluster, which you do not have." }
+            p {
+                "You may see " a href="/topics" { (look::count(topics::own(survey).unwrap_or(0), "topic")) }
+                " and " a href="/groups" { "your groups" } "."
+            }
+        }
+    }
+}
+
+fn totals(survey: &Survey) -> Markup {
+    let total = |name, address, value: Option<String>| {
+        look::figure(
+            name,
+            html! { a href=(address) { (value.as_deref().unwrap_or(look::NONE)) } },
+        )
+    };
+    let number = |count: usize| look::number(count as u64);
+    let brokers = survey.cluster.as_ref().ok().map(|cluster| {
+        let all = cluster.brokers.len();
+        match cluster
+            .brokers
+            .iter()
+            .filter(|broker| !broker.fenced)
+            .count()
+        {
+            serving if serving < all => format!("{serving} of {all}"),
+            _ => number(all),
+        }
+    });
+    let partitions = survey.topics.as_ref().ok().map(|all| {
+        let own = all.iter().filter(|topic| !topics::is_internal(&topic.name));
+        number(own.map(|topic| topic.partitions.len()).sum())
+    });
+    html! {
+        dl.figures {
+            (total("Brokers", "/brokers", brokers))
+            (total("Topics", "/topics", topics::own(survey).map(number)))
+            (total("Partitions", "/topics?sort=partitions", partitions))
+            (total("Groups", "/groups", survey.groups.as_ref().ok().map(|all| number(all.groups.len()))))
+        }
+    }
+}
+
+/// The size of all logs, and when the first disk will be full.
+fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Markup {
+    // A step counts only if all brokers have it; otherwise a restart would look like a loss of data.
+    let mut steps = BTreeMap::<i64, (usize, u64)>::new();
+    for step in loads.iter().flat_map(|load| &load.history) {
+        let (brokers, bytes) = steps.entry(step.end.millis()).or_default();
+        (*brokers, *bytes) = (*brokers + 1, bytes.saturating_add(step.log_bytes));
+    }
+    let whole = steps
+        .into_iter()
+        .filter(|(_, (brokers, _))| *brokers == loads.len());
+    let mut points: Vec<_> = whole.map(|(at, (_, bytes))| (at, bytes as f64)).collect();
+    let now = loads.iter().map(|load| load.current.end.millis()).max();
+    points.extend(now.map(|now| {
+        (
+            now,
+            loads.iter().map(|load| load.current.log_bytes as f64).sum(),
+        )
+    }));
+    let full_in = survey
+        .readings()
+        .filter_map(|(_, reading)| reading.disk_full_in())
+        .min();
+    let free = loads.iter().map(|load| load.current.disk_free_bytes).min();
+    let detail = match (full_in, free) {
+        (Some(time), _) => format!("a disk is full in {}", look::span(time)),
+        (None, Some(free)) if loads.len() > 1 => {
+            format!("{} free on the fullest disk", look::bytes(free))
+        }
+        (None, free) => format!("{} free", look::bytes(free.unwrap_or(0))),
+    };
+    look::chart(&Series {
+        name: "Stored",
+        points,
+        format: |bytes| look::bytes(bytes as u64),
+        detail,
+    })
+}
+
+fn list(key: &str, findings: &[&Finding]) -> Markup {
+    html! {
+        ul.findings data-key=(key) {
+            @for finding in findings {
+                @let tone = match finding.severity {
+                    Severity::Critical => Tone::Bad,
+                    Severity::Warning => Tone::Warning,
+                    Severity::Note => Tone::Quiet,
+                };
+                li {
+                    (tone.sign())
+                    div {
+                        p { span.sr { (finding.severity.name()) ": " } b { (look::prose(&finding.evidence)) } }
+                        p.muted { (look::prose(&finding.remedy)) }
+                        @if let Some(command) = &finding.command { p { code { (command) } } }
+                    }
+                    div.aside {
+                        @if let Some((address, text)) = finding.subjects.first().and_then(|first| place(first, finding.count)) {
+                            a href=(address) { (text) }
+                        }
+                        small {
+                            @if let Some(since) = finding.since { "for " (look::span(since)) " · " }
+                            (finding.check.code)
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The page with the details of a finding.
+fn place(first: &Subject, count: usize) -> Option<(String, String)> {
+    let list = |address: &str, text: &str| (address.to_owned(), text.to_owned());
+    Some(match first {
+        Subject::Cluster => return None,
+        Subject::Transaction(_) => list("/transactions", "Transactions"),
+        Subject::Broker(_) if count > 1 => list("/brokers", "Brokers"),
+        Subject::Group(_) if count > 1 => list("/groups", "Groups"),
+        Subject::Partition(_) if count > 1 => {
+            list("/topics?troubled=1&internal=1", "Affected topics")
+        }
+        Subject::Broker(node) => (address::broker(*node), format!("Broker {node}")),
+        Subject::Group(name) => (address::group(name), format!("Group {name}")),
+        Subject::Topic(name) => (
+            address::topic(name) + "/partitions",
+            format!("Topic {name}"),
+        ),
+        Subject::Partition(name) => (
+            address::topic(&name.topic) + "/partitions",
+            name.to_string(),
+        ),
+    })
+}

@@ -1,0 +1,108 @@
+//! The settings of all brokers, side by side.
+
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use highwater_client::{ComparedSetting, SettingValue};
+use highwater_diagnosis::Scope;
+use maud::{Markup, html};
+
+use crate::action::checkbox;
+use crate::look::{self, Listing, Page, Section, Tone};
+use crate::visit::{Answer, PART_TIMEOUT, Visit};
+
+/// Settings change only with a restart.
+const LIFETIME: Duration = Duration::from_secs(5);
+
+pub(super) async fn page(visit: Visit) -> Answer {
+    let survey = visit.survey(Scope::BASIC).await;
+    let (admin, listing) = (visit.admin(), Listing::new(&visit));
+    let content = match &survey.cluster {
+        Err(gap) => look::missing("the settings", gap),
+        Ok(cluster) => {
+            let fetch = admin
+                .cluster_settings(cluster, PART_TIMEOUT)
+                .map(|all| (all, LIFETIME));
+            let all = visit
+                .viewer
+                .link
+                .cache
+                .get("settings".to_owned(), fetch.boxed())
+                .await;
+            let is_wanted = |one: &&ComparedSetting| {
+                (listing.matches(&one.key) || listing.matches(&one.doc))
+                    && (!visit.fields.has("changed") || is_changed(one))
+            };
+            let mut rows: Vec<_> = all.settings.iter().filter(is_wanted).collect();
+            rows.sort_by_key(|one| (!one.differs, !is_changed(one)));
+            html! {
+                div { @for (node, error) in &all.failed { (look::missing(&format!("the settings of broker {node}"), error)) } }
+                @if !rows.is_empty() {
+                    (look::table(&["Setting", "Value", "Meaning"], html! { @for one in rows { (row(one)) } }))
+                } @else if !all.settings.is_empty() {
+                    p.empty { "No setting matches." }
+                }
+            }
+        }
+    };
+    let body = html! {
+        (look::heading(Section::Settings, "Settings", html! {}))
+        p.muted { "A broker reads its settings at its start, from its file, its environment and its flags. Topics can have values of their own." }
+        (listing.toolbar("Filter by name or meaning", checkbox(&visit, "changed", "Only those that differ from the default")))
+        div { (content) }
+    };
+    Ok(Page::new(Section::Settings, "Settings").render(&visit, body))
+}
+
+fn is_changed(setting: &ComparedSetting) -> bool {
+    setting
+        .values
+        .iter()
+        .any(|one| one.value != setting.default)
+}
+
+fn row(setting: &ComparedSetting) -> Markup {
+    let mut same: Vec<Vec<&SettingValue>> = Vec::new();
+    for one in &setting.values {
+        match same.iter_mut().find(|others| others[0].value == one.value) {
+            Some(others) => others.push(one),
+            None => same.push(vec![one]),
+        }
+    }
+    let shown = |value: &'_ str| {
+        if value.is_empty() {
+            "(empty)".to_owned()
+        } else {
+            value.to_owned()
+        }
+    };
+    html! {
+        tr data-key=(setting.key) {
+            td.key { (setting.key) @if setting.differs { div { (look::state(Tone::Warning, "brokers differ")) } } }
+            td.values {
+                @for brokers in &same {
+                    @let first = brokers[0];
+                    div {
+                        span.value.own[first.value != setting.default] { (shown(&first.value)) } " "
+                        small {
+                            @if same.len() > 1 { "broker " (look::joined(brokers.iter().map(|one| one.node_id), ", ")) " · " }
+                            @if same.len() > 1 || first.source != "default" { (first.source) }
+                        }
+                    }
+                }
+                @if is_changed(setting) { small { "default: " (shown(&setting.default)) } }
+            }
+            td.doc { (meaning(&setting.doc)) }
+        }
+    }
+}
+
+/// The first sentence, behind which the others unfold.
+pub(super) fn meaning(doc: &str) -> Markup {
+    html! {
+        @match doc.split_once(". ") {
+            Some((first, rest)) => details { summary { (look::prose(first)) "." } (look::prose(rest)) },
+            None => (look::prose(doc)),
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The settings of a topic.
+
+use highwater_client::ConfigSource;
+use maud::html;
+
+use super::{Tab, head};
+use crate::action::{self, Action, Plan};
+use crate::address;
+use crate::look::{self, Page, Section};
+use crate::visit::{Answer, Problem, Visit};
+
+pub(crate) async fn page(visit: Visit) -> Answer {
+    let name = visit.part("topic");
+    let mut settings = visit.admin().describe_configs(name, None).await?;
+    settings.sort_by_key(|setting| setting.source != ConfigSource::Topic);
+    let configure = address::topic(name) + "/configure";
+    let rows = html! {
+        @for setting in &settings {
+            tr data-key=(setting.key) {
+                td.key { (setting.key) }
+                td.value.own[setting.source == ConfigSource::Topic] { (setting.value) }
+                td.nowrap {
+                    @match setting.source {
+                        ConfigSource::Topic => span.tag.accent { "this topic" },
+                        ConfigSource::Broker => span.tag { "broker" },
+                        ConfigSource::Default => span.muted { "default" },
+                    }
+                }
+                td.doc { (crate::pages::settings::meaning(&setting.doc)) }
+                td.acts { (look::link(&visit, &address::with(&configure, &[("key", &setting.key)]), "Change")) }
+            }
+        }
+    };
+    let body = html! {
+        (head(&visit, name, Tab::Settings))
+        (look::table(&["Setting", "Value", "Source", "Meaning", ""], rows))
+    };
+    Ok(Page::new(Section::Topics, name).render(&visit, body))
+}
+
+pub(crate) async fn configure(visit: Visit) -> Answer {
+    let (name, admin) = (visit.part("topic"), visit.admin());
+    let key = visit.fields.get("key").unwrap_or("retention.ms");
+    let settings = admin.describe_configs(name, Some(&[key])).await?;
+    let setting = settings
+        .first()
+        .ok_or_else(|| Problem::not_found(format!("There is no setting {key}.")))?;
+    let back = address::topic(name) + "/settings";
+    let plan = async {
+        let value = visit.fields.all("value").next().map(str::trim);
+        let value = value.filter(|value| *value != setting.value);
+        let value = value.ok_or_else(|| Problem::incomplete("Enter another value."))?;
+        let change = [(key, Some(value).filter(|value| !value.is_empty()))];
+        admin.validate_configs(name, change).await?;
+        let effect = html! {
+            p {
+                code { (key) } " changes from " b { (setting.value) } " to "
+                @if value.is_empty() { "the broker's value" } @else { b { (value) } } ", at once."
+                @if key.starts_with("retention") || key == "cleanup.policy" {
+                    " Records that the new value does not keep are deleted, and do not come back."
+                }
+            }
+        };
+        let command = match value {
+            "" => visit.command(&["topic", "config", name, "unset", key]),
+            _ => visit.command(&["topic", "config", name, "set", &format!("{key}={value}")]),
+        };
+        let (admin, visit, back) = (&admin, &visit, &back);
+        Ok(Plan::new(effect, command, async move {
+            admin.alter_configs(name, change).await?;
+            Ok(visit.done(back, format!("{key} is changed.")))
+        }))
+    };
+    let inputs = html! {
+        input type="hidden" name="key" value=(key);
+        p { (look::prose(&setting.doc)) }
+        (action::input(&visit, "value", key, &setting.value, "Leave it empty to use the broker's value."))
+    };
+    let action = Action::new(
+        Section::Topics,
+        format!("Change a setting of {name}"),
+        "Change setting",
+        &back,
+    );
+    action.inputs(inputs).run(&visit, plan.await).await
+}

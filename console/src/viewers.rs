@@ -1,0 +1,368 @@
+//! Who is looking, and with whose rights.
+//!
+//! The console has no rights of its own and no list of users. A login makes a client with the viewer's password, and every
+//! page uses that client, so the brokers decide and audit. Responses are cached beside the client that got them, and so never
+//! reach another user. On an open cluster all viewers share one client without credentials.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::{HeaderMap, header};
+use highwater_client::{Client, ClientConfig, ConnectError, Credentials, ErrorCode, Secret};
+use highwater_diagnosis::Surveyor;
+use highwater_security::failures::Failures;
+use highwater_security::{random, token};
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::Cluster;
+use crate::cache::Cache;
+use crate::dispatch::Peer;
+
+const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+/// A further session ends the least recently used one of the user who has the most.
+const SESSIONS_MAX: usize = 256;
+/// A client that no page has used for this time is closed. Its session stays.
+const IDLE_MAX: Duration = Duration::from_secs(120);
+/// The brokers see all logins come from the console's address, and forgive it one failure a second. A browser's address
+/// gets a tenth of that, so that one guesser cannot use up the allowance of all viewers.
+const GUESSES: (u32, Duration) = (5, Duration::from_secs(10));
+/// For this time, a failure to connect is the answer to further requests.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const NOTES_MAX: usize = 16;
+
+/// A client, and what was learned with its rights.
+pub(crate) struct Link {
+    pub(crate) client: Client,
+    pub(crate) surveyor: Surveyor,
+    pub(crate) cache: Cache,
+}
+
+/// A login, or the state that all viewers of an open cluster share.
+pub(crate) struct Session {
+    /// The name that was entered at the login.
+    pub(crate) user: Option<String>,
+    /// `None`: it is the shared one.
+    pub(crate) until: Option<Instant>,
+    pub(crate) ended: CancellationToken,
+    config: ClientConfig,
+    used: Mutex<Instant>,
+    link: tokio::sync::Mutex<Linked>,
+    /// The results of actions, by id, until the next page shows them.
+    notes: Mutex<VecDeque<(String, String)>>,
+}
+
+enum Linked {
+    No,
+    Yes(Arc<Link>),
+    Failed(Instant, ConnectError),
+}
+
+/// A session with an open client.
+#[derive(Clone)]
+pub(crate) struct Viewer {
+    pub(crate) session: Arc<Session>,
+    pub(crate) link: Arc<Link>,
+}
+
+/// The reason why a request has no viewer.
+pub(crate) enum Refusal {
+    NeedsLogin,
+    Unreachable(ConnectError),
+}
+
+/// The reason why a login has failed.
+pub(crate) enum LoginError {
+    Wrong,
+    TooMany,
+    Unreachable(ConnectError),
+}
+
+/// All sessions.
+pub(crate) struct Viewers {
+    pub(crate) cluster: Cluster,
+    port: u16,
+    stop: CancellationToken,
+    /// Opens a session with the console's own credentials, if it has any. Other users of the machine can reach the port.
+    key: Option<String>,
+    shared: Arc<Session>,
+    /// By the digest of the cookie, so that the time of a look-up tells nothing.
+    sessions: Mutex<HashMap<Vec<u8>, Arc<Session>>>,
+    failures: Failures,
+    /// One login at a time, so that guesses that arrive together are counted, too.
+    turn: tokio::sync::Mutex<()>,
+}
+
+fn digest(secret: &str) -> Vec<u8> {
+    token::digest(secret).expose().to_vec()
+}
+
+impl Viewers {
+    pub(crate) fn new(cluster: Cluster, port: u16, stop: CancellationToken) -> Self {
+        Self {
+            key: cluster.has_identity().then(random::text::<24>),
+            shared: Session::new(None, None, cluster.client.clone(), &stop),
+            cluster,
+            port,
+            stop,
+            sessions: Mutex::default(),
+            failures: Failures::new(GUESSES.0, GUESSES.1),
+            turn: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub(crate) fn key(&self) -> Option<&str> {
+        self.key.as_deref()
+    }
+
+    /// The viewer of a request.
+    pub(crate) async fn admit(&self, headers: &HeaderMap, peer: Peer) -> Result<Viewer, Refusal> {
+        if let Some(session) = self.session(headers, peer) {
+            match session.open().await {
+                Ok(viewer) => return Ok(viewer),
+                // Further attempts with an old password would use up the user's allowance of failures.
+                Err(error) if is_wrong_login(&error) && session.user.is_some() => {
+                    self.log_out(headers, peer);
+                }
+                Err(error) => return Err(Refusal::Unreachable(error)),
+            }
+        }
+        self.admit_stranger().await
+    }
+
+    /// The viewer without a session, if the cluster is open.
+    pub(crate) async fn admit_stranger(&self) -> Result<Viewer, Refusal> {
+        if self.key.is_some() || self.cluster.is_closed {
+            return Err(Refusal::NeedsLogin);
+        }
+        self.shared.open().await.map_err(|error| match error {
+            ConnectError::AuthenticationNeeded { .. } => Refusal::NeedsLogin,
+            other => Refusal::Unreachable(other),
+        })
+    }
+
+    /// Has the brokers check a password. Returns the header that sets the cookie.
+    pub(crate) async fn log_in(
+        &self,
+        peer: Peer,
+        user: &str,
+        password: &str,
+    ) -> Result<String, LoginError> {
+        let now = || Instant::now().into_std();
+        let may_try = || self.failures.allows(peer.address, user, now());
+        if !may_try() {
+            return Err(LoginError::TooMany);
+        }
+        let _turn = self.turn.lock().await;
+        if !may_try() {
+            return Err(LoginError::TooMany);
+        }
+        let mut config = self.cluster.client.clone();
+        config.credentials = Some(Credentials::password(
+            user,
+            Secret::new(password.to_owned()),
+        ));
+        let session = self.session_of(Some(user.to_owned()), config);
+        match session.open().await {
+            Ok(_) => {
+                // The brokers' logs have the console's address, so this line has the browser's.
+                info!(user, address = %peer.address, "login at the console");
+                self.failures.succeeded(peer.address, user);
+                Ok(self.keep(session, peer))
+            }
+            Err(error) if is_wrong_login(&error) => {
+                warn!(user, address = %peer.address, %error, "login at the console failed");
+                self.failures.failed(peer.address, user, now());
+                Err(LoginError::Wrong)
+            }
+            Err(error) => Err(LoginError::Unreachable(error)),
+        }
+    }
+
+    /// Exchanges the key for a session. Returns the header that sets the cookie.
+    pub(crate) fn unlock(&self, peer: Peer, key: &str) -> Option<String> {
+        (digest(self.key()?) == digest(key))
+            .then(|| self.keep(self.session_of(None, self.cluster.client.clone()), peer))
+    }
+
+    /// Ends the session of a request, with its streams. Returns the header that removes the cookie.
+    pub(crate) fn log_out(&self, headers: &HeaderMap, peer: Peer) -> String {
+        let id = self.cookie(headers, peer).map(digest);
+        if let Some(session) = id.and_then(|id| self.sessions.lock().remove(&id)) {
+            session.ended.cancel();
+        }
+        self.set_cookie("", Duration::ZERO, peer)
+    }
+
+    /// Forgets expired sessions, and closes idle clients. Returns whether anything is left to sweep later.
+    pub(crate) fn sweep(&self) -> bool {
+        let mut sessions = self.sessions.lock();
+        sessions.retain(|_, session| !session.is_over());
+        let all = sessions.values().chain([&self.shared]);
+        all.filter(|session| session.sweep()).count() > 0 || !sessions.is_empty()
+    }
+
+    fn session_of(&self, user: Option<String>, config: ClientConfig) -> Arc<Session> {
+        let until = Instant::now() + SESSION_LIFETIME;
+        Session::new(user, Some(until), config, &self.stop)
+    }
+
+    fn keep(&self, session: Arc<Session>, peer: Peer) -> String {
+        let mut sessions = self.sessions.lock();
+        if sessions.len() >= SESSIONS_MAX {
+            let mut counts = HashMap::<_, usize>::new();
+            for session in sessions.values() {
+                *counts.entry(session.user.clone()).or_default() += 1;
+            }
+            let first_to_go = sessions.iter().min_by_key(|(_, session)| {
+                (
+                    std::cmp::Reverse(counts[&session.user]),
+                    *session.used.lock(),
+                )
+            });
+            let id = first_to_go.map(|(id, _)| id.clone());
+            if let Some(session) = id.and_then(|id| sessions.remove(&id)) {
+                session.ended.cancel();
+            }
+        }
+        let cookie = random::text::<32>();
+        sessions.insert(digest(&cookie), session);
+        self.set_cookie(&cookie, SESSION_LIFETIME, peer)
+    }
+
+    fn session(&self, headers: &HeaderMap, peer: Peer) -> Option<Arc<Session>> {
+        let id = digest(self.cookie(headers, peer)?);
+        let session = self.sessions.lock().get(&id).cloned();
+        session.filter(|session| !session.is_over())
+    }
+
+    /// Browsers do not keep the cookies of different ports apart. The prefix keeps other hosts of a domain from setting it.
+    fn cookie_name(&self, peer: Peer) -> String {
+        let prefix = if peer.is_encrypted { "__Host-" } else { "" };
+        format!("{prefix}highwater-{}", self.port)
+    }
+
+    fn cookie<'a>(&self, headers: &'a HeaderMap, peer: Peer) -> Option<&'a str> {
+        let name = self.cookie_name(peer);
+        let lines = headers.get_all(header::COOKIE).iter();
+        // Cookies of other servers on this host need not be text.
+        let cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let mut cookies = cookies.filter_map(|cookie| str::from_utf8(cookie).ok());
+        cookies.find_map(|cookie| cookie.trim().strip_prefix(&name)?.strip_prefix('='))
+    }
+
+    /// `Lax`, so that a link from a colleague opens without a new login. `guard` refuses all else from other sites.
+    fn set_cookie(&self, value: &str, lifetime: Duration, peer: Peer) -> String {
+        let (name, seconds) = (self.cookie_name(peer), lifetime.as_secs());
+        let secure = if peer.is_encrypted { "; Secure" } else { "" };
+        format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}")
+    }
+}
+
+fn is_wrong_login(error: &ConnectError) -> bool {
+    matches!(
+        error,
+        ConnectError::Refused {
+            code: ErrorCode::AuthenticationFailed,
+            ..
+        }
+    )
+}
+
+impl Session {
+    fn new(
+        user: Option<String>,
+        until: Option<Instant>,
+        config: ClientConfig,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            user,
+            until,
+            ended: stop.child_token(),
+            config,
+            used: Mutex::new(Instant::now()),
+            link: tokio::sync::Mutex::new(Linked::No),
+            notes: Mutex::default(),
+        })
+    }
+
+    fn is_over(&self) -> bool {
+        self.until.is_some_and(|until| until <= Instant::now())
+    }
+
+    /// Connects if necessary, and checks that the brokers still accept the client.
+    async fn open(self: &Arc<Self>) -> Result<Viewer, ConnectError> {
+        *self.used.lock() = Instant::now();
+        let link = self.link().await?;
+        // If the check takes long, the parts of the page report their own time-outs.
+        if let Ok(Err(error)) = timeout(CHECK_TIMEOUT, link.client.check_connection()).await {
+            if !error.is_retriable() {
+                *self.link.lock().await = Linked::No;
+            }
+            return Err(error);
+        }
+        let session = Arc::clone(self);
+        Ok(Viewer { session, link })
+    }
+
+    async fn link(&self) -> Result<Arc<Link>, ConnectError> {
+        let mut linked = self.link.lock().await;
+        match &*linked {
+            Linked::Yes(link) => return Ok(Arc::clone(link)),
+            Linked::Failed(at, error) if at.elapsed() < FAILURE_LIFETIME => {
+                return Err(error.clone());
+            }
+            Linked::Failed(..) | Linked::No => {}
+        }
+        // `config` replaces the configuration that the process may have installed, with its credentials.
+        let connecting = Client::builder()
+            .config(self.config.clone())
+            .client_name("highwater-console")
+            .request_timeout(REQUEST_TIMEOUT)
+            .connect();
+        let link = connecting.await.map(|client| {
+            Arc::new(Link {
+                surveyor: Surveyor::new(client.admin()),
+                cache: Cache::default(),
+                client,
+            })
+        });
+        *linked = match &link {
+            Ok(link) => Linked::Yes(Arc::clone(link)),
+            Err(error) => Linked::Failed(Instant::now(), error.clone()),
+        };
+        link
+    }
+
+    /// Returns whether it still has a client.
+    fn sweep(&self) -> bool {
+        let Ok(mut linked) = self.link.try_lock() else {
+            return true;
+        };
+        match &*linked {
+            Linked::Yes(link) if self.used.lock().elapsed() < IDLE_MAX => link.cache.expire(),
+            _ => *linked = Linked::No,
+        }
+        matches!(*linked, Linked::Yes(_))
+    }
+
+    /// Keeps the result of an action for the next page. The address has only its id, so that no link can put words on a page.
+    pub(crate) fn note(&self, text: String) -> String {
+        let (id, mut notes) = (random::text::<6>(), self.notes.lock());
+        notes.truncate(NOTES_MAX - 1);
+        notes.push_front((id.clone(), text));
+        id
+    }
+
+    pub(crate) fn take_note(&self, id: &str) -> Option<String> {
+        let mut notes = self.notes.lock();
+        let at = notes.iter().position(|(own, _)| own == id)?;
+        notes.remove(at).map(|(_, text)| text)
+    }
+}

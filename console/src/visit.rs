@@ -1,0 +1,180 @@
+//! What a page knows about its request.
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt as _;
+use highwater_client::{Admin, Client};
+use highwater_diagnosis::{Scope, Survey};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::dispatch::State;
+pub(crate) use crate::fields::Fields;
+pub(crate) use crate::problem::Problem;
+use crate::viewers::Viewer;
+use crate::{Allow, Cluster, address, fields, records, routes};
+
+pub(crate) type Answer = Result<Response, Problem>;
+
+/// The address that commands use without `-b`.
+const DEFAULT_BROKER: &str = "127.0.0.1:7171";
+/// Time limit for one part of a page. A broker that hangs costs that part, and not the page.
+pub(crate) const PART_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A request of a viewer who has passed all checks of the console. The brokers check the rest.
+pub(crate) struct Visit {
+    /// The viewer's own.
+    pub(crate) client: Client,
+    pub(crate) fields: Fields,
+    pub(crate) headers: HeaderMap,
+    pub(crate) viewer: Viewer,
+    pub(crate) allow: Allow,
+    pub(crate) path: String,
+    pub(crate) is_post: bool,
+    parts: routes::Parts,
+    state: Arc<State>,
+}
+
+impl Visit {
+    pub(crate) fn new(
+        state: Arc<State>,
+        viewer: Viewer,
+        allow: Allow,
+        request: &Parts,
+        parts: routes::Parts,
+        fields: Fields,
+    ) -> Self {
+        Self {
+            client: viewer.link.client.clone(),
+            fields,
+            headers: request.headers.clone(),
+            viewer,
+            allow,
+            path: request.uri.path().to_owned(),
+            is_post: request.method == Method::POST,
+            parts,
+            state,
+        }
+    }
+
+    pub(crate) fn admin(&self) -> Admin {
+        self.client.admin()
+    }
+
+    pub(crate) fn allows(&self, level: Allow) -> bool {
+        level <= self.allow
+    }
+
+    /// The name in the path that the route calls `{name}`.
+    pub(crate) fn part(&self, name: &str) -> &str {
+        let part = self.parts.iter().find(|(own, _)| *own == name);
+        part.map_or("", |(_, value)| value)
+    }
+
+    pub(crate) fn parsed_part<T: FromStr>(&self, name: &str) -> Result<T, Problem> {
+        fields::parse(name, self.part(name)).map_err(|problem| Problem::not_found(problem.message))
+    }
+
+    pub(crate) fn records(&self) -> &records::Shared {
+        &self.state.records
+    }
+
+    pub(crate) fn cluster(&self) -> Option<&Cluster> {
+        self.state.viewers().map(|viewers| &viewers.cluster)
+    }
+
+    /// The state of the cluster, at most a second old. In large clusters it may be older, which bounds the cost of a viewer.
+    pub(crate) async fn survey(&self, scope: Scope) -> Arc<Survey> {
+        let link = &self.viewer.link;
+        let fetch = link.surveyor.survey(&scope).map(|survey| {
+            let partitions = survey.counts().partitions;
+            (survey, lifetime(partitions))
+        });
+        link.cache.get(format!("{scope:?}"), fetch.boxed()).await
+    }
+
+    /// The command line with these arguments, for a shell.
+    pub(crate) fn command(&self, arguments: &[&str]) -> String {
+        let address = self.cluster().map(|cluster| &*cluster.shown_address);
+        let address = address.filter(|address| *address != DEFAULT_BROKER);
+        let words = arguments.iter().copied();
+        let words = words.chain(address.into_iter().flat_map(|address| ["-b", address]));
+        words.fold("highwater".to_owned(), |line, word| {
+            line + " " + &quote(word)
+        })
+    }
+
+    /// Goes to another page, which says that something was done.
+    pub(crate) fn done(&self, next: &str, note: impl Into<String>) -> Response {
+        let id = self.viewer.session.note(note.into());
+        see_other(&address::with(next, &[("done", &id)]))
+    }
+
+    pub(crate) fn stream_slot(&self) -> Result<StreamSlot, Problem> {
+        let permit = Arc::clone(&self.state.streams).try_acquire_owned();
+        let full = |_| {
+            Problem::unavailable("Too many viewers are reading records.")
+                .hint("Try again later, or run highwater console on your own machine.")
+        };
+        Ok(StreamSlot {
+            _permit: permit.map_err(full)?,
+            ended: self.viewer.session.ended.clone(),
+            until: self.viewer.session.until,
+        })
+    }
+}
+
+/// For how long a response about this number of partitions is used.
+pub(crate) fn lifetime(partitions: usize) -> Duration {
+    Duration::from_millis((partitions as u64).clamp(1_000, 10_000))
+}
+
+/// The permission to stream records, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct StreamSlot {
+    _permit: OwnedSemaphorePermit,
+    ended: CancellationToken,
+    until: Option<Instant>,
+}
+
+impl StreamSlot {
+    /// Completes when the session ends or the console stops. Cancel safe.
+    pub(crate) async fn ended(&self) {
+        match self.until {
+            Some(until) => drop(timeout_at(until, self.ended.cancelled()).await),
+            None => self.ended.cancelled().await,
+        }
+    }
+}
+
+pub(crate) fn see_other(address: &str) -> Response {
+    (StatusCode::SEE_OTHER, [(header::LOCATION, address)]).into_response()
+}
+
+/// One word for a shell. Strangers choose the names of groups, and the viewer pastes the command.
+fn quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/=@+".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    let word = word.replace(char::is_control, "\u{fffd}");
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::quote;
+
+    #[test]
+    fn a_name_cannot_add_a_command() {
+        assert_eq!(quote("orders/0=1,2"), "orders/0=1,2");
+        assert_eq!(quote(""), "''");
+        assert_eq!(quote("a'; rm $HOME\n"), "'a'\\''; rm $HOME\u{fffd}'");
+    }
+}
