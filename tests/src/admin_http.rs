@@ -1,24 +1,37 @@
 //! Requests to the admin endpoint of a broker.
 
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use crate::raw::RawClient;
 
 /// Sends a GET request, and returns the status and the body.
 ///
 /// # Panics
 /// When there is no response.
 pub async fn get(address: SocketAddr, path: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(address).await.expect("it listens");
-    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-    stream
-        .write_all(request.as_bytes())
+    let path = path.to_owned();
+    let response = tokio::task::spawn_blocking(move || get_blocking(address, &path, "localhost"));
+    response
         .await
-        .expect("it reads");
+        .expect("the response is HTTP")
+        .expect("the broker answers")
+}
+
+/// Sends a GET request with this `Host` over a new connection, and returns the status and the body.
+///
+/// # Errors
+/// If the connection fails, or there is no response within a minute.
+///
+/// # Panics
+/// If the response is not HTTP.
+pub fn get_blocking(address: SocketAddr, path: &str, host: &str) -> io::Result<(u16, String)> {
+    let mut connection = RawClient::connect(address)?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    connection.write_all(request.as_bytes())?;
     let mut text = String::new();
-    stream.read_to_string(&mut text).await.expect("it answers");
+    connection.read_to_string(&mut text)?;
     let (head, body) = text.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
-    (status.expect("a status"), body.to_owned())
+    Ok((status.expect("a status"), body.to_owned()))
 }

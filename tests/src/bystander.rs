@@ -1,8 +1,7 @@
 //! A well-behaved client during an attack. It writes, reads and sends health checks, and measures
 //! how well it is served.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +11,7 @@ use std::time::{Duration, Instant};
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
 
+use crate::admin_http::get_blocking;
 use crate::broker_process::BrokerProcess;
 use crate::contention::Contention;
 use crate::raw::{RawClient, batch_of};
@@ -68,7 +68,7 @@ impl Bystander {
             while !stopped.load(Ordering::Acquire) {
                 served.round(address, value_bytes);
                 let began = Instant::now();
-                let status = http_status(admin, "/healthz", "localhost");
+                let status = get_blocking(admin, "/healthz", "localhost").map(|(status, _)| status);
                 assert_eq!(status.expect("the health check is answered"), 200);
                 served.slowest_check = served.slowest_check.max(began.elapsed());
                 served.rounds += 1;
@@ -171,28 +171,4 @@ impl Served {
             broker.terminate();
         }
     }
-}
-
-/// Sends a GET request over a new connection, and returns the status.
-///
-/// # Errors
-/// If the connection fails, or there is no response within half a minute.
-///
-/// # Panics
-/// If the response is not HTTP.
-pub fn http_status(address: SocketAddr, path: &str, host: &str) -> std::io::Result<u16> {
-    let timeout = Duration::from_secs(30);
-    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
-    stream.set_read_timeout(Some(timeout))?;
-    write!(
-        stream,
-        "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"
-    )?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    let status = response
-        .split(' ')
-        .nth(1)
-        .and_then(|word| word.parse().ok());
-    Ok(status.unwrap_or_else(|| panic!("no status in {response:?}")))
 }

@@ -1,16 +1,64 @@
-//! Clusters of embedded brokers with timeouts that are short enough for a test.
+//! Embedded brokers that follow the [security switch](crate::secured), and timeouts that are short enough for a test.
 
 use std::time::{Duration, Instant};
 
-use highwater_broker::EmbeddedCluster;
+use highwater_broker::{EmbeddedBroker, EmbeddedCluster, EmbeddedError};
 use highwater_client::Client;
 use highwater_config::BrokerConfig;
+
+use crate::secured::{follow_switch, switched_on};
 
 /// Time limit of every wait.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Timeouts like those of `cluster_process::QUICK`, for
-/// [`EmbeddedCluster::start_with`].
+/// Starts one broker with changed settings.
+///
+/// # Errors
+/// Those of the start.
+pub async fn start_broker(
+    change: impl FnOnce(&mut BrokerConfig),
+) -> Result<EmbeddedBroker, EmbeddedError> {
+    EmbeddedBroker::start_with(|config| {
+        change(config);
+        follow_switch(config);
+    })
+    .await
+}
+
+/// Starts a cluster; `change` receives the index of each broker.
+///
+/// # Errors
+/// Those of the start.
+pub async fn start_cluster(
+    brokers: usize,
+    change: impl Fn(usize, &mut BrokerConfig),
+) -> Result<EmbeddedCluster, EmbeddedError> {
+    EmbeddedCluster::start_with(brokers, |index, config| {
+        change(index, config);
+        follow_switch(config);
+    })
+    .await
+}
+
+/// Adds a broker to a cluster, and returns its index.
+///
+/// # Errors
+/// Those of the start.
+pub async fn add_broker(
+    cluster: &mut EmbeddedCluster,
+    change: impl FnOnce(&mut BrokerConfig),
+) -> Result<usize, EmbeddedError> {
+    let added = cluster.add(|config| {
+        let next_id = config.node_id;
+        change(config);
+        // A certificate names the node, so a closed cluster does not choose the id.
+        config.node_id = config.node_id.or(switched_on().and(next_id));
+        follow_switch(config);
+    });
+    added.await
+}
+
+/// Timeouts like those of `cluster_process::QUICK`, for [`start_cluster`].
 pub fn quick(_: usize, config: &mut BrokerConfig) {
     config.cluster.heartbeat_interval = Duration::from_millis(100);
     config.cluster.session_timeout = Duration::from_millis(1500);

@@ -29,11 +29,15 @@ impl KafkaConnection {
         stream
             .set_read_timeout(Some(TIMEOUT))
             .expect("the time is not zero");
-        Self {
+        let connection = Self {
             stream,
             tls: None,
             sent: 0,
             answered: 0,
+        };
+        match crate::secured::client_tls() {
+            Some(tls) => connection.with_tls(&tls),
+            None => connection,
         }
     }
 

@@ -18,16 +18,16 @@ use highwater_protocol::ids::{
     ClusterId, CorrelationId, NodeId, Offset, PartitionId, Timestamp, TopicId,
 };
 use highwater_protocol::messages::{
-    Acks, ConfigEntry, CreateTopicsRequest, FetchPartition, FetchRequest, FetchTopic, HELLO_MAGIC,
-    HelloRequest, Isolation, MetadataRequest, NewTopic, ProducePartition, ProduceRequest,
-    ProduceTopic,
+    Acks, ConfigEntry, CreateTopicsRequest, DescribeClusterRequest, FetchPartition, FetchRequest,
+    FetchTopic, HELLO_MAGIC, HelloRequest, Isolation, Listener, MetadataRequest, NewTopic,
+    ProducePartition, ProduceRequest, ProduceTopic,
 };
 use highwater_protocol::record::records_ref;
 use highwater_protocol::record_batch::{Batches, verify_batch};
 use rustls::{ClientConnection, Stream};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::secured::{admin, switched_on};
+use crate::secured::{client_tls, switched_on};
 
 /// Time limit that no response of a working broker reaches.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,7 +80,7 @@ impl RawClient {
             tls: None,
             next: 1,
         };
-        match switched_on().and_then(|secured| secured.client(&admin()).tls) {
+        match client_tls() {
             Some(tls) => client.with_tls(&tls),
             None => Ok(client),
         }
@@ -95,28 +95,6 @@ impl RawClient {
         let tls = ClientConnection::new(tls.config(), host).map_err(io::Error::other)?;
         self.tls = Some(Box::new(tls));
         Ok(self)
-    }
-
-    fn read_exact(&mut self, bytes: &mut [u8]) -> io::Result<()> {
-        match &mut self.tls {
-            Some(tls) => Stream::new(&mut **tls, &mut self.stream).read_exact(bytes),
-            None => self.stream.read_exact(bytes),
-        }
-    }
-
-    /// Sends bytes as they are.
-    ///
-    /// # Errors
-    /// Those of the socket.
-    pub fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match &mut self.tls {
-            Some(tls) => {
-                let mut stream = Stream::new(&mut **tls, &mut self.stream);
-                stream.write_all(bytes)?;
-                stream.flush()
-            }
-            None => self.stream.write_all(bytes),
-        }
     }
 
     /// Connects from another address of this machine. The kernel's receive buffer of the connection
@@ -198,9 +176,33 @@ impl RawClient {
         node_id: Option<NodeId>,
         cluster_id: Option<ClusterId>,
     ) -> io::Result<Result<Self, Refused>> {
-        let mut client = Self::connect(address)?;
+        let mut client = match switched_on().zip(node_id) {
+            Some((secured, node)) => {
+                let for_brokers = Self::try_hello(address)?.listener_for_brokers(address)?;
+                Self::connect(for_brokers)?.with_tls(&secured.node_tls(node))?
+            }
+            None => Self::connect(address)?,
+        };
         let answer = client.try_call(&hello(node_id, cluster_id))?;
         Ok(answer.map(|_| client))
+    }
+
+    /// The listener for brokers of the closed broker that has this address for clients.
+    fn listener_for_brokers(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
+        let described = self.try_call(&DescribeClusterRequest {
+            include_fenced: true,
+        })?;
+        let brokers = described.expect("the broker describes its cluster").brokers;
+        let is_here = |one: &Listener| format!("{}:{}", one.host, one.port) == address.to_string();
+        let own = brokers
+            .iter()
+            .find(|broker| broker.listeners.iter().any(is_here));
+        let mut listeners = own.expect("the broker has registered").listeners.iter();
+        let found = listeners.find(|one| one.name == Listener::BROKERS);
+        Ok(SocketAddr::new(
+            address.ip(),
+            found.expect("the broker is closed").port,
+        ))
     }
 
     /// Says Hello on an open connection.
@@ -449,11 +451,7 @@ impl RawClient {
     /// When it does not within the time limit.
     pub fn until_closed(&mut self) -> Vec<u8> {
         let mut said = Vec::new();
-        let read = match &mut self.tls {
-            Some(tls) => Stream::new(&mut **tls, &mut self.stream).read_to_end(&mut said),
-            None => self.stream.read_to_end(&mut said),
-        };
-        match read {
+        match self.read_to_end(&mut said) {
             Ok(_) => said,
             Err(error) if error.kind() == io::ErrorKind::ConnectionReset => said,
             Err(error) => panic!("the broker did not close the connection: {error}"),
@@ -528,6 +526,37 @@ impl RawClient {
             }
         }
         panic!("the broker has answered everything else");
+    }
+}
+
+impl Read for RawClient {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else {
+            return self.stream.read(bytes);
+        };
+        match Stream::new(&mut **tls, &mut self.stream).read(bytes) {
+            // The broker closes connections without waiting for the end of TLS.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
+            read => read,
+        }
+    }
+}
+
+/// Sends bytes as they are, through TLS if the connection has it.
+impl Write for RawClient {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else {
+            return self.stream.write(bytes);
+        };
+        let mut stream = Stream::new(&mut **tls, &mut self.stream);
+        let written = stream.write(bytes)?;
+        // `write` hides the errors of the socket.
+        stream.flush()?;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

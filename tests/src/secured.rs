@@ -1,15 +1,15 @@
-//! Certificates for tests, and the switch that closes every broker process of a test.
+//! Certificates for tests, and the switch that closes every broker of a test.
 //!
-//! With `HIGHWATER_TEST_SECURITY=on` the brokers of [`ClusterProcess`](crate::cluster_process::ClusterProcess) and
-//! [`BrokerProcess`](crate::broker_process::BrokerProcess) run with `security.mode = on`, and all clients of the test process
-//! use TLS and the certificate of the administrator. Embedded brokers stay open, so tests that have one fail.
-//! `.ci/secured` names the tests that run this way.
+//! With `HIGHWATER_TEST_SECURITY=on` the brokers of [`ClusterProcess`](crate::cluster_process::ClusterProcess),
+//! [`BrokerProcess`](crate::broker_process::BrokerProcess) and [`embedded`](crate::embedded) run with `security.mode = on`.
+//! All clients of the test process then use TLS and the administrator's certificate, and a test that speaks as a broker uses
+//! the certificate of that node. `.ci/secured` names the tests that run this way.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock};
 
 use highwater_client::{ClientConfig, ClientTls, NodeId, Secret};
-use highwater_config::{BROKER_PORT, BrokerConfig, SecurityMode};
+use highwater_config::{BROKER_PORT, BrokerConfig, KafkaConfig, SecurityMode};
 use highwater_security::pki::{Holder, Pki, YEAR, end_of};
 use tempfile::TempDir;
 
@@ -54,7 +54,14 @@ impl Default for Secured {
 impl Secured {
     /// Makes a certificate for a year; that of a node names the host of `address`.
     pub fn issue(&self, holder: &Holder, address: &str) {
-        let hosts = [host_of(address).to_owned()];
+        self.issue_for(holder, [address]);
+    }
+
+    fn issue_for<'a>(&self, holder: &Holder, addresses: impl IntoIterator<Item = &'a str>) {
+        let hosts: Vec<_> = addresses
+            .into_iter()
+            .map(|address| host_of(address).to_owned())
+            .collect();
         let issued = self.pki.issue(holder, &hosts, end_of(holder, YEAR));
         issued.expect("a certificate");
     }
@@ -76,9 +83,19 @@ impl Secured {
 
     /// Gives an embedded broker a certificate and a mode.
     pub fn configure(&self, config: &mut BrokerConfig, mode: SecurityMode) {
-        let node = config.node_id.unwrap_or(NodeId::new(1));
         let _turn = self.issued.lock().expect("nothing has panicked");
-        self.issue(&Holder::Node(node), &config.listen);
+        self.configure_in_turn(config, mode);
+    }
+
+    fn configure_in_turn(&self, config: &mut BrokerConfig, mode: SecurityMode) {
+        let node = config.node_id.unwrap_or(NodeId::new(1));
+        let kafka = config.kafka.listeners.iter().flatten();
+        let kafka = kafka.map(|listener| KafkaConfig::split(listener).1);
+        let addresses = kafka.chain(config.admin.listen.as_deref());
+        self.issue_for(
+            &Holder::Node(node),
+            addresses.chain([config.listen.as_str()]),
+        );
         let files = self.pki.broker_files(node);
         config.tls.node_certificate = Some(files.node.certificate);
         config.tls.node_key = Some(files.node.key);
@@ -99,12 +116,8 @@ impl Secured {
         let mut issued = self.issued.lock().expect("nothing has panicked");
         *issued += 1;
         self.issue(&Holder::Node(node), listen);
-        // Copies, because other tests have a node with this id, too.
-        let copy = |(key, path): (&str, std::path::PathBuf)| {
-            let own = self.dir().join(format!("{issued}-{key}"));
-            std::fs::copy(path, &own).expect("a copy");
-            format!("{key}={}", own.display())
-        };
+        let copy =
+            |(key, path): (&str, PathBuf)| format!("{key}={}", self.copy(*issued, &path).display());
         let mut settings: Vec<_> = self.pki.settings(node).into_iter().map(copy).collect();
         settings.push("security.mode=on".to_owned());
         settings.push("admin.metrics.open=on".to_owned());
@@ -117,6 +130,31 @@ impl Secured {
             seeds => format!("cluster.seeds={}", for_brokers(seeds).join(",")),
         });
         settings
+    }
+
+    /// A private copy of a node's file, because other tests of this process issue certificates for the same node id.
+    fn copy(&self, issued: u32, path: &Path) -> PathBuf {
+        let name = path.file_name().expect("a file").display();
+        let own = self.dir().join(format!("{issued}-{name}"));
+        std::fs::copy(path, &own).expect("a copy");
+        own
+    }
+
+    /// TLS for a connection that speaks as this node, with a new certificate.
+    #[must_use]
+    pub fn node_tls(&self, node: NodeId) -> ClientTls {
+        let mut issued = self.issued.lock().expect("nothing has panicked");
+        *issued += 1;
+        self.issue(&Holder::Node(node), "");
+        let mut files = self.pki.broker_files(node);
+        for path in [
+            &mut files.node.certificate,
+            &mut files.node.key,
+            &mut files.node_trust,
+        ] {
+            *path = self.copy(*issued, path);
+        }
+        ClientTls::from_files(files.node_trust, Some(files.node)).expect("it has a certificate")
     }
 
     /// The directory.
@@ -160,4 +198,36 @@ pub(crate) fn settings(node: NodeId, listen: &str, seeds: &[String]) -> Vec<Stri
         Some(secured) => secured.settings(node, listen, seeds),
         None => vec!["security.mode=off".to_owned()],
     }
+}
+
+/// Closes an embedded broker, if the switch is on. A test calls this again when it has changed the address or the seeds.
+///
+/// # Panics
+/// When the files cannot be written.
+pub fn follow_switch(config: &mut BrokerConfig) {
+    let Some(secured) = switched_on() else {
+        return;
+    };
+    let mut issued = secured.issued.lock().expect("nothing has panicked");
+    *issued += 1;
+    secured.configure_in_turn(config, SecurityMode::On);
+    let tls = &mut config.tls;
+    // A stopped broker remembers its listener for brokers, which has to move with the one for clients.
+    tls.broker_listen
+        .take_if(|old| host_of(old) != host_of(&config.listen));
+    let files = [
+        &mut tls.node_certificate,
+        &mut tls.node_key,
+        &mut tls.node_trust,
+        &mut tls.user_trust,
+        &mut tls.revocations,
+    ];
+    for path in files.into_iter().flatten() {
+        *path = secured.copy(*issued, path);
+    }
+}
+
+/// The administrator's TLS, if the switch is on.
+pub(crate) fn client_tls() -> Option<ClientTls> {
+    switched_on().and_then(|secured| secured.client(&admin()).tls)
 }

@@ -4,7 +4,7 @@
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{Client, NewTopic};
 use highwater_tests::admin_http::get;
-use highwater_tests::embedded::{DEADLINE, eventually, quick};
+use highwater_tests::embedded::{DEADLINE, eventually, quick, start_cluster};
 use highwater_tests::workload::Workload;
 use serde_json::Value;
 
@@ -32,7 +32,7 @@ async fn sum(cluster: &EmbeddedCluster, brokers: &[usize], name: &str) -> f64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_goes_and_comes_back_is_seen_by_the_others() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = Client::builder().seeds(cluster.addresses().to_vec());
     let client = client.connect().await.unwrap();
     let topic = NewTopic::new("t").partitions(4).replicas(3);
@@ -115,7 +115,7 @@ async fn a_broker_that_goes_and_comes_back_is_seen_by_the_others() {
 /// need its information.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_a_broker_is_not_ready_and_says_why() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     eventually("three voters", async || {
         sum(&cluster, &[0, 1, 2], "quorum_voter").await == 3.0
     })

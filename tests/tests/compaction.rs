@@ -6,14 +6,13 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use highwater_broker::EmbeddedCluster;
 use highwater_client::{
     Client, Election, NewTopic, NodeId, PartitionId, PartitionName, Producer, ProducerRecord,
     ReplicaMove, Until,
 };
 use highwater_tests::admin_http::get;
 use highwater_tests::broker_process::BrokerProcess;
-use highwater_tests::embedded::{DEADLINE, client, eventually, quick};
+use highwater_tests::embedded::{DEADLINE, client, eventually, quick, start_cluster};
 use highwater_tests::health::{Health, index};
 
 const TOPIC: &str = "prices";
@@ -92,7 +91,7 @@ async fn is_small(admin: SocketAddr) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_compacted_topic_is_the_same_small_table_on_every_replica() {
-    let cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let cluster = start_cluster(3, quick).await.unwrap();
     let admin_of = |node: NodeId| cluster.broker(index(node)).admin_address();
     let client = client(&cluster).await;
     let admin = client.admin();

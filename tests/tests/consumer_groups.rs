@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
+use highwater_broker::EmbeddedBroker;
 use highwater_client::{
     Client, Commit, ConsumeError, Consumer, ConsumerBuilder, NewTopic, Offset, PartitionId,
     PartitionName, ReadBatch, Rebalance, Start,
 };
-use highwater_tests::embedded::{DEADLINE, client, eventually, quick};
+use highwater_tests::embedded::{DEADLINE, client, eventually, quick, start_broker, start_cluster};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -165,7 +165,7 @@ async fn coordinator(client: &Client) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_record_is_skipped_while_members_and_brokers_come_and_go() {
-    let mut cluster = EmbeddedCluster::start_with(3, |index, config| {
+    let mut cluster = start_cluster(3, |index, config| {
         quick(index, config);
         config.coordinators.group_partitions = 2;
     })
@@ -227,7 +227,7 @@ async fn no_record_is_skipped_while_members_and_brokers_come_and_go() {
 
 /// A broker with a topic, whose partitions have batches of ten records.
 async fn broker(partitions: u32, batches: usize) -> (EmbeddedBroker, Client) {
-    let broker = EmbeddedBroker::start_with(|config| config.coordinators.group_partitions = 1);
+    let broker = start_broker(|config| config.coordinators.group_partitions = 1);
     let broker = broker.await.unwrap();
     let client = Client::connect(broker.address().to_string()).await.unwrap();
     fill(&client, "orders", partitions, batches).await;

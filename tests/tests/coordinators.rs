@@ -3,7 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::{
@@ -12,7 +11,9 @@ use highwater_protocol::messages::{
     DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest, ListGroupsResponse,
     MetadataRequest, MorePartitions, NewTopic, TopicMetadata,
 };
-use highwater_tests::embedded::{client, eventually, quick};
+use highwater_tests::embedded::{
+    add_broker, client, eventually, quick, start_broker, start_cluster,
+};
 use highwater_tests::raw::{RawClient, batch_of};
 
 const OFFSETS: &str = CoordinatorKind::Group.topic();
@@ -33,7 +34,7 @@ fn topics(client: &mut RawClient, names: Option<&[&str]>) -> Vec<TopicMetadata> 
 
 #[tokio::test]
 async fn the_first_use_creates_the_coordinators_whose_topic_clients_cannot_change() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let unknown = topics(&mut client, Some(&[OFFSETS]));
     assert_eq!(unknown[0].error, ErrorCode::UnknownTopicOrPartition);
@@ -114,7 +115,7 @@ async fn the_first_use_creates_the_coordinators_whose_topic_clients_cannot_chang
 
 #[tokio::test]
 async fn a_request_about_very_many_groups_is_refused() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let many = DescribeGroupsRequest {
         groups: vec!["billing".to_owned(); 1001],
@@ -126,7 +127,7 @@ async fn a_request_about_very_many_groups_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_topics_of_a_first_broker_get_replicas_on_the_next_ones() {
-    let mut cluster = EmbeddedCluster::start_with(1, |index, config| {
+    let mut cluster = start_cluster(1, |index, config| {
         quick(index, config);
         config.coordinators.group_partitions = 3;
     })
@@ -134,7 +135,9 @@ async fn the_topics_of_a_first_broker_get_replicas_on_the_next_ones() {
     .unwrap();
     find(&mut RawClient::hello(cluster.broker(0).address()), &["a"]);
     for index in 1..3 {
-        cluster.add(|config| quick(index, config)).await.unwrap();
+        add_broker(&mut cluster, |config| quick(index, config))
+            .await
+            .unwrap();
     }
     let client = client(&cluster).await;
     eventually("every replica is in sync", async || {

@@ -416,7 +416,7 @@ async fn an_old_fetch_of_committed_records_gets_no_aborted_ones() {
     sent.await.unwrap().await.unwrap();
     transaction.abort().await.unwrap();
     let frame = encode_request(&request, ApiVersion(1), CorrelationId::ZERO);
-    raw.stream().write_all(&frame.concat()).unwrap();
+    raw.write_all(&frame.concat()).unwrap();
     let ((_, code), _) = raw.receive().unwrap();
     assert_eq!(code, ErrorCode::UnsupportedVersion);
     broker.shutdown().await.unwrap();

@@ -11,7 +11,7 @@ use highwater_client::{
     Client, Consumer, NewTopic, ProducerRecord, ReadBatch, Start, TransactionError,
     TransactionalProducer, Until,
 };
-use highwater_tests::embedded::{client, eventually, quick};
+use highwater_tests::embedded::{client, eventually, quick, start_cluster};
 use tokio::sync::oneshot;
 
 /// Records that the application may be behind. It copies them one by one, and each transaction waits for several disks.
@@ -104,7 +104,7 @@ async fn read(client: &Client, topic: &str) -> Vec<u32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_record_has_one_result_whatever_is_killed() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client(&cluster).await;
     for (topic, partitions) in [("in", 4), ("left", 2), ("right", 1)] {
         let topic = NewTopic::new(topic).partitions(partitions).replicas(3);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::NewTopic;
-use highwater_tests::embedded::{client, quick};
+use highwater_tests::embedded::{client, quick, start_cluster};
 use highwater_tests::workload::Workload;
 
 /// Time limit for the cluster to become healthy again.
@@ -61,7 +61,7 @@ async fn leader(cluster: &EmbeddedCluster, topic: &str, partition: usize) -> usi
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_brokers_form_one_cluster_and_replicate() {
-    let cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let cluster = start_cluster(3, quick).await.unwrap();
     let ids: std::collections::BTreeSet<_> = (0..3)
         .map(|index| cluster.broker(index).running().cluster_id())
         .collect();
@@ -76,7 +76,7 @@ async fn three_brokers_form_one_cluster_and_replicate() {
 }
 
 async fn kill_the_leader_again_and_again(durability: &str, orderly: bool) {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     create(&cluster, "t", 2, durability).await;
     whole(&cluster, "t").await;
     let load = Workload::start(cluster.addresses(), "t", 2, 3).await;
@@ -120,7 +120,7 @@ async fn leaders_that_stop_in_order_lose_nothing() {
 /// It cannot hand over its leaderships, and no controller will come.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_broker_of_a_cluster_does_not_wait_for_a_controller() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     cluster.stop(0).await.unwrap();
     cluster.broker_mut(0).configure(|config| {
         config.cluster.election_timeout = HEAL_MAX;
@@ -137,7 +137,7 @@ async fn the_last_broker_of_a_cluster_does_not_wait_for_a_controller() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_brokers_killed_at_once_come_back_by_themselves() {
     for durability in ["synced", "replicated"] {
-        let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+        let mut cluster = start_cluster(3, quick).await.unwrap();
         create(&cluster, "t", 2, durability).await;
         whole(&cluster, "t").await;
         let load = Workload::start(cluster.addresses(), "t", 2, 2).await;

@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use highwater_broker::EmbeddedCluster;
 use highwater_client::{Client, ConsumeError, NewTopic, Offset, PartitionId, Start};
-use highwater_tests::embedded::{DEADLINE, client, eventually, quick};
+use highwater_tests::embedded::{DEADLINE, client, eventually, quick, start_cluster};
 use tokio::time::timeout;
 
 const PARTITIONS: u32 = 6;
@@ -115,7 +114,7 @@ async fn produce(client: &Client, group: &Group) -> Ends {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_hold_while_members_join_and_leave_all_the_time() {
-    let cluster = EmbeddedCluster::start_with(3, |index, config| {
+    let cluster = start_cluster(3, |index, config| {
         quick(index, config);
         config.coordinators.group_partitions = 1;
         config.coordinators.assignment_interval = Duration::from_millis(50);

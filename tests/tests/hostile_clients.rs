@@ -18,8 +18,9 @@ use highwater_protocol::messages::{
     Acks, InitProducerIdRequest, MetadataRequest, ProducePartition, ProduceRequest, ProduceTopic,
 };
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, ProducerStamp, set_producer};
+use highwater_tests::admin_http::get_blocking;
 use highwater_tests::broker_process::BrokerProcess;
-use highwater_tests::bystander::{Bystander, http_status};
+use highwater_tests::bystander::Bystander;
 use highwater_tests::raw::{RawClient, batch_of};
 
 fn error_of(said: &[u8]) -> (ErrorCode, String) {
@@ -32,7 +33,7 @@ fn error_of(said: &[u8]) -> (ErrorCode, String) {
 fn say(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut client = RawClient::connect(address).unwrap();
     // The broker may close the connection during the write, which is also a valid response.
-    let _ = client.stream().write_all(bytes);
+    let _ = client.write_all(bytes);
     let _ = client.stream().shutdown(std::net::Shutdown::Write);
     client.until_closed()
 }
@@ -98,7 +99,7 @@ fn every_request_with_garbage_for_a_body_gets_an_error_and_the_connection_lives(
             frame.extend_from_slice(&1u16.to_be_bytes());
             frame.extend_from_slice(&77u32.to_be_bytes());
             frame.extend_from_slice(body);
-            client.stream().write_all(&frame).unwrap();
+            client.write_all(&frame).unwrap();
             let ((correlation, _), _) = client.receive().unwrap();
             assert_eq!(correlation.get(), 77, "api {api}");
         }
@@ -128,11 +129,8 @@ fn announced_frames_cost_nothing_until_they_arrive() {
     let mut slow: Vec<RawClient> = (0..30)
         .map(|_| {
             let mut client = RawClient::hello(broker.address());
-            client
-                .stream()
-                .write_all(&(64u32 << 20).to_be_bytes())
-                .unwrap();
-            client.stream().write_all(&[0; 1000]).unwrap();
+            client.write_all(&(64u32 << 20).to_be_bytes()).unwrap();
+            client.write_all(&[0; 1000]).unwrap();
             client
         })
         .collect();
@@ -140,7 +138,7 @@ fn announced_frames_cost_nothing_until_they_arrive() {
     // One byte at a time, like a slowloris attack.
     for _ in 0..50 {
         for client in &mut slow {
-            client.stream().write_all(&[0]).unwrap();
+            client.write_all(&[0]).unwrap();
         }
         other.assert_served();
     }
@@ -187,7 +185,7 @@ fn a_client_that_does_not_read_costs_bounded_memory() {
     // Each response has about 60 KB. The broker must stop reading long before all of them are requested.
     let deadline = Instant::now() + Duration::from_secs(20);
     let mut sent = 0u64;
-    while deaf.stream().write_all(&frame).is_ok() && Instant::now() < deadline {
+    while deaf.write_all(&frame).is_ok() && Instant::now() < deadline {
         sent += 1;
     }
     assert!(sent > 10);
@@ -354,7 +352,11 @@ fn producer_ids_of_others_cost_no_record() {
 fn web_pages_cannot_read_the_admin_endpoint() {
     let dir = tempfile::tempdir().unwrap();
     let broker = BrokerProcess::start(dir.path(), &[]);
-    let status = |host| http_status(broker.admin_address(), "/v1/topics", host).unwrap();
+    let status = |host| {
+        get_blocking(broker.admin_address(), "/v1/topics", host)
+            .unwrap()
+            .0
+    };
     assert_eq!(status("evil.example"), 421);
     assert_eq!(status("localhost"), 200);
     broker.terminate();
@@ -376,7 +378,8 @@ fn ten_thousand_connections() {
         "this test needs {CONNECTIONS} descriptors, the hard limit is {may}: raise it (ulimit -Hn)"
     );
     let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    // The connections say nothing until the last one is open, which takes long on a busy machine.
+    let broker = BrokerProcess::start(dir.path(), &["network.handshake.timeout=5m"]);
     let before = broker.anonymous_bytes();
     // A single address may not have that many connections.
     let sources = [IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2])];

@@ -17,13 +17,13 @@ use highwater_protocol::ids::{
 use highwater_protocol::messages::{
     Acks, AllocateProducerIdsRequest, AlterConfigsRequest, AlterPartitionRequest,
     AlterPartitionTopic, BrokerHeartbeatRequest, ConfigChange, ConfigEntry, CreateTopicsRequest,
-    DescribeClusterRequest, DiscoverRequest, FetchPartition, FetchPartitionResult, FetchReplica,
-    FetchRequest, FetchTopic, Isolation, IsrDecision, IsrMember, IsrProposal, Listener,
-    MetadataRequest, NewTopic, RaftProbeRequest, RegisterBrokerRequest, SessionEnd,
-    TopicConfigChanges,
+    DescribeClusterRequest, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
+    FetchTopic, Isolation, IsrDecision, IsrMember, IsrProposal, Listener, MetadataRequest,
+    NewTopic, RaftProbeRequest, RegisterBrokerRequest, SessionEnd, TopicConfigChanges,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::embedded::start_cluster;
 use highwater_tests::raw::{RawClient, Refused, batch_of};
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ fn steady(_: usize, config: &mut BrokerConfig) {
 
 impl Target {
     async fn start() -> Self {
-        let cluster = EmbeddedCluster::start_with(3, steady).await.unwrap();
+        let cluster = start_cluster(3, steady).await.unwrap();
         let mut client = RawClient::hello(cluster.broker(0).address());
         let request = DescribeClusterRequest {
             include_fenced: true,
@@ -241,8 +241,7 @@ async fn a_broker_of_another_cluster_or_in_the_name_of_another_is_refused() {
             assert_eq!(refused.code, ErrorCode::InvalidRequest, "{refused:?}");
         }
         // The connection stays usable.
-        let incarnation = IncarnationId::random();
-        peer.call(&DiscoverRequest { incarnation }).unwrap();
+        peer.call(&probe).unwrap_err();
     }
     // A probe for another node, which used to have this address.
     let misled = RaftProbeRequest {
@@ -519,7 +518,7 @@ fn garbage_between_brokers_gets_an_error_and_costs_bounded_memory() {
             frame.extend_from_slice(&1u16.to_be_bytes());
             frame.extend_from_slice(&77u32.to_be_bytes());
             frame.extend_from_slice(body);
-            peer.stream().write_all(&frame).unwrap();
+            peer.write_all(&frame).unwrap();
             let ((correlation, _), _) = peer.receive().unwrap();
             assert_eq!(correlation.get(), 77, "api {api}");
         }
@@ -527,7 +526,7 @@ fn garbage_between_brokers_gets_an_error_and_costs_bounded_memory() {
     let grown = broker.anonymous_bytes().saturating_sub(before);
     assert!(grown < 64 << 20, "garbage costs {grown} bytes");
     // A frame that ends in the middle.
-    peer.stream().write_all(&[0, 0, 1, 0, 0, 46]).unwrap();
+    peer.write_all(&[0, 0, 1, 0, 0, 46]).unwrap();
     drop(peer);
     RawClient::hello(broker.address()).assert_served();
     broker.terminate();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
+use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, NewTopic, TopicDescription};
 use highwater_config::BrokerConfig;
 use highwater_protocol::batch_builder::BatchBuilder;
@@ -16,6 +16,7 @@ use highwater_protocol::ids::{
 };
 use highwater_protocol::messages::{Acks, InitProducerIdRequest, InitProducerIdResponse};
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp, set_producer};
+use highwater_tests::embedded::{start_broker, start_cluster};
 use highwater_tests::raw::{RawClient, Refused};
 
 const ZERO: PartitionId = PartitionId::ZERO;
@@ -144,7 +145,7 @@ fn segments(broker: &EmbeddedBroker, topic: TopicId) -> usize {
 
 #[tokio::test]
 async fn a_retry_is_answered_like_the_first_attempt_and_appends_nothing() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic = create_topic(&mut client);
     let producer = Producer::new(&mut client, topic);
@@ -174,7 +175,7 @@ async fn a_retry_is_answered_like_the_first_attempt_and_appends_nothing() {
 
 #[tokio::test]
 async fn gaps_and_old_epochs_are_refused() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic = create_topic(&mut client);
     let mut producer = Producer::new(&mut client, topic);
@@ -216,7 +217,7 @@ async fn gaps_and_old_epochs_are_refused() {
 /// A producer stamp must be complete.
 #[tokio::test]
 async fn half_a_stamp_is_refused() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic = create_topic(&mut client);
     let producer = Producer::new(&mut client, topic);
@@ -236,7 +237,7 @@ async fn half_a_stamp_is_refused() {
 #[tokio::test]
 async fn retries_are_recognized_after_kills_and_orderly_restarts() {
     for kill in [true, false] {
-        let mut broker = EmbeddedBroker::start().await.unwrap();
+        let mut broker = start_broker(|_| {}).await.unwrap();
         let address = broker.address();
         let mut client = RawClient::hello(address);
         let topic = create_topic(&mut client);
@@ -271,7 +272,7 @@ async fn retries_are_recognized_after_kills_and_orderly_restarts() {
 /// the producer's own batch was then acknowledged, but dropped.
 #[tokio::test]
 async fn a_batch_is_no_repetition_of_another_clients_batch() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic = create_topic(&mut client);
     let own = Producer::new(&mut client, topic);
@@ -293,7 +294,7 @@ async fn a_batch_is_no_repetition_of_another_clients_batch() {
 /// Directly after a roll, only the previous segment has information about the producer.
 #[tokio::test]
 async fn retries_are_recognized_after_a_roll_and_a_restart() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let mut broker = start_broker(|_| {}).await.unwrap();
     let address = broker.address();
     let mut client = RawClient::hello(address);
     let topic = create_topic(&mut client);
@@ -317,7 +318,7 @@ async fn retries_are_recognized_after_a_roll_and_a_restart() {
 
 #[tokio::test]
 async fn no_producer_id_is_given_out_twice() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let mut broker = start_broker(|_| {}).await.unwrap();
     let address = broker.address();
     let mut seen = std::collections::BTreeSet::new();
     for life in 0..3 {
@@ -369,7 +370,7 @@ async fn until(
 /// the batches or recovered them from its own disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_are_recognized_by_every_next_leader() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = Client::builder()
         .seeds(cluster.addresses().to_vec())
         .connect()

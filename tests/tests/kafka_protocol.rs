@@ -5,7 +5,6 @@ use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use highwater_broker::EmbeddedBroker;
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{
     COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, INVALID_REQUIRED_ACKS, NONE,
@@ -33,6 +32,7 @@ use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::record_batch::set_max_timestamp;
+use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use uuid::Uuid;
 
@@ -193,7 +193,7 @@ fn init_transactions(client: &mut KafkaConnection, transactional_id: &str) -> (i
 
 #[tokio::test]
 async fn records_pass_unchanged_in_every_version() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let id = create(&mut client);
     let mut end = 0;
@@ -249,7 +249,7 @@ async fn records_pass_unchanged_in_every_version() {
 /// Regression: sarama before 1.45.1 leaves the largest timestamp out. Batches that compress well were refused.
 #[tokio::test]
 async fn batches_without_a_largest_timestamp_get_one() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let id = create(&mut client);
     let time = 1_700_000_000_000;
@@ -272,7 +272,7 @@ async fn batches_without_a_largest_timestamp_get_one() {
 
 #[tokio::test]
 async fn responses_and_effects_have_the_order_of_the_requests() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let id = create(&mut client);
     let records = batch(&["a"]);
@@ -302,7 +302,7 @@ async fn responses_and_effects_have_the_order_of_the_requests() {
 
 #[tokio::test]
 async fn a_newer_client_learns_the_versions() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     // ApiVersions 99 with a body of an unknown layout.
     let request = [&[0, 0, 0, 12, 0, 18, 0, 99, 0, 0, 0, 5][..], &[0xff; 4]].concat();
@@ -332,7 +332,7 @@ async fn a_newer_client_learns_the_versions() {
 /// know is missing. So a change of the ranges has to be visible as a change of this file.
 #[tokio::test]
 async fn the_announced_versions_are_those_on_file() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let announced = client.ask(&ApiVersionsRequest::default(), 4);
     let mut found = "# What a broker tells Kafka's clients (ApiVersions). HIGHWATER_TEST_BLESS=1 writes this file anew.\n"
@@ -355,7 +355,7 @@ async fn the_announced_versions_are_those_on_file() {
 
 #[tokio::test]
 async fn what_has_no_response_ends_the_connection() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let address = broker.kafka_address();
     let mut client = KafkaConnection::open(address);
     let id = create(&mut client);
@@ -391,7 +391,7 @@ async fn what_has_no_response_ends_the_connection() {
 /// that the broker evaluates: they learn the names of the topics in this way.
 #[tokio::test]
 async fn a_topic_is_described_by_its_id() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let id = create(&mut client);
     for (topic_id, expected) in [(id, NONE), (Uuid::from_u128(1), UNKNOWN_TOPIC_ID)] {
@@ -415,7 +415,7 @@ async fn a_topic_is_described_by_its_id() {
 /// until a setting had no value whose default is stored with the topic.
 #[tokio::test]
 async fn settings_are_changed_at_once() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let retention = |value: &str| ("retention.ms".to_owned(), Some(value.to_owned()));
     let (name, value) = retention("3600000");
@@ -453,7 +453,7 @@ async fn settings_are_changed_at_once() {
 /// An administrator removes a static member, which is gone for good, from a group of either protocol.
 #[tokio::test]
 async fn members_of_consumer_groups_can_be_removed() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     create(&mut client);
     let join = ConsumerGroupHeartbeatRequest {

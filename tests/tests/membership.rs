@@ -1,21 +1,23 @@
 //! Cluster membership: joining, rejection, growth, draining and removal.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
-use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::NewTopic;
 use highwater_config::BrokerConfig;
 use highwater_protocol::ids::NodeId;
-use highwater_tests::embedded::{DEADLINE, client, eventually, quick};
+use highwater_tests::embedded::{
+    DEADLINE, add_broker, client, eventually, quick, start_broker, start_cluster,
+};
+use highwater_tests::secured::follow_switch;
 use highwater_tests::workload::Workload;
 
 /// A node with the id of another one, or of a node whose disk was lost, is rejected with the
 /// reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_taken_id_and_an_empty_disk_are_refused_with_the_remedy() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     cluster.kill(2).await.unwrap();
     let seeds = cluster.addresses().to_vec();
-    let refused = EmbeddedBroker::start_with(|config| {
+    let refused = start_broker(|config| {
         quick(0, config);
         config.seeds = seeds;
         config.node_id = Some(NodeId::new(3));
@@ -32,10 +34,10 @@ async fn a_taken_id_and_an_empty_disk_are_refused_with_the_remedy() {
 /// A node with the data directory of one cluster cannot join another cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seeds_of_two_clusters_are_refused() {
-    let one = EmbeddedCluster::start_with(1, quick).await.unwrap();
-    let other = EmbeddedCluster::start_with(1, quick).await.unwrap();
+    let one = start_cluster(1, quick).await.unwrap();
+    let other = start_cluster(1, quick).await.unwrap();
     let seeds = [one.addresses(), other.addresses()].concat();
-    let refused = EmbeddedBroker::start_with(|config| {
+    let refused = start_broker(|config| {
         quick(0, config);
         config.seeds = seeds;
     })
@@ -50,11 +52,9 @@ async fn seeds_of_two_clusters_are_refused() {
 /// A broker with the data of one cluster does not start with the seeds of another cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_of_another_cluster_is_refused() {
-    let cluster = EmbeddedCluster::start_with(1, quick).await.unwrap();
+    let cluster = start_cluster(1, quick).await.unwrap();
     let seeds = cluster.addresses().to_vec();
-    let other = EmbeddedBroker::start_with(|config| quick(0, config))
-        .await
-        .unwrap();
+    let other = start_broker(|config| quick(0, config)).await.unwrap();
     let own = other.running().cluster_id();
     let kept = other.shutdown_and_keep().await.unwrap();
     let mut config = BrokerConfig {
@@ -64,6 +64,7 @@ async fn the_data_of_another_cluster_is_refused() {
         ..BrokerConfig::default()
     };
     config.admin.listen = None;
+    follow_switch(&mut config);
     let refused = highwater_broker::Broker::start(config)
         .await
         .unwrap_err()
@@ -78,7 +79,7 @@ async fn the_data_of_another_cluster_is_refused() {
 /// and removed again while producers are running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     let topic = NewTopic::new("t").partitions(8).replicas(3);
     client(&cluster)
         .await
@@ -89,13 +90,12 @@ async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
     let load = Workload::start(cluster.addresses(), "t", 8, 2).await;
     load.progress(200, DEADLINE).await;
 
-    let added = cluster
-        .add(|config| {
-            quick(3, config);
-            config.node_id = None;
-        })
-        .await
-        .unwrap();
+    let added = add_broker(&mut cluster, |config| {
+        quick(3, config);
+        config.node_id = None;
+    })
+    .await
+    .unwrap();
     let id = cluster.broker(added).running().node_id();
     assert_eq!(id, NodeId::new(4), "the cluster chose the next id");
     let admin = client(&cluster).await.admin();
@@ -145,8 +145,10 @@ async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
 /// Three nodes become voters as soon as there are three. A fourth one becomes a learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_quorum_grows_to_three_voters_and_can_be_changed() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
-    cluster.add(|config| quick(3, config)).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
+    add_broker(&mut cluster, |config| quick(3, config))
+        .await
+        .unwrap();
     let admin = client(&cluster).await.admin();
     let voters = || async {
         admin.describe_quorum().await.ok().map(|quorum| {

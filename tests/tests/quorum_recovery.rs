@@ -10,8 +10,10 @@ use highwater_client::{
     Client, Election, ErrorCode, NewTopic, NodeId, PartitionId, PartitionName, ProducerRecord,
     TopicDescription, Until,
 };
+use highwater_config::BrokerConfig;
 use highwater_tests::admin_http::get;
-use highwater_tests::embedded::{DEADLINE, quick};
+use highwater_tests::embedded::{DEADLINE, quick, start_cluster};
+use highwater_tests::secured::follow_switch;
 
 const TOPIC: &str = "t";
 const PARTITIONS: u32 = 4;
@@ -25,6 +27,16 @@ fn recover(data_dir: &Path) {
     assert_eq!(identity(), before, "a report changes nothing");
     lost.recover().unwrap();
     assert_ne!(identity(), before);
+}
+
+/// The settings with which `highwater quorum recover` asks the other nodes.
+fn config_of_tool(node: u32) -> BrokerConfig {
+    let mut config = BrokerConfig {
+        node_id: Some(highwater_client::NodeId::new(node)),
+        ..BrokerConfig::default()
+    };
+    follow_switch(&mut config);
+    config
 }
 
 async fn connect(seeds: &[String]) -> Client {
@@ -76,9 +88,10 @@ async fn count(seeds: &[String], prefixes: &[&str]) -> Vec<usize> {
 fn seeds_of(cluster: &mut EmbeddedCluster, broker: usize, seeds: &[usize]) {
     let seeds = seeds.iter().map(|seed| cluster.addresses()[*seed].clone());
     let seeds: Vec<_> = seeds.collect();
-    cluster
-        .broker_mut(broker)
-        .configure(|config| config.seeds = seeds);
+    cluster.broker_mut(broker).configure(|config| {
+        config.seeds = seeds;
+        follow_switch(config);
+    });
 }
 
 /// Waits until a broker has stopped serving for this reason.
@@ -120,7 +133,7 @@ async fn elect_longest_logs(seeds: &[String]) {
 /// Three brokers with records. The first one stops, and misses further records and a whole topic.
 /// Then the other two stop as well.
 async fn disaster() -> EmbeddedCluster {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = connect(cluster.addresses()).await;
     let topic = |name: &str, partitions, replicas| {
         NewTopic::new(name)
@@ -277,17 +290,14 @@ async fn two_quorums_that_both_served_end_in_one() {
 /// An operator recovers a node of a healthy cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quorum_that_is_not_lost_is_given_up_only_by_force_and_then_for_good() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = connect(cluster.addresses()).await;
     let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replicas(3);
     client.admin().create_topic(topic).await.unwrap();
     produce(cluster.addresses(), "early-").await;
     cluster.stop(0).await.unwrap();
     let lost = LostQuorum::read(cluster.broker(0).data_dir()).unwrap();
-    let refused = lost
-        .check_lost(&highwater_config::BrokerConfig::default())
-        .await
-        .unwrap_err();
+    let refused = lost.check_lost(&config_of_tool(1)).await.unwrap_err();
     assert!(
         matches!(
             refused,
@@ -305,10 +315,7 @@ async fn a_quorum_that_is_not_lost_is_given_up_only_by_force_and_then_for_good()
     until_ended(&cluster, 2, "its quorum was replaced").await;
     cluster.stop(1).await.unwrap();
     let lost = LostQuorum::read(cluster.broker(1).data_dir()).unwrap();
-    let refused = lost
-        .check_lost(&highwater_config::BrokerConfig::default())
-        .await
-        .unwrap_err();
+    let refused = lost.check_lost(&config_of_tool(2)).await.unwrap_err();
     assert!(
         matches!(refused, QuorumRecoveryError::RecoveredAlready { node, .. } if node.get() == 1),
         "{refused}"

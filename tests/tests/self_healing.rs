@@ -6,10 +6,9 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use highwater_broker::EmbeddedCluster;
 use highwater_client::{Admin, NewTopic};
 use highwater_protocol::ids::NodeId;
-use highwater_tests::embedded::{DEADLINE, client, quick};
+use highwater_tests::embedded::{DEADLINE, client, quick, start_cluster};
 use highwater_tests::workload::Workload;
 
 /// Waits until every partition has three in-sync replicas, none of them on `gone`.
@@ -34,7 +33,7 @@ async fn whole_without(admin: &Admin, topic: &str, gone: Option<NodeId>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_of_a_broker_that_is_gone_are_rebuilt_on_others() {
-    let mut cluster = EmbeddedCluster::start_with(4, |index, config| {
+    let mut cluster = start_cluster(4, |index, config| {
         quick(index, config);
         config.healing.after = Some(Duration::from_secs(2));
     })
@@ -87,7 +86,7 @@ fn damage(path: &Path) {
 /// automatically.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_replica_is_found_and_rebuilt_from_its_peers() {
-    let cluster = EmbeddedCluster::start_with(3, |index, config| {
+    let cluster = start_cluster(3, |index, config| {
         quick(index, config);
         config.storage.scrub_interval = Some(Duration::from_secs(1));
         config.storage.scrub_rate = 64 << 20;

@@ -35,11 +35,10 @@ fn connect_attacker(number: u8, broker: SocketAddr) -> RawClient {
 
 /// Whether the broker has closed a connection, determined without reading from it.
 fn is_closed(client: &mut RawClient) -> bool {
-    let stream = client.stream();
-    stream.set_nonblocking(true).unwrap();
+    client.stream().set_nonblocking(true).unwrap();
     // Send another byte of an endless frame. It does not matter whether the broker reads it.
-    let written = stream.write(&[0]);
-    stream.set_nonblocking(false).unwrap();
+    let written = client.write(&[0]);
+    client.stream().set_nonblocking(false).unwrap();
     written.is_err_and(|error| error.kind() != ErrorKind::WouldBlock)
 }
 
@@ -65,7 +64,7 @@ fn unread_responses_use_no_more_than_the_memory_budget() {
         })
         .collect();
     for client in &mut unread {
-        client.stream().write_all(&frame.repeat(1000)).unwrap();
+        client.write_all(&frame.repeat(1000)).unwrap();
     }
     // A client that reads nothing is closed after a minute in any case. These must be closed earlier.
     let began = Instant::now();
@@ -112,7 +111,7 @@ fn incomplete_frames_do_not_starve_other_clients() {
                 .set_write_timeout(Some(Duration::from_millis(50)))
                 .unwrap();
             // When the budget is used up, the broker does not read the rest.
-            let _ = stream.write_all(&half);
+            let _ = client.write_all(&half);
             client
         })
         .collect();
@@ -135,9 +134,9 @@ fn incomplete_frames_do_not_starve_other_clients() {
     // 100 KiB/s.
     for part in batch.chunks(50 << 10) {
         for client in slow.iter_mut().take(4) {
-            let _ = client.stream().write(&[0]);
+            let _ = client.write(&[0]);
         }
-        producer.stream().write_all(part).unwrap();
+        producer.write_all(part).unwrap();
         std::thread::sleep(Duration::from_millis(500));
     }
     let ((_, error), _) = producer.receive().unwrap();
@@ -167,7 +166,7 @@ fn producers_that_send_byte_by_byte_do_not_hold_the_memory_of_others() {
             let patience = Some(Duration::from_millis(50));
             stream.set_write_timeout(patience).unwrap();
             // When the budget is used up, the broker does not read the rest.
-            let _ = stream.write_all(&half);
+            let _ = client.write_all(&half);
             client
         })
         .collect();

@@ -174,7 +174,7 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
     let attackers: Vec<_> = (0..40)
         .map(|_| {
             let mut attacker = RawClient::hello(broker.address());
-            attacker.stream().write_all(&flood).unwrap();
+            attacker.write_all(&flood).unwrap();
             attacker
         })
         .collect();
@@ -245,7 +245,7 @@ fn an_append_does_not_wake_long_polls_that_wait_for_more() {
     let pollers: Vec<_> = (0..CONNECTIONS)
         .map(|_| {
             let mut poller = RawClient::hello(broker.address());
-            poller.stream().write_all(&poll.repeat(POLLS)).unwrap();
+            poller.write_all(&poll.repeat(POLLS)).unwrap();
             // When a later request is answered, the broker has read all of them.
             poller.assert_answered_after(POLLS);
             poller

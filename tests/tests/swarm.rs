@@ -11,6 +11,7 @@ use highwater_broker::EmbeddedCluster;
 use highwater_client::{Admin, Election, NewTopic, PartitionName, ReplicaMove};
 use highwater_config::BrokerConfig;
 use highwater_protocol::ids::{NodeId, PartitionId};
+use highwater_tests::embedded::start_cluster;
 use highwater_tests::health::{Health, node};
 use highwater_tests::workload::Workload;
 
@@ -207,7 +208,7 @@ async fn whatever_happens_nothing_acknowledged_is_lost() {
     });
     let seconds = number("HIGHWATER_SWARM_SECONDS").unwrap_or(SECONDS);
     println!("HIGHWATER_SEED={seed} HIGHWATER_SWARM_SECONDS={seconds}");
-    let mut cluster = EmbeddedCluster::start_with(BROKERS, quick).await.unwrap();
+    let mut cluster = start_cluster(BROKERS, quick).await.unwrap();
     let health = Health::of(cluster.addresses(), HEAL_MAX).await;
     let mut loads = Vec::new();
     for (topic, durability, partitions) in TOPICS {

@@ -3,10 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use highwater_broker::EmbeddedBroker;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{Acks, DeleteTopicsRequest, MetadataRequest};
+use highwater_tests::embedded::start_broker;
 use highwater_tests::raw::{RawClient, batch_of};
 
 const ZERO: PartitionId = PartitionId::ZERO;
@@ -46,7 +46,7 @@ fn copy_dir(from: &Path, to: &Path) {
 
 #[tokio::test]
 async fn a_partition_that_lost_its_directory_is_offline_and_never_begins_anew() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let mut broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let lost = client.create_topic("lost", 1);
     let whole = client.create_topic("whole", 1);
@@ -82,7 +82,7 @@ async fn a_partition_that_lost_its_directory_is_offline_and_never_begins_anew() 
 
 #[tokio::test]
 async fn what_a_deletion_left_behind_is_removed_by_the_next_start() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let mut broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic = client.create_topic("t", 1);
     append(&mut client, topic, "a");
@@ -100,7 +100,7 @@ async fn what_a_deletion_left_behind_is_removed_by_the_next_start() {
 
 #[tokio::test]
 async fn of_a_creation_that_was_cut_off_nothing_stays_but_records_are_never_removed() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let mut broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic = client.create_topic("t", 1);
     append(&mut client, topic, "a");
@@ -134,7 +134,7 @@ async fn of_a_creation_that_was_cut_off_nothing_stays_but_records_are_never_remo
 
 #[tokio::test]
 async fn a_data_directory_without_its_metadata_is_refused() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let mut broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     client.create_topic("t", 1);
     broker.stop().await.unwrap();

@@ -3,7 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::NewTopic;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, ProducerEpoch, Sequence, TopicId};
@@ -17,7 +16,7 @@ use highwater_protocol::record_batch::{ProducerStamp, set_producer};
 use highwater_protocol::transaction_record::{
     TransactionResult, TransactionState, TransactionTopic, TransactionVersion,
 };
-use highwater_tests::embedded::quick;
+use highwater_tests::embedded::{quick, start_broker, start_cluster};
 use highwater_tests::raw::{RawClient, batch_of};
 use highwater_tests::transactions::{Brokers, Entry, RawProducer, after};
 
@@ -68,7 +67,7 @@ fn open(brokers: &Brokers, topic: &str, topic_id: TopicId) -> Vec<OpenTransactio
 
 #[tokio::test]
 async fn the_coordinator_gives_identities_and_ends_transactions() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic_id = client.create_topic("orders", 1);
     let brokers = Brokers {
@@ -138,7 +137,7 @@ async fn the_coordinator_gives_identities_and_ends_transactions() {
 
 #[tokio::test]
 async fn a_transaction_ends_in_all_of_its_partitions() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let orders = client.create_topic("orders", 3);
     let brokers = Brokers {
@@ -245,7 +244,7 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
 
 #[tokio::test]
 async fn offsets_count_when_their_transaction_commits() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let orders = RawClient::hello(broker.address()).create_topic("orders", 1);
     let brokers = Brokers {
         addresses: vec![broker.address()],
@@ -310,7 +309,7 @@ async fn offsets_count_when_their_transaction_commits() {
 /// The coordinator is killed before, between and after the steps of a transaction.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_go_on_when_their_coordinator_is_killed() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     let addresses = (0..3).map(|index| cluster.broker(index).address());
     let brokers = Brokers {
         addresses: addresses.collect(),

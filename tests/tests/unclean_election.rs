@@ -3,13 +3,12 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_broker::EmbeddedCluster;
 use highwater_client::{
     Client, Election, ErrorCode, NewTopic, PartitionId, PartitionName, ProducerRecord,
     TopicDescription, Until,
 };
 use highwater_protocol::ids::NodeId;
-use highwater_tests::embedded::{DEADLINE, quick};
+use highwater_tests::embedded::{DEADLINE, quick, start_cluster};
 
 /// Waits until the topic is in the expected state.
 async fn until(
@@ -52,7 +51,7 @@ async fn read(client: &Client) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_may_give_up_what_nobody_has_any_more_and_the_old_leader_follows() {
-    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = Client::builder().seeds(cluster.addresses().to_vec());
     let client = client.connect().await.unwrap();
     let topic = NewTopic::new("t").partitions(1).replicas(2);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use highwater_broker::{EmbeddedBroker, free_loopback_addresses};
+use highwater_broker::free_loopback_addresses;
 use highwater_kafka::api::encode_request;
 use highwater_kafka::error::codes::INVALID_REQUEST;
 use highwater_kafka::messages::alter_partition_reassignments::{
@@ -19,6 +19,7 @@ use highwater_kafka::messages::incremental_alter_configs::{
 use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_kafka::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 use uuid::Uuid;
@@ -29,7 +30,11 @@ use super::{TOPIC, batch, produce};
 fn a_long_name_is_not_copied_for_each_partition() {
     let dir = tempfile::tempdir().unwrap();
     let address = free_loopback_addresses(1).unwrap()[0];
-    let broker = BrokerProcess::start(dir.path(), &[&format!("kafka.listeners={address}")]);
+    let broker = BrokerProcess::start_on(
+        dir.path(),
+        &format!("{}:0", address.ip()),
+        &[&format!("kafka.listeners={address}")],
+    );
     let mut client = KafkaConnection::open(address);
     let (topic, partitions) = ("x".repeat(30_000), (0..10_000).collect::<Vec<_>>());
     let elect = ElectLeadersRequest {
@@ -60,7 +65,7 @@ fn a_long_name_is_not_copied_for_each_partition() {
 
 #[tokio::test]
 async fn repeated_entries_do_not_multiply_the_work() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     RawClient::hello(broker.address()).create_topic_with(
         TOPIC,
         1,
@@ -113,7 +118,8 @@ fn large_responses_end_the_turn_of_their_connection() {
     let dir = tempfile::tempdir().unwrap();
     let address = free_loopback_addresses(1).unwrap()[0];
     let listeners = format!("kafka.listeners={address}");
-    let broker = BrokerProcess::start(dir.path(), &[&listeners, "network.threads=1"]);
+    let listen = format!("{}:0", address.ip());
+    let broker = BrokerProcess::start_on(dir.path(), &listen, &[&listeners, "network.threads=1"]);
     RawClient::hello(broker.address()).create_topic_with(TOPIC, 1500, &[]);
     let [mut greedy, mut modest] = [(); 2].map(|()| KafkaConnection::open(address));
     let metadata = |topics| MetadataRequest {
@@ -144,7 +150,7 @@ fn large_responses_end_the_turn_of_their_connection() {
 
 #[tokio::test]
 async fn too_many_coordinators_are_refused_without_a_message_for_each() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let request = FindCoordinatorRequest {
         coordinator_keys: vec![String::new(); 10_000],
         ..FindCoordinatorRequest::default()

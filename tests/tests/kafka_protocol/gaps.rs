@@ -1,6 +1,5 @@
 //! Idempotent producers that send further batches before they know that the first one was refused.
 
-use highwater_broker::EmbeddedBroker;
 use highwater_kafka::api::encode_request;
 use highwater_kafka::error::codes::{
     NONE, NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER, UNKNOWN_TOPIC_OR_PARTITION,
@@ -8,6 +7,7 @@ use highwater_kafka::error::codes::{
 use highwater_kafka::messages::produce::{ProduceRequest, ProduceResponse};
 use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record_batch::{ProducerStamp, set_producer};
+use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 use uuid::Uuid;
@@ -42,7 +42,7 @@ fn outcome(response: &ProduceResponse) -> (i16, i64) {
 /// Regression: librdkafka took the acknowledgement of the second batch for that of the first one, too.
 #[tokio::test]
 async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     assert_eq!(
         outcome(&client.ask(&numbered(0), 12)),
@@ -60,7 +60,7 @@ async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
 /// Regression: after `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka began a new epoch, and wrote a batch again that had timed out.
 #[tokio::test]
 async fn a_batch_behind_a_refused_one_is_not_called_out_of_order() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     create(&mut client);
     assert_eq!(outcome(&client.ask(&numbered(0), 12)), (NONE, 0));
@@ -75,7 +75,7 @@ async fn a_batch_behind_a_refused_one_is_not_called_out_of_order() {
 /// KafkaJS does not cope with a request of which only a part succeeds, so nothing is refused without need.
 #[tokio::test]
 async fn a_gap_that_another_connection_has_filled_holds_nothing_back() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let [mut client, mut other] = [(); 2].map(|()| KafkaConnection::open(broker.kafka_address()));
     client.ask(&numbered(0), 12);
     create(&mut other);
@@ -89,7 +89,7 @@ async fn a_gap_that_another_connection_has_filled_holds_nothing_back() {
 /// The response with the refusal waits for the sync of another partition when the next request arrives.
 #[tokio::test]
 async fn a_batch_does_not_overtake_a_refusal_that_is_not_answered_yet() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     RawClient::hello(broker.address()).create_topic_with(TOPIC, 2, &[("durability", "synced")]);
     let mut first = numbered(0);
     let partitions = &mut first.topic_data[0].partition_data;

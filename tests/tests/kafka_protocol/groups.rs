@@ -1,7 +1,6 @@
 //! Groups, as clients and tools of Kafka see them.
 
 use bytes::Bytes;
-use highwater_broker::EmbeddedBroker;
 use highwater_kafka::error::codes::{INVALID_REGULAR_EXPRESSION, INVALID_REQUEST, NONE};
 use highwater_kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use highwater_kafka::messages::describe_groups::DescribeGroupsRequest;
@@ -20,6 +19,7 @@ use highwater_kafka::messages::txn_offset_commit::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages as m;
+use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 
@@ -67,7 +67,7 @@ fn committed(client: &mut KafkaConnection) -> i64 {
 /// A coordinator may learn of a new topic later than a consumer, and Java's consumer does not survive an error then.
 #[tokio::test]
 async fn an_unknown_topic_has_no_offset_and_no_error() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let describe = DescribeGroupsRequest {
         groups: vec![GROUP.to_owned()],
@@ -83,7 +83,7 @@ async fn an_unknown_topic_has_no_offset_and_no_error() {
 /// Java's consumer tells the application what is wrong with its pattern only if it gets this code.
 #[tokio::test]
 async fn a_pattern_that_is_none_has_its_own_error() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let mut join = |pattern: &str| {
         let request = ConsumerGroupHeartbeatRequest {
@@ -105,7 +105,7 @@ async fn a_pattern_that_is_none_has_its_own_error() {
 /// got 0, which was out of range as well, for ever.
 #[tokio::test]
 async fn a_group_without_a_position_has_no_offset() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     create(&mut client);
     for no_position in [-1, -2] {
@@ -140,7 +140,7 @@ async fn a_group_without_a_position_has_no_offset() {
 /// offsets alone seemed to be dead.
 #[tokio::test]
 async fn tools_see_which_groups_have_consumers() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     create(&mut client);
     assert_eq!(commit(&mut client, 5), NONE);
@@ -183,7 +183,7 @@ async fn tools_see_which_groups_have_consumers() {
 async fn a_list_of_too_many_groups_is_refused() {
     const GROUPS: usize = 50_000;
     const AT_ONCE: usize = 500;
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let topic_id = TopicId::from_bytes(create(&mut client).into_bytes());
     assert_eq!(commit(&mut client, 5), NONE);
@@ -222,7 +222,7 @@ async fn a_list_of_too_many_groups_is_refused() {
 
 #[tokio::test]
 async fn operators_see_the_partitions_of_classic_members() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     create(&mut client);
     let join = JoinGroupRequest {

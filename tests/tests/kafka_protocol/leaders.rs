@@ -1,6 +1,5 @@
 //! What a client hears from a broker that does not lead its partition, and what tools hear of the producers in one.
 
-use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_kafka::error::codes::{FENCED_LEADER_EPOCH, NONE, NOT_LEADER_OR_FOLLOWER};
 use highwater_kafka::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
@@ -9,13 +8,14 @@ use highwater_kafka::messages::offset_for_leader_epoch::{
 };
 use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record_batch::{ProducerStamp, set_producer, set_transactional};
+use highwater_tests::embedded::{start_broker, start_cluster};
 use highwater_tests::kafka_connection::KafkaConnection;
 
 use super::{TOPIC, batch, create, fetch, init_transactions, produce};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_are_told_the_new_leader() {
-    let cluster = EmbeddedCluster::start(3).await.unwrap();
+    let cluster = start_cluster(3, |_, _| {}).await.unwrap();
     let mut clients = [0, 1, 2].map(|at| KafkaConnection::open(cluster.broker(at).kafka_address()));
     let id = create(&mut clients[0]);
     let records = batch(&["a"]);
@@ -66,7 +66,7 @@ async fn clients_are_told_the_new_leader() {
 /// After a restart, a broker leads its partitions in a later epoch.
 #[tokio::test]
 async fn clients_are_told_the_new_epoch_of_the_same_leader() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let mut broker = start_broker(|_| {}).await.unwrap();
     let id = create(&mut KafkaConnection::open(broker.kafka_address()));
     broker.stop().await.unwrap();
     broker.restart().await.unwrap();
@@ -84,7 +84,7 @@ async fn clients_are_told_the_new_epoch_of_the_same_leader() {
 /// After a change of the leader, consumers ask for this to find out whether the log was truncated.
 #[tokio::test]
 async fn an_epoch_ends_where_the_next_one_begins() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let mut broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let append = produce(create(&mut client), 13, -1, &batch(&["a", "b"]));
     client.ask(&append, 13);
@@ -114,7 +114,7 @@ async fn an_epoch_ends_where_the_next_one_begins() {
 
 #[tokio::test]
 async fn tools_find_the_transaction_that_holds_back_readers() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let id = create(&mut client);
     let (producer_id, epoch) = init_transactions(&mut client, "copy");

@@ -1,6 +1,6 @@
 //! Requests that say which brokers hold the replicas of new partitions, as tools for moves and mirrors do.
 
-use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
+use highwater_broker::EmbeddedBroker;
 use highwater_kafka::error::codes::{
     INVALID_REPLICA_ASSIGNMENT, INVALID_REQUEST, NONE, UNSUPPORTED_VERSION,
 };
@@ -13,6 +13,7 @@ use highwater_kafka::messages::create_topics::{
 use highwater_kafka::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use highwater_protocol::ids::MetadataVersion;
+use highwater_tests::embedded::start_cluster;
 use highwater_tests::kafka_connection::KafkaConnection;
 
 use super::TOPIC;
@@ -88,7 +89,7 @@ fn replicas(client: &mut KafkaConnection) -> Vec<(Vec<i32>, i32)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_partitions_get_the_replicas_that_a_request_names() {
-    let cluster = EmbeddedCluster::start(3).await.unwrap();
+    let cluster = start_cluster(3, |_, _| {}).await.unwrap();
     // One of the brokers that pass the request on to the controller, if it is not the first one.
     for at in [0, 1] {
         let mut client = KafkaConnection::open(cluster.broker(at).kafka_address());

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use highwater_broker::EmbeddedBroker;
 use highwater_kafka::error::codes::{INVALID_CONFIG, INVALID_RECORD, NONE, OFFSET_OUT_OF_RANGE};
 use highwater_kafka::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -19,6 +18,7 @@ use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence, Timestamp};
 use highwater_protocol::record::{RecordIter, RecordLimits};
 use highwater_protocol::record_batch::{ProducerStamp, set_producer};
+use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 
 use super::{TOPIC, batch, fetch, latest, produce};
@@ -47,7 +47,7 @@ fn create(client: &mut KafkaConnection, name: &str, configs: &[(&str, &str)]) ->
 
 #[tokio::test]
 async fn records_can_have_the_time_of_their_append() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let configs = [("message.timestamp.type", "LogAppendTime")];
     assert_eq!(create(&mut client, TOPIC, &configs), NONE);
@@ -88,7 +88,7 @@ async fn records_can_have_the_time_of_their_append() {
 /// Clients tell the application about these records alone that they are at fault (KIP-467).
 #[tokio::test]
 async fn records_without_a_key_are_named() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     assert_eq!(
         create(&mut client, TOPIC, &[("cleanup.policy", "compact")]),
@@ -115,7 +115,7 @@ async fn records_without_a_key_are_named() {
 /// Regression: librdkafka sends -1001 for an offset that was not set, and all records were deleted.
 #[tokio::test]
 async fn records_are_not_deleted_without_an_offset() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     let id = super::create(&mut client);
     client.ask(&produce(id, 9, -1, &batch(&["a", "b"])), 9);
@@ -150,7 +150,7 @@ async fn records_are_not_deleted_without_an_offset() {
 /// Regression: topics with a codec could not be created, and tools tried for ever to remove a setting that nobody had made.
 #[tokio::test]
 async fn topics_show_the_settings_that_they_were_given() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     for codec in ["gzip", "snappy", "lz4", "zstd", "uncompressed", "producer"] {
         let configs = [("compression.type", codec), ("cleanup.policy", "compact")];

@@ -1,6 +1,5 @@
 //! Transactions of clients that add partitions themselves.
 
-use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, ProducerRecord};
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{INVALID_TOPIC, NONE};
@@ -9,7 +8,7 @@ use highwater_kafka::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
 use highwater_kafka::messages::end_txn::EndTxnRequest;
-use highwater_tests::embedded::eventually;
+use highwater_tests::embedded::{eventually, start_broker};
 use highwater_tests::kafka_connection::KafkaConnection;
 
 use super::{TOPIC, create, init_transactions, latest};
@@ -17,7 +16,7 @@ use super::{TOPIC, create, init_transactions, latest};
 /// Regression: the log of the coordinators takes no markers, so the transaction never ended, and blocked its id.
 #[tokio::test]
 async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     create(&mut client);
     for version in ApiKey::AddPartitionsToTxn.versions() {
@@ -55,7 +54,7 @@ async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
 /// Regression: an application whose consumer reads from another cluster waited for ever for the coordinators of groups.
 #[tokio::test]
 async fn offsets_in_a_transaction_create_the_coordinators_of_groups() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let request = AddOffsetsToTxnRequest {
         transactional_id: "copy".to_owned(),
         group_id: "billing".to_owned(),
@@ -72,7 +71,7 @@ async fn offsets_in_a_transaction_create_the_coordinators_of_groups() {
 
 #[tokio::test]
 async fn readers_of_committed_records_find_no_time_in_an_open_transaction() {
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let broker = start_broker(|_| {}).await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     create(&mut client);
     let mut find = |isolation_level| {

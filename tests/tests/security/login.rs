@@ -1,5 +1,6 @@
 //! Logins with Highwater's own protocol, and the users behind them.
 
+use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
