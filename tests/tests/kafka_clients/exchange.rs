@@ -9,7 +9,7 @@
 //!   or value is null.
 //! - `SERVERS consume GROUP COUNT` prints `OFFSET KEY VALUE HEADER` for so many records, and commits.
 //!
-//! With the variable `LOGIN`, which is `MECHANISM USER PASSWORD TRUST-FILE`, all but rskafka use TLS and log in.
+//! With the variable `LOGIN`, which is `MECHANISM USER PASSWORD TRUST-FILE`, a driver uses TLS and logs in.
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{NewTopic, Offset, PartitionId, Until};

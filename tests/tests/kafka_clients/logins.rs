@@ -41,10 +41,8 @@ async fn every_client_logs_in() {
         command.env("LOGIN", format!("{login} {}", trust.display()));
         command
     };
-    let clients = CLIENTS.into_iter();
-    let clients = clients.filter(|(runtime, ..)| !matches!(runtime, Runtime::Rskafka));
     let mut expected = String::new();
-    for (number, (runtime, words, ..)) in clients.enumerate() {
+    for (number, (runtime, words, ..)) in CLIENTS.into_iter().enumerate() {
         // Each client uses two of the mechanisms.
         let [first, second] = [0, 1].map(|next| MECHANISMS[(number + next) % MECHANISMS.len()]);
         println!("{runtime:?} {words} logs in with {first} and {second}");

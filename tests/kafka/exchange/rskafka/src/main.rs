@@ -3,17 +3,19 @@
 use std::time::UNIX_EPOCH;
 
 use rskafka::chrono::DateTime;
-use rskafka::client::ClientBuilder;
 use rskafka::client::partition::{Compression, OffsetAt, PartitionClient, UnknownTopicHandling};
+use rskafka::client::{ClientBuilder, Credentials, SaslConfig};
 use rskafka::record::Record;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let servers = arguments[0].split(',').map(str::to_owned).collect();
-    let client = ClientBuilder::new(servers).build().await?;
+    let client = with_login(ClientBuilder::new(servers))?.build().await?;
     let partition = client.partition_client("exchange", 0, UnknownTopicHandling::Retry);
     let partition = partition.await?;
     if arguments[1] == "consume" {
@@ -23,6 +25,26 @@ async fn main() -> Outcome {
         produce(&partition, &arguments[2], codec).await?;
     }
     Ok(())
+}
+
+fn with_login(builder: ClientBuilder) -> Outcome<ClientBuilder> {
+    let Ok(login) = std::env::var("LOGIN") else {
+        return Ok(builder);
+    };
+    let [mechanism, user, password, trust] = login.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+        return Err("LOGIN is MECHANISM USER PASSWORD TRUST-FILE".into());
+    };
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(trust)?)?;
+    let tls = rustls::ClientConfig::builder().with_root_certificates(roots);
+    let credentials = Credentials::new(user.to_owned(), password.to_owned());
+    let sasl = match mechanism {
+        "SCRAM-SHA-256" => SaslConfig::ScramSha256(credentials),
+        "SCRAM-SHA-512" => SaslConfig::ScramSha512(credentials),
+        _ => SaslConfig::Plain(credentials),
+    };
+    let builder = builder.tls_config(tls.with_no_client_auth().into());
+    Ok(builder.sasl_config(sasl))
 }
 
 async fn produce(partition: &PartitionClient, lines: &str, codec: &str) -> Outcome {
