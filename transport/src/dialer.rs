@@ -148,7 +148,9 @@ impl Dialer {
         let greeting = self.greet(address, hello, std::mem::take(&mut line.chain))?;
         let connection = Connection::start(greeting, line, self);
         if let Some(credentials) = &self.credentials {
-            credentials.log_in(&connection.inner, false).await?;
+            credentials
+                .log_in(&connection.inner, self.tls.is_some())
+                .await?;
         }
         Ok(connection)
     }
