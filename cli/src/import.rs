@@ -1,6 +1,8 @@
 //! `highwater import`: copies a topic from a Kafka cluster, with keys, headers, timestamps and partitions.
 
+mod connection;
 mod partition;
+mod security;
 mod source;
 
 use std::cell::Cell;
@@ -14,6 +16,7 @@ use highwater_protocol::ids::{Offset, TopicName};
 use serde_json::json;
 
 use self::partition::{Copied, PartitionCopy, partition_of};
+use self::security::SourceSecurityArgs;
 use self::source::Source;
 use crate::args::{ConnectArgs, OutputArgs};
 use crate::client_failure::if_allowed;
@@ -43,7 +46,8 @@ Examples:
   highwater topic create orders -p 12
   highwater import orders --from kafka-1:9092,kafka-2:9092
   highwater import orders --from kafka-1:9092 --follow       until Ctrl-C, also new records
-  highwater import orders --from kafka-1:9092 --as orders-old")]
+  highwater import orders --from kafka-1:9092 --as orders-old
+  highwater import orders --from kafka-1:9093 --from-tls --from-user ann --from-password-file ann.txt")]
 pub(crate) struct ImportArgs {
     /// The topic in the Kafka cluster
     topic: String,
@@ -60,6 +64,8 @@ pub(crate) struct ImportArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
+    #[command(flatten)]
+    security: SourceSecurityArgs,
 }
 
 /// Runs the command.
@@ -72,6 +78,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
         brokers: args.from.clone(),
         topic: args.topic.clone(),
         patience: args.connect.timeout,
+        security: args.security.load()?,
     };
     let client = connect(&args.connect).await?;
     let topic = source.look_up().await?;

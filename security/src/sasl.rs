@@ -44,7 +44,7 @@ pub enum SaslError {
     /// It does not have the form that the mechanism defines.
     #[error("malformed message: {0}")]
     Malformed(&'static str),
-    /// The client wants to act as somebody else.
+    /// The client wants to act as another user.
     #[error("the authorization identity is not the user")]
     OtherIdentity,
     /// It belongs to another login.
@@ -92,6 +92,12 @@ pub(crate) fn unescape(escaped: &str) -> Result<String, SaslError> {
         return Err(SaslError::Malformed("a name is empty or badly escaped"));
     }
     Ok(name)
+}
+
+/// The message of PLAIN.
+#[must_use]
+pub fn write_plain(user: &str, password: &Secret) -> Masked {
+    Masked::new(format!("\0{user}\0{}", password.expose()))
 }
 
 /// Reads the message of PLAIN. Returns user and password.

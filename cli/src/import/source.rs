@@ -5,8 +5,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use highwater_kafka::api::{ApiKey, Request, encode_request, read_response};
+use highwater_kafka::api::{ApiKey, Request};
 use highwater_kafka::error::codes;
 use highwater_kafka::messages::api_versions::ApiVersionsRequest;
 use highwater_kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
@@ -17,10 +16,10 @@ use highwater_kafka::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 use highwater_protocol::partitioner::murmur2;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::connection::Connection;
+use super::security::Security;
 use crate::exit::{Exit, Failure};
 
 const METADATA_VERSION: i16 = 9;
@@ -33,10 +32,6 @@ const FETCH_VERSION: i16 = 11;
 const READ_COMMITTED: i8 = 1;
 /// Most bytes of records in a response. A larger batch arrives all the same.
 const FETCH_BYTES_MAX: i32 = 4 << 20;
-/// A longer response is none of Kafka's.
-const FRAME_BYTES_MAX: u32 = 512 << 20;
-/// Most elements of an array in a response.
-const ELEMENTS_MAX: usize = 1 << 20;
 /// How long a broker waits for new records.
 const FETCH_WAIT_MS: i32 = 500;
 /// Pause before a failed request is repeated.
@@ -52,13 +47,14 @@ pub(super) enum End {
 }
 
 /// A topic of a Kafka cluster.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct Source {
     /// Brokers, as HOST:PORT.
     pub(super) brokers: Vec<String>,
     pub(super) topic: String,
     /// Time limit for a response, and for failures in a row.
     pub(super) patience: Duration,
+    pub(super) security: Security,
 }
 
 /// What a copy relies on.
@@ -128,11 +124,18 @@ impl Source {
                 Err(Problem::Passing(reason)) if Instant::now() >= deadline => {
                     let message = format!("cannot read topic {} from Kafka: {reason}", self.topic);
                     return Err(Failure::new(Exit::Timeout, "SourceUnavailable", message)
-                        .hint("--from names a broker of the Kafka cluster, as HOST:PORT"));
+                        .hint("--from names a broker of the Kafka cluster, as HOST:PORT; a closed one \
+                         needs --from-tls or --from-trust, and --from-user or --from-certificate"));
                 }
                 Err(Problem::Passing(_)) => sleep(RETRY_AFTER).await,
             }
         }
+    }
+
+    async fn connect(&self, address: &str) -> Result<Connection, Problem> {
+        let mut connection = Connection::open(address, self.security.tls(), self.patience).await?;
+        self.security.log_in(&mut connection).await?;
+        Ok(connection)
     }
 
     /// The brokers of the cluster, and the topic.
@@ -148,7 +151,7 @@ impl Source {
         let mut problem = Problem::Passing("no broker is named".to_owned());
         for broker in &self.brokers {
             let answer = async {
-                let mut connection = Connection::open(broker, self.patience).await?;
+                let mut connection = self.connect(broker).await?;
                 let offered = connection
                     .ask(&ApiVersionsRequest::default(), 0)
                     .await?
@@ -163,6 +166,7 @@ impl Source {
             };
             let mut cluster = match answer.await {
                 Ok(cluster) => cluster,
+                Err(error @ Problem::Final(_)) => return Err(error),
                 Err(error) => {
                     problem = error;
                     continue;
@@ -198,6 +202,14 @@ impl Source {
 }
 
 fn refused(code: i16) -> Problem {
+    if code == codes::TOPIC_AUTHORIZATION_FAILED {
+        let failure = Failure::new(
+            Exit::Denied,
+            "NotAuthorized",
+            "the Kafka cluster does not allow this user to read the topic",
+        );
+        return Problem::Final(failure.hint("the user needs Read on the topic there"));
+    }
     Problem::Passing(format!("a broker answers with Kafka's error code {code}"))
 }
 
@@ -227,7 +239,7 @@ impl PartitionReader<'_> {
                 return Err(Problem::Passing(reason));
             };
             let address = format!("{}:{}", broker.host, broker.port);
-            self.leader = Some(Connection::open(&address, self.source.patience).await?);
+            self.leader = Some(self.source.connect(&address).await?);
         }
         self.leader
             .as_mut()
@@ -322,66 +334,5 @@ impl PartitionReader<'_> {
             Some(found) if found.error_code == codes::OFFSET_OUT_OF_RANGE => Ok(None),
             found => Err(self.lost_leader(found.map_or(codes::NONE, |found| found.error_code))),
         }
-    }
-}
-
-/// A connection to a Kafka broker, with one request at a time.
-#[derive(Debug)]
-struct Connection {
-    address: String,
-    stream: TcpStream,
-    patience: Duration,
-    requests: i32,
-}
-
-impl Connection {
-    async fn open(address: &str, patience: Duration) -> Result<Self, Problem> {
-        let failed =
-            |reason: String| Problem::Passing(format!("cannot connect to {address}: {reason}"));
-        let stream = timeout(patience, TcpStream::connect(address))
-            .await
-            .map_err(|_| failed("no response".to_owned()))?
-            .map_err(|error| failed(error.to_string()))?;
-        // Without it, the only effect is a delay.
-        let _ = stream.set_nodelay(true);
-        Ok(Self {
-            address: address.to_owned(),
-            stream,
-            patience,
-            requests: 0,
-        })
-    }
-
-    async fn ask<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, Problem> {
-        self.requests += 1;
-        let frame = encode_request(request, version, self.requests, "highwater-import").concat();
-        let answer = timeout(self.patience, self.exchange(&frame)).await;
-        let failed = |reason: String| Problem::Passing(format!("{}: {reason}", self.address));
-        let answer = answer
-            .map_err(|_| failed("no response".to_owned()))?
-            .map_err(|error| failed(error.to_string()))?;
-        match read_response::<R>(answer, version, ELEMENTS_MAX) {
-            Ok((number, response)) if number == self.requests => Ok(response),
-            Ok(_) => Err(failed("the response belongs to another request".to_owned())),
-            Err(error) => Err(failed(format!("the response is unreadable: {error}"))),
-        }
-    }
-
-    async fn exchange(&mut self, frame: &[u8]) -> std::io::Result<Bytes> {
-        self.stream.write_all(frame).await?;
-        let length = self.stream.read_u32().await?;
-        if length > FRAME_BYTES_MAX {
-            let message = "this is no response of a Kafka broker";
-            return Err(std::io::Error::other(message));
-        }
-        // Grows with what arrives, not with what is announced.
-        let mut answer = Vec::new();
-        let read = (&mut self.stream).take(length.into());
-        let mut read = std::pin::pin!(read);
-        read.read_to_end(&mut answer).await?;
-        if answer.len() < length as usize {
-            return Err(std::io::ErrorKind::UnexpectedEof.into());
-        }
-        Ok(answer.into())
     }
 }

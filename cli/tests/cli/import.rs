@@ -1,11 +1,16 @@
 //! `highwater import`, from a broker with Kafka's protocol.
 
 use std::io::{BufRead, BufReader};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, NewTopic, ProducerRecord};
+use highwater_config::{SecurityMode, Switch};
+use highwater_protocol::ids::NodeId;
+use highwater_security::Secret;
+use highwater_security::pki::{Holder, Pki, YEAR, end_of};
 use serde_json::Value;
 
 use crate::harness::{Broker, Run, highwater, run_command, wait};
@@ -152,4 +157,97 @@ async fn a_copy_takes_over_from_one_that_still_runs() {
     let copied = to.run(&["consume", "t", "-e"]).ok();
     assert_eq!(copied.lines().collect::<Vec<_>>(), sent);
     kafka.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_source_needs_tls_and_a_login_or_a_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let pki = Pki::create(dir.path(), None).unwrap();
+    let (node, admin) = (NodeId::new(1), Holder::User("admin".to_owned()));
+    let nobody = Holder::User("nobody".to_owned());
+    for holder in [&Holder::Node(node), &admin, &nobody] {
+        pki.issue(holder, &["127.0.0.1".to_owned()], end_of(holder, YEAR))
+            .unwrap();
+    }
+    let [right, wrong] = ["right-password", "wrong-password"].map(|password| {
+        let path = dir.path().join(password);
+        Secret::from(password).write(&path).unwrap();
+        path
+    });
+    let files = pki.broker_files(node);
+    let kafka = EmbeddedBroker::start_with(|config| {
+        config.security.mode = Some(SecurityMode::On);
+        config.tls.node_certificate = Some(files.node.certificate.clone());
+        config.tls.node_key = Some(files.node.key.clone());
+        config.tls.node_trust = Some(files.node_trust.clone());
+        config.tls.user_trust.clone_from(&files.user_trust);
+        config.login.first_user_password_file = Some(right.clone());
+        config.login.plain = Switch::On;
+    });
+    let kafka = kafka.await.unwrap();
+    let trust = files.node_trust.display();
+    let at_source = |line: &str, input: &str| {
+        let (address, password) = (kafka.address(), right.display());
+        let line = format!("{line} --tls-trust {trust} --user admin --password-file {password}");
+        let mut command = highwater();
+        command
+            .args(line.split(' '))
+            .env("HIGHWATER_BOOTSTRAP", address.to_string());
+        run_command(&mut command, input.as_bytes())
+    };
+    at_source("topic create t -p 1", "").ok();
+    at_source("produce t", "a\nb\n").ok();
+
+    let to = Broker::start();
+    let import = |target: &str, options: &str| {
+        let line = format!(
+            "import t --from {} --as {target} -o json {options}",
+            kafka.kafka_address()
+        );
+        to.run(&line.split_whitespace().collect::<Vec<_>>())
+    };
+    let password = |file: &Path, mechanism: &str| {
+        format!(
+            "--from-user admin --from-password-file {} --from-mechanism {mechanism}",
+            file.display()
+        )
+    };
+    let certificate = |holder| {
+        let own = pki.key_files(holder);
+        format!(
+            "--from-certificate {} --from-key {}",
+            own.certificate.display(),
+            own.key.display()
+        )
+    };
+    let trusting = |login: String| format!("--from-trust {trust} {login}");
+    let logins = ["plain", "SCRAM-SHA-256", "scram-sha-512"].map(|name| password(&right, name));
+    for (login, target) in logins
+        .into_iter()
+        .chain([certificate(&admin)])
+        .zip(["a", "b", "c", "d"])
+    {
+        to.run(&["topic", "create", target, "-p", "1"]).ok();
+        assert_eq!(import(target, &trusting(login)).json()["records"], 2);
+    }
+    let other_authority = files.user_trust.as_ref().unwrap().display();
+    for (options, status, reason) in [
+        (trusting(password(&wrong, "plain")), 4, "cannot log in"),
+        (
+            trusting(password(&wrong, "scram-sha-512")),
+            4,
+            "cannot log in",
+        ),
+        (trusting(certificate(&nobody)), 4, "does not allow"),
+        (format!("--from-trust {other_authority}"), 4, "--from-trust"),
+        (password(&right, "plain"), 64, "needs TLS"),
+    ] {
+        let run = import("a", &options);
+        let said = format!("{}{}", run.stdout, run.stderr);
+        assert!(
+            run.status == status && said.contains(reason),
+            "{options}: {} {said}",
+            run.status
+        );
+    }
 }
