@@ -1,4 +1,4 @@
-//! Targets for a fuzzer: whatever the bytes are, nothing panics and nobody logs in.
+//! Targets for a fuzzer: no input causes a panic or a successful login.
 
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::ScramHash;

@@ -21,7 +21,7 @@ const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// By how much the clocks of a broker and of the provider may differ.
 pub const CLOCK_SKEW_MS: i64 = 30_000;
 
-/// What a token has to say.
+/// The claims that a token must have.
 #[derive(Debug, Clone, Copy)]
 pub struct Expected<'a> {
     /// `iss`
@@ -34,7 +34,7 @@ pub struct Expected<'a> {
     pub groups_claim: Option<&'a str>,
 }
 
-/// What a valid token says.
+/// The identity in a valid token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claims {
     /// The name of the user.
@@ -55,7 +55,7 @@ pub enum TokenError {
     /// The provider may have a new key.
     #[error("the provider has published no key with the id and the algorithm of the token")]
     UnknownKey,
-    /// It was changed, or signed by somebody else.
+    /// It was changed, or signed with another key.
     #[error("the signature of the token is wrong")]
     Signature,
     /// It comes from another provider.

@@ -392,7 +392,7 @@ impl Pki {
 }
 
 /// The end of a certificate that is made now. Those of nodes end up to an eighth later, a week apart with the usual
-/// lifetime: if nobody renews them, one broker fails first, not all at once.
+/// lifetime: without a renewal, one broker fails first, not all at once.
 #[must_use]
 pub fn end_of(holder: &Holder, lifetime: Duration) -> SystemTime {
     let weeks = match holder {

@@ -75,7 +75,7 @@ impl SaltedPassword {
         }
     }
 
-    /// One that somebody else has derived, as Kafka's tools do. `None` if it does not have the size of the hash.
+    /// A salted password that the client has derived, as Kafka's tools do. `None` if it does not have the size of the hash.
     #[must_use]
     pub fn from_bytes(hash: ScramHash, bytes: &[u8], salt: &[u8], iterations: u32) -> Option<Self> {
         (bytes.len() == hash.key_bytes()).then(|| Self {
@@ -86,7 +86,7 @@ impl SaltedPassword {
         })
     }
 
-    /// What brokers keep.
+    /// The keys that brokers store.
     #[must_use]
     pub fn keys(&self) -> PasswordKeys {
         PasswordKeys {
@@ -125,7 +125,7 @@ pub fn is_password(keys: &PasswordKeys, password: &Secret) -> bool {
 #[must_use]
 pub fn decoy_keys(secret: &[u8], hash: ScramHash, user: &str) -> PasswordKeys {
     let subject = format!("{} {user}", hash.mechanism());
-    // Nobody knows bytes whose hash is zero.
+    // No known input has the hash zero.
     let key = Masked::new(vec![0; hash.key_bytes()]);
     PasswordKeys {
         hash,
@@ -136,7 +136,7 @@ pub fn decoy_keys(secret: &[u8], hash: ScramHash, user: &str) -> PasswordKeys {
     }
 }
 
-/// Recognizes a password that was found to fit the keys, without deriving them again. It is cheap to attack for whoever
+/// Recognizes a password that was found to fit the keys, without deriving them again. It is cheap to attack for anyone who
 /// has `secret`, which must never leave the process.
 #[must_use]
 pub fn fingerprint(secret: &[u8], keys: &PasswordKeys, password: &Secret) -> Secret {

@@ -51,7 +51,7 @@ pub enum TlsFileError {
     File {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The defect of the file.
         problem: String,
     },
 }

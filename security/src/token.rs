@@ -11,7 +11,7 @@ pub fn generate() -> Secret {
     Secret::new(format!("hwt_{}", random::text::<32>()))
 }
 
-/// What brokers keep of a token. Digests need not be compared in constant time: whoever learns one still has no token.
+/// The digest that brokers store for a token. Digests need not be compared in constant time: a digest does not reveal its token.
 #[must_use]
 pub fn digest(token: &str) -> Masked {
     Masked::new(ring::digest::digest(&SHA256, token.as_bytes()))

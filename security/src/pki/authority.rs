@@ -21,7 +21,7 @@ const BACKDATED: Duration = Duration::from_secs(3600);
 
 const ENDINGS: [&str; 3] = ["pem", "key", "issued"];
 
-/// Whom a certificate is for.
+/// The subject of a certificate.
 #[derive(Debug)]
 pub(super) enum Subject<'a> {
     Node(NodeName, &'a [String]),

@@ -1,4 +1,4 @@
-//! What a client trusts and presents.
+//! The trusted authorities and the certificate of a client.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a certificate says. Nothing here checks who signed it.
+//! The names and dates in a certificate. This module does not verify signatures.
 
 use std::fmt;
 use std::net::IpAddr;
