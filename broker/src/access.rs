@@ -1,4 +1,4 @@
-//! What a caller may do.
+//! Authorization: checks each request against the rights of its caller.
 //!
 //! ```text
 //! request -> rules.rs: the rule of its API -> Rights -> the rules in the metadata (coordination/authorizer.rs)
@@ -58,7 +58,7 @@ pub(crate) type Guard<T> = Result<Option<Amend<T>>, Refusal>;
 /// Changes a response, with the rights that the caller has when it is sent.
 pub(crate) type Amend<T> = Box<dyn FnOnce(&Rights<'_>, &mut T) + Send>;
 
-/// Whose request it is.
+/// The caller of a request, and its connection.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Origin {
     pub(crate) caller: Arc<Caller>,
@@ -77,12 +77,21 @@ pub(crate) struct Rights<'a> {
     applied: Option<Arc<Applied>>,
     /// Number of changes that were recorded.
     changes: AtomicUsize,
+    /// Bytes of the refusals that wait for the rest of the response.
+    held: AtomicUsize,
+    /// The request was allowed before, and is in the audit log.
+    is_recheck: bool,
 }
 
 /// Why an operation is allowed or not.
 #[derive(Clone, Copy)]
 enum Ground<'a> {
     Administrator,
+    /// A broker that looks at its cluster.
+    Broker,
+    /// A broker that asks for more than that.
+    OnlyBroker,
+    ForeignProducer,
     OwnPassword,
     Rule(Ruling<'a>),
     NoRule,
@@ -93,22 +102,26 @@ enum Ground<'a> {
 impl Ground<'_> {
     fn allows(self) -> bool {
         match self {
-            Self::Administrator | Self::OwnPassword => true,
+            Self::Administrator | Self::Broker | Self::OwnPassword => true,
             Self::Rule(ruling) => ruling.allows(),
             Self::NoRule => is_on(Mutant::AllowedWithoutRule),
-            Self::NotLoggedIn | Self::NoBroker => false,
+            Self::NotLoggedIn | Self::NoBroker | Self::OnlyBroker | Self::ForeignProducer => false,
         }
     }
 
     /// The advice for the client. Only the audit log names the denying rule: it may name a group or a prefix that is secret.
     fn advice(self) -> &'static str {
         match self {
-            Self::Administrator | Self::OwnPassword | Self::NoRule => {
+            Self::Administrator | Self::Broker | Self::OwnPassword | Self::NoRule => {
                 "no rule allows it (`highwater acl allow` adds one)"
             }
             Self::Rule(_) => "a rule denies it (`highwater acl list` shows the rules)",
             Self::NotLoggedIn => "the client has not logged in",
             Self::NoBroker => "that needs the certificate of the node",
+            Self::OnlyBroker => "the certificate of a node is not that of a user",
+            Self::ForeignProducer => {
+                "the producer id belongs to another user or to a transactional id (a producer whose user has changed needs a restart)"
+            }
         }
     }
 }
@@ -117,6 +130,8 @@ impl fmt::Display for Ground<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Administrator => f.write_str("administrator"),
+            Self::Broker | Self::OnlyBroker => f.write_str("node"),
+            Self::ForeignProducer => f.write_str("foreign producer id"),
             Self::OwnPassword => f.write_str("own password"),
             Self::Rule(ruling) => ruling.rule().fmt(f),
             Self::NoRule => f.write_str("no rule"),
@@ -152,7 +167,27 @@ impl<'a> Rights<'a> {
             api,
             applied,
             changes: AtomicUsize::new(0),
+            held: AtomicUsize::new(0),
+            is_recheck: false,
         }
+    }
+
+    /// Whether the caller may still make all of a request that was allowed earlier. Only a refusal is recorded.
+    pub(crate) fn still_allow<R: Guarded>(
+        shared: &'a Shared,
+        origin: &'a Origin,
+        mut request: R,
+    ) -> bool {
+        let rights = Self {
+            is_recheck: true,
+            ..Self::of(shared, origin, R::API.name())
+        };
+        matches!(request.guard(&rights), Ok(None))
+    }
+
+    /// Memory of the refused parts of the request, in bytes.
+    pub(crate) fn held(&self) -> usize {
+        self.held.load(Ordering::Relaxed)
     }
 
     fn is_enforced(&self) -> bool {
@@ -175,13 +210,12 @@ impl<'a> Rights<'a> {
             return Err(Ground::Administrator);
         };
         match &caller.principal {
-            // A client's request that a broker in the mode `off` has forwarded: nobody knows whose it is.
+            // A client's request that a broker in the mode `off` has forwarded: its caller is unknown.
             Principal::Node(_) if self.origin.link.is_some() && !is_on(Mutant::ForwardedAsNode) => {
                 Err(Ground::NotLoggedIn)
             }
             Principal::Node(node) if applied.image.was_removed(*node) => Err(Ground::NotLoggedIn),
-            // A broker asks for its metrics, or for its admin endpoint, which has checked its own caller.
-            Principal::Node(_) => Err(Ground::Administrator),
+            Principal::Node(_) => Err(Ground::Broker),
             Principal::Anonymous => Err(Ground::NotLoggedIn),
             Principal::User(name) if applied.image.security().is_administrator(name) => {
                 Err(Ground::Administrator)
@@ -193,6 +227,15 @@ impl<'a> Rights<'a> {
     fn ground(&self, operation: AclOperation, resource: Resource<'_>) -> Ground<'_> {
         let (applied, user) = match self.standing() {
             Ok(user) => user,
+            // A broker describes things for its metrics and its admin endpoint. It forwards changes with their caller.
+            Err(Ground::Broker)
+                if !matches!(
+                    operation,
+                    AclOperation::Describe | AclOperation::DescribeConfigs
+                ) && !is_on(Mutant::NodesAdminister) =>
+            {
+                return Ground::OnlyBroker;
+            }
             Err(ground) => return ground,
         };
         let groups = &self.origin.caller.groups;
@@ -201,7 +244,7 @@ impl<'a> Rights<'a> {
         ruling.map_or(Ground::NoRule, Ground::Rule)
     }
 
-    /// Whether the caller may do this, for leaving things out of lists: a no is neither counted nor logged.
+    /// Whether the caller may do this, for filtering lists: a refusal is neither counted nor logged.
     pub(crate) fn may(&self, operation: AclOperation, resource: Resource<'_>) -> bool {
         !self.is_enforced() || self.ground(operation, resource).allows()
     }
@@ -238,8 +281,8 @@ impl<'a> Rights<'a> {
         self.settle(ground, Some((AclOperation::Alter, CLUSTER)), Some(detail))
     }
 
-    /// Whether the caller has logged in with the password of this user. Who has logged in with a certificate or a token must not give
-    /// himself a password, which would outlast them.
+    /// Whether the caller has logged in with the password of this user. A login by certificate or token must not set
+    /// a password, which would outlast them.
     fn has_password_of(&self, name: &str) -> bool {
         self.standing().is_ok_and(|(applied, own)| {
             let user = applied.image.security().identities().user(name);
@@ -298,12 +341,22 @@ impl<'a> Rights<'a> {
         }
     }
 
+    /// Refuses a batch whose producer id has another owner.
+    pub(crate) fn refuse_foreign_producer(&self) -> Result<(), Refusal> {
+        self.settle(Ground::ForeignProducer, None, None)
+    }
+
+    /// Whether the caller is a member of the cluster that asks for itself.
+    fn is_broker(&self) -> bool {
+        matches!(self.standing(), Err(Ground::Broker))
+    }
+
     /// Whether Hello has named a node. [`Self::check_node`] tells whether that is true.
     fn is_link(&self) -> bool {
         self.origin.link.is_some()
     }
 
-    /// Refuses everybody but brokers, and a broker whose Hello has named another node. Without a node in Hello, it must be
+    /// Refuses all callers but brokers, and a broker whose Hello has named another node. Without a node in Hello, it must be
     /// the `named` one.
     fn check_node(&self, named: Option<NodeId>) -> Result<(), Refusal> {
         let claimed = self.origin.link.or(named);
@@ -311,6 +364,17 @@ impl<'a> Rights<'a> {
             Principal::Node(node) if claimed.is_none_or(|claimed| claimed == node) => Ok(()),
             Principal::Node(_) if is_on(Mutant::AnyNodeAccepted) => Ok(()),
             _ => self.settle(Ground::NoBroker, None, None),
+        }
+    }
+
+    /// Refuses a node that joins without its own certificate. A broker relays the request of another node with Forward, so the
+    /// certificate of its link covers only itself.
+    fn check_joining(&self, node: Option<NodeId>) -> Result<(), Refusal> {
+        match self.origin.link {
+            Some(link) if node != Some(link) && !is_on(Mutant::JoinRelayedAsNode) => {
+                self.settle(Ground::NoBroker, None, None)
+            }
+            _ => self.check_node(node),
         }
     }
 
@@ -323,7 +387,8 @@ impl<'a> Rights<'a> {
     ) -> Result<(), Refusal> {
         let (audit, is_allowed) = (&self.shared.audit, ground.allows());
         let changes = asked.is_some_and(|(operation, _)| is_change(operation));
-        if self.applied.is_none() || is_allowed && !changes && !audit.records_all() {
+        let is_routine = self.is_recheck || !changes && !audit.records_all();
+        if self.applied.is_none() || is_allowed && is_routine {
             return Ok(());
         }
         let outcome = match (is_allowed, self.is_enforced()) {
@@ -336,7 +401,7 @@ impl<'a> Rights<'a> {
             operation: asked.map(|(operation, _)| format!("{operation:?}")),
             resource: asked.map(|(_, resource)| named(resource)),
             reason: Some(ground.to_string()),
-            // Who is refused does not get to write long lines.
+            // A refused caller must not be able to write long lines.
             detail: detail
                 .filter(|_| outcome != Outcome::Refused)
                 .map(ToString::to_string),
@@ -358,7 +423,7 @@ impl<'a> Rights<'a> {
         }
         if changes {
             audit.check_writable()?;
-            // The queue of changes is for those who may make them, and no request fills it alone.
+            // The queue of changes is reserved for authorized callers, and no request fills it alone.
             let is_by_right = outcome == Outcome::Allowed && !matches!(ground, Ground::OwnPassword);
             if is_by_right && self.changes.fetch_add(1, Ordering::Relaxed) < CHANGES_MAX {
                 audit.change(&event);

@@ -25,6 +25,7 @@ use highwater_replica::refusal::Refusal;
 use tokio::runtime::Handle;
 use tracing::warn;
 
+use crate::access::Origin;
 use crate::admin::{
     AdminBackend, AdminError, BackendFuture, ClusterView, CreatedTopic, GroupReset, GroupView,
     GroupsView, HangingAbort, HangingView, LimitsView, LogView, NewTopic, PartitionView,
@@ -32,7 +33,7 @@ use crate::admin::{
     TransactionsView, Visit, Visitor,
 };
 use crate::api::configs::config_description;
-use crate::api::controlled::{Asker, pass_on};
+use crate::api::controlled::{Asker, pass_on_for};
 use crate::caller::Caller;
 use crate::cluster_client::ClusterClient;
 use crate::metrics::Metrics;
@@ -96,6 +97,14 @@ impl Backend {
         self.client.get().cloned().ok_or_else(not_yet)
     }
 
+    /// For changes that a caller asks of coordinators and leaders.
+    fn client_for(&self, origin: Origin) -> Result<ClusterClient, AdminError> {
+        let shared = self.shared().ok_or_else(not_yet)?;
+        self.client()?
+            .on_behalf_of(&shared, origin)
+            .map_err(refused)
+    }
+
     /// The broker's wall clock.
     fn now(&self) -> Result<Timestamp, AdminError> {
         let shared = self.shared().ok_or_else(not_yet)?;
@@ -114,10 +123,14 @@ impl AdminBackend for Backend {
         };
         let caller = match token.filter(|_| self.mode != SecurityMode::Off) {
             Some(token) => callers::bearer(&shared, self.local_token.get(), visitor, token)?,
-            None => Arc::new(Caller {
-                principal: visitor.principal.clone(),
-                ..Caller::default()
-            }),
+            None => {
+                let caller = Caller {
+                    principal: visitor.principal.clone(),
+                    ..Caller::default()
+                };
+                shared.audit.login_by_certificate(&caller, visitor.remote);
+                Arc::new(caller)
+            }
         };
         Ok(Visit::new(shared, caller, visitor.remote))
     }
@@ -272,7 +285,11 @@ impl AdminBackend for Backend {
         })
     }
 
-    fn create_topic(&self, topic: NewTopic) -> BackendFuture<Result<CreatedTopic, AdminError>> {
+    fn create_topic(
+        &self,
+        origin: Origin,
+        topic: NewTopic,
+    ) -> BackendFuture<Result<CreatedTopic, AdminError>> {
         let shared = self.shared();
         Box::pin(async move {
             let shared = shared.ok_or_else(not_yet)?;
@@ -296,7 +313,7 @@ impl AdminBackend for Backend {
                 topics: vec![asked],
                 validate_only: topic.validate_only,
             };
-            let response = pass_on(shared, request, Asker::Client)
+            let response = pass_on_for(shared, request, Asker::Client, origin)
                 .await
                 .map_err(|refusal| admin_error(refusal.code, &refusal.message))?;
             let created = one(response.topics)?;
@@ -315,7 +332,7 @@ impl AdminBackend for Backend {
         })
     }
 
-    fn delete_topic(&self, name: String) -> BackendFuture<Result<(), AdminError>> {
+    fn delete_topic(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
         let shared = self.shared();
         Box::pin(async move {
             let shared = shared.ok_or_else(not_yet)?;
@@ -323,7 +340,7 @@ impl AdminBackend for Backend {
                 topics: vec![name],
                 ids: Vec::new(),
             };
-            let response = pass_on(shared, request, Asker::Client)
+            let response = pass_on_for(shared, request, Asker::Client, origin)
                 .await
                 .map_err(|refusal| admin_error(refusal.code, &refusal.message))?;
             let deleted = one(response.topics)?;
@@ -349,10 +366,11 @@ impl AdminBackend for Backend {
 
     fn reset_group(
         &self,
+        origin: Origin,
         name: String,
         reset: GroupReset,
     ) -> BackendFuture<Result<ResetView, AdminError>> {
-        let client = self.client();
+        let client = self.client_for(origin);
         Box::pin(async move {
             let client = client?;
             let reset = groups::reset(&client, &name, &reset);
@@ -360,8 +378,8 @@ impl AdminBackend for Backend {
         })
     }
 
-    fn delete_group(&self, name: String) -> BackendFuture<Result<(), AdminError>> {
-        let client = self.client();
+    fn delete_group(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
+        let client = self.client_for(origin);
         Box::pin(async move { groups::delete(&client?, &name).await.map_err(refused) })
     }
 
@@ -383,8 +401,12 @@ impl AdminBackend for Backend {
         })
     }
 
-    fn abort_transaction(&self, id: String) -> BackendFuture<Result<(), AdminError>> {
-        let client = self.client();
+    fn abort_transaction(
+        &self,
+        origin: Origin,
+        id: String,
+    ) -> BackendFuture<Result<(), AdminError>> {
+        let client = self.client_for(origin);
         Box::pin(async move { transactions::abort(&client?, &id).await.map_err(refused) })
     }
 
@@ -395,9 +417,10 @@ impl AdminBackend for Backend {
 
     fn abort_hanging_transaction(
         &self,
+        origin: Origin,
         abort: HangingAbort,
     ) -> BackendFuture<Result<(), AdminError>> {
-        let client = self.client();
+        let client = self.client_for(origin);
         Box::pin(async move {
             let client = client?;
             let aborted = transactions::abort_hanging(&client, &abort);

@@ -14,7 +14,10 @@
 //! One IP address can reserve only a share of the budget, so a single client host cannot starve the
 //! others. The brokers of the cluster have a budget of their own: clients that exhaust theirs must
 //! not stop replication, heartbeats and the metadata quorum.
+//!
+//! A quota for memory is a further share (`quotas.rs`), from which a connection reserves first.
 
+mod quotas;
 mod shortage;
 
 use std::pin::Pin;
@@ -23,6 +26,8 @@ use std::time::Instant;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+pub(crate) use self::quotas::QuotaShare;
+use self::quotas::{Allowance, QuotaShares};
 pub(crate) use self::shortage::{Shortage, Waiter};
 
 /// Receive buffers up to this size need no reservation. That is enough for small requests, and
@@ -48,6 +53,8 @@ const SHARE_PART: usize = 2;
 pub(crate) struct Budgets {
     pub(crate) clients: Budget,
     pub(crate) brokers: Budget,
+    /// The parts of the clients' budget that quotas allow.
+    pub(crate) quotas: QuotaShares,
 }
 
 impl Budgets {
@@ -56,6 +63,7 @@ impl Budgets {
         Self {
             clients: Budget::new(bytes, SHARE_PART),
             brokers: Budget::new(bytes / BROKERS_PART, 1),
+            quotas: QuotaShares::default(),
         }
     }
 
@@ -87,6 +95,8 @@ pub(crate) struct Share {
 /// The memory that one connection has reserved.
 pub(crate) struct Reservation {
     share: Share,
+    /// One for each quota of the connection.
+    allowances: Vec<Allowance>,
     permits: Option<Permits>,
     /// Permission to exceed the budget.
     overdraft: Option<OwnedSemaphorePermit>,
@@ -97,7 +107,8 @@ pub(crate) struct Reservation {
 type Queued = Pin<Box<dyn Future<Output = Granted> + Send>>;
 
 enum Granted {
-    Permits(Permits),
+    /// With the blocks of each quota.
+    Permits(Permits, Vec<OwnedSemaphorePermit>),
     Overdraft(OwnedSemaphorePermit),
 }
 
@@ -112,14 +123,25 @@ impl Reservation {
     pub(crate) fn empty(share: &Share) -> Self {
         Self {
             share: share.clone(),
+            allowances: Vec::new(),
             permits: None,
             overdraft: None,
             queued: None,
         }
     }
 
+    /// Reserves from these quotas, too, from now on. Memory that is reserved already counts for a new quota when the
+    /// reservation is next adjusted.
+    pub(crate) fn limit_by(&mut self, quotas: &[Arc<QuotaShare>]) {
+        if !Allowance::are_of(&self.allowances, quotas) {
+            self.allowances = quotas.iter().map(Allowance::new).collect();
+            self.queued = None;
+        }
+    }
+
     /// Releases all memory.
     pub(crate) fn release(&mut self) {
+        self.allowances.iter_mut().for_each(|one| one.shrink(0));
         self.permits = None;
         self.overdraft = None;
         self.queued = None;
@@ -151,7 +173,16 @@ impl Reservation {
             .map_or(0, |permits| permits.of_budget.num_permits())
     }
 
-    fn add(&mut self, more: Permits) {
+    /// The shortages that this reservation may cause, except that of the whole budget.
+    fn shortages(&self) -> impl Iterator<Item = &Arc<Shortage>> {
+        let of_quotas = self.allowances.iter().map(|one| &one.share().shortage);
+        of_quotas.chain([&self.share.shortage])
+    }
+
+    fn add(&mut self, more: Permits, of_quotas: Vec<OwnedSemaphorePermit>) {
+        for (allowance, more) in self.allowances.iter_mut().zip(of_quotas) {
+            allowance.add(more);
+        }
         match &mut self.permits {
             Some(permits) => {
                 permits.of_share.merge(more.of_share);
@@ -200,33 +231,42 @@ impl Budget {
     /// queue.
     pub(crate) async fn reserve(&self, reservation: &mut Reservation, capacity: usize) {
         while !reservation.is_overdrawn() && !self.try_reserve(reservation, capacity) {
-            let missing = (self.blocks_for(capacity) - reservation.blocks()) as u32;
-            let share = &reservation.share;
-            let queued = reservation
-                .queued
-                .get_or_insert_with(|| Box::pin(self.clone().queue(share.clone(), missing)));
+            let wanted = self.blocks_for(capacity);
+            let missing = wanted.saturating_sub(reservation.blocks()) as u32;
+            let (share, allowances) = (&reservation.share, &reservation.allowances);
+            let queued = reservation.queued.get_or_insert_with(|| {
+                let quotas = allowances.iter();
+                let quotas = quotas.map(|one| (one.share().clone(), one.missing(wanted)));
+                Box::pin(self.clone().queue(quotas.collect(), share.clone(), missing))
+            });
             let granted = queued.await;
             reservation.queued = None;
             match granted {
-                Granted::Permits(more) => reservation.add(more),
+                Granted::Permits(more, of_quotas) => reservation.add(more, of_quotas),
                 Granted::Overdraft(overdraft) => reservation.overdraft = Some(overdraft),
             }
         }
         reservation.queued = None;
     }
 
-    async fn queue(self, share: Share, blocks: u32) -> Granted {
+    /// Waits for the narrowest limit first, so that a connection over its quota holds nothing that others need.
+    async fn queue(self, quotas: Vec<(Share, u32)>, share: Share, blocks: u32) -> Granted {
         // Waiting for the overdraft is not counted: every connection that does also waits for memory.
         let uncounted = Arc::default();
-        let both = async {
-            Permits {
+        let all = async {
+            let mut of_quotas = Vec::new();
+            for (quota, blocks) in &quotas {
+                of_quotas.push(acquire(&quota.blocks, &quota.shortage, *blocks).await);
+            }
+            let permits = Permits {
                 of_share: acquire(&share.blocks, &share.shortage, blocks).await,
                 of_budget: acquire(&self.blocks, &self.shortage, blocks).await,
-            }
+            };
+            Granted::Permits(permits, of_quotas)
         };
         tokio::select! {
             biased;
-            permits = both => Granted::Permits(permits),
+            granted = all => granted,
             overdraft = acquire(&self.overdraft, &uncounted, 1) => Granted::Overdraft(overdraft),
         }
     }
@@ -255,13 +295,16 @@ impl Budget {
         if wanted < have {
             reservation.release_blocks(have - wanted);
         }
+        for allowance in &mut reservation.allowances {
+            allowance.shrink(wanted);
+        }
         self.try_take(reservation, wanted)
     }
 
     /// Whether a connection waits for memory that this reservation may hold, so that unused buffers should be
     /// released at once.
     pub(crate) fn is_contended(&self, reservation: &Reservation) -> bool {
-        self.waiting(&reservation.share) > 0
+        self.waiting(reservation) > 0
     }
 
     /// Whether more than `own` connections wait for memory that this reservation may hold, and the shortage is not a
@@ -272,12 +315,13 @@ impl Budget {
         own: usize,
         now: Instant,
     ) -> bool {
-        let share = &reservation.share;
-        self.waiting(share) > own && (self.shortage.lasts(now) || share.shortage.lasts(now))
+        let mut shortages = reservation.shortages().chain([&self.shortage]);
+        self.waiting(reservation) > own && shortages.any(|shortage| shortage.lasts(now))
     }
 
-    fn waiting(&self, share: &Share) -> usize {
-        self.shortage.waiting() + share.shortage.waiting()
+    fn waiting(&self, reservation: &Reservation) -> usize {
+        let shortages = reservation.shortages().chain([&self.shortage]);
+        shortages.map(|shortage| shortage.waiting()).sum()
     }
 
     /// Bytes that are reserved now.
@@ -287,19 +331,25 @@ impl Budget {
 
     fn try_take(&self, reservation: &mut Reservation, wanted: usize) -> Result<(), Arc<Shortage>> {
         let missing = wanted.saturating_sub(reservation.blocks()) as u32;
-        if missing == 0 {
+        let allowances = &reservation.allowances;
+        if missing == 0 && allowances.iter().all(|one| one.missing(wanted) == 0) {
             return Ok(());
         }
-        let take = |blocks: &Arc<Semaphore>, shortage: &Arc<Shortage>| {
-            let permits = Arc::clone(blocks).try_acquire_many_owned(missing);
+        let take = |blocks: &Arc<Semaphore>, shortage: &Arc<Shortage>, count| {
+            let permits = Arc::clone(blocks).try_acquire_many_owned(count);
             permits.map_err(|_| Arc::clone(shortage))
         };
+        let of_quotas = allowances.iter().map(|one| {
+            let quota = one.share();
+            take(&quota.blocks, &quota.shortage, one.missing(wanted))
+        });
+        let of_quotas = of_quotas.collect::<Result<_, _>>()?;
         let share = &reservation.share;
         let more = Permits {
-            of_share: take(&share.blocks, &share.shortage)?,
-            of_budget: take(&self.blocks, &self.shortage)?,
+            of_share: take(&share.blocks, &share.shortage, missing)?,
+            of_budget: take(&self.blocks, &self.shortage, missing)?,
         };
-        reservation.add(more);
+        reservation.add(more, of_quotas);
         Ok(())
     }
 

@@ -25,7 +25,7 @@ mod disk_turns;
 mod end_of_epoch;
 mod fetch;
 mod find_coordinator;
-pub(crate) mod forward;
+mod forward;
 mod gate;
 pub(crate) mod groups;
 mod hello;
@@ -368,9 +368,9 @@ impl Incoming<'_> {
         {
             return Answer::Now(sender.refuse(api, shared, &refusal));
         }
-        // A broker that forwards the request has checked it.
+        // On a link between brokers, the rule of the API decides.
         if let Some(joining) = (&request as &dyn Any).downcast_ref::<m::JoinClusterRequest>()
-            && peer.node_id().is_none()
+            && peer.origin().link.is_none()
             && let Err(refusal) = nodes::check_claim(shared, peer, joining.node_id)
         {
             peer.audit_refusal(shared, api.name(), NOT_THIS_NODE);
@@ -448,16 +448,22 @@ pub(crate) struct Call<'a, R: Request> {
 impl<R: Answered> Call<'_, R> {
     /// Passes to the handler what the rule of the API leaves of the request. There is no other way to a handler.
     fn guarded(mut self, mut request: R) -> Answer {
-        if self.shared.config.security_mode() != SecurityMode::Off {
-            let origin = self.peer.origin();
-            let guard = request.guard(&Rights::of(self.shared, &origin, R::API.name()));
-            match guard {
-                Ok(None) => {}
-                Ok(Some(amend)) => self.reply.amend(origin, amend),
-                Err(refusal) => return self.refuse(refusal),
-            }
+        if self.shared.config.security_mode() == SecurityMode::Off {
+            return request.answer(self);
         }
-        request.answer(self)
+        let origin = self.peer.origin();
+        let rights = Rights::of(self.shared, &origin, R::API.name());
+        let (guard, refused_bytes) = (request.guard(&rights), rights.held());
+        drop(rights);
+        match guard {
+            Ok(None) => {}
+            Ok(Some(amend)) => self.reply.amend(origin, amend),
+            Err(refusal) => return self.refuse(refusal),
+        }
+        match request.answer(self) {
+            Answer::Later(work, bytes) => Answer::Later(work, bytes + refused_bytes),
+            answer => answer,
+        }
     }
 }
 

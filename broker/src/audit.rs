@@ -1,8 +1,8 @@
-//! The audit log: who has logged in, who was refused, and who has changed what.
+//! The audit log: logins, refusals and changes, each with its principal.
 //!
 //! No request waits for a disk: a thread writes the lines. Changes have a queue of their own, so that a flood of refusals
-//! cannot push them out. Other events are counted, and equal ones are written once a minute; so what a stranger can make the
-//! broker hold and write is bounded.
+//! cannot push them out. Other events are counted, and equal ones are written once a minute; that bounds the memory and the
+//! lines that a stranger can cause.
 
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use highwater_config::{AuditConfig, BrokerConfig, SecurityMode, Switch};
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use serde::Serialize;
@@ -45,7 +46,7 @@ const QUEUED_BYTES_MAX: usize = 8 << 20;
 /// Interval at which the thread writes counted events, and tries again after an error.
 const TICK: Duration = Duration::from_millis(200);
 
-/// What became of a request.
+/// The decision about a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Outcome {
@@ -55,7 +56,7 @@ pub(crate) enum Outcome {
     WouldRefuse,
 }
 
-/// What a line says. It never has records, passwords, keys or tokens.
+/// The content of a line. It never has records, passwords, keys or tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize)]
 pub(crate) struct Event {
     pub(crate) principal: String,
@@ -226,6 +227,16 @@ impl Audit {
         let now_ms = self.clock.now().millis();
         if self.writer.is_some() && !self.mailbox.backlog.lock().count(event, now_ms) {
             self.metrics.access().audit_dropped();
+        }
+    }
+
+    /// Records the principal that the certificate of a new connection names, if there is one.
+    pub(crate) fn login_by_certificate(&self, caller: &Caller, address: SocketAddr) {
+        if caller.principal != Principal::Anonymous {
+            self.count(Event {
+                detail: Some("certificate".to_owned()),
+                ..Event::new(caller, Some(address), "Authenticate", Outcome::Allowed)
+            });
         }
     }
 

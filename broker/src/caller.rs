@@ -1,4 +1,4 @@
-//! Who makes a request.
+//! The caller of a request.
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::principal::Principal;
 
-/// What the other end of a connection has proved about itself. The default has proved nothing.
+/// The authenticated identity of a connection's other end. The default is anonymous.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Caller {
-    /// Who it is.
+    /// The user or node.
     pub(crate) principal: Principal,
     /// The groups that its identity provider names, without the `Group:` of the rules.
     pub(crate) groups: Vec<Arc<str>>,

@@ -1,11 +1,13 @@
 //! This broker as a client of its own cluster: for the admin endpoint and for metrics, it asks coordinators and partition
-//! leaders, itself included. They answer as they answer every client, with the same checks.
+//! leaders, itself included. They answer as they answer every client, with the same checks. A node's certificate allows
+//! only questions, so changes are forwarded with the caller of the admin endpoint.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::api_key::Request;
 use highwater_protocol::error_code::ErrorCode;
@@ -21,6 +23,8 @@ use highwater_transport::RequestError;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
+use crate::access::Origin;
+use crate::forwarding::{forward, is_wrapped};
 use crate::metadata::Metadata;
 use crate::peers::Peers;
 use crate::shared::Shared;
@@ -41,6 +45,8 @@ pub(crate) struct ClusterClient {
     me: NodeId,
     peers: Arc<Peers>,
     metadata: Arc<Metadata>,
+    /// The caller of changes, and the links between brokers on which they are forwarded.
+    on_behalf: Option<(Origin, Arc<Peers>)>,
 }
 
 impl ClusterClient {
@@ -58,7 +64,17 @@ impl ClusterClient {
                 runtime.clone(),
             ),
             metadata: Arc::clone(&shared.metadata),
+            on_behalf: None,
         }
+    }
+
+    /// The same client, which makes changes with the rights of this caller.
+    pub(crate) fn on_behalf_of(self, shared: &Shared, origin: Origin) -> Result<Self, Refusal> {
+        if shared.config.security_mode() == SecurityMode::Off {
+            return Ok(self);
+        }
+        let on_behalf = Some((origin, Arc::clone(shared.coordinators.peers()?)));
+        Ok(Self { on_behalf, ..self })
     }
 
     /// The metadata that the questions follow from.
@@ -79,7 +95,10 @@ impl ClusterClient {
         node: NodeId,
         request: &R,
     ) -> Result<R::Response, Refusal> {
-        let answer = self.peers.call(node, request, TIMEOUT).await;
+        let answer = match self.on_behalf.as_ref().filter(|_| is_wrapped(R::API)) {
+            Some((origin, links)) => forward(links, node, origin, request, TIMEOUT).await,
+            None => self.peers.call(node, request, TIMEOUT).await,
+        };
         answer.map_err(|error| match error {
             RequestError::Refused { code, message } => Refusal { code, message },
             error => Refusal {

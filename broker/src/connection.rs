@@ -9,6 +9,7 @@
 
 mod in_flight;
 mod inbox;
+mod memory_quotas;
 mod outbox;
 mod throttle;
 mod wire;
@@ -152,6 +153,7 @@ pub(crate) async fn serve(
         reservation: Reservation::empty(share),
         shortage: None,
         was_refused: false,
+        quotas_at: 0,
         slot,
         peer: Peer {
             local,
@@ -179,6 +181,9 @@ pub(crate) async fn serve(
         writer,
         shared: &shared,
     };
+    shared
+        .audit
+        .login_by_certificate(&connection.peer.caller, address);
     connection.admit();
     let end = connection.run().await;
     let (client, version) = match &connection.peer.client {
@@ -238,6 +243,8 @@ struct Connection<'a> {
     /// A response was replaced by `Busy` since the last tick. Until the next tick nothing more is
     /// read.
     was_refused: bool,
+    /// The index in the metadata log at which the quotas for memory were looked up.
+    quotas_at: u64,
     peer: Peer,
     opened: Instant,
     last_heard: Instant,
@@ -292,6 +299,7 @@ impl Connection<'_> {
             if turn_bytes >= TURN_BYTES {
                 turn_bytes = 0;
                 // With a client that never pauses, the branches below are never reached.
+                self.follow_quotas();
                 if let Some(end) = self.distrust().or_else(|| self.check_login()) {
                     return end;
                 }
@@ -429,6 +437,9 @@ impl Connection<'_> {
                     self.reservation = Reservation::empty(&share);
                     self.inbox.use_share(&share);
                 }
+            } else if is_before_hello && self.peer.client.is_some() {
+                // A Kafka client has given its name.
+                self.limit_memory();
             }
         }
         // A request that is held back is a part of the receive buffer, whose memory has to stay reserved.
@@ -449,6 +460,21 @@ impl Connection<'_> {
             self.is_admitted = true;
             let frame_bytes_max = self.shared.config.network.frame_bytes_max;
             self.inbox.accept(frame_bytes_max);
+            self.limit_memory();
+        }
+    }
+
+    /// Applies the present quotas for memory to the receive buffer and to the responses.
+    fn limit_memory(&mut self) {
+        self.quotas_at = self.shared.metadata.index();
+        let shares = memory_quotas::shares(self.shared, &self.peer);
+        self.reservation.limit_by(&shares);
+        self.inbox.reservation.limit_by(&shares);
+    }
+
+    fn follow_quotas(&mut self) {
+        if self.is_admitted && self.quotas_at != self.shared.metadata.index() {
+            self.limit_memory();
         }
     }
 
@@ -509,7 +535,14 @@ impl Connection<'_> {
     fn answer(&mut self, response: Response, request_bytes: usize) -> Result<(), End> {
         self.is_closing |= response.closes;
         let held = self.in_flight_bytes + self.outbox.held + response.held();
-        if self.try_reserve(held) || response.held() <= SMALL_RESPONSE_BYTES {
+        let is_reserved = self.try_reserve(held) || {
+            // The buffer of an earlier large request may hold all of a small quota.
+            if self.throttle.bytes() == 0 {
+                self.inbox.release();
+            }
+            self.try_reserve(held)
+        };
+        if is_reserved || response.held() <= SMALL_RESPONSE_BYTES {
             self.outbox.push(response);
             return Ok(());
         }
@@ -597,6 +630,7 @@ impl Connection<'_> {
                 self.half_closed = Some(Instant::now());
             }
         }
+        self.follow_quotas();
         self.was_refused = false;
         self.adjust_reservation();
         if self.is_too_slow() {

@@ -41,7 +41,6 @@ use tracing::error;
 
 use crate::lease;
 use crate::load::Load;
-use crate::mutant::{Mutant, is_on};
 use crate::peers::Peers;
 use crate::quorum::{ProposeError, Quorum};
 
@@ -62,6 +61,8 @@ pub(crate) enum ChangeError {
         "nothing was changed: the password, the token or the user of this request was changed meanwhile"
     )]
     MandateLapsed,
+    #[error("not changed: the rule that allowed this request was removed while it waited")]
+    RightWithdrawn,
     /// Nothing was changed.
     #[error("this broker is not the active controller")]
     NotController,
@@ -82,6 +83,7 @@ impl ChangeError {
             Self::Refused(refused) => refused.code(),
             Self::Settings(_) => ErrorCode::InvalidConfig,
             Self::MandateLapsed => ErrorCode::AuthenticationRequired,
+            Self::RightWithdrawn => ErrorCode::NotAuthorized,
             Self::NotController => ErrorCode::NotController,
             Self::InDoubt(_) => ErrorCode::RequestTimedOut,
             Self::Busy | Self::TooManyNew { .. } => ErrorCode::Busy,
@@ -233,11 +235,9 @@ impl Controller {
             .try_acquire_owned()
             .map_err(|_| ChangeError::Busy)?;
         let mandate = Mandate::present();
-        let decide = move |now: &Situation<'_>| match mandate {
-            Some(mandate) if mandate.has_lapsed(now.image) && !is_on(Mutant::MandateNotChecked) => {
-                Err(ChangeError::MandateLapsed)
-            }
-            _ => decide(now),
+        let decide = move |now: &Situation<'_>| {
+            mandate.map_or(Ok(()), |mandate| mandate.check(now.image))?;
+            decide(now)
         };
         let this = Arc::clone(self);
         let turn = self.runtime.spawn(async move {

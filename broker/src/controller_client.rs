@@ -8,17 +8,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_protocol::api_key::{Repeat, Request};
-use highwater_protocol::codec::{ApiVersion, Decoder};
+use highwater_coordination::controller::{ControllerError, open_members};
+use highwater_protocol::api_key::{ApiKey, Repeat, Request};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::frame::{
-    decode_body, decode_error_message, decode_response_header, encode_request,
-};
-use highwater_protocol::ids::{CorrelationId, MetadataVersion, NodeId};
-use highwater_protocol::messages::ForwardRequest;
+use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
@@ -26,9 +21,9 @@ use tokio::time::Instant;
 
 use crate::access::Origin;
 use crate::addresses::Addresses;
-use crate::api::forward::is_wrapped;
 use crate::caller::Caller;
 use crate::controller::Controller;
+use crate::forwarding::{forward, is_wrapped};
 use crate::mutant::{Mutant, is_on};
 use crate::peers::Peers;
 use crate::quorum::Quorum;
@@ -205,8 +200,9 @@ impl ControllerClient {
         }
     }
 
-    /// Sends a request to another broker, which learns whose it is. A request without a wrapper counts as anonymous, so
-    /// those of anonymous clients need none, and builds that do not know the wrapper understand them.
+    /// Sends a request to another broker, with its caller. A request without a wrapper counts as anonymous, so those of
+    /// anonymous clients need none, and builds that do not know the wrapper understand them. `JoinCluster` always has one:
+    /// without it, the request would be this broker's own.
     async fn send<R: ControllerRequest>(
         &self,
         node: NodeId,
@@ -218,64 +214,28 @@ impl ControllerClient {
         R::Response: Send,
     {
         let origin = origin.filter(|_| !is_on(Mutant::CallerNotForwarded));
-        let is_anonymous = origin.is_some_and(|origin| *origin.caller == Caller::default());
+        let is_anonymous = origin.is_some_and(|origin| *origin.caller == Caller::default())
+            && R::API != ApiKey::JoinCluster;
         if self.mode == SecurityMode::Off || !is_wrapped(R::API) || is_anonymous {
             return self.peers.call(node, request, timeout).await;
         }
-        let me = Caller {
-            principal: Principal::Node(self.me),
-            ..Caller::default()
+        let own = || Origin {
+            caller: Arc::new(Caller {
+                principal: Principal::Node(self.me),
+                ..Caller::default()
+            }),
+            ..Origin::default()
         };
-        let caller = origin.map_or(&me, |origin| &origin.caller);
-        let (lowest, mut version) = R::API.versions();
-        loop {
-            let frame = encode_request(request, version, CorrelationId::ZERO).concat();
-            let wrapped = ForwardRequest {
-                principal: caller.principal.to_string(),
-                groups: caller.groups.iter().map(ToString::to_string).collect(),
-                is_local_administrator: caller.is_local_administrator,
-                proof: caller.proof.clone(),
-                address: origin.and_then(|origin| Some(origin.address?.to_string())),
-                request: Bytes::from(frame).slice(size_of::<u32>()..),
-            };
-            let answer = match self.peers.call(node, &wrapped, timeout).await {
-                // The build of the controller has no rules, and no wrapper.
-                Err(RequestError::NoCommonVersion { .. }) => {
-                    return self.peers.call(node, request, timeout).await;
-                }
-                answer => answer?,
-            };
-            match unwrapped::<R>(answer.response, version) {
-                // The controller has an older build.
-                Err(refusal)
-                    if refusal.code == ErrorCode::UnsupportedVersion && version > lowest =>
-                {
-                    version.0 -= 1;
-                }
-                result => {
-                    return result.map_err(|Refusal { code, message }| RequestError::Refused {
-                        code,
-                        message,
-                    });
-                }
-            }
-        }
+        let origin = origin.cloned().unwrap_or_else(own);
+        forward(&self.peers, node, &origin, request, timeout).await
     }
-}
 
-/// The response in a frame without its length.
-fn unwrapped<R: Request>(frame: Bytes, version: ApiVersion) -> Result<R::Response, Refusal> {
-    let malformed = |error| Refusal {
-        code: ErrorCode::Internal,
-        message: format!("the controller's response is malformed: {error}"),
-    };
-    let mut input = Decoder::new(frame);
-    match decode_response_header(&mut input).map_err(malformed)?.error {
-        ErrorCode::None => decode_body(input, version).map_err(malformed),
-        code => Err(Refusal {
-            code,
-            message: decode_error_message(input).map_err(malformed)?,
-        }),
+    /// The reason why no controller may be reachable: this broker's mode is `on`, and members have registered with `off`.
+    pub(crate) fn open_members(&self) -> Option<ControllerError> {
+        let applied = self.quorum.applied();
+        let node_ids: Vec<_> = open_members(&applied.image, self.me).collect();
+        (self.mode == SecurityMode::On && !node_ids.is_empty())
+            .then_some(ControllerError::OpenMembers { node_ids })
     }
 }
 

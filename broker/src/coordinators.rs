@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use highwater_config::CoordinatorConfig;
+use highwater_config::SecurityMode;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::groups::{GroupSettings, Groups};
 use highwater_coordination::shard::{At, Machine};
@@ -16,6 +17,7 @@ use highwater_coordination::transactions::{Settings as TransactionSettings, Tran
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, ProducerId};
 use highwater_protocol::messages::CoordinatorKind;
+use highwater_protocol::producer_owner::ProducerOwner;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Accepted, LoadStep, MayAppend, Shard, not_coordinator};
 use highwater_replica::shards::Shards;
@@ -306,7 +308,11 @@ fn lend_id<M: Machine, T>(
     decide: impl FnOnce(Option<ProducerId>) -> (T, bool),
 ) -> T {
     if M::NEEDS_IDS {
-        shared.producer_ids.lend(decide)
+        let owned = |serial: ProducerId| match shared.config.security_mode() {
+            SecurityMode::Off => serial,
+            _ => serial.owned_by(ProducerOwner::TransactionalId),
+        };
+        shared.producer_ids.lend(|serial| decide(serial.map(owned)))
     } else {
         decide(None).0
     }

@@ -1,7 +1,7 @@
 //! TLS for a connection that this broker has accepted. The caller limits its time.
 //!
 //! A handshake costs as much as hundreds of requests, and strangers can ask for one. So each thread starts only so many in a
-//! second. A limit on the handshakes in progress would let a few slow strangers keep everybody out; there is one only for each
+//! second. A limit on the handshakes in progress would let a few slow strangers block all clients; there is one only for each
 //! address (`slots.rs`).
 
 use std::io;
@@ -95,7 +95,7 @@ pub(crate) async fn accept(
     Ok((stream, credential.transpose().map_err(refused)?))
 }
 
-/// Waits in the order of arrival. Nothing is reserved ahead: a connection that is closed while it waits delays nobody, so
+/// Waits in the order of arrival. Nothing is reserved ahead: a connection that is closed while it waits delays no other, so
 /// the wait is bounded by the connections that a listener keeps open.
 async fn take_turn(next: &Mutex<Option<Instant>>) {
     let mut next = next.lock().await;

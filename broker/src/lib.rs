@@ -49,6 +49,7 @@ mod embedded;
 mod embedded_cluster;
 mod foreign;
 mod formation;
+mod forwarding;
 mod group_watch;
 mod handshake;
 mod housekeeping;

@@ -63,7 +63,13 @@ pub(crate) async fn register(
                 );
                 request.restored_directory(take_start_after(engine, start).await?);
             }
-            Err(refusal) if refusal.code.is_retriable() => {
+            Err(mut refusal) if refusal.code.is_retriable() => {
+                if refusal.code == ErrorCode::NotController
+                    && let Some(open) = client.open_members()
+                {
+                    refusal.message =
+                        format!("{}; by the last known metadata, {open}", refusal.message);
+                }
                 readiness.waits_for(&refusal.message);
                 if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
                     reported = Some(Instant::now());

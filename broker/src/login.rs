@@ -44,7 +44,7 @@ use crate::shared::Shared;
 /// Size limit of frames until a client that has to log in has done so.
 pub(crate) const FRAME_BYTES_MAX: u32 = 16 << 10;
 
-/// What the logins of all connections share.
+/// State that the logins of all connections share.
 #[derive(Debug)]
 pub(crate) struct Logins {
     failures: Failures,
@@ -70,7 +70,7 @@ pub(crate) struct Login {
     /// Between the two steps of SCRAM.
     challenged: Option<Box<ServerChallenged>>,
     session: Option<Box<Session>>,
-    /// What a Kafka client has announced with SaslHandshake, until its login is complete.
+    /// The mechanism from a Kafka client's `SaslHandshake`, until its login is complete.
     pub(crate) handshake: Option<Handshake>,
 }
 
@@ -97,7 +97,7 @@ struct Session {
     proof: Proof,
 }
 
-/// What a login rests on, and ends with.
+/// The credential of a login, which ends when the credential does.
 #[derive(Debug)]
 enum Proof {
     Password(PasswordKeys),

@@ -57,4 +57,16 @@ highwater_protocol::mutants! {
     ChangeNotAudited,
     /// A response asks the client to pause, but its requests are not held back.
     QuotaOnlyAnnounced,
+    /// Quotas for memory have no effect.
+    MemoryNotLimited,
+    /// A user writes with the producer id of another.
+    ProducerIdsShared,
+    /// A user with any transactional id writes into the open transaction of another.
+    OpenTransactionsShared,
+    /// The certificate of a node has the rights of an administrator.
+    NodesAdminister,
+    /// A stranger joins the cluster with the certificate of the broker that relays the request.
+    JoinRelayedAsNode,
+    /// A request that waits for the controller is decided although its rule was removed meanwhile.
+    QueuedRequestKeepsRight,
 }

@@ -1,10 +1,10 @@
 //! Quotas: how much of this broker a user, a client or an address has used.
 //!
-//! Everybody with a quota has an account, which all his connections share. A rate is kept as the time until which the account
+//! Each entity with a quota has an account, which all its connections share. A rate is kept as the time until which the account
 //! has used its allowance. A request that comes earlier waits (`connection/throttle.rs`), so it is slowed down and never refused.
 //! A connection without quotas has no accounts, and pays one comparison for each request.
 //!
-//! Storage is measured by the controller (`controller/quotas.rs`).
+//! Storage is measured by the controller (`controller/quotas.rs`), and memory is limited in `admission/quotas.rs`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ fn cost(limit: QuotaLimit, amount: u64, rate: u64) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).min(DEBT_MAX)
 }
 
-/// What one user, client or address has used.
+/// The usage of one user, client or address.
 #[derive(Debug)]
 pub(crate) struct Account {
     holder: (QuotaEntity, String),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use highwater_config::SecurityMode;
+use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{DirectoryId, IncarnationId, NodeId};
 use highwater_protocol::messages::{
@@ -17,6 +17,7 @@ use highwater_transport::{ConnectError, Connection, Dialer, ask};
 use tempfile::TempDir;
 
 use crate::EmbeddedBroker;
+use crate::access::tests::{audit_of, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 const ONE: NodeId = NodeId::new(1);
@@ -45,6 +46,10 @@ pub(crate) struct Closed {
 
 impl Closed {
     pub(crate) async fn start() -> Self {
+        Self::start_with(|_| {}).await
+    }
+
+    pub(crate) async fn start_with(change: impl FnOnce(&mut BrokerConfig)) -> Self {
         let (dir, pki) = pki("shop");
         let files = pki.broker_files(ONE);
         let broker = EmbeddedBroker::start_with(|config| {
@@ -54,6 +59,8 @@ impl Closed {
             config.tls.node_trust = Some(files.node_trust);
             config.tls.user_trust = files.user_trust;
             config.tls.revocations = files.revocations;
+            config.audit.file = Some(config.data_dir.join("audit.log"));
+            change(config);
         });
         let broker = broker.await.unwrap();
         Self { broker, pki, dir }
@@ -64,7 +71,11 @@ impl Closed {
     }
 
     /// With the certificate of a holder, or without any, and with this node in Hello.
-    fn dialer(&self, holder: Option<(&Pki, &Holder)>, node_id: Option<NodeId>) -> Dialer {
+    pub(crate) fn dialer(
+        &self,
+        holder: Option<(&Pki, &Holder)>,
+        node_id: Option<NodeId>,
+    ) -> Dialer {
         let own = holder.map(|(pki, holder)| pki.key_files(holder));
         let trust = self.pki.broker_files(ONE).node_trust;
         let tls = highwater_security::tls::ClientTls::from_files(trust, own).unwrap();
@@ -332,4 +343,39 @@ async fn a_connection_ends_with_its_certificate() {
         &closed.open(clients, &bob, None).await.unwrap_err(),
         "expired",
     );
+}
+
+#[tokio::test]
+async fn logins_by_certificate_are_recorded() {
+    let closed = Closed::start().await;
+    closed
+        .open(closed.broker.address(), &alice(), None)
+        .await
+        .unwrap();
+    closed
+        .open(closed.for_brokers(), &Holder::Node(TWO), None)
+        .await
+        .unwrap();
+    let bob = Holder::User("bob".to_owned());
+    closed.pki.issue(&bob, &[], end_of(&bob, YEAR)).unwrap();
+    let stream = tokio::net::TcpStream::connect(closed.broker.admin_address()).await;
+    let tls = tokio_rustls::TlsConnector::from(closed.pki.client_tls(&bob).unwrap().config());
+    let stream = tls
+        .connect("127.0.0.1".try_into().unwrap(), stream.unwrap())
+        .await;
+    let mut stream = stream.unwrap();
+    let request = b"GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    tokio::io::AsyncWriteExt::write_all(&mut stream, request)
+        .await
+        .unwrap();
+    for principal in ["User:alice", "Node:2", "User:bob"] {
+        let is_login = |line: &serde_json::Value| {
+            let said = ["principal", "api", "outcome", "detail"].map(|field| &line[field]);
+            said == [principal, "Authenticate", "allowed", "certificate"]
+        };
+        eventually(principal, async || {
+            audit_of(&closed.broker).iter().any(is_login)
+        })
+        .await;
+    }
 }

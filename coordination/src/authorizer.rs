@@ -91,6 +91,12 @@ impl Ruling<'_> {
 }
 
 impl Acls {
+    /// Whether both are clones of the same rules, in constant time. Equal rules need not be the same.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.users, &other.users) && Arc::ptr_eq(&self.groups, &other.groups)
+    }
+
     /// The rule that decides whether `subject` may do this with a resource; `None` if there is none, which means no. The name
     /// of the cluster is [`Acl::ANY`].
     #[must_use]

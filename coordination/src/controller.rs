@@ -48,6 +48,8 @@ pub use election::{
 };
 pub use internal_topics::{CreateInternalTopic, create_internal_topic, grow_internal_topics};
 pub use isr::alter_partition;
+pub(crate) use listeners::check_modes;
+pub use listeners::open_members;
 pub use metadata_version::raise_metadata_version;
 pub use moves::{cancel_move, move_replicas, set_replicas};
 pub use nodes::{

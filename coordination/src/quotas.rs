@@ -54,6 +54,12 @@ impl Quotas {
         limits?[quota.limit as usize]
     }
 
+    /// Whether no quota is set.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.kinds.iter().all(|kind| *kind == OfKind::default())
+    }
+
     /// The number of entities with quotas of their own.
     #[must_use]
     pub fn entities(&self) -> usize {

@@ -272,6 +272,24 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::ChangeNotAudited => {
             &["access::tests::behaviour::changes_wait_for_an_audit_log_that_is_required"]
         }
+        BrokerMutant::MemoryNotLimited => {
+            &["connection::throttle::tests::incomplete_frames_hold_no_more_memory_than_the_quota"]
+        }
+        BrokerMutant::ProducerIdsShared => {
+            &["access::tests::producers::a_producer_id_belongs_to_its_user_also_after_a_restart"]
+        }
+        BrokerMutant::OpenTransactionsShared => &[
+            "access::tests::producers::a_transaction_takes_batches_only_from_holders_of_its_transactional_id",
+        ],
+        BrokerMutant::NodesAdminister => {
+            &["access::tests::nodes::a_node_may_describe_and_nothing_else"]
+        }
+        BrokerMutant::JoinRelayedAsNode => &[
+            "access::tests::nodes::a_node_joins_only_with_its_own_certificate_also_through_an_open_broker",
+        ],
+        BrokerMutant::QueuedRequestKeepsRight => {
+            &["access::tests::behaviour::a_queued_request_loses_a_right_that_is_withdrawn"]
+        }
         BrokerMutant::QuotaOnlyAnnounced => {
             &["connection::throttle::tests::a_client_that_ignores_its_quota_is_slowed_down"]
         }

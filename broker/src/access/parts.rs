@@ -1,8 +1,11 @@
 //! Requests with several parts, of which only some may be allowed.
 
+use std::sync::atomic::Ordering;
+
+use highwater_protocol::codec::{ApiVersion, Encoder, Wire};
 use highwater_replica::refusal::Refusal;
 
-use super::Guard;
+use super::{Guard, Rights};
 
 /// Refusals of one request that have a message. Otherwise a short name could cost a hundred times its size.
 const MESSAGES_MAX: usize = 100;
@@ -10,8 +13,26 @@ const MESSAGES_MAX: usize = 100;
 /// The results of the parts that were taken out of a request, each with its position.
 pub(super) struct Refused<U>(Vec<(usize, U)>);
 
-/// Takes the parts that `check` refuses out of a request. `result` makes their entries of the response.
-pub(super) fn sift<T, U>(
+/// Takes the parts that `check` refuses out of a request. `result` makes their entries of the response, whose memory is
+/// counted in `rights`: they wait until the other parts are done.
+pub(super) fn sift<T, U: Wire>(
+    rights: &Rights<'_>,
+    parts: &mut Vec<T>,
+    check: impl Fn(&T) -> Result<(), Refusal>,
+    result: impl Fn(&T, Refusal) -> U,
+) -> Refused<U> {
+    let refused = take_out(parts, check, result);
+    for (_, result) in &refused.0 {
+        let mut encoded = Encoder::new();
+        result.encode(&mut encoded, ApiVersion(u16::MAX));
+        // Strings and lists take a small multiple of their encoded size.
+        let bytes = size_of::<(usize, U)>() + 4 * encoded.len();
+        rights.held.fetch_add(bytes, Ordering::Relaxed);
+    }
+    refused
+}
+
+fn take_out<T, U>(
     parts: &mut Vec<T>,
     check: impl Fn(&T) -> Result<(), Refusal>,
     result: impl Fn(&T, Refusal) -> U,
@@ -87,7 +108,7 @@ mod tests {
                 }),
             };
             let (mut parts, mut beside) = (vec![0, 1, 2, 3, 4], vec![0, 1, 2, 3, 4]);
-            let refused = sift(&mut parts, check, |part, _| *part);
+            let refused = take_out(&mut parts, check, |part, _| *part);
             assert!(parts.iter().all(|part| check(part).is_ok()));
             refused.remove_from(&mut beside);
             assert_eq!(beside, parts);

@@ -63,7 +63,7 @@ whole! {
         rights.check_change(&json!({ "name": request.name, "user": request.user, "expires": request.expires }))
     };
 
-    JoinClusterRequest => |request, rights| rights.check_node(request.node_id);
+    JoinClusterRequest => |request, rights| rights.check_joining(request.node_id);
     DiscoverRequest, RegisterBrokerRequest, BrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
     RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, WriteMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest

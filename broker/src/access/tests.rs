@@ -4,6 +4,8 @@
 mod behaviour;
 mod kafka;
 mod native;
+pub(crate) mod nodes;
+mod producers;
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
@@ -59,7 +61,7 @@ impl Names {
 
 type Need = (AclOperation, ResourceKind);
 
-/// Who may make a request.
+/// The callers that may make a request.
 #[derive(Debug, Clone, PartialEq)]
 enum Rule {
     Everybody,
@@ -172,7 +174,7 @@ pub(crate) fn new_topics(names: &[&str]) -> m::CreateTopicsRequest {
 }
 
 /// The certificates of nodes 1 and 2.
-fn authority() -> (TempDir, Pki) {
+pub(crate) fn authority() -> (TempDir, Pki) {
     let dir = tempfile::tempdir().unwrap();
     let pki = Pki::create(dir.path(), None).unwrap();
     for holder in [1, 2].map(NodeId::new).map(Holder::Node) {
@@ -343,7 +345,7 @@ impl World {
     }
 }
 
-fn audit_of(broker: &EmbeddedBroker) -> Vec<serde_json::Value> {
+pub(crate) fn audit_of(broker: &EmbeddedBroker) -> Vec<serde_json::Value> {
     let text = std::fs::read_to_string(broker.data_dir().join("audit.log")).unwrap();
     let complete = text
         .split_inclusive('\n')
@@ -539,7 +541,7 @@ async fn check_every_api<P: Protocol>() {
         }
     }
 
-    // What deletes the topic comes last, because a request for an unknown id is not refused for the lack of rights.
+    // The deletion of the topic comes last, because a request for an unknown id is not refused for the lack of rights.
     cases.sort_by_key(|(case, ..)| case.starts_with("DeleteTopics"));
     for (case, api, rule, frame, _) in &cases {
         let (caller, link) = match rule {

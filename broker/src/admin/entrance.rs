@@ -25,11 +25,11 @@ pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 pub(crate) struct Visitor {
     pub(crate) remote: SocketAddr,
     pub(crate) is_encrypted: bool,
-    /// Whom its certificate names.
+    /// The principal of its certificate.
     pub(crate) principal: Principal,
 }
 
-/// What the requests of one connection are checked against.
+/// The TLS state of a connection, against which its requests are checked.
 #[derive(Debug)]
 pub(super) struct Entrance {
     pub(super) visitor: Visitor,

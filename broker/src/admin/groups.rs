@@ -231,14 +231,17 @@ pub(super) async fn reset(
     for topic in &reset.topics {
         visit.check(AclOperation::Read, (Topic, topic))?;
     }
-    Ok(Json(app.backend.reset_group(name, reset).await?).into_response())
+    Ok(Json(app.backend.reset_group(visit.origin(), name, reset).await?).into_response())
 }
 
 pub(super) async fn delete(
     State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
     path: GroupPath,
 ) -> Result<Response, AdminError> {
     app.check_serving()?;
-    app.backend.delete_group(name(path)?).await?;
+    app.backend
+        .delete_group(visit.origin(), name(path)?)
+        .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -8,10 +8,12 @@
 //! that a client can make the endpoint hold is limited: connections, head, body, time and unread
 //! responses.
 
+mod acls;
 mod entrance;
 mod error;
 mod groups;
 mod identities;
+mod quotas;
 mod routes;
 mod server;
 mod signpost;
@@ -20,6 +22,7 @@ mod slots;
 mod tests;
 mod transactions;
 mod visit;
+mod words;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -33,6 +36,8 @@ use highwater_protocol::messages::{
     BalanceResponse, BrokerDescription, ConfigDescription, DescribeQuorumResponse,
 };
 use serde::{Deserialize, Serialize};
+
+use crate::access::Origin;
 
 pub(crate) use self::entrance::Visitor;
 pub(crate) use self::error::AdminError;
@@ -94,10 +99,14 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
 
     /// Creates a topic, or only checks the request if `validate_only` is set. Once polled, it
     /// completes even if the future is dropped.
-    fn create_topic(&self, topic: NewTopic) -> BackendFuture<Result<CreatedTopic, AdminError>>;
+    fn create_topic(
+        &self,
+        origin: Origin,
+        topic: NewTopic,
+    ) -> BackendFuture<Result<CreatedTopic, AdminError>>;
 
     /// Deletes a topic with its records. Completes like [`Self::create_topic`].
-    fn delete_topic(&self, name: String) -> BackendFuture<Result<(), AdminError>>;
+    fn delete_topic(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>>;
 
     /// All consumer groups, by name.
     fn groups(&self) -> BackendFuture<Result<GroupsView, AdminError>>;
@@ -108,12 +117,13 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
     /// Sets the offsets of a group without members.
     fn reset_group(
         &self,
+        origin: Origin,
         name: String,
         reset: GroupReset,
     ) -> BackendFuture<Result<ResetView, AdminError>>;
 
     /// Deletes a group without members, with its offsets.
-    fn delete_group(&self, name: String) -> BackendFuture<Result<(), AdminError>>;
+    fn delete_group(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>>;
 
     /// The transactions that have been open for this time.
     fn transactions(&self, older_ms: u64) -> BackendFuture<Result<TransactionsView, AdminError>>;
@@ -122,7 +132,11 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
     fn transaction(&self, id: String) -> BackendFuture<Result<TransactionView, AdminError>>;
 
     /// Aborts the open transaction of a transactional id.
-    fn abort_transaction(&self, id: String) -> BackendFuture<Result<(), AdminError>>;
+    fn abort_transaction(
+        &self,
+        origin: Origin,
+        id: String,
+    ) -> BackendFuture<Result<(), AdminError>>;
 
     /// The open transactions that no coordinator will end.
     fn hanging_transactions(&self) -> BackendFuture<Result<HangingView, AdminError>>;
@@ -130,6 +144,7 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
     /// Aborts one of them.
     fn abort_hanging_transaction(
         &self,
+        origin: Origin,
         abort: HangingAbort,
     ) -> BackendFuture<Result<(), AdminError>>;
 }

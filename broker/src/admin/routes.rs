@@ -26,7 +26,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::visit::{Need, admit};
-use super::{AdminBackend, AdminError, NewTopic, Status, Visit, groups, identities, transactions};
+use super::{
+    AdminBackend, AdminError, NewTopic, Status, Visit, acls, groups, identities, quotas,
+    transactions,
+};
 use crate::access::CLUSTER;
 use crate::metrics;
 
@@ -101,6 +104,12 @@ pub(super) const ROUTES: &[Route] = routes! {
     get "/v1/tokens" => identities::tokens, needs Need::Cluster(Describe);
     post "/v1/tokens" => identities::create_token, needs Need::Cluster(Alter);
     delete "/v1/tokens/{name}" => identities::revoke_token, needs Need::Cluster(Alter);
+    get "/v1/acls" => acls::list, needs Need::Cluster(Describe);
+    post "/v1/acls" => acls::create, needs Need::Cluster(Alter);
+    delete "/v1/acls" => acls::delete, needs Need::Cluster(Alter);
+    get "/v1/quotas" => quotas::list, needs Need::Cluster(Describe);
+    post "/v1/quotas" => quotas::set, needs Need::Cluster(Alter);
+    delete "/v1/quotas" => quotas::delete, needs Need::Cluster(Alter);
 };
 
 /// The router of the table.
@@ -325,7 +334,7 @@ async fn create_topic(
     let JsonBody(topic) = topic?;
     visit.check_that(|rights| rights.check_creation(&topic.name))?;
     let validate_only = topic.validate_only;
-    let created = app.backend.create_topic(topic).await?;
+    let created = app.backend.create_topic(visit.origin(), topic).await?;
     if validate_only {
         return Ok(Json(created).into_response());
     }
@@ -340,10 +349,11 @@ async fn create_topic(
 
 async fn delete_topic(
     State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
     name: TopicPath,
 ) -> Result<Response, AdminError> {
     app.check_serving()?;
-    app.backend.delete_topic(name?.0).await?;
+    app.backend.delete_topic(visit.origin(), name?.0).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

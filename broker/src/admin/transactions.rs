@@ -145,10 +145,13 @@ pub(super) async fn one(
 
 pub(super) async fn abort(
     State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
     path: IdPath,
 ) -> Result<Response, AdminError> {
     app.check_serving()?;
-    app.backend.abort_transaction(id(path)?).await?;
+    app.backend
+        .abort_transaction(visit.origin(), id(path)?)
+        .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -159,10 +162,13 @@ pub(super) async fn hanging(State(app): State<Arc<App>>) -> Result<Response, Adm
 
 pub(super) async fn abort_hanging(
     State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
     abort: Result<JsonBody<HangingAbort>, AdminError>,
 ) -> Result<Response, AdminError> {
     app.check_serving()?;
     let JsonBody(abort) = abort?;
-    app.backend.abort_hanging_transaction(abort).await?;
+    app.backend
+        .abort_hanging_transaction(visit.origin(), abort)
+        .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

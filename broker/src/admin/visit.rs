@@ -1,4 +1,4 @@
-//! Whose request it is, and what that caller may do.
+//! The caller of an HTTP request, and its rights.
 //!
 //! Every route has a [`Need`] in its row, which is checked before its handler runs. Only a header or a certificate
 //! identifies a caller, never a cookie: no web page can act for its reader.
@@ -25,14 +25,14 @@ use crate::caller::Caller;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
-/// What the caller of a route needs.
+/// The right that a route requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     /// Nothing; wrong credentials count as none.
     Nothing,
     /// Describe on the cluster, or nothing with `admin.metrics.open`.
     Metrics,
-    /// To be somebody. The handler checks what the body names, and leaves out of lists what the caller may not see.
+    /// Valid credentials. The handler checks what the body names, and leaves out of lists what the caller may not see.
     Login,
     /// An operation on the cluster.
     Cluster(AclOperation),
@@ -43,7 +43,7 @@ pub(super) enum Need {
 /// One request of a caller.
 #[derive(Clone, Default)]
 pub(crate) struct Visit {
-    /// `None` until the broker has its metadata. Nothing can be checked then, so a closed broker admits nobody.
+    /// `None` until the broker has its metadata. Nothing can be checked then, so a closed broker refuses all requests.
     shared: Option<Arc<Shared>>,
     origin: Origin,
     /// The name of the route, for the audit log and metrics.
@@ -66,6 +66,11 @@ impl Visit {
 
     fn rights(&self) -> Option<Rights<'_>> {
         Some(Rights::of(self.shared.as_ref()?, &self.origin, self.route))
+    }
+
+    /// The caller and its address.
+    pub(super) fn origin(&self) -> Origin {
+        self.origin.clone()
     }
 
     /// Whether the caller has shown no credentials.

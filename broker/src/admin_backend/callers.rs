@@ -1,4 +1,4 @@
-//! Who sends a request to the admin endpoint: the bearer of a token, or else the owner of the connection's certificate.
+//! Identifies a caller of the admin endpoint: the bearer of a token, or else the owner of the connection's certificate.
 
 use std::io;
 use std::path::Path;

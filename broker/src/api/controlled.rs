@@ -13,7 +13,7 @@ use highwater_coordination::controller::ControllerError;
 use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call};
-use crate::access::Origin;
+use crate::access::{Guarded, Origin};
 use crate::controller::Mandate;
 use crate::controller_client::ControllerRequest;
 use crate::shared::Shared;
@@ -34,7 +34,7 @@ pub(crate) enum Asker {
 }
 
 /// Handles every API that the controller answers.
-pub(super) fn answer<R: ControllerRequest>(request: R, call: Call<'_, R>) -> Answer
+pub(super) fn answer<R: ControllerRequest + Guarded>(request: R, call: Call<'_, R>) -> Answer
 where
     R::Response: Send + Sync,
 {
@@ -49,8 +49,22 @@ where
     }
     let (shared, asker) = (Arc::clone(call.shared), call.peer.asker());
     let origin = call.peer.origin();
-    let mandate = Mandate::new(&origin.caller, &shared.quorum.applied().image);
-    call.later(mandate.govern(pass_on_for(shared, request, asker, Some(origin))))
+    call.later(pass_on_for(shared, request, asker, origin))
+}
+
+/// Forwards a request that the rules have allowed. The controller checks the rights of its origin again, on arrival and when it
+/// decides.
+pub(crate) fn pass_on_for<R: ControllerRequest + Guarded>(
+    shared: Arc<Shared>,
+    request: R,
+    asker: Asker,
+    origin: Origin,
+) -> impl Future<Output = Result<R::Response, Refusal>>
+where
+    R::Response: Send + Sync,
+{
+    let mandate = Mandate::new(&shared, &origin, &request);
+    mandate.govern(call_controller(shared, request, asker, Some(origin)))
 }
 
 /// Forwards a request for which this broker vouches to the controller.
@@ -62,11 +76,10 @@ pub(crate) async fn pass_on<R: ControllerRequest>(
 where
     R::Response: Send + Sync,
 {
-    pass_on_for(shared, request, asker, None).await
+    call_controller(shared, request, asker, None).await
 }
 
-/// Forwards a request to the controller, which checks the rights of its origin again.
-async fn pass_on_for<R: ControllerRequest>(
+async fn call_controller<R: ControllerRequest>(
     shared: Arc<Shared>,
     request: R,
     asker: Asker,

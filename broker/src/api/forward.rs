@@ -1,11 +1,11 @@
-//! Forward: a client's request that another broker passes on to the controller. It is checked again here, with the rights
+//! Forward: a client's request that another broker passes on (`forwarding.rs`). It is checked again here, with the rights
 //! of the client and never with those of the broker.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use highwater_protocol::api_key::{AnsweredBy, ApiKey, AskedBy};
+use highwater_protocol::api_key::{AnsweredBy, ApiKey};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::decode_request_header;
@@ -14,14 +14,7 @@ use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call, Handle, Peer, dispatch};
 use crate::caller::Caller;
-
-/// Whether a broker wraps the requests of this API when it forwards them.
-pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
-    matches!(
-        (api.asked_by(), api.answered_by()),
-        (AskedBy::Clients, AnsweredBy::Controller)
-    )
-}
+use crate::forwarding::is_wrapped;
 
 fn invalid(message: impl Into<String>) -> Refusal {
     Refusal {
@@ -34,11 +27,9 @@ impl Handle for ForwardRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let header = decode_request_header(&mut Decoder::new(self.request.clone()));
         let api = header.ok().and_then(|header| ApiKey::from_code(header.api));
-        if !api.is_some_and(is_wrapped) {
-            return call.refuse(invalid(
-                "only requests of clients to the controller can be forwarded",
-            ));
-        }
+        let Some(api) = api.filter(|api| is_wrapped(*api)) else {
+            return call.refuse(invalid("brokers do not forward this request"));
+        };
         let principal = match self.principal.parse() {
             Ok(principal) => principal,
             Err(error) => return call.refuse(invalid(format!("{error}"))),
@@ -54,6 +45,12 @@ impl Handle for ForwardRequest {
             is_forwarded: true,
             ..call.peer.for_one_request()
         };
+        if let Some(client) = &mut peer.client
+            && api.answered_by() != AnsweredBy::Controller
+        {
+            // Coordinators and leaders answer it as they answer the client itself.
+            client.node_id = None;
+        }
         let answer = dispatch(call.shared, &mut peer, self.request, Instant::now());
         call.later(async move {
             let response = match answer {

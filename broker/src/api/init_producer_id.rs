@@ -3,13 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_config::SecurityMode;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::ProducerEpoch;
 use highwater_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
+use highwater_protocol::principal::Principal;
+use highwater_protocol::producer_owner::ProducerOwner;
 use highwater_replica::refusal::Refusal;
 use tokio::time::timeout;
 
 use super::{Answer, Call, Handle};
+use crate::caller::Caller;
 use crate::shared::Shared;
 
 /// Longest wait for an id. The producer repeats the request afterwards.
@@ -18,17 +22,27 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 impl Handle for InitProducerIdRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let shared = Arc::clone(call.shared);
-        call.later(next_id(shared))
+        let caller = Arc::clone(&call.peer.caller);
+        call.later(next_id(shared, caller))
     }
 }
 
-async fn next_id(shared: Arc<Shared>) -> Result<InitProducerIdResponse, Refusal> {
-    let producer_id = timeout(WAIT_MAX, shared.producer_ids.next())
+async fn next_id(
+    shared: Arc<Shared>,
+    caller: Arc<Caller>,
+) -> Result<InitProducerIdResponse, Refusal> {
+    let serial = timeout(WAIT_MAX, shared.producer_ids.next())
         .await
         .map_err(|_| Refusal {
             code: ErrorCode::RequestTimedOut,
             message: "the controller did not assign producer ids in time; try again".to_owned(),
         })??;
+    let producer_id = match &caller.principal {
+        Principal::User(name) if shared.config.security_mode() != SecurityMode::Off => {
+            serial.owned_by(ProducerOwner::User(name))
+        }
+        _ => serial,
+    };
     Ok(InitProducerIdResponse {
         producer_id,
         producer_epoch: ProducerEpoch::ZERO,

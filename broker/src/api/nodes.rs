@@ -1,4 +1,4 @@
-//! Who may speak as a broker: with `security.mode = on` only the owner of that node's certificate, which only the listener
+//! Authenticates brokers: with `security.mode = on`, a peer needs the certificate of its node, which only the listener
 //! for brokers accepts. Everything else relies on the node that Hello has named (`gate.rs`), so this is where it is proved.
 
 use highwater_config::SecurityMode;

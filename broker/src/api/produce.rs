@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use highwater_config::{Switch, TimestampPolicy};
 use highwater_coordination::partition_leader::AckWhen;
+use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Timestamp;
@@ -15,9 +16,11 @@ use highwater_protocol::messages::{
     Acks, ProducePartition, ProducePartitionResult, ProduceRequest, ProduceResponse,
     ProduceTopicResult, QuotaLimit,
 };
+use highwater_protocol::principal::Principal;
+use highwater_protocol::producer_owner::ProducerOwner;
 use highwater_protocol::record::UnpackedBatch;
 use highwater_protocol::record_batch::{
-    BatchError, BatchHeader, Batches, set_append_time, verify_producer_batch,
+    BatchError, BatchHeader, Batches, ProducerStamp, set_append_time, verify_producer_batch,
 };
 use highwater_replica::key::Key;
 use highwater_replica::partition::{Appended, Partition, PartitionAppendError};
@@ -29,6 +32,7 @@ use super::acknowledgement::{OVER_AFTER_APPEND, Wait, acknowledged};
 use super::coordinated::check_not_internal;
 use super::decompression::Decompression;
 use super::{Answer, Call, Handle, Peer, Reply};
+use crate::access::Rights;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -94,6 +98,7 @@ fn produce(
             let key = (topic.topic_id, asked.partition);
             let checked = check(
                 shared,
+                peer,
                 key,
                 asked,
                 now,
@@ -265,6 +270,7 @@ fn fail(response: &mut ProduceResponse, (topic, partition): (usize, usize), refu
 /// Checks that the batches of a partition can be appended.
 fn check(
     shared: &Shared,
+    peer: &Peer,
     key: Key,
     asked: &ProducePartition,
     now: Timestamp,
@@ -275,12 +281,12 @@ fn check(
     check_not_internal(partition.topic())?;
     partition.check_live(ErrorCode::Busy)?;
     check_lease(shared)?;
-    let batch_bytes_max = shared.config.network.batch_bytes_max();
     verify(
+        shared,
+        peer,
         &partition,
         &asked.records,
         now,
-        batch_bytes_max,
         transaction,
         decompression,
     )?;
@@ -333,17 +339,19 @@ pub(super) fn check_storage(shared: &Shared, partition: &Partition) -> Result<()
     })
 }
 
-/// Verifies every batch before the first is appended, so that all are appended or none. A batch larger than
-/// `batch_bytes_max` could never be fetched, whatever the topic allows: it does not fit into a response.
+/// Verifies every batch before the first is appended, so that all are appended or none.
 fn verify(
+    shared: &Shared,
+    peer: &Peer,
     partition: &Partition,
     records: &Bytes,
     now: Timestamp,
-    batch_bytes_max: u32,
     mut transaction: Option<&mut Transaction>,
     decompression: &mut Decompression,
 ) -> Result<(), Rejection> {
     let config = partition.config();
+    // A batch that does not fit into a response could never be fetched, whatever the topic allows.
+    let batch_bytes_max = shared.config.network.batch_bytes_max();
     let batch_bytes_max = batch_bytes_max.min(config.max_message_bytes);
     let mut rest = &records[..];
     if rest.is_empty() {
@@ -356,6 +364,7 @@ fn verify(
         let header = verify_producer_batch(rest, batch_bytes_max)
             .map_err(|error| batch_refusal(partition, &error))?;
         in_transaction::check(transaction.as_deref_mut(), &header)?;
+        check_owner(shared, peer, &header)?;
         check_timestamps(&config, &header, now)?;
         let (batch, behind) = rest.split_at(header.batch_bytes as usize);
         let needs_keys = config.cleanup_policy.compacts();
@@ -374,6 +383,19 @@ fn verify(
         rest = behind;
     }
     keyless.check(partition)
+}
+
+/// Refuses a batch with the producer id of another user or of a transactional id: it could fence that producer, or take its
+/// sequence numbers. The coordinator checks the batches of transactions (`in_transaction.rs`).
+fn check_owner(shared: &Shared, peer: &Peer, header: &BatchHeader) -> Result<(), Refusal> {
+    let Some(ProducerStamp { id, .. }) = header.producer else {
+        return Ok(());
+    };
+    let is_own = || matches!(&peer.caller.principal, Principal::User(name) if id.belongs_to(ProducerOwner::User(name)));
+    if !id.has_owner() || header.is_transactional || is_own() || is_on(Mutant::ProducerIdsShared) {
+        return Ok(());
+    }
+    Rights::of(shared, &peer.origin(), ApiKey::Produce.name()).refuse_foreign_producer()
 }
 
 /// Verified records as the log gets them: with the time of the append, if the topic wants that. A repetition of the batch is

@@ -1,8 +1,11 @@
 //! Turns of transactional producers. If a batch has to wait for the coordinator, the later requests of its producer on the
 //! same connection wait, too, in their order.
+//!
+//! The turn also carries the transactional id that the coordinator has confirmed for the producer id.
 
 use std::collections::HashMap;
 use std::fmt;
+use std::hash::BuildHasher;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -12,22 +15,31 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::unconstrained;
 
 /// Producers without a waiting request are forgotten when a connection has this many.
-const PRODUCERS_KEPT: usize = 64;
+const PRODUCERS_KEPT: usize = 256;
+
+/// A hash of a transactional id, with a secret key of the connection. The id itself would take more memory.
+pub(super) type Fingerprint = u64;
+
+type Held = OwnedMutexGuard<Option<Fingerprint>>;
 
 /// The producers of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerTurns {
     /// Held by the request whose turn it is. The lock is fair.
-    producers: HashMap<ProducerId, Arc<Mutex<()>>>,
+    producers: HashMap<ProducerId, Arc<Mutex<Option<Fingerprint>>>>,
 }
 
 /// The place of a request in the queue of its producer. Dropping it lets the next one go on.
 pub(super) enum Turn {
-    Come(#[allow(dead_code, reason = "held until the turn is over")] OwnedMutexGuard<()>),
-    Waiting(Pin<Box<dyn Future<Output = OwnedMutexGuard<()>> + Send>>),
+    Come(Held),
+    Waiting(Pin<Box<dyn Future<Output = Held> + Send>>),
 }
 
 impl ProducerTurns {
+    pub(super) fn fingerprint(&self, transactional_id: &str) -> Fingerprint {
+        self.producers.hasher().hash_one(transactional_id)
+    }
+
     /// Takes the next place in the queue of a producer.
     pub(super) fn enter(&mut self, producer: ProducerId) -> Turn {
         if self.producers.len() >= PRODUCERS_KEPT && !self.producers.contains_key(&producer) {
@@ -50,6 +62,18 @@ impl Turn {
     /// Whether no earlier request waits.
     pub(super) const fn has_come(&self) -> bool {
         matches!(self, Self::Come(_))
+    }
+
+    /// Whether the turn has come, and the producer id is known to belong to this transactional id.
+    pub(super) fn is_confirmed(&self, transactional_id: Fingerprint) -> bool {
+        matches!(self, Self::Come(held) if **held == Some(transactional_id))
+    }
+
+    /// Remembers the coordinator's confirmation. A producer id never moves to another transactional id.
+    pub(super) fn confirm(&mut self, transactional_id: Fingerprint) {
+        if let Self::Come(held) = self {
+            **held = Some(transactional_id);
+        }
     }
 
     /// Waits for the earlier requests.

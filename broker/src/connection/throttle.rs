@@ -37,8 +37,13 @@ pub(super) struct Throttle {
     until: Option<Instant>,
 }
 
-/// Whose quotas apply to a connection. Brokers have none, and neither have administrators, who must be able to change them.
-fn holders(shared: &Shared, image: &ClusterImage, peer: &Peer) -> Vec<(QuotaEntity, String)> {
+/// The entities whose quotas apply to a connection, the narrowest first. Brokers have none, and neither have administrators, who
+/// must be able to change them.
+pub(super) fn holders(
+    shared: &Shared,
+    image: &ClusterImage,
+    peer: &Peer,
+) -> Vec<(QuotaEntity, String)> {
     let client = peer.client.as_ref();
     if peer.caller.is_local_administrator {
         return Vec::new();
@@ -61,13 +66,25 @@ fn holders(shared: &Shared, image: &ClusterImage, peer: &Peer) -> Vec<(QuotaEnti
         .remote
         .map(|remote| (QuotaEntity::Address, address_name(remote.ip())));
     [
+        client.map(|client| (QuotaEntity::Client, client.name.clone())),
         user,
         address,
-        client.map(|client| (QuotaEntity::Client, client.name.clone())),
     ]
     .into_iter()
     .flatten()
     .collect()
+}
+
+/// The account in which a holder's use is counted. A client can choose any name, and must not use up the quota of another user's
+/// clients.
+pub(super) fn account_of(holder: (QuotaEntity, String), peer: &Peer) -> (QuotaEntity, String) {
+    match holder {
+        (QuotaEntity::Client, name) => (
+            QuotaEntity::Client,
+            format!("{name} of {}", peer.caller.principal),
+        ),
+        holder => holder,
+    }
 }
 
 /// The last response of a connection that is one too many. Kafka's protocol has no error for that.
@@ -170,14 +187,7 @@ impl Throttle {
             .into_iter()
             .filter_map(|holder| {
                 let limits = quotas.limits(holder.0, &holder.1);
-                let holder = match holder {
-                    // Anybody can use any name, and must not use up the quota of another user's clients.
-                    (QuotaEntity::Client, name) => (
-                        QuotaEntity::Client,
-                        format!("{name} of {}", peer.caller.principal),
-                    ),
-                    holder => holder,
-                };
+                let holder = account_of(holder, peer);
                 (limits != Limits::default()).then(|| shared.accounts.enter(holder, limits))
             });
         let before = std::mem::replace(&mut self.seats, seats.collect());

@@ -12,6 +12,7 @@ use super::*;
 use crate::access::tests::{
     World, administrator, ask, decoded, eventually, frame, new_topics, peer, user,
 };
+use crate::admission::Reservation;
 use crate::controller::quotas::measure_storage;
 
 async fn set(
@@ -292,5 +293,79 @@ async fn a_user_cannot_escape_its_quota_or_use_up_that_of_another_and_pays_only_
         passes(peer, Bytes::from(vec![0; 1000])).0
     };
     assert_eq!([first_of_kafka(), first_of_kafka()], [true, false]);
+    world.broker.shutdown().await.unwrap();
+}
+
+/// Both protocols begin a frame with its length. A client of Kafka's has not even given its name by then.
+#[tokio::test]
+async fn incomplete_frames_hold_no_more_memory_than_the_quota() {
+    const FRAME_BYTES: usize = 1 << 20;
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    let everybody = (QuotaEntity::Address, None);
+    set(&world, everybody, QuotaLimit::Memory, Some(100 << 10)).await;
+    let used = || world.shared().budgets.clients.used_bytes();
+    for is_kafka in [false, true] {
+        let mut senders = tokio::task::JoinSet::new();
+        for _ in 0..6 {
+            let mut stream = match is_kafka {
+                true => TcpStream::connect(world.broker.kafka_address())
+                    .await
+                    .unwrap(),
+                false => Wire::open(&world, "greedy").await.0,
+            };
+            senders.spawn(async move {
+                stream.write_u32(FRAME_BYTES as u32).await.unwrap();
+                // The broker may close a connection that is this slow.
+                let _ = stream.write_all(&vec![0; FRAME_BYTES / 2]).await;
+                std::future::pending::<()>().await;
+            });
+        }
+        eventually("a frame has its memory", async || used() > 0).await;
+        for _ in 0..20 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            assert!(used() <= FRAME_BYTES as u64, "{}", used());
+        }
+        senders.shutdown().await;
+        eventually("the memory is released", async || used() == 0).await;
+    }
+
+    // A request and a response that are larger than the quota.
+    let names = (0..1000).map(|number| format!("{number:0>200}"));
+    let large = m::MetadataRequest {
+        topics: Some(names.collect()),
+    };
+    let mut wire = Wire::open(&world, "greedy").await;
+    eventually("a large request is answered", async || {
+        wire.ask(&large)
+            .await
+            .is_ok_and(|found| found.topics.len() == 1000)
+    })
+    .await;
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_user_of_a_closed_broker_gets_a_quarter_of_the_memory_unless_a_quota_says_otherwise() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let shared = world.shared();
+    let budget = &shared.budgets.clients;
+    let fifth = shared.limits.in_flight_bytes_max / 5;
+    // Each from an address of its own.
+    let fifths_of = |caller: Caller| {
+        let shares = super::super::memory_quotas::shares(shared, &peer(caller, None));
+        let mut held = [(); 4].map(|()| Reservation::empty(&budget.share()));
+        let reserved = held.iter_mut().filter_map(|reservation| {
+            reservation.limit_by(&shares);
+            budget.resize(reservation, fifth as usize).ok()
+        });
+        reserved.count()
+    };
+    assert_eq!(
+        (fifths_of(user("alice")), fifths_of(administrator())),
+        (1, 4)
+    );
+    let alice = (QuotaEntity::User, Some("alice"));
+    set(&world, alice, QuotaLimit::Memory, Some(fifth * 7 / 2)).await;
+    assert_eq!((fifths_of(user("alice")), fifths_of(user("bob"))), (3, 1));
     world.broker.shutdown().await.unwrap();
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::identities::{
-    FIRST_USER, alter_user, create_first_user, create_token, delete_user, lacks_first_user,
-    revoke_token,
+    FIRST_USER, alter_user, check_login_remains, create_first_user, create_token, delete_user,
+    lacks_first_user, revoke_token,
 };
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{
@@ -16,7 +16,7 @@ use highwater_replica::refusal::Refusal;
 use highwater_security::{random, scram};
 use tracing::{debug, info};
 
-use super::Controller;
+use super::{Controller, Mandate};
 use crate::api::identities::{describe_token, describe_user};
 use crate::controller_client::{ControllerRequest, IsVisible};
 use crate::login::first_user::read_password;
@@ -52,8 +52,15 @@ impl Controller {
 
 impl ControllerRequest for AlterUserRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Result<AlterUserResponse, Refusal> {
+        let certified = Mandate::certified_user();
         let changed = controller.change(move |now| {
             let decision = alter_user(now.image, &self, &new_secret())?;
+            check_login_remains(
+                now.image,
+                &self.name,
+                Some(&decision.reply),
+                certified.as_deref(),
+            )?;
             Ok(decision.map(|user| describe_user(&self.name, &user)))
         });
         let (user, _) = changed.await?;
@@ -78,7 +85,12 @@ impl ControllerRequest for AlterUserRequest {
 
 impl ControllerRequest for DeleteUserRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Result<DeleteUserResponse, Refusal> {
-        let deleted = controller.change(move |now| Ok(delete_user(now.image, &self.name)?));
+        let certified = Mandate::certified_user();
+        let deleted = controller.change(move |now| {
+            let decision = delete_user(now.image, &self.name)?;
+            check_login_remains(now.image, &self.name, None, certified.as_deref())?;
+            Ok(decision)
+        });
         let (tokens, _) = deleted.await?;
         let tokens = u32::try_from(tokens).unwrap_or(u32::MAX);
         Ok(DeleteUserResponse { tokens })

@@ -1,48 +1,101 @@
-//! What a client had proved when its request was admitted.
+//! The credentials and rights with which a client's request was admitted.
 //!
-//! A request can wait long for its turn. Without a second look in that turn, a thief who keeps requests in flight could undo
-//! the reset of the password that he has stolen, or the deletion of its user.
+//! A request can wait long for its turn. Without a second check in that turn, an attacker who keeps requests in flight could undo
+//! the reset of a stolen password, the deletion of its user, or the removal of a rule.
 
 use std::sync::Arc;
 
+use highwater_config::SecurityMode;
+use highwater_coordination::authorizer::Acls;
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::principal::Principal;
+use parking_lot::Mutex;
 
+use super::ChangeError;
+use crate::access::{Guarded, Origin, Rights};
 use crate::caller::Caller;
+use crate::mutant::{Mutant, is_on};
+use crate::shared::Shared;
 
 tokio::task_local! {
     /// Not an argument of each request's `carry_out`, so that none can forget to pass it on.
-    static PRESENT: Mandate;
+    static PRESENT: Arc<Mandate>;
 }
 
 /// The client on whose behalf the controller decides.
-#[derive(Debug, Clone)]
 pub(crate) struct Mandate {
     caller: Arc<Caller>,
     was_administrator: bool,
+    /// Asks the rules that are applied now; `None` if rules do not restrict the caller.
+    is_allowed: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// The rules that have last allowed the request. A request with many parts has as many turns.
+    allowed_by: Mutex<Option<Acls>>,
 }
 
 impl Mandate {
-    /// `image` is the one with which the request was admitted.
-    pub(crate) fn new(caller: &Arc<Caller>, image: &ClusterImage) -> Self {
+    pub(crate) fn new<R: Guarded + Clone + Send + Sync + 'static>(
+        shared: &Arc<Shared>,
+        origin: &Origin,
+        request: &R,
+    ) -> Self {
+        let is_restricted = shared.config.security_mode() == SecurityMode::On
+            && matches!(origin.caller.principal, Principal::User(_));
+        let is_allowed = is_restricted.then(|| {
+            // Weak: a turn outlives its request, and must not keep the broker open.
+            let (shared, origin, request) =
+                (Arc::downgrade(shared), origin.clone(), request.clone());
+            let is_allowed = move || {
+                let shared = shared.upgrade();
+                shared.is_some_and(|shared| Rights::still_allow(&shared, &origin, request.clone()))
+            };
+            Box::new(is_allowed) as Box<dyn Fn() -> bool + Send + Sync>
+        });
         Self {
-            caller: Arc::clone(caller),
-            was_administrator: caller.is_administrator(image),
+            caller: Arc::clone(&origin.caller),
+            was_administrator: origin
+                .caller
+                .is_administrator(&shared.quorum.applied().image),
+            is_allowed,
+            allowed_by: Mutex::default(),
         }
     }
 
     /// Makes all decisions of `work` depend on it.
     pub(crate) fn govern<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        PRESENT.scope(self, work)
+        PRESENT.scope(Arc::new(self), work)
     }
 
     /// That of the running request, if it is a client's.
-    pub(super) fn present() -> Option<Self> {
-        PRESENT.try_with(Self::clone).ok()
+    pub(super) fn present() -> Option<Arc<Self>> {
+        PRESENT.try_with(Arc::clone).ok()
     }
 
-    /// Whether the client is no longer what it was.
-    pub(super) fn has_lapsed(&self, image: &ClusterImage) -> bool {
-        self.caller.is_outdated(image)
-            || self.was_administrator && !self.caller.is_administrator(image)
+    /// The user of the running request, if it has logged in with neither a password nor a token of the cluster. For a user of the
+    /// cluster that leaves only a certificate.
+    pub(super) fn certified_user() -> Option<Arc<str>> {
+        let caller = &Self::present()?.caller;
+        match &caller.principal {
+            Principal::User(name) if caller.proof.is_none() => Some(Arc::clone(name)),
+            _ => None,
+        }
+    }
+
+    /// Refuses a decision if the client has lost its credentials or its rights. Called in the turn, with its image.
+    pub(super) fn check(&self, image: &ClusterImage) -> Result<(), ChangeError> {
+        let has_lapsed = self.caller.is_outdated(image)
+            || self.was_administrator && !self.caller.is_administrator(image);
+        if has_lapsed && !is_on(Mutant::MandateNotChecked) {
+            return Err(ChangeError::MandateLapsed);
+        }
+        let (acls, mut allowed_by) = (image.security().acls(), self.allowed_by.lock());
+        if let Some(is_allowed) = &self.is_allowed
+            && !allowed_by.as_ref().is_some_and(|last| last.is_same(acls))
+        {
+            if !is_allowed() && !is_on(Mutant::QueuedRequestKeepsRight) {
+                return Err(ChangeError::RightWithdrawn);
+            }
+            *allowed_by = Some(acls.clone());
+        }
+        Ok(())
     }
 }

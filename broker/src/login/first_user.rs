@@ -23,7 +23,7 @@ pub(crate) async fn read_password(path: PathBuf) -> Result<Secret, String> {
     }
 }
 
-/// Waits for the first user, and warns if nobody could administer a closed cluster.
+/// Waits for the first user, and warns if a closed cluster has no administrator.
 pub(crate) async fn wait(shared: &Shared) -> Result<(), StartError> {
     wait_for_user(shared).await?;
     let image = shared.metadata.image();

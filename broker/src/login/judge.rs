@@ -33,7 +33,7 @@ pub(super) struct Attempt {
     pub(super) shared: Arc<Shared>,
     pub(super) address: Option<SocketAddr>,
     pub(super) mechanism: Mechanism,
-    /// The user as whom the connection has logged in before.
+    /// The user of the connection's previous login.
     pub(super) user_before: Option<Arc<str>>,
 }
 

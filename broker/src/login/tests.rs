@@ -1,5 +1,7 @@
-//! Tests of logins, without sockets.
+//! Tests of logins. Only those with an identity provider over HTTPS use sockets.
 
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
@@ -8,17 +10,25 @@ use highwater_protocol::api_key::{ApiKey, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::{decode_body, decode_response_header, encode_request};
 use highwater_protocol::ids::CorrelationId;
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::MetadataRequest;
 use highwater_protocol::messages::{
     AlterUserRequest, AuthenticateRequest, DeleteUserRequest, ScramHash, UserPresence,
 };
+use highwater_security::pki::{Holder, Pki, YEAR, end_of};
 use highwater_security::sasl::write_bearer;
 use highwater_security::scram::{ClientStart, SaltedPassword};
+use highwater_security::tls::BrokerTls;
+use highwater_transport::Credentials;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::*;
 use crate::EmbeddedBroker;
+use crate::access::tests::eventually;
 use crate::api::{Answer, Client, dispatch};
+use crate::tls_tests::Closed;
 
 /// A client behind Hello.
 struct Visitor<'a> {
@@ -136,7 +146,7 @@ async fn set_password(broker: &EmbeddedBroker, user: &str, password: &str) {
 
 #[tokio::test]
 async fn a_closed_broker_answers_a_stranger_nothing_but_hello_and_authenticate() {
-    let broker = crate::tls_tests::Closed::start().await.broker;
+    let broker = Closed::start().await.broker;
     let others = ApiKey::ALL.iter();
     for api in others.filter(|api| !matches!(api, ApiKey::Hello | ApiKey::Authenticate)) {
         for node_id in [None, Some(broker.running().node_id())] {
@@ -280,7 +290,15 @@ fn key_set(key: u8) -> String {
 
 /// A token that is valid for ten minutes.
 fn token(broker: &EmbeddedBroker, key: u8, user: &str) -> String {
-    let end = broker.running().shared().clock.now().millis() / 1000 + 600;
+    token_until(
+        broker.running().shared().clock.now().millis() / 1000 + 600,
+        key,
+        user,
+    )
+}
+
+/// `end` is in seconds since 1970.
+fn token_until(end: i64, key: u8, user: &str) -> String {
     let header = json!({"alg": "EdDSA", "kid": key.to_string()});
     let claims = json!({"iss": "idp", "aud": "hw", "sub": user, "roles": ["ops"], "exp": end});
     let encode = |part: Value| BASE64_URL_SAFE_NO_PAD.encode(part.to_string());
@@ -366,4 +384,105 @@ async fn new_keys_replace_the_old_ones_and_a_broken_file_does_not() {
         assert!(!accepts(1).await);
     }
     assert!(accepts(2).await);
+}
+
+/// Serves key 1 at `/keys` over HTTPS. Returns its port, and the file of the authority that has signed its certificate.
+async fn provider_over_https(dir: &std::path::Path) -> (u16, PathBuf) {
+    let (pki, node) = (Pki::create(dir, None).unwrap(), NodeId::new(1));
+    let holder = Holder::Node(node);
+    pki.issue(&holder, &["127.0.0.1".to_owned()], end_of(&holder, YEAR))
+        .unwrap();
+    let files = pki.broker_files(node);
+    let acceptor = tokio_rustls::TlsAcceptor::from(BrokerTls::load(&files).unwrap().for_admin);
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let accepting = acceptor.accept(stream);
+            tokio::spawn(async move {
+                let (mut stream, mut head) = (BufReader::new(accepting.await?), String::new());
+                while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await? > 0 {}
+                let status = if head.starts_with("GET /keys ") {
+                    200
+                } else {
+                    404
+                };
+                let (length, keys) = (key_set(1).len(), key_set(1));
+                let response =
+                    format!("HTTP/1.1 {status} X\r\nContent-Length: {length}\r\n\r\n{keys}");
+                stream.write_all(response.as_bytes()).await?;
+                stream.shutdown().await
+            });
+        }
+    });
+    (port, files.node_trust)
+}
+
+#[tokio::test]
+async fn keys_come_over_https_only_from_the_trusted_provider() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (port, trust) = provider_over_https(dirs[0].path()).await;
+    let (_, other_trust) = provider_over_https(dirs[1].path()).await;
+    let url = format!("https://127.0.0.1:{port}/keys");
+    assert_eq!(
+        https::get(&url, &trust).await.unwrap(),
+        key_set(1).as_bytes()
+    );
+    for (url, trust, reason) in [
+        (url.clone(), &other_trust, "invalid peer certificate"),
+        (
+            url.replace("127.0.0.1", "localhost"),
+            &trust,
+            "not valid for name",
+        ),
+        (url.replace("keys", "other"), &trust, "404"),
+    ] {
+        let error = https::get(&url, trust).await.unwrap_err().to_string();
+        assert!(error.contains(reason), "{url}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn the_client_renews_its_token_on_the_open_connection() {
+    let dir = tempfile::tempdir().unwrap();
+    let (port, trust) = provider_over_https(dir.path()).await;
+    let closed = Closed::start_with(|config| {
+        let oidc = &mut config.login.oidc;
+        (oidc.issuer, oidc.audience) = (Some("idp".to_owned()), Some("hw".to_owned()));
+        (oidc.keys_url, oidc.trust_file) = (Some(format!("https://127.0.0.1:{port}/keys")), trust);
+    });
+    let closed = closed.await;
+    let shared = closed.broker.running().shared();
+    let (clock, issued) = (Arc::clone(&shared.clock), Arc::new(AtomicUsize::new(0)));
+    let count = Arc::clone(&issued);
+    // The first token is short, the second fails, the third lasts an hour.
+    let source = move || {
+        let seconds = match count.fetch_add(1, Ordering::Relaxed) {
+            0 => 2,
+            1 => return Err(std::io::Error::other("the provider is down")),
+            _ => 3600,
+        };
+        Ok(
+            token_until(clock.now().millis() / 1000 + seconds, 1, "alice")
+                .as_str()
+                .into(),
+        )
+    };
+    let mut dialer = closed.dialer(None, None);
+    dialer.credentials = Some(Credentials::token(source));
+    let connection = dialer
+        .open(&closed.broker.address().to_string().into())
+        .await;
+    let connection = connection.unwrap();
+    eventually("the client logs in again", async || {
+        shared.metrics.logins().succeeded.get() == 2
+    })
+    .await;
+    assert_eq!(issued.load(Ordering::Relaxed), 3);
+    // Far beyond the end of the first token.
+    closed.broker.running().jump_clock(600_000);
+    let (topics, patience) = (MetadataRequest { topics: None }, Duration::from_secs(60));
+    connection.call(&topics, patience).await.unwrap();
+    closed.broker.running().jump_clock(3_600_000);
+    connection.call(&topics, patience).await.unwrap_err();
 }

@@ -9,8 +9,8 @@ use highwater_protocol::messages::{
 use super::{ActiveController, Situation};
 use crate::cluster_image::TopicImage;
 use crate::controller::{
-    ControllerError, Decision, HeartbeatOutcome, Registered, heartbeat, proves_end_of_last_life,
-    register_broker, registered_broker, remove_node,
+    ControllerError, Decision, HeartbeatOutcome, Registered, check_modes, heartbeat,
+    proves_end_of_last_life, register_broker, registered_broker, remove_node,
 };
 use crate::mutant::{self, Mutant};
 
@@ -133,6 +133,10 @@ impl ActiveController {
         is_synced: &dyn Fn(&TopicImage) -> bool,
     ) -> Result<Decision<Registered>, ControllerError> {
         self.take_turn(now)?;
+        let registry = &self.memory.registry;
+        check_modes(now.image, request, |node| {
+            registry.is_alive(node, now.now_ms, self.settings.session_ms)
+        })?;
         let has_live_session = !proves_end_of_last_life(now.image, request)
             && self.memory.registry.has_live_session_of_another(
                 now.image,

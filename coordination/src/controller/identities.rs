@@ -41,6 +41,12 @@ pub enum IdentityError {
     /// Nobody could administer the cluster from another machine afterwards.
     #[error("user {0} is the last administrator: make another one first")]
     LastAdministrator(String),
+    /// No administrator would be left that is known to have credentials.
+    #[error(
+        "user {0} is the last administrator that is known to be able to log in: give another administrator a password, or \
+         make this change with the certificate of an administrator that remains"
+    )]
+    LastLogin(String),
     /// The table is full.
     #[error("the cluster has {ENTRIES_MAX} {0}s, which is the limit: delete some first")]
     TooMany(&'static str),
@@ -52,7 +58,9 @@ impl IdentityError {
             Self::Name(_) | Self::Credential(_) => ErrorCode::InvalidRequest,
             Self::NotFound(..) => ErrorCode::IdentityNotFound,
             Self::Exists(..) => ErrorCode::IdentityExists,
-            Self::LastAdministrator(_) | Self::TooMany(_) => ErrorCode::PreconditionFailed,
+            Self::LastAdministrator(_) | Self::LastLogin(_) | Self::TooMany(_) => {
+                ErrorCode::PreconditionFailed
+            }
         }
     }
 }
@@ -159,6 +167,38 @@ pub fn delete_user(image: &ClusterImage, name: &str) -> Result<Decision<usize>, 
         reply: tokens.count(),
         records: vec![MetadataRecord::UserDeleted { name }],
     })
+}
+
+/// Refuses to delete or demote an administrator, or to remove its last password, unless some administrator can still log in.
+/// `after` is the changed user, `None` for a deletion. The metadata has no certificates, so the only one that counts is that with
+/// which the user `certified` makes this change. Tokens do not count: they expire, and only the admin endpoint accepts them.
+///
+/// # Errors
+/// [`ControllerError::Identity`]
+pub fn check_login_remains(
+    image: &ClusterImage,
+    name: &str,
+    after: Option<&User>,
+    certified: Option<&str>,
+) -> Result<(), ControllerError> {
+    let identities = image.security().identities();
+    let Some(before) = identities.user(name).filter(|user| user.administrator) else {
+        return Ok(());
+    };
+    let loses_nothing = after.is_some_and(|after| {
+        after.administrator && (!after.passwords.is_empty() || before.passwords.is_empty())
+    });
+    let can_log_in = |name: &str, user: &User| {
+        user.administrator && (!user.passwords.is_empty() || certified == Some(name))
+    };
+    let mut users = identities.users();
+    if loses_nothing
+        || after.is_some_and(|after| can_log_in(name, after))
+        || users.any(|(other, user)| other != name && can_log_in(other, user))
+    {
+        return Ok(());
+    }
+    Err(IdentityError::LastLogin(name.to_owned()).into())
 }
 
 /// Stores a token, and returns it.

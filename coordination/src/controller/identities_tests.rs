@@ -139,6 +139,36 @@ fn the_first_user_is_created_once_and_the_last_administrator_stays() {
 }
 
 #[test]
+fn some_administrator_keeps_a_way_to_log_in() {
+    let image = &mut cluster();
+    let with_password = alter(image, "a", |r| {
+        (r.administrator, r.set) = (Some(true), vec![keys(ScramHash::Sha256, 1)]);
+    });
+    let with_password = with_password.unwrap();
+    let without = alter(image, "b", |r| r.administrator = Some(true)).unwrap();
+    let plain = alter(image, "c", |r| r.set = vec![keys(ScramHash::Sha256, 1)]).unwrap();
+    for (name, after, certified, is_allowed) in [
+        ("a", None, None, false),
+        ("a", Some(&plain), None, false),
+        ("a", Some(&without), None, false),
+        ("a", None, Some("a"), false),
+        ("a", None, Some("c"), false),
+        ("a", None, Some("b"), true),
+        ("a", Some(&without), Some("a"), true),
+        ("a", Some(&with_password), None, true),
+        ("b", None, None, true),
+        ("c", None, None, true),
+    ] {
+        let checked = check_login_remains(image, name, after, certified);
+        assert_eq!(
+            checked.is_ok(),
+            is_allowed,
+            "{name} {after:?} {certified:?}"
+        );
+    }
+}
+
+#[test]
 fn a_token_ends_with_its_revocation_or_its_user() {
     let image = &mut cluster();
     assert_eq!(token(image, "t", "a", 1), Err(ErrorCode::IdentityNotFound));

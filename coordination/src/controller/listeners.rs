@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use highwater_protocol::messages::{Listener, ListenerSecurity};
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::{Listener, ListenerSecurity, RegisterBrokerRequest};
 use highwater_protocol::metadata_version::SECURITY;
 
 use super::ControllerError;
@@ -53,6 +54,38 @@ pub(super) fn check_security(
         since: SECURITY,
         in_force,
     })
+}
+
+/// The unfenced brokers other than `except` that have registered with `security.mode = off`. A broker with `on` cannot talk to them.
+pub fn open_members(image: &ClusterImage, except: NodeId) -> impl Iterator<Item = NodeId> {
+    let open = image.brokers().filter(move |(node, broker)| {
+        *node != except
+            && broker.registration.is_some()
+            && !broker.fenced
+            && broker.for_brokers().is_none()
+    });
+    open.map(|(node, _)| node)
+}
+
+/// Refuses a broker with `security.mode = on` while members with `off` are running. Only their sessions count, which end by
+/// themselves: after a stop of all brokers, the metadata still has the old mode of each.
+pub(crate) fn check_modes(
+    image: &ClusterImage,
+    request: &RegisterBrokerRequest,
+    is_alive: impl Fn(NodeId) -> bool,
+) -> Result<(), ControllerError> {
+    let is_closed = |listener: &Listener| {
+        listener.name == Listener::CLIENTS && listener.security == ListenerSecurity::Tls
+    };
+    if !request.listeners.iter().any(is_closed) {
+        return Ok(());
+    }
+    let open = open_members(image, request.node_id).filter(|node| is_alive(*node));
+    let node_ids: Vec<_> = open.collect();
+    match node_ids.is_empty() {
+        true => Ok(()),
+        false => Err(ControllerError::OpenMembers { node_ids }),
+    }
 }
 
 #[cfg(test)]

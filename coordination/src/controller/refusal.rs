@@ -282,6 +282,16 @@ pub enum ControllerError {
         /// The reason.
         reason: &'static str,
     },
+    /// A closed broker cannot replicate with open ones.
+    #[error(
+        "this broker has security.mode = on, and cannot talk to {}, where it is off: restart those brokers with \
+         permissive first, or stop all brokers and start all with on",
+        nodes(node_ids)
+    )]
+    OpenMembers {
+        /// The brokers whose security is off.
+        node_ids: Vec<NodeId>,
+    },
     /// Another process is registered under this node id.
     #[error(
         "another process is registered as node {node_id}, and its session has not ended: stop \
@@ -427,10 +437,11 @@ impl ControllerError {
             | Self::NotMember { .. }
             | Self::Build(_)
             | Self::WrongDirectory { .. } => ErrorCode::NodeRefused,
-            // The first records of the cluster are on their way.
-            Self::NoCluster | Self::TooManyNewcomers | Self::LogNotReported { .. } => {
-                ErrorCode::Busy
-            }
+            // These end by themselves, for example when the first records of the cluster have arrived.
+            Self::NoCluster
+            | Self::TooManyNewcomers
+            | Self::LogNotReported { .. }
+            | Self::OpenMembers { .. } => ErrorCode::Busy,
             Self::DuplicateBroker { .. } => ErrorCode::DuplicateBroker,
             Self::StaleBrokerEpoch { .. } => ErrorCode::StaleBrokerEpoch,
             Self::ClusterExists

@@ -21,6 +21,7 @@ impl Guarded for m::FindCoordinatorRequest {
             CoordinatorKind::Transaction => TransactionalId,
         };
         let refused = sift(
+            rights,
             &mut self.ids,
             |id| rights.check(Describe, (kind, id)),
             |id, refusal| m::Coordinator {
@@ -83,6 +84,7 @@ impl Guarded for m::OffsetDeleteRequest {
 impl Guarded for m::OffsetFetchRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::OffsetFetchResponse> {
         let refused = sift(
+            rights,
             &mut self.groups,
             |group| rights.check(Describe, (Group, &group.group_id)),
             |group, refusal| m::OffsetFetchGroupResult {
@@ -126,6 +128,7 @@ impl Guarded for m::OffsetFetchRequest {
 impl Guarded for m::DescribeGroupsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DescribeGroupsResponse> {
         let refused = sift(
+            rights,
             &mut self.groups,
             |group| rights.check(Describe, (Group, group)),
             |group, refusal| groups::undescribed(group.clone(), refusal),
@@ -166,6 +169,7 @@ impl Guarded for m::ListGroupsRequest {
 impl Guarded for m::DeleteGroupsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DeleteGroupsResponse> {
         let refused = sift(
+            rights,
             &mut self.groups,
             |group| rights.check(Delete, (Group, group)),
             |group, refusal| m::DeletedGroup {
@@ -184,6 +188,7 @@ impl Guarded for m::DescribeTransactionsRequest {
             return rights.check_node(None).map(|()| None);
         }
         let refused = sift(
+            rights,
             &mut self.transactional_ids,
             |id| rights.check(Describe, (TransactionalId, id)),
             |id, refusal| transactions::describe(id.clone(), Err(refusal)),

@@ -40,6 +40,7 @@ impl Guarded for m::ProduceRequest {
             _ => Ok(()),
         };
         let refused = sift(
+            rights,
             &mut self.topics,
             |topic| {
                 transaction
@@ -83,6 +84,7 @@ impl Guarded for m::FetchRequest {
             return rights.check_node(Some(replica.node_id)).map(|()| None);
         }
         let refused = sift(
+            rights,
             &mut self.topics,
             |topic| rights.check_topic(Read, topic.topic_id),
             |topic, refusal| {
@@ -101,7 +103,7 @@ impl Guarded for m::FetchRequest {
         }
         let checked_at = rights.index();
         Ok(Some(Box::new(move |rights, response| {
-            // A fetch can wait for minutes. Who has lost the right meanwhile gets nothing.
+            // A fetch can wait for minutes. A caller that has lost the right meanwhile gets no records.
             if rights.index() != checked_at && !is_on(Mutant::WaitingFetchKeepsRight) {
                 for topic in &mut response.topics {
                     if let Err(refusal) = rights.check_topic(Read, topic.topic_id) {
@@ -119,6 +121,7 @@ impl Guarded for m::FetchRequest {
 impl Guarded for m::ListOffsetsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::ListOffsetsResponse> {
         let refused = sift(
+            rights,
             &mut self.topics,
             |topic| rights.check_topic(Describe, topic.topic_id),
             each_partition!(
@@ -138,6 +141,7 @@ impl Guarded for m::ListOffsetsRequest {
 impl Guarded for m::EndOfEpochRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::EndOfEpochResponse> {
         let refused = sift(
+            rights,
             &mut self.topics,
             |topic| rights.check_topic(Describe, topic.topic_id),
             each_partition!(
@@ -152,6 +156,7 @@ impl Guarded for m::EndOfEpochRequest {
 impl Guarded for m::DeleteRecordsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DeleteRecordsResponse> {
         let refused = sift(
+            rights,
             &mut self.topics,
             |topic| rights.check_topic(Delete, topic.topic_id),
             each_partition!(
@@ -165,7 +170,12 @@ impl Guarded for m::DeleteRecordsRequest {
 
 impl Guarded for m::OpenTransactionsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::OpenTransactionsResponse> {
+        // The admin endpoint looks for hanging transactions.
+        if rights.is_broker() {
+            return Ok(None);
+        }
         let refused = sift(
+            rights,
             &mut self.topics,
             |topic| rights.check_topic(Read, topic.topic_id),
             |topic, refusal| {
@@ -208,6 +218,7 @@ impl Guarded for m::MetadataRequest {
         };
         once(names);
         let refused = sift(
+            rights,
             names,
             |name| rights.check(Describe, (Topic, name)),
             |name, refusal| m::TopicMetadata {
@@ -225,6 +236,7 @@ impl Guarded for m::DescribeConfigsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DescribeConfigsResponse> {
         once(&mut self.topics);
         let refused = sift(
+            rights,
             &mut self.topics,
             |name| rights.check(DescribeConfigs, (Topic, name)),
             |name, refusal| m::TopicConfigs {
@@ -241,6 +253,7 @@ impl Guarded for m::DescribeConfigsRequest {
 impl Guarded for m::CreateTopicsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::CreateTopicsResponse> {
         let refused = sift(
+            rights,
             &mut self.topics,
             |topic| rights.check_creation(&topic.name),
             |topic, refusal| m::NewTopicResult {
@@ -267,6 +280,7 @@ fn unchanged(name: &str, refusal: Refusal) -> m::TopicResult {
 impl Guarded for m::DeleteTopicsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::DeleteTopicsResponse> {
         let refused = sift(
+            rights,
             &mut self.topics,
             |name| rights.check(Delete, (Topic, name)),
             |name, refusal| unchanged(name, refusal),
@@ -279,6 +293,7 @@ impl Guarded for m::DeleteTopicsRequest {
 impl Guarded for m::CreatePartitionsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::CreatePartitionsResponse> {
         let refused = sift(
+            rights,
             &mut self.topics,
             |topic| rights.check(Alter, (Topic, &topic.name)),
             |topic, refusal| unchanged(&topic.name, refusal),
@@ -290,6 +305,7 @@ impl Guarded for m::CreatePartitionsRequest {
 impl Guarded for m::AlterConfigsRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::AlterConfigsResponse> {
         let refused = sift(
+            rights,
             &mut self.topics,
             |topic| rights.check(AlterConfigs, (Topic, &topic.name)),
             |topic, refusal| unchanged(&topic.name, refusal),

@@ -1,4 +1,4 @@
-//! What the table of rules does not show: lists, waiting, forwarding, the mode `permissive`, and the audit log.
+//! Behaviour beyond the table of rules: lists, waiting, forwarding, the mode `permissive`, and the audit log.
 
 use highwater_config::Switch;
 use highwater_protocol::messages::AclOperation::{All, Alter, Create, Describe, Read, Write};
@@ -7,7 +7,6 @@ use serde_json::json;
 
 use super::native::joining;
 use super::*;
-use crate::EmbeddedCluster;
 use crate::metrics::Scrape;
 
 #[tokio::test]
@@ -180,6 +179,66 @@ async fn a_fetch_that_has_waited_looks_again() {
 }
 
 #[tokio::test]
+async fn a_queued_request_loses_a_right_that_is_withdrawn() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let rule = |user| Acl::allow(user, All, Cluster, "*");
+    world
+        .add(vec![rule("User:stays"), rule("User:leaves")])
+        .await;
+    let admit = |name, request| {
+        dispatch(
+            world.shared(),
+            &mut peer(user(name), None),
+            request,
+            Instant::now(),
+        )
+    };
+    let acls = vec![rule("User:leaves")];
+    let again = admit("leaves", frame(&m::CreateAclsRequest { acls }));
+    let [stays, leaves] = ["stays", "leaves"].map(|name| admit(name, frame(&new_topics(&[name]))));
+    let filters = vec![rule("User:leaves").into()];
+    world.insist(&m::DeleteAclsRequest { filters }).await;
+
+    let again = decoded::<m::CreateAclsRequest>(awaited(again).await);
+    assert_eq!(again.unwrap_err().0, ErrorCode::NotAuthorized);
+    awaited(stays).await;
+    let refused = format!(
+        "{:?}",
+        decoded::<m::CreateTopicsRequest>(awaited(leaves).await)
+    );
+    assert!(refused.contains("NotAuthorized"), "{refused}");
+    let image = world.shared().metadata.image();
+    assert!(image.topic("stays").is_some() && image.topic("leaves").is_none());
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn refusals_that_wait_for_other_parts_count_as_memory_of_the_connection() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let name = "User:with-a-name-that-each-refusal-repeats";
+    world
+        .add(vec![Acl::allow(name, Create, Topic, "own")])
+        .await;
+    let names: Vec<_> = (0..200).map(|number| number.to_string()).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).chain(["own"]).collect();
+    let request = frame(&new_topics(&names));
+    let mut peer = peer(user(&name["User:".len()..]), None);
+    let answer = dispatch(world.shared(), &mut peer, request.clone(), Instant::now());
+    let Answer::Later(_, held) = &answer else {
+        panic!("{answer:?}");
+    };
+    // The decoded request counts as four times its size.
+    let for_refusals = held - 4 * (request.len() - 8);
+    let response = awaited(answer).await;
+    assert!(
+        for_refusals > response.len(),
+        "{for_refusals} for {}",
+        response.len()
+    );
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_forwarded_request_has_the_rights_of_its_client() {
     let world = World::start(SecurityMode::On, |_| {}).await;
     world
@@ -235,17 +294,8 @@ async fn a_forwarded_request_has_the_rights_of_its_client() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_controller_learns_whose_request_it_is() {
     let (_certificates, pki) = authority();
-    let cluster = EmbeddedCluster::start_with(2, |_, config| {
-        // Seeds name the listener for brokers.
-        config.tls.broker_listen = Some(std::mem::replace(
-            &mut config.listen,
-            "127.0.0.1:0".to_owned(),
-        ));
-        secure(config, SecurityMode::On, &pki);
-    });
-    let cluster = cluster.await.unwrap();
+    let (cluster, controller) = super::nodes::closed_pair(&pki).await;
     let shared = |index| cluster.broker(index).running().shared();
-    let controller = usize::from(shared(0).quorum.leader() != Some(shared(0).node_id));
     let rule = Acl::allow("Group:team", Create, Topic, "orders");
     let acls = vec![rule.clone()];
     ask(

@@ -18,7 +18,7 @@ async fn every_api_needs_exactly_its_rule() {
     check_every_api::<Native>().await;
 }
 
-struct Native;
+pub(super) struct Native;
 
 macro_rules! for_types {
     ($( $name:ident $request:ident $answered_by:ident; )*) => {
@@ -37,7 +37,7 @@ macro_rules! for_types {
 }
 highwater_protocol::for_each_api!(for_types);
 
-fn vector<R: Request>() -> R {
+pub(super) fn vector<R: Request>() -> R {
     let words = R::API
         .name()
         .chars()
@@ -382,8 +382,14 @@ impl Protocol for Native {
             | ApiKey::CreateAcls
             | ApiKey::DeleteAcls => (of_cluster(Alter), example),
 
+            ApiKey::JoinCluster => {
+                let own = m::JoinClusterRequest {
+                    node_id: Some(OTHER),
+                    ..vector()
+                };
+                (Rule::Node(OTHER), frame(&own))
+            }
             ApiKey::Discover
-            | ApiKey::JoinCluster
             | ApiKey::RegisterBroker
             | ApiKey::BrokerHeartbeat
             | ApiKey::AlterPartition

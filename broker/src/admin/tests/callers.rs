@@ -15,7 +15,9 @@ use highwater_protocol::principal::Principal;
 use highwater_security::token;
 
 use super::*;
-use crate::access::tests::World;
+use crate::EmbeddedBroker;
+use crate::access::tests::nodes::closed_pair;
+use crate::access::tests::{World, audit_of, authority, eventually};
 use crate::admin::routes::ROUTES;
 use crate::admin::{AdminBackend, Visitor};
 use crate::admin_backend::Backend;
@@ -53,6 +55,14 @@ fn case(method: &str, path: &str) -> Option<(Needs, Value)> {
             let new = json!({"name": "new", "user": "nobody", "lifetime_seconds": 60});
             return Some((&[(Alter, Cluster)], new));
         }
+        ("post", "/v1/acls") => {
+            let acls = [allow("nobody-else", (Read, Topic))];
+            return Some((&[(Alter, Cluster)], json!({ "acls": acls })));
+        }
+        ("post", "/v1/quotas") => {
+            let quota = json!({"entity": "user", "name": "x", "limit": "requests", "value": 1});
+            return Some((&[(Alter, Cluster)], json!({ "quotas": [quota] })));
+        }
         ("get", _) => &[(Describe, Cluster)],
         _ => &[(Alter, Cluster)],
     };
@@ -66,6 +76,16 @@ async fn send(
     path: &str,
     body: &Value,
 ) -> Answer {
+    send_to(&world.broker, token, method, path, body).await
+}
+
+async fn send_to(
+    broker: &EmbeddedBroker,
+    token: Option<&str>,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> Answer {
     let (method, body) = (method.to_uppercase(), body.to_string());
     let bearer = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
     let request = format!(
@@ -74,7 +94,7 @@ async fn send(
         bearer.unwrap_or_default(),
         body.len()
     );
-    let stream = TcpStream::connect(world.broker.admin_address()).await;
+    let stream = TcpStream::connect(broker.admin_address()).await;
     let mut stream = stream.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     Answer::parse(&read_to_end(&mut stream).await)
@@ -107,8 +127,8 @@ fn allow(user: &str, (operation, kind): (AclOperation, ResourceKind)) -> Acl {
     Acl::allow(&format!("User:{user}"), operation, kind, name_of(kind))
 }
 
-fn local_token(world: &World) -> String {
-    let path = world.broker.data_dir().join("admin.token");
+fn local_token(broker: &EmbeddedBroker) -> String {
+    let path = broker.data_dir().join("admin.token");
     let token = highwater_security::Secret::read(&path).unwrap();
     token.expose().to_owned()
 }
@@ -136,6 +156,11 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
         };
         let path = route.path.replace("{name}", name_of(kind));
         let path = path.replace("{id}", name_of(TransactionalId));
+        let path = match (method, route.path) {
+            ("delete", "/v1/acls") => path + "?principal=User:expired",
+            ("delete", "/v1/quotas") => path + "?entity=user&name=x",
+            _ => path,
+        };
         let Some((needs, body)) = case(method, route.path) else {
             assert_eq!(get(&world, None, &path).await.status, 200, "{path}");
             continue;
@@ -186,7 +211,7 @@ async fn strangers_get_one_word_and_users_see_only_their_own() {
     });
     let world = world.await;
     add_bearer(&world, "nobody", None).await;
-    let local = local_token(&world);
+    let local = local_token(&world.broker);
     assert_eq!(get(&world, None, "/metrics").await.status, 200);
     let word = get(&world, None, "/readyz").await.json();
     assert_eq!(word, json!({"status": "serving"}));
@@ -213,7 +238,7 @@ async fn strangers_get_one_word_and_users_see_only_their_own() {
 #[tokio::test]
 async fn the_local_token_makes_users_and_tokens() {
     let world = World::start(SecurityMode::On, |_| {}).await;
-    let local = local_token(&world);
+    let local = local_token(&world.broker);
     let local = Some(local.as_str());
     let key = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
     let password = json!({
@@ -241,6 +266,9 @@ async fn the_local_token_makes_users_and_tokens() {
 
     let last = send(&world, token, "delete", "/v1/users/a%2Fb", &Value::Null).await;
     assert_eq!(last.status, 409, "{last:?}");
+    let no_password = json!({"passwords": []});
+    let last = send(&world, token, "put", "/v1/users/a%2Fb", &no_password).await;
+    assert_eq!(last.status, 409, "{last:?}");
     let revoked = send(&world, token, "delete", "/v1/tokens/t", &Value::Null).await;
     assert_eq!(revoked.status, 204);
     assert_eq!(get(&world, token, "/v1/users").await.status, 401);
@@ -250,14 +278,14 @@ async fn the_local_token_makes_users_and_tokens() {
 async fn from_another_machine_a_token_needs_tls_and_the_local_one_is_refused() {
     let world = World::start(SecurityMode::Permissive, |_| {}).await;
     add_bearer(&world, "alice", None).await;
-    let (shared, old) = (world.shared(), local_token(&world));
+    let (shared, old) = (world.shared(), local_token(&world.broker));
     // As the next start would make it.
     let (readiness, metrics) = (Arc::clone(&shared.readiness), Arc::clone(&shared.metrics));
     let mut permissive = highwater_config::BrokerConfig::default();
     permissive.security.mode = Some(SecurityMode::Permissive);
     let backend = Backend::new(readiness, metrics, &permissive);
     backend.attach(shared);
-    let local = local_token(&world);
+    let local = local_token(&world.broker);
     for (token, host, is_encrypted, is_accepted) in [
         ("alice", [10, 0, 0, 1], true, true),
         ("alice", [10, 0, 0, 1], false, false),
@@ -273,4 +301,128 @@ async fn from_another_machine_a_token_needs_tls_and_the_local_one_is_refused() {
         let visit = backend.identify(&visitor, Some(token));
         assert_eq!(visit.is_ok(), is_accepted, "{visitor:?}");
     }
+}
+
+#[tokio::test]
+async fn rules_and_quotas_are_listed_set_and_deleted() {
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    let ask = async |method, path, body: Value, schema| {
+        let answer = send(&world, None, method, path, &body).await;
+        assert_eq!(answer.status == 400, schema == "Error", "{path} {answer:?}");
+        openapi::conforms(&answer.json(), schema);
+        answer.json()
+    };
+    let (of_topic, of_group) = (
+        allow("a", (Read, Topic)).prefixed(),
+        allow("a", (All, Group)).denying(),
+    );
+    let both = json!({"acls": [of_topic, of_group]});
+    assert_eq!(
+        ask("post", "/v1/acls", both.clone(), "CreatedAcls").await["created"],
+        2
+    );
+    let mut unknown = json!(of_topic);
+    unknown["operation"] = "eat".into();
+    let refused = ask("post", "/v1/acls", json!({"acls": [unknown]}), "Error").await;
+    assert!(
+        refused.to_string().contains("describe_configs"),
+        "{refused}"
+    );
+    for path in [
+        "/v1/acls",
+        "/v1/acls?covering=true",
+        "/v1/acls?principal=User:a&topic=t",
+    ] {
+        ask("delete", path, Value::Null, "Error").await;
+    }
+    assert_eq!(ask("get", "/v1/acls", Value::Null, "Acls").await, both);
+    let covering = "/v1/acls?resource=topic&name=present-topic-2&covering=true";
+    for method in ["get", "delete"] {
+        assert_eq!(
+            ask(method, covering, Value::Null, "Acls").await,
+            json!({"acls": [of_topic]})
+        );
+    }
+    assert_eq!(
+        ask("get", "/v1/acls", Value::Null, "Acls").await,
+        json!({"acls": [of_group]})
+    );
+
+    let quotas = json!([
+        {"entity": "user", "name": null, "limit": "requests", "value": 5},
+        {"entity": "user", "name": null, "limit": "memory", "value": 4096},
+        {"entity": "topic_prefix", "name": "a.", "limit": "storage_bytes", "value": 7},
+    ]);
+    let changes = json!({ "quotas": quotas });
+    openapi::conforms(&changes, "QuotaChanges");
+    assert_eq!(
+        ask("post", "/v1/quotas", changes, "ChangedQuotas").await["changed"],
+        3
+    );
+    let without_value = json!({"entity": "user", "name": null, "limit": "requests"});
+    ask(
+        "post",
+        "/v1/quotas",
+        json!({"quotas": [without_value]}),
+        "Error",
+    )
+    .await;
+    ask("delete", "/v1/quotas?entity=user", Value::Null, "Error").await;
+    assert_eq!(
+        ask("get", "/v1/quotas", Value::Null, "Quotas").await["quotas"],
+        quotas
+    );
+    for path in [
+        "/v1/quotas?entity=user&name=*&limit=memory",
+        "/v1/quotas?entity=user&name=*",
+        "/v1/quotas?entity=topic_prefix&name=a.",
+    ] {
+        assert_eq!(
+            ask("delete", path, Value::Null, "ChangedQuotas").await["changed"],
+            1
+        );
+    }
+    assert_eq!(
+        ask("get", "/v1/quotas", Value::Null, "Quotas").await["quotas"],
+        json!([])
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_controller_and_the_coordinator_record_the_caller_of_a_route() {
+    let (_certificates, pki) = authority();
+    let (cluster, controller) = closed_pair(&pki).await;
+    let entrance = cluster.broker(1 - controller);
+    let token = local_token(entrance);
+    for (method, path, body) in [
+        ("post", "/v1/topics", json!({"name": "t"})),
+        (
+            "post",
+            "/v1/groups/g/reset",
+            json!({"topics": ["t"], "to": "start"}),
+        ),
+        ("delete", "/v1/groups/g", Value::Null),
+        ("delete", "/v1/topics/t", Value::Null),
+    ] {
+        let deadline = Instant::now() + 6 * DEADLINE;
+        loop {
+            let answer = send_to(entrance, Some(&token), method, path, &body).await;
+            if answer.status < 300 {
+                break;
+            }
+            assert!(
+                answer.status == 503 && Instant::now() < deadline,
+                "{path}: {answer:?}"
+            );
+        }
+    }
+    for api in ["CreateTopics", "DeleteGroups", "DeleteTopics"] {
+        let line = || {
+            let mut lines = (0..2).flat_map(|index| audit_of(cluster.broker(index)));
+            lines.find(|line| line["api"] == api)
+        };
+        eventually(api, async || line().is_some()).await;
+        assert_eq!(line().unwrap()["principal"], "admin.token");
+    }
+    cluster.shutdown().await.unwrap();
 }

@@ -19,6 +19,7 @@ use highwater_protocol::transaction_record::TransactionState;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::access::Origin;
 use crate::admin::{
     AdminBackend, AdminError, BackendFuture, ClusterView, CreatedTopic, GroupPartitionView,
     GroupReset, GroupSummary, GroupView, GroupsView, HangingAbort, HangingTransaction, HangingView,
@@ -252,7 +253,11 @@ impl AdminBackend for FakeBackend {
         })
     }
 
-    fn create_topic(&self, topic: NewTopic) -> BackendFuture<Result<CreatedTopic, AdminError>> {
+    fn create_topic(
+        &self,
+        _: Origin,
+        topic: NewTopic,
+    ) -> BackendFuture<Result<CreatedTopic, AdminError>> {
         let (topics, gate) = (Arc::clone(&self.topics), self.gate.lock().clone());
         let began = Arc::clone(&self.began);
         Box::pin(async move {
@@ -293,7 +298,7 @@ impl AdminBackend for FakeBackend {
         })
     }
 
-    fn delete_topic(&self, name: String) -> BackendFuture<Result<(), AdminError>> {
+    fn delete_topic(&self, _: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
         let topics = Arc::clone(&self.topics);
         Box::pin(async move {
             let message = format!("there is no topic {name}");
@@ -355,6 +360,7 @@ impl AdminBackend for FakeBackend {
 
     fn reset_group(
         &self,
+        _: Origin,
         name: String,
         reset: GroupReset,
     ) -> BackendFuture<Result<ResetView, AdminError>> {
@@ -375,7 +381,7 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { known(&name).map(|()| ResetView { offsets }) })
     }
 
-    fn delete_group(&self, name: String) -> BackendFuture<Result<(), AdminError>> {
+    fn delete_group(&self, _: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
         Box::pin(async move { known(&name) })
     }
 
@@ -401,7 +407,7 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { known_transaction(&id).map(|()| view) })
     }
 
-    fn abort_transaction(&self, id: String) -> BackendFuture<Result<(), AdminError>> {
+    fn abort_transaction(&self, _: Origin, id: String) -> BackendFuture<Result<(), AdminError>> {
         Box::pin(async move { known_transaction(&id) })
     }
 
@@ -423,6 +429,7 @@ impl AdminBackend for FakeBackend {
 
     fn abort_hanging_transaction(
         &self,
+        _: Origin,
         abort: HangingAbort,
     ) -> BackendFuture<Result<(), AdminError>> {
         let found = abort.producer_id == 7;

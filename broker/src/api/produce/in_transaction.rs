@@ -9,10 +9,15 @@
 //!
 //! A marker removes the guard. So a batch whose transaction has ended in the meantime is never appended. Later batches of the
 //! producer wait behind the first one, because sequence numbers must arrive in order.
+//!
+//! A partition does not know transactional ids, and the rules check only the one that the request names. So with
+//! `security.mode = on`, the coordinator first confirms, once for each connection, that the producer id belongs to that
+//! transactional id. Otherwise a user with any transactional id could write into the open transaction of another.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use highwater_config::SecurityMode;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{Acks, CommitInTransaction, ProduceRequest};
 use highwater_protocol::metadata_version::TRANSACTIONS;
@@ -24,8 +29,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Outcomes, Place, check_disk, check_lease};
 use crate::api::Peer;
-use crate::api::producer_turns::Turn;
+use crate::api::producer_turns::{Fingerprint, Turn};
 use crate::api::verification::check_partitions;
+use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
 /// How often the coordinator is asked for the partitions of a request. Once is enough, unless a guard was removed.
@@ -45,6 +51,8 @@ pub(super) struct Unwritten {
     producer: CommitInTransaction,
     version: TransactionVersion,
     turn: Turn,
+    /// The transactional id, if the coordinator must confirm that the producer id belongs to it.
+    claimed: Option<Fingerprint>,
     writes: Vec<(Place, TransactionalWrite)>,
 }
 
@@ -136,13 +144,16 @@ impl Transaction {
         outcomes: &mut Outcomes,
     ) -> Option<Unwritten> {
         let producer = self.producer.filter(|_| !self.writes.is_empty())?;
+        let is_checked = shared.config.security_mode() == SecurityMode::On
+            && !is_on(Mutant::OpenTransactionsShared);
         let mut unwritten = Unwritten {
+            claimed: is_checked.then(|| peer.producer_turns.fingerprint(&self.transactional_id)),
             turn: peer.producer_turns.enter(producer.producer_id),
             producer,
             version: self.version,
             writes: self.writes,
         };
-        if unwritten.turn.has_come() {
+        if unwritten.may_append() {
             unwritten.append(shared, outcomes);
         }
         (!unwritten.writes.is_empty()).then_some(unwritten)
@@ -163,6 +174,26 @@ impl Unwritten {
             write.partition.log().notices_gap_before(&write.records)
         };
         self.version == TransactionVersion::One && !self.writes.iter().all(is_ordered)
+    }
+
+    /// Whether its turn has come, and the producer is the one that the request names.
+    fn may_append(&self) -> bool {
+        let is_confirmed = |claimed| self.turn.is_confirmed(claimed);
+        self.turn.has_come() && self.claimed.is_none_or(is_confirmed)
+    }
+
+    async fn ask_coordinator(
+        &mut self,
+        shared: &Arc<Shared>,
+        deadline: Instant,
+    ) -> Result<(), Refusal> {
+        let partitions = self.writes.iter().map(|(_, write)| write.partition.key());
+        let partitions = partitions.collect();
+        check_partitions(shared, &self.producer, self.version, partitions, deadline).await?;
+        if let Some(claimed) = self.claimed {
+            self.turn.confirm(claimed);
+        }
+        Ok(())
     }
 
     /// Appends what the partitions accept. What they do not accept without the coordinator stays, with a guard.
@@ -190,11 +221,16 @@ impl Unwritten {
         outcomes: &mut Outcomes,
         deadline: Instant,
     ) {
-        if !self.turn.has_come() {
+        if !self.may_append() {
             if timeout_at(deadline, self.turn.come()).await.is_err() {
                 let message =
                     "nothing was appended, because earlier batches of the producer still wait";
                 return self.refuse(shared, outcomes, ErrorCode::Busy, message);
+            }
+            if !self.may_append()
+                && let Err(refusal) = self.ask_coordinator(shared, deadline).await
+            {
+                return self.refuse(shared, outcomes, refusal.code, &refusal.message);
             }
             self.append(shared, outcomes);
         }
@@ -202,11 +238,7 @@ impl Unwritten {
             if self.writes.is_empty() {
                 return;
             }
-            let partitions = self.writes.iter().map(|(_, write)| write.partition.key());
-            let partitions = partitions.collect();
-            let checked =
-                check_partitions(shared, &self.producer, self.version, partitions, deadline);
-            if let Err(refusal) = checked.await {
+            if let Err(refusal) = self.ask_coordinator(shared, deadline).await {
                 return self.refuse(shared, outcomes, refusal.code, &refusal.message);
             }
             self.append(shared, outcomes);
