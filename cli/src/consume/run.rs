@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use highwater_client::range::{PartitionFacts, Span};
 use highwater_client::{Client, PartitionName, ReadBatch, ReadError, Reader, RecordView, Start};
+use highwater_config::nearest_word;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::OffsetSpec;
 use tokio::time::sleep;
@@ -28,10 +29,32 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     let mut interrupt = Interrupt::listen()?;
     let client = connect(&args.connect).await?;
-    if let Some(group) = &args.group {
-        return as_member::run(args, group, &client, &mut interrupt).await;
+    match print_records(args, &client, &mut interrupt).await {
+        Err(failure) if failure.exit == Exit::NotFound => {
+            Err(match meant_topic(&client, args.topic.as_str()).await {
+                Some(topic) => failure.hint(format!("did you mean `{topic}`?")),
+                None => failure,
+            })
+        }
+        outcome => outcome,
     }
-    let spans = plan(args, &client).await?;
+}
+
+/// Another topic whose name is nearly `typed`. The list has only the topics that the user may describe.
+async fn meant_topic(client: &Client, typed: &str) -> Option<String> {
+    let topics = client.admin().list_topics().await.ok()?;
+    if topics.iter().any(|topic| topic.name == typed) {
+        return None;
+    }
+    let names = topics.iter().map(|topic| topic.name.as_str());
+    nearest_word(typed, names).map(str::to_owned)
+}
+
+async fn print_records(args: &ConsumeArgs, client: &Client, interrupt: &mut Interrupt) -> Outcome {
+    if let Some(group) = &args.group {
+        return as_member::run(args, group, client, interrupt).await;
+    }
+    let spans = plan(args, client).await?;
     for span in spans.values().filter(|span| span.missing > 0) {
         output::note(format_args!(
             "note: {}/{}: {} before offset {} are gone",
@@ -45,8 +68,8 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
     if consumption.is_done() {
         return Ok(Exit::Ok);
     }
-    let mut reader = open_reader(args, &client, &consumption.spans).await?;
-    consumption.run(&mut reader, &mut interrupt).await
+    let mut reader = open_reader(args, client, &consumption.spans).await?;
+    consumption.run(&mut reader, interrupt).await
 }
 
 fn style(args: &ConsumeArgs) -> Style {

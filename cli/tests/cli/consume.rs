@@ -117,6 +117,26 @@ fn several_partitions() {
 }
 
 #[test]
+fn a_mistyped_topic_gets_the_name_that_is_meant() {
+    let broker = Broker::start();
+    broker.run(&["topic", "create", "orders", "order2"]).ok();
+    for args in [
+        &["consume", "oredrs"][..],
+        &["consume", "oredrs", "-g", "g"],
+    ] {
+        let error = broker.run(args).fails(5);
+        assert!(error.contains("hint: did you mean `orders`?"), "{error}");
+    }
+    for args in [
+        &["consume", "invoices"][..],
+        &["consume", "orders", "-p", "7"],
+    ] {
+        let error = broker.run(args).fails(5);
+        assert!(!error.contains("did you mean"), "{error}");
+    }
+}
+
+#[test]
 fn new_records_are_followed() {
     let broker = broker();
     let mut child = broker
