@@ -22,6 +22,7 @@ use crate::group::GroupArgs;
 use crate::health::HealthArgs;
 use crate::import::ImportArgs;
 use crate::log::LogArgs;
+use crate::manual::ManualArgs;
 use crate::node::NodeArgs;
 use crate::partition::PartitionArgs;
 use crate::produce::ProduceArgs;
@@ -121,6 +122,8 @@ pub(crate) enum Verb {
     Demo(DemoArgs),
     /// Print shell completions
     Completion(CompletionArgs),
+    /// Write the manual pages
+    Manual(ManualArgs),
 }
 
 impl Verb {
@@ -146,6 +149,7 @@ impl Verb {
             Self::Verify(args) => args.output.json(),
             Self::Conformance(args) => args.output.json(),
             Self::Log(args) => args.output.json(),
+            Self::Manual(_) => false,
             Self::Quorum(args) => args.output.json(),
             Self::Config(args) => args.output.json(),
             Self::Bench(args) => args.output.json(),

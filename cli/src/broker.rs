@@ -16,6 +16,7 @@ use crate::console;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
 use crate::security::{Secured, check_stays_closed, secure};
+use crate::systemd::Systemd;
 
 /// Arguments of `highwater broker`.
 #[derive(Debug, Args)]
@@ -142,9 +143,10 @@ async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
     let mut config = loaded.config;
     // Before the start, so that a signal during a long recovery does not kill the process.
     let mut signals = StopSignals::new()?;
-    // Without certificates, a broker ends with its terminal like other programs.
+    let systemd = Systemd::from_env();
+    // Without certificates, a broker ends with its terminal like other programs. `systemctl reload` must not end it.
     let has_certificates = config.security_mode() != SecurityMode::Off;
-    let mut hangups = has_certificates
+    let mut hangups = (has_certificates || systemd.supervises())
         .then(|| listen(SignalKind::hangup()))
         .transpose()?;
     let data_dir = config.data_dir.clone();
@@ -161,6 +163,7 @@ async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
         started = Broker::start_with(config.clone(), loaded.origins, progress) => started.map_err(|error| {
             Failure::new(Exit::Error, "start_failed", format!("the broker did not start: {}", chain(&error)))
         })?,
+        never = systemd.keep_starting() => match never {},
         name = signals.next() => {
             tracing::info!("{name} during the start: stopping");
             return Ok(Exit::Ok);
@@ -188,20 +191,27 @@ async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
         broker.address(),
         data_dir.display(),
     ))?;
+    let status = format!("Broker {} serves on {}", broker.node_id(), broker.address());
+    systemd.ready(&status);
     let name = loop {
         tokio::select! {
             name = signals.next() => break name,
             Some(()) = async { hangups.as_mut()?.recv().await } => {
+                systemd.reloading();
                 // The broker logs what has changed or failed.
-                if matches!(broker.reload_certificates(), Ok(false)) {
+                if !has_certificates {
+                    tracing::info!("SIGHUP: there are no certificates to reload; settings need a restart");
+                } else if matches!(broker.reload_certificates(), Ok(false)) {
                     tracing::info!("SIGHUP: the certificates have not changed");
                 }
+                systemd.ready(&status);
             }
         }
     };
     tracing::info!("{name}: shutting down cleanly; a second signal ends the broker at once");
     // The broker waits for the connections of its clients.
     drop(console);
+    systemd.stopping(config.shutdown_timeout);
     let shutdown = tokio::select! {
         result = broker.shutdown() => result,
         name = signals.next() => {

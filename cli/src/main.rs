@@ -35,6 +35,7 @@ mod import;
 mod interrupt;
 mod log;
 mod login;
+mod manual;
 mod node;
 mod output;
 mod own_brokers;
@@ -45,6 +46,7 @@ mod quorum;
 mod quota;
 mod replicas;
 mod security;
+mod systemd;
 mod token;
 mod topic;
 mod txn;
@@ -117,6 +119,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::Bench(args) => block_on(async { Ok(bench::run(args).await?.into()) }),
         Verb::Demo(args) => block_on(async { Ok(demo::run(args).await?.into()) }),
         Verb::Completion(args) => completion::run(&args),
+        Verb::Manual(args) => manual::run(&args),
     }
 }
 

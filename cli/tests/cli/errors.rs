@@ -125,6 +125,17 @@ fn help_has_examples_for_every_verb() {
 }
 
 #[test]
+fn manual_pages_keep_the_lines_of_examples() {
+    let dir = tempfile::tempdir().unwrap();
+    let pages = dir.path().join("man1");
+    run(&["manual", pages.to_str().unwrap()]).ok();
+    let page = |name| std::fs::read_to_string(pages.join(name)).unwrap();
+    assert!(page("highwater.1").contains("\n.nf\n  highwater demo "));
+    assert!(page("highwater-topic-create.1").contains("partitions"));
+    assert!(!pages.join("highwater-help.1").exists());
+}
+
+#[test]
 fn completions_name_the_verbs() {
     for shell in ["bash", "zsh", "fish"] {
         let script = run(&["completion", shell]).ok();

@@ -19,6 +19,7 @@ mod offline;
 mod produce;
 mod quotas;
 mod security;
+mod systemd;
 mod topics;
 mod transaction_client;
 mod transactions;
