@@ -66,10 +66,8 @@ RUN for member in tests tests/simulation benches; do mkdir -p $member/src && tou
     && cargo build --profile "$PROFILE" --locked --package highwater \
     && cp target/*/highwater /usr/local/bin/
 
+# packaging/image builds this stage around a finished binary. It needs files above the COPY, and configuration below it.
 FROM debian:bookworm-slim
-LABEL org.opencontainers.image.title=highwater \
-      org.opencontainers.image.description="An append-only distributed log broker" \
-      org.opencontainers.image.licenses=Apache-2.0
 # A fixed number, so that files on a host or in a network file system can be given to it.
 RUN groupadd --gid 7171 highwater \
     && useradd --uid 7171 --gid highwater --no-create-home --home-dir /var/lib/highwater \
@@ -81,6 +79,9 @@ RUN install -d -o highwater -g highwater -m 0700 /etc/highwater /pki /pki/ca /pk
     && install -d /etc/xdg \
     && ln -s /var/lib/highwater/security/user-admin /etc/xdg/highwater
 COPY --from=build /usr/local/bin/highwater /usr/local/bin/
+LABEL org.opencontainers.image.title=highwater \
+      org.opencontainers.image.description="An append-only distributed log broker" \
+      org.opencontainers.image.licenses=Apache-2.0
 # In a container the loopback address reaches nobody, so all listeners are open to the network, and the broker is closed.
 # Kafka's clients connect again to the address that the broker tells them: the published port of the host.
 ENV XDG_CONFIG_HOME=/etc/xdg \
