@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::path::Path;
 
 use highwater_config::{BROKER_PORT, LoadOptions, SecurityMode, load};
+use highwater_tests::broker_process::binary;
 use highwater_tests::workspace_root;
 
 fn read(path: &str) -> String {
@@ -46,6 +48,29 @@ fn the_image_gets_every_crate_that_it_is_built_from() {
             ignore.contains(&format!("!{member}")),
             "{member} is ignored"
         );
+    }
+}
+
+/// CI rarely compiles the image. The compiler's list of the files that it has read includes those of `include_str!`.
+#[test]
+fn the_image_gets_every_file_that_the_binary_is_compiled_from() {
+    let list = std::fs::read_to_string(binary().with_extension("d")).unwrap();
+    let (_, files) = list.split_once(": ").unwrap();
+    // A space in a path is escaped.
+    let files = files.replace("\\ ", "\0");
+    let (dockerfile, root) = (read("Dockerfile"), workspace_root().canonicalize().unwrap());
+    let ignore = read(".dockerignore");
+    let left_out = ignore.lines().filter_map(|line| line.strip_prefix("**"));
+    let left_out: Vec<_> = left_out.map(|folder| format!("{folder}/")).collect();
+    assert!(files.split_whitespace().count() > 100, "{files}");
+    for file in files.split_whitespace() {
+        let file = Path::new(&file.replace('\0', " ")).canonicalize().unwrap();
+        let file = file.strip_prefix(&root).unwrap().to_str().unwrap();
+        let top = file.split('/').next().unwrap();
+        let is_copied = dockerfile.contains(&format!("\nCOPY {top} {top}\n"))
+            && ignore.contains(&format!("\n!{top}\n"))
+            && !left_out.iter().any(|folder| file.contains(folder));
+        assert!(is_copied, "the Dockerfile does not get {file}");
     }
 }
 

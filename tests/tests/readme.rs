@@ -152,6 +152,7 @@ fn links_between_documents_lead_somewhere() {
         "CLI.md",
         "REPLICATION.md",
         "OPERATIONS.md",
+        "INSTALL.md",
         "SECURITY.md",
         "STORAGE.md",
         "GROUPS.md",

@@ -1,0 +1,83 @@
+"""The release under test, and the containers of the tests. `.ci/packages` makes the release and runs the tests."""
+
+import itertools
+import os
+import subprocess
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+FOLDER = Path(os.environ["RELEASE"])
+# Of the names of all containers and networks.
+PREFIX = os.environ["PREFIX"]
+(BINARY,) = FOLDER.glob("highwater-*-linux-x86_64")
+VERSION = BINARY.name.removeprefix("highwater-").removesuffix("-linux-x86_64")
+DEADLINE = 120
+_numbers = itertools.count()
+
+
+def attempt(*command, timeout=DEADLINE, input="", **options):
+    """Runs a command that may fail."""
+    command = [str(word) for word in command]
+    return subprocess.run(command, capture_output=True, text=True, timeout=timeout, input=input, **options)
+
+
+def run(*command, **options):
+    """Runs a command that must succeed, and returns its output."""
+    done = attempt(*command, **options)
+    assert done.returncode == 0, f"{done.args} exited with {done.returncode}:\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def wait_until(what, observe):
+    began = time.monotonic()
+    while not observe():
+        assert time.monotonic() - began < DEADLINE, f"not within {DEADLINE} s: {what}"
+        time.sleep(0.1)
+
+
+def load_image(variant):
+    """Loads an archive into the Docker Engine, and returns the tag of its image."""
+    loaded = run("docker", "load", "--input", FOLDER / f"highwater-{VERSION}-image-{variant}.tar.gz")
+    return loaded.split("Loaded image: ")[1].strip()
+
+
+def unique():
+    return f"{PREFIX}-{os.getpid()}-{next(_numbers)}"
+
+
+class Container:
+    def __init__(self, name):
+        self.name = name
+
+    def attempt(self, *command, **options):
+        return attempt("docker", "exec", "--interactive", self.name, *command, **options)
+
+    def run(self, *command, **options):
+        return run("docker", "exec", "--interactive", self.name, *command, **options)
+
+    def inspect(self, template):
+        return run("docker", "inspect", "--format", template, self.name).strip()
+
+
+class Case(unittest.TestCase):
+    def directory(self):
+        """A temporary directory that other users can enter."""
+        path = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        path.chmod(0o755)
+        return path
+
+    def start(self, *arguments):
+        """`docker run`. The container is removed after the test, and its log is shown if the test has failed."""
+        name = unique()
+        self.addCleanup(self._remove, name)
+        run("docker", "run", "--detach", "--name", name, *arguments)
+        return Container(name)
+
+    def _remove(self, name):
+        if not self._outcome.success or self._outcome.result.failures or self._outcome.result.errors:
+            log = attempt("docker", "logs", "--tail=40", name)
+            print(f"--- {name}\n{log.stdout}{log.stderr}")
+        attempt("docker", "rm", "--force", "--volumes", name)

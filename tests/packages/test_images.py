@@ -1,0 +1,27 @@
+"""The archives of both images. tests/tests/containers has the longer tests of the one on Debian."""
+
+from release import Case, load_image, run, wait_until
+
+
+class Images(Case):
+    def check(self, variant):
+        tag = load_image(variant)
+        broker = self.start("--read-only", "--cap-drop=ALL", "--network=none", "--health-interval=500ms", tag)
+        wait_until("the container is healthy", lambda: broker.inspect("{{.State.Health.Status}}") == "healthy")
+        wait_until("the administrator is served", lambda: broker.attempt("highwater", "topic", "create", "t").returncode == 0)
+        broker.run("highwater", "produce", "t", input="first\n")
+        self.assertEqual(broker.run("highwater", "consume", "t", "-e"), "first\n")
+        stranger = broker.attempt("highwater", "topic", "list", "--client-config=/dev/null")
+        self.assertEqual(stranger.returncode, 4, stranger)
+        self.assertEqual(broker.inspect("{{.Config.User}}"), "7171:7171")
+        run("docker", "cp", f"{broker.name}:/usr/share/doc/highwater/THIRD-PARTY.txt", self.directory())
+        has_shell = broker.attempt("sh", "-c", ":").returncode == 0
+        self.assertEqual(has_shell, variant == "debian")
+        run("docker", "stop", "--time=60", broker.name)
+        self.assertEqual(broker.inspect("{{.State.ExitCode}}"), "0")
+
+    def test_on_debian(self):
+        self.check("debian")
+
+    def test_on_scratch(self):
+        self.check("scratch")
