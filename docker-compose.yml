@@ -25,6 +25,9 @@
 #   mkdir -m 700 admin && docker-compose run --rm -T client tar -cC /etc/highwater . | tar -xC admin
 #   highwater topic list --client-config admin/client.toml
 #
+# Every broker has a console that shows the whole cluster: https://localhost:7170, :7270 and :7370. The user is `admin`, the
+# password is in admin/password, and the browser has to trust admin/nodes-ca.pem.
+#
 # `SECURITY=permissive docker-compose up -d` also lets everybody in without TLS and login, for experiments.
 
 x-broker: &broker
@@ -108,6 +111,7 @@ services:
       - "${PUBLISH_ON:-127.0.0.1}:7171:7171"
       - "${PUBLISH_ON:-127.0.0.1}:9093:9093"
       - "${PUBLISH_ON:-127.0.0.1}:7180:7180"
+      - "${PUBLISH_ON:-127.0.0.1}:7170:7170"
     volumes:
       - broker1-data:/var/lib/highwater
       - broker1-keys:/etc/highwater:ro
@@ -126,6 +130,7 @@ services:
       - "${PUBLISH_ON:-127.0.0.1}:7172:7172"
       - "${PUBLISH_ON:-127.0.0.1}:9094:9094"
       - "${PUBLISH_ON:-127.0.0.1}:7181:7180"
+      - "${PUBLISH_ON:-127.0.0.1}:7270:7170"
     volumes:
       - broker2-data:/var/lib/highwater
       - broker2-keys:/etc/highwater:ro
@@ -144,6 +149,7 @@ services:
       - "${PUBLISH_ON:-127.0.0.1}:7173:7173"
       - "${PUBLISH_ON:-127.0.0.1}:9095:9095"
       - "${PUBLISH_ON:-127.0.0.1}:7182:7180"
+      - "${PUBLISH_ON:-127.0.0.1}:7370:7170"
     volumes:
       - broker3-data:/var/lib/highwater
       - broker3-keys:/etc/highwater:ro

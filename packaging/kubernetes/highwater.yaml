@@ -122,6 +122,7 @@ spec:
             - { name: kafka, containerPort: 9092 }
             - { name: broker, containerPort: 7175 }
             - { name: admin, containerPort: 7180 }
+            - { name: console, containerPort: 7170 }
           # Never /readyz: a long recovery would be killed again and again, and so would healthy brokers without a quorum.
           livenessProbe:
             httpGet: { path: /healthz, port: admin }

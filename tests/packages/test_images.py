@@ -1,12 +1,15 @@
 """The archives of both images. tests/tests/containers has the longer tests of the one on Debian."""
 
-from release import Case, load_image, run, wait_until
+import http.client
+import ssl
+
+from release import DEADLINE, Case, load_image, run, wait_until
 
 
 class Images(Case):
     def check(self, variant):
         tag = load_image(variant)
-        broker = self.start("--read-only", "--cap-drop=ALL", "--network=none", "--health-interval=500ms", tag)
+        broker = self.start("--read-only", "--cap-drop=ALL", "--publish=127.0.0.1::7170", "--health-interval=500ms", tag)
         wait_until("the container is healthy", lambda: broker.inspect("{{.State.Health.Status}}") == "healthy")
         wait_until("the administrator is served", lambda: broker.attempt("highwater", "topic", "create", "t").returncode == 0)
         broker.run("highwater", "produce", "t", input="first\n")
@@ -15,10 +18,26 @@ class Images(Case):
         self.assertEqual(stranger.returncode, 4, stranger)
         self.assertEqual(broker.inspect("{{.Config.User}}"), "7171:7171")
         run("docker", "cp", f"{broker.name}:/usr/share/doc/highwater/THIRD-PARTY.txt", self.directory())
+        self.check_console(broker)
         has_shell = broker.attempt("sh", "-c", ":").returncode == 0
         self.assertEqual(has_shell, variant == "debian")
         run("docker", "stop", "--time=60", broker.name)
         self.assertEqual(broker.inspect("{{.State.ExitCode}}"), "0")
+
+    def check_console(self, broker):
+        """A browser on the host gets HTTPS with the broker's certificate, and has to log in."""
+        admin = self.directory() / "admin"
+        run("docker", "cp", f"{broker.name}:/var/lib/highwater/security/user-admin", admin)
+        port = int(run("docker", "port", broker.name, "7170").split(":")[1])
+        trust = ssl.create_default_context(cafile=admin / "nodes-ca.pem")
+
+        def asks_for_a_login():
+            connection = http.client.HTTPSConnection("localhost", port, context=trust, timeout=DEADLINE)
+            self.addCleanup(connection.close)
+            connection.request("GET", "/topics", headers={"Accept": "text/html"})
+            return connection.getresponse().getheader("Location", "").startswith("/login")
+
+        wait_until("the console asks for a login", asks_for_a_login)
 
     def test_on_debian(self):
         self.check("debian")
