@@ -2,7 +2,6 @@
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -35,14 +34,13 @@ pub fn binary() -> &'static Path {
         let target_dir = profile_dir
             .parent()
             .expect("a profile lies in the target directory");
-        let mut build = Command::new(env!("CARGO"));
+        let mut build = crate::cargo();
         // With this selection of packages, the dependencies have the same features as in `cargo test --workspace`,
         // which has already built them. With `--package`, cargo would rebuild half of them.
         build
             .args(["build", "--quiet", "--workspace", "--bin", "highwater"])
             .args(["--test", "tidy", "--target-dir"])
-            .arg(target_dir)
-            .current_dir(crate::workspace_root());
+            .arg(target_dir);
         if profile_dir.ends_with("release") {
             build.arg("--release");
         }

@@ -20,6 +20,7 @@ pub mod transactions;
 pub mod workload;
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Root of the workspace.
 #[must_use]
@@ -28,4 +29,21 @@ pub fn workspace_root() -> PathBuf {
         .parent()
         .expect("tests/ lies in the workspace")
         .to_owned()
+}
+
+/// Cargo in the root of the workspace, without the variables that `cargo test` sets for a test.
+///
+/// The build script of `ring` depends on them. With them, Cargo would compile `ring` and nearly all of our crates again,
+/// and the next Cargo outside of a test once more.
+#[must_use]
+pub fn cargo() -> Command {
+    let mut cargo = Command::new(env!("CARGO"));
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(&name);
+        }
+    }
+    cargo.current_dir(workspace_root());
+    cargo
 }

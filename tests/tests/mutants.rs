@@ -19,7 +19,7 @@ use highwater_coordination::groups::mutant::Mutant as GroupMutant;
 use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
 use highwater_replica::mutant::Mutant as ReplicaMutant;
 use highwater_storage::mutant::Mutant as StorageMutant;
-use highwater_tests::workspace_root;
+use highwater_tests::cargo;
 
 /// The tests that must detect a mutant of the storage engine.
 fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
@@ -325,7 +325,7 @@ fn of_transactions(mutant: TransactionMutant) -> &'static [&'static str] {
 
 /// Builds the unit tests of a crate with the feature `mutants`.
 fn test_binary(package: &str) -> PathBuf {
-    let output = Command::new(env!("CARGO"))
+    let output = cargo()
         .args([
             "test",
             "--locked",
@@ -335,7 +335,6 @@ fn test_binary(package: &str) -> PathBuf {
             "mutants",
         ])
         .args(["--message-format", "json", "--package", package])
-        .current_dir(workspace_root())
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&output.stdout);

@@ -4,9 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use highwater_tests::workspace_root;
+use highwater_tests::{cargo, workspace_root};
 
 const LINES_MAX: usize = 800;
 
@@ -34,9 +33,8 @@ fn source_files() -> Vec<(PathBuf, String)> {
 }
 
 fn metadata() -> serde_json::Value {
-    let output = Command::new(env!("CARGO"))
+    let output = cargo()
         .args(["metadata", "--format-version", "1", "--locked"])
-        .current_dir(workspace_root())
         .output()
         .unwrap();
     assert!(
@@ -267,6 +265,21 @@ fn connections_to_brokers_are_opened_in_one_place() {
         }
     }
     assert_eq!(opening, [Path::new("transport/src/stream.rs")]);
+}
+
+/// Regression: Cargo in a test inherited the test's variables, and so compiled the workspace again and again.
+#[test]
+fn tests_start_cargo_in_one_place() {
+    // Concatenated, so that this file does not match itself.
+    let mark = ["env!(\"CARGO", "\")"].concat();
+    for (path, text) in source_files() {
+        let may = path == Path::new("tests/src/lib.rs");
+        assert!(may || !text.contains(&mark), "{}", path.display());
+    }
+    let cargo = cargo();
+    for name in ["CARGO_MANIFEST_DIR", "CARGO_PKG_NAME"] {
+        assert!(cargo.get_envs().any(|set| set == (name.as_ref(), None)));
+    }
 }
 
 /// Mutants are only for `tests/tests/mutants.rs`, which runs its own build with the feature `mutants`.
