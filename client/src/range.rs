@@ -70,15 +70,20 @@ impl OffsetRange {
             None => Self::parse_offsets(text),
         };
         let range = range.ok_or_else(|| RangeError::Form(text.to_owned()))?;
-        let backwards = match (range.from, range.until) {
-            (Place::Exact(from), Some(Place::Exact(until))) => until < from,
-            (Place::Time(from), Some(Place::Time(until))) => until < from,
-            _ => false,
-        };
-        if backwards {
+        if range.is_backwards() {
             Err(RangeError::Backwards(text.to_owned()))
         } else {
             Ok(range)
+        }
+    }
+
+    /// Whether the range ends before it starts, whatever the offsets of a partition are.
+    #[must_use]
+    pub fn is_backwards(&self) -> bool {
+        match (self.from, self.until) {
+            (Place::Exact(from), Some(Place::Exact(until))) => until < from,
+            (Place::Time(from), Some(Place::Time(until))) => until < from,
+            _ => false,
         }
     }
 

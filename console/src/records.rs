@@ -1,21 +1,44 @@
-//! The records of a topic.
+//! The records of a topic: listing, searching, following, showing one, and sending one.
+//!
+//! [`page`] is an empty list that `records.js` fills from [`stream`]. That checks a [`query`], fixes its range in a [`plan`],
+//! and runs a [`search`] or a [`follow`]er, which write [`lines`]. [`record`] shows one record, and [`send`] writes one.
 
-use crate::look::{Page, Section};
-use crate::pages::topic::{self, Tab};
+mod cursor;
+mod decimal;
+mod filter;
+mod follow;
+mod json;
+mod lines;
+mod page;
+mod plan;
+mod query;
+mod reading;
+mod record;
+mod search;
+mod send;
+mod shares;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod views;
+mod window;
+
 use crate::routes::{Route, route};
-use crate::visit::{Answer, Visit};
 
-pub(crate) const ROUTES: &[Route] = &[route!(GET "/topics/{topic}/browse", Records, page)];
+/// The addresses of records.
+pub(crate) const ROUTES: &[Route] = &[
+    route!(GET "/topics/{topic}/browse", Records, page::page),
+    route!(GET "/topics/{topic}/records", Records, stream::stream),
+    route!(POST "/topics/{topic}/records", Changes, send::post),
+    route!(GET "/topics/{topic}/{partition}/{offset}", Records, record::page),
+    route!(GET "/topics/{topic}/{partition}/{offset}/value", Records, record::value),
+    route!(GET "/topics/{topic}/send", Changes, send::form),
+    route!(POST "/topics/{topic}/send", Changes, send::submit),
+];
 
+/// State that all viewers of one console share.
 #[derive(Debug, Default)]
-pub(crate) struct Shared;
-
-async fn page(visit: Visit) -> Answer {
-    let name = visit.part("topic");
-    let _ = (
-        visit.records(),
-        &visit.headers,
-        visit.stream_slot()?.ended(),
-    );
-    Ok(Page::new(Section::Topics, name).render(&visit, topic::head(&visit, name, Tab::Records)))
+pub(crate) struct Shared {
+    budget: search::Budget,
+    shares: shares::Shares,
 }

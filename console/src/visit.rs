@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use highwater_client::{Admin, Client};
@@ -32,7 +32,6 @@ pub(crate) struct Visit {
     /// The viewer's own.
     pub(crate) client: Client,
     pub(crate) fields: Fields,
-    pub(crate) headers: HeaderMap,
     pub(crate) viewer: Viewer,
     pub(crate) allow: Allow,
     pub(crate) path: String,
@@ -53,7 +52,6 @@ impl Visit {
         Self {
             client: viewer.link.client.clone(),
             fields,
-            headers: request.headers.clone(),
             viewer,
             allow,
             path: request.uri.path().to_owned(),

@@ -104,6 +104,12 @@ impl ReadBatch {
         &self.raw
     }
 
+    /// Size of all records of the batch after decompression: the memory that the batch keeps.
+    #[must_use]
+    pub fn unpacked_bytes(&self) -> usize {
+        self.records.data().len()
+    }
+
     /// The requested records, borrowed. This is the fastest way: a few ns each.
     #[must_use]
     pub fn records(&self) -> Records<'_> {

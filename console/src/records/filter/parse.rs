@@ -1,0 +1,297 @@
+//! The grammar of `where`.
+
+use memchr::memmem::Finder;
+
+use super::{Field, Filter, Literal, Operator, Part, Test};
+use crate::records::decimal::Decimal;
+use crate::records::json::{self, Step};
+
+// Each condition and each step of a path is one pass over a value. These limits bound the work for a record.
+const TEXT_BYTES_MAX: usize = 4096;
+const CONDITIONS_MAX: usize = 8;
+const STEPS_MAX: usize = 16;
+
+/// Longer operators come before their prefixes.
+const OPERATORS: [(&str, Operator); 7] = [
+    ("==", Operator::Equal),
+    ("=", Operator::Equal),
+    ("!=", Operator::NotEqual),
+    ("<=", Operator::LessOrEqual),
+    ("<", Operator::Less),
+    (">=", Operator::GreaterOrEqual),
+    (">", Operator::Greater),
+];
+
+/// The reason why a text is not a filter.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected {expected} {place}")]
+pub(in crate::records) struct FilterError {
+    expected: &'static str,
+    place: String,
+}
+
+/// A literal before its meaning is known.
+enum Operand<'a> {
+    Quoted(String),
+    Bare(&'a str),
+}
+
+struct Parser<'a> {
+    rest: &'a str,
+}
+
+impl Filter {
+    /// Parses a filter. An empty one matches every record.
+    pub(in crate::records) fn parse(text: &str) -> Result<Self, FilterError> {
+        let mut parser = Parser { rest: text.trim() };
+        if let Some(rest) = text.get(text.floor_char_boundary(TEXT_BYTES_MAX)..)
+            && !rest.is_empty()
+        {
+            return Err(Parser { rest }.error("the end (a filter has at most 4,096 bytes)"));
+        }
+        let mut filter = Self::default();
+        if parser.rest.is_empty() {
+            return Ok(filter);
+        }
+        for _ in 0..CONDITIONS_MAX {
+            parser.condition(&mut filter)?;
+            if parser.rest.is_empty() {
+                return Ok(filter);
+            }
+            if !parser.keyword("and") {
+                return Err(parser.error("`and` (text with spaces needs double quotes)"));
+            }
+        }
+        Err(parser.error("the end (a filter has at most 8 conditions)"))
+    }
+}
+
+impl<'a> Parser<'a> {
+    fn error(&self, expected: &'static str) -> FilterError {
+        let next: String = self.rest.trim_start().chars().take(24).collect();
+        let place = match next.as_str() {
+            "" => "at the end".to_owned(),
+            next => format!("at `{next}`"),
+        };
+        FilterError { expected, place }
+    }
+
+    fn symbol(&mut self, symbol: &str) -> bool {
+        let rest = self.rest.strip_prefix(symbol);
+        self.rest = rest.unwrap_or(self.rest);
+        rest.is_some()
+    }
+
+    /// Takes the characters before the next space, operator or one of `stops`.
+    fn word(&mut self, stops: &str) -> &'a str {
+        let is_stop = |c: char| c.is_whitespace() || "=!<>\"".contains(c) || stops.contains(c);
+        let end = self.rest.find(is_stop).unwrap_or(self.rest.len());
+        let (word, rest) = self.rest.split_at(end);
+        self.rest = rest;
+        word
+    }
+
+    fn keyword(&mut self, keyword: &str) -> bool {
+        let before = self.rest;
+        self.rest = before.trim_start();
+        let is_there = self.word("").eq_ignore_ascii_case(keyword);
+        if !is_there {
+            self.rest = before;
+        }
+        is_there
+    }
+
+    /// A string as in JSON, if one comes next.
+    fn quoted(&mut self) -> Result<Option<String>, FilterError> {
+        if !self.rest.starts_with('"') {
+            return Ok(None);
+        }
+        let mut escaped = false;
+        let end = self.rest[1..].find(|c| {
+            let is_end = c == '"' && !escaped;
+            escaped = c == '\\' && !escaped;
+            is_end
+        });
+        let end = end.ok_or_else(|| self.error("a closing quote for the string"))?;
+        let (token, rest) = self.rest.split_at(end + 2);
+        let text =
+            json::string(token).ok_or_else(|| self.error("a string with escapes as in JSON"))?;
+        self.rest = rest;
+        Ok(Some(text.into_owned()))
+    }
+
+    fn name(&mut self, stops: &str) -> Result<String, FilterError> {
+        match self.quoted()? {
+            Some(name) => Ok(name),
+            None => match self.word(stops) {
+                "" => Err(self.error("a name")),
+                name => Ok(name.to_owned()),
+            },
+        }
+    }
+
+    fn operand(&mut self) -> Result<Operand<'a>, FilterError> {
+        self.rest = self.rest.trim_start();
+        if self.rest.starts_with('\'') {
+            return Err(self.error("double quotes"));
+        }
+        match self.quoted()? {
+            Some(text) => Ok(Operand::Quoted(text)),
+            None => match self.word("") {
+                "" => Err(self.error("a value")),
+                word => Ok(Operand::Bare(word)),
+            },
+        }
+    }
+
+    fn operator(&mut self) -> Option<Operator> {
+        self.rest = self.rest.trim_start();
+        let found = OPERATORS.iter().find(|(symbol, _)| self.symbol(symbol));
+        let found = found.map(|(_, operator)| *operator);
+        found.or_else(|| self.keyword("contains").then_some(Operator::Contains))
+    }
+
+    fn condition(&mut self, filter: &mut Filter) -> Result<(), FilterError> {
+        self.rest = self.rest.trim_start();
+        let start = Parser { rest: self.rest };
+        if self.symbol("$") {
+            filter.on_json.push(self.field()?);
+            return Ok(());
+        }
+        let part = if self.keyword("key") {
+            Part::Key
+        } else if self.keyword("value") {
+            Part::Value
+        } else if self.symbol("header.") {
+            Part::Header(self.name("")?)
+        } else {
+            // The word `text` is optional.
+            self.keyword("text");
+            let test = self.test(Operator::Contains)?;
+            if (Parser { rest: self.rest }).operator().is_some() {
+                return Err(start.error("`key`, `value`, `header.NAME` or `$.FIELD`"));
+            }
+            filter.on_bytes.push((Part::Any, test));
+            return Ok(());
+        };
+        let before = Parser { rest: self.rest };
+        match self.operator() {
+            Some(operator @ (Operator::Equal | Operator::NotEqual | Operator::Contains)) => {
+                filter.on_bytes.push((part, self.test(operator)?));
+                Ok(())
+            }
+            _ => Err(before.error("`=`, `!=` or `contains`")),
+        }
+    }
+
+    fn test(&mut self, operator: Operator) -> Result<Test, FilterError> {
+        let before = Parser { rest: self.rest };
+        let bytes = match self.operand()? {
+            Operand::Quoted(text) => Some(text.into_bytes()),
+            Operand::Bare("null") if operator != Operator::Contains => None,
+            Operand::Bare(word) => Some(match word.strip_prefix("0x") {
+                Some(digits) => {
+                    from_hex(digits).ok_or_else(|| before.error("pairs of hex digits"))?
+                }
+                None => word.as_bytes().to_vec(),
+            }),
+        };
+        Ok(match operator {
+            Operator::Equal => Test::Equals(bytes),
+            Operator::NotEqual => Test::Differs(bytes),
+            _ => Test::Contains(Box::new(
+                Finder::new(&bytes.unwrap_or_default()).into_owned(),
+            )),
+        })
+    }
+
+    fn field(&mut self) -> Result<Field, FilterError> {
+        let mut path = Vec::new();
+        while let Some(step) = self.step()? {
+            if path.len() == STEPS_MAX {
+                return Err(self.error("an operator (a path has at most 16 steps)"));
+            }
+            path.push(step);
+        }
+        let operator = self.operator();
+        let operator =
+            operator.ok_or_else(|| self.error("`=`, `!=`, `<`, `<=`, `>`, `>=` or `contains`"))?;
+        let before = Parser { rest: self.rest };
+        let literal = match self.operand()? {
+            Operand::Quoted(text) => Literal::Text(text),
+            Operand::Bare(word @ ("true" | "false" | "null")) => Literal::Word(word.to_owned()),
+            Operand::Bare(word) => match Decimal::parse(word) {
+                Some(number) if number.is_moderate() => Literal::Number(word.to_owned()),
+                Some(_) => return Err(before.error("a number with a smaller exponent")),
+                None => Literal::Text(word.to_owned()),
+            },
+        };
+        Ok(Field {
+            path,
+            operator,
+            literal,
+        })
+    }
+
+    fn step(&mut self) -> Result<Option<Step>, FilterError> {
+        if self.symbol(".") {
+            return Ok(Some(Step::Field(self.name(".[")?)));
+        }
+        if !self.symbol("[") {
+            return Ok(None);
+        }
+        let before = Parser { rest: self.rest };
+        let step = match self.quoted()? {
+            Some(name) => Some(Step::Field(name)),
+            None => self.word("]").parse().ok().map(Step::Index),
+        };
+        match step {
+            Some(step) if self.symbol("]") => Ok(Some(step)),
+            _ => Err(before.error("an index or a quoted name, and `]`")),
+        }
+    }
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    let pairs = digits.as_bytes().chunks(2).map(|pair| match pair {
+        [high, low] => u8::try_from(digit(*high)? * 16 + digit(*low)?).ok(),
+        _ => None,
+    });
+    pairs.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_say_what_is_expected_and_where() {
+        for (text, error) in [
+            (
+                "two words",
+                "`and` (text with spaces needs double quotes) at `words`",
+            ),
+            (
+                "id = 5",
+                "`key`, `value`, `header.NAME` or `$.FIELD` at `id = 5`",
+            ),
+            ("key < 5", "`=`, `!=` or `contains` at `< 5`"),
+            ("key = 'a'", "double quotes at `'a'`"),
+            ("key = 0xabc", "pairs of hex digits at `0xabc`"),
+            ("$.a =", "a value at the end"),
+            ("a and", "a value at the end"),
+            (
+                "$.a[x] = 1",
+                "an index or a quoted name, and `]` at `x] = 1`",
+            ),
+            ("text \"a", "a closing quote for the string at `\"a`"),
+        ] {
+            let found = Filter::parse(text).unwrap_err().to_string();
+            assert_eq!(found, format!("expected {error}"));
+        }
+        assert!(Filter::parse(&["a"; 9].join(" and ")).is_err());
+        assert!(Filter::parse(&format!("${} = 1", ".a".repeat(17))).is_err());
+        assert!(Filter::parse(&"ä".repeat(3000)).is_err());
+    }
+}

@@ -1,0 +1,399 @@
+//! JSON as text. Nothing here parses a number or builds a tree, so digits stay as they are, and no input can exhaust
+//! the stack.
+
+use std::borrow::Cow;
+
+/// A text with deeper nesting does not count as JSON.
+const DEPTH_MAX: usize = 10_000;
+/// Deeper levels are not indented further, so that the output stays proportional to the input.
+const INDENT_MAX: usize = 32;
+
+/// The reason why a text is not JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NotJson {
+    /// The text is the beginning of JSON.
+    Truncated,
+    /// No continuation can make it JSON.
+    Malformed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Open,
+    Close,
+    Key,
+    Scalar,
+}
+
+/// A token and its bytes. Commas and colons are checked, but are not tokens.
+#[derive(Debug, Clone, Copy)]
+struct Token {
+    kind: Kind,
+    start: usize,
+    end: usize,
+    /// Number of objects and arrays around the token.
+    depth: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Expect {
+    Value,
+    FirstMember,
+    Key,
+    Colon,
+    Separator,
+}
+
+/// A tokenizer that checks the grammar of RFC 8259.
+struct Tokens<'a> {
+    bytes: &'a [u8],
+    at: usize,
+    /// The closing bracket of each open object and array.
+    closers: Vec<u8>,
+    expect: Expect,
+}
+
+impl<'a> Tokens<'a> {
+    fn new(text: &'a str) -> Self {
+        Self {
+            bytes: text.as_bytes(),
+            at: 0,
+            closers: Vec::new(),
+            expect: Expect::Value,
+        }
+    }
+
+    fn peek(&self) -> Result<u8, NotJson> {
+        if self.at < self.bytes.len() {
+            Ok(self.bytes[self.at])
+        } else {
+            Err(NotJson::Truncated)
+        }
+    }
+
+    /// The next token; `None` after a complete value.
+    fn next(&mut self) -> Result<Option<Token>, NotJson> {
+        loop {
+            while let Ok(b' ' | b'\t' | b'\n' | b'\r') = self.peek() {
+                self.at += 1;
+            }
+            let closer = self.closers.last().copied();
+            if let (Expect::Separator, None, Err(_)) = (self.expect, closer, self.peek()) {
+                return Ok(None);
+            }
+            let (start, byte, mut depth) = (self.at, self.peek()?, self.closers.len());
+            let member = match closer {
+                Some(b'}') => Expect::Key,
+                _ => Expect::Value,
+            };
+            let (kind, expect) = match (self.expect, byte) {
+                (Expect::FirstMember | Expect::Separator, _) if closer == Some(byte) => {
+                    self.closers.pop();
+                    self.at += 1;
+                    depth -= 1;
+                    (Kind::Close, Expect::Separator)
+                }
+                (Expect::FirstMember, _) => {
+                    self.expect = member;
+                    continue;
+                }
+                (Expect::Separator, b',') if closer.is_some() => {
+                    (self.at, self.expect) = (start + 1, member);
+                    continue;
+                }
+                (Expect::Colon, b':') => {
+                    (self.at, self.expect) = (start + 1, Expect::Value);
+                    continue;
+                }
+                (Expect::Key, b'"') => {
+                    self.string()?;
+                    (Kind::Key, Expect::Colon)
+                }
+                (Expect::Value, b'{' | b'[') if depth < DEPTH_MAX => {
+                    self.closers.push(if byte == b'{' { b'}' } else { b']' });
+                    self.at += 1;
+                    (Kind::Open, Expect::FirstMember)
+                }
+                (Expect::Value, _) => {
+                    self.scalar(byte)?;
+                    (Kind::Scalar, Expect::Separator)
+                }
+                _ => return Err(NotJson::Malformed),
+            };
+            self.expect = expect;
+            return Ok(Some(Token {
+                kind,
+                start,
+                end: self.at,
+                depth,
+            }));
+        }
+    }
+
+    fn scalar(&mut self, first: u8) -> Result<(), NotJson> {
+        let word: &[u8] = match first {
+            b'"' => return self.string(),
+            b't' => b"true",
+            b'f' => b"false",
+            b'n' => b"null",
+            _ => return self.number(),
+        };
+        word.iter()
+            .try_for_each(|letter| self.require(|byte| byte == *letter))
+    }
+
+    fn require(&mut self, is_right: impl Fn(u8) -> bool) -> Result<(), NotJson> {
+        if !is_right(self.peek()?) {
+            return Err(NotJson::Malformed);
+        }
+        self.at += 1;
+        Ok(())
+    }
+
+    fn string(&mut self) -> Result<(), NotJson> {
+        self.at += 1;
+        while self.at < self.bytes.len() {
+            self.at += 1;
+            match self.bytes[self.at - 1] {
+                b'"' => return Ok(()),
+                b'\\' if self.peek()? == b'u' => {
+                    self.at += 1;
+                    (0..4).try_for_each(|_| self.require(|byte| byte.is_ascii_hexdigit()))?;
+                }
+                b'\\' => self.require(|byte| b"\"\\/bfnrt".contains(&byte))?,
+                0..0x20 => return Err(NotJson::Malformed),
+                _ => {}
+            }
+        }
+        Err(NotJson::Truncated)
+    }
+
+    fn number(&mut self) -> Result<(), NotJson> {
+        if self.peek()? == b'-' {
+            self.at += 1;
+        }
+        if self.peek()? == b'0' {
+            self.at += 1;
+        } else {
+            self.digits()?;
+        }
+        if let Ok(b'.') = self.peek() {
+            self.at += 1;
+            self.digits()?;
+        }
+        if let Ok(b'e' | b'E') = self.peek() {
+            self.at += 1;
+            if let Ok(b'+' | b'-') = self.peek() {
+                self.at += 1;
+            }
+            self.digits()?;
+        }
+        Ok(())
+    }
+
+    fn digits(&mut self) -> Result<(), NotJson> {
+        self.require(|byte| byte.is_ascii_digit())?;
+        while let Ok(b'0'..=b'9') = self.peek() {
+            self.at += 1;
+        }
+        Ok(())
+    }
+}
+
+/// Checks the text, and calls `visit` with the key (if any) and the text of each member of the outermost object or array.
+pub(super) fn members<'a>(
+    text: &'a str,
+    mut visit: impl FnMut(Option<&'a str>, &'a str),
+) -> Result<(), NotJson> {
+    let mut tokens = Tokens::new(text);
+    let (mut key, mut opened) = (None, 0);
+    while let Some(token) = tokens.next()? {
+        if token.depth != 1 {
+            continue;
+        }
+        match token.kind {
+            Kind::Key => key = Some(&text[token.start..token.end]),
+            Kind::Open => opened = token.start,
+            Kind::Close => visit(key, &text[opened..token.end]),
+            Kind::Scalar => visit(key, &text[token.start..token.end]),
+        }
+    }
+    Ok(())
+}
+
+/// One step of a path such as `$.items[0]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    /// A member of an object. If the name occurs several times, the last one counts.
+    Field(String),
+    /// An element of an array.
+    Index(usize),
+}
+
+/// The text of the value at a path; `None` if there is none.
+pub(super) fn find<'a>(mut text: &'a str, path: &[Step]) -> Result<Option<&'a str>, NotJson> {
+    if path.is_empty() {
+        members(text, |_, _| {})?;
+    }
+    for step in path {
+        let (mut found, mut index) = (None, 0);
+        members(text, |key, member| {
+            let is_wanted = match (step, key) {
+                (Step::Field(name), Some(key)) => string(key).is_some_and(|key| key == *name),
+                (Step::Index(wanted), None) => *wanted == index,
+                _ => false,
+            };
+            if is_wanted {
+                found = Some(member);
+            }
+            index += 1;
+        })?;
+        match found {
+            Some(member) => text = member,
+            None => return Ok(None),
+        }
+    }
+    Ok(Some(text.trim_ascii()))
+}
+
+/// The content of a string token; `None` for other tokens, and for half of a surrogate pair.
+pub(super) fn string(token: &str) -> Option<Cow<'_, str>> {
+    let content = token.strip_prefix('"')?.strip_suffix('"')?;
+    if content.contains('\\') {
+        serde_json::from_str(token).ok().map(Cow::Owned)
+    } else {
+        Some(Cow::Borrowed(content))
+    }
+}
+
+/// Indents JSON. Only white space between tokens changes.
+///
+/// If `is_prefix`, the text is the beginning of a longer one, and may end anywhere.
+pub(super) fn indent(text: &str, is_prefix: bool) -> Result<String, NotJson> {
+    let mut tokens = Tokens::new(text);
+    let mut out = String::with_capacity(text.len());
+    let mut previous: Option<Token> = None;
+    loop {
+        let token = match tokens.next() {
+            Ok(Some(token)) => token,
+            Ok(None) => return Ok(out),
+            Err(NotJson::Truncated) if is_prefix => {
+                out.push_str(&text[previous.map_or(0, |token| token.end)..]);
+                return Ok(out);
+            }
+            Err(error) => return Err(error),
+        };
+        let separator = match (previous.map(|token| token.kind), token.kind) {
+            (None, _) | (Some(Kind::Open), Kind::Close) => "",
+            (Some(Kind::Key), _) => ": ",
+            (Some(Kind::Open), _) | (_, Kind::Close) => "\n",
+            _ => ",\n",
+        };
+        out.push_str(separator);
+        if separator.ends_with('\n') {
+            out.extend(std::iter::repeat_n("  ", token.depth.min(INDENT_MAX)));
+        }
+        out.push_str(&text[token.start..token.end]);
+        previous = Some(token);
+    }
+}
+
+/// Splits off the schema id with which the serializers of a schema registry begin a value: a 0 and four bytes.
+pub(super) fn split_schema_id(value: &[u8]) -> (Option<u32>, &[u8]) {
+    match value {
+        [0, a, b, c, d, rest @ ..] => (Some(u32::from_be_bytes([*a, *b, *c, *d])), rest),
+        _ => (None, value),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use proptest::prelude::*;
+    use serde_json::Value;
+
+    use super::*;
+
+    /// Random JSON with random white space. Objects have few names, so that names repeat.
+    pub(in crate::records) fn any_json() -> impl Strategy<Value = String> {
+        let scalar = prop_oneof![
+            "true|false|null",
+            r"-?(0|[1-9][0-9]{0,24})(\.[0-9]{1,6})?([eE][+-]?[0-9]{1,2})?",
+            r#""([a-c ,:\[\]{}ä😀]|\\["\\/n]|\\u006[1-3]){0,5}""#,
+        ];
+        scalar.prop_recursive(4, 24, 4, |inner| {
+            let padded = ("[ \n\t]?", inner, "[ \r]?").prop_map(|(a, b, c)| a + &b + &c);
+            let member = (r#""([a-c]|\\u0061)" ?:"#, padded.clone()).prop_map(|(k, v)| k + &v);
+            prop_oneof![
+                prop::collection::vec(padded, 0..4).prop_map(|all| format!("[{}]", all.join(","))),
+                prop::collection::vec(member, 0..4)
+                    .prop_map(|all| format!("{{{}}}", all.join(","))),
+            ]
+        })
+    }
+
+    fn without_white_space(text: &str) -> String {
+        let (mut in_string, mut escaped) = (false, false);
+        let mut text = text.to_owned();
+        text.retain(|c| {
+            in_string ^= c == '"' && !escaped;
+            escaped = c == '\\' && !escaped;
+            in_string || !c.is_ascii_whitespace()
+        });
+        text
+    }
+
+    proptest! {
+        #[test]
+        fn indenting_changes_only_white_space(text in any_json(), cut: prop::sample::Index) {
+            let indented = indent(&text, false).unwrap();
+            prop_assert_eq!(without_white_space(&indented), without_white_space(&text));
+            let prefix = &text[..text.floor_char_boundary(cut.index(text.len()))];
+            let indented = indent(prefix, true).unwrap();
+            prop_assert_eq!(without_white_space(&indented), without_white_space(prefix));
+        }
+
+        #[test]
+        fn the_grammar_is_that_of_serde_json(
+            text in any_json(),
+            at: prop::sample::Index,
+            removed in 0..2_usize,
+            inserted in r#"[\]\[{}",:.eE0\\ \n\x00-]?"#,
+        ) {
+            let mut chars: Vec<char> = text.chars().collect();
+            let at = at.index(chars.len());
+            chars.splice(at..at + removed, inserted.chars());
+            let text: String = chars.into_iter().collect();
+            let expected = serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok();
+            prop_assert_eq!(indent(&text, false).is_ok(), expected, "{}", text);
+        }
+
+        #[test]
+        fn paths_find_what_serde_json_finds(text in any_json(), path in "[a-c0-2]{0,3}") {
+            let whole: Value = serde_json::from_str(&text).unwrap();
+            let pointer: String = path.chars().flat_map(|step| ['/', step]).collect();
+            let steps = path.chars().map(|step| match step.to_digit(10) {
+                Some(index) => Step::Index(index as usize),
+                None => Step::Field(step.to_string()),
+            });
+            let found = find(&text, &steps.collect::<Vec<_>>()).unwrap();
+            let found: Option<Value> = found.map(|text| serde_json::from_str(text).unwrap());
+            prop_assert_eq!(found.as_ref(), whole.pointer(&pointer));
+        }
+    }
+
+    #[test]
+    fn numbers_keep_their_digits() {
+        assert_eq!(
+            indent(r#"{"id":9223372036854775807,"a":[1.10,{}],"b":[]}"#, false).unwrap(),
+            "{\n  \"id\": 9223372036854775807,\n  \"a\": [\n    1.10,\n    {}\n  ],\n  \"b\": []\n}"
+        );
+    }
+
+    #[test]
+    fn deep_nesting_costs_neither_stack_nor_quadratic_output() {
+        let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
+        let indented = indent(&nested(DEPTH_MAX), false).unwrap();
+        assert!(indented.len() <= 2 * DEPTH_MAX * (2 * INDENT_MAX + 2));
+        assert_eq!(find(&nested(1_000_000), &[]), Err(NotJson::Malformed));
+    }
+}

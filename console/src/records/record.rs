@@ -1,0 +1,255 @@
+//! One record: its page, which is also the detail of the list, and its value as a download.
+
+use std::convert::Infallible;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
+use axum::response::IntoResponse as _;
+use highwater_client::{Compression, OffsetSpec, PartitionId, ReadBatch, ReadError, Record};
+use highwater_protocol::record_batch::BatchHeader;
+use maud::{Markup, html};
+
+use super::json::split_schema_id;
+use super::page::frame;
+use super::reading::{Failure, apart, batch_at};
+use super::views::{self, Shown, TEXT_BYTES_MAX, View};
+use crate::look::{self, Tone};
+use crate::pages::topic::{self, Tab};
+use crate::visit::{Answer, Problem, Visit};
+use crate::{Allow, address};
+
+const HEADERS_SHOWN_MAX: usize = 200;
+/// The page shows this many bytes of the key and of each header.
+const FIELD_BYTES_MAX: usize = 2048;
+const DOWNLOAD_CHUNK_BYTES: usize = 64 << 10;
+
+/// A record and the header of its batch.
+#[derive(Debug)]
+pub(super) struct Found {
+    pub(super) record: Record,
+    header: BatchHeader,
+}
+
+/// Reads the committed record at an offset. It keeps its batch in memory, so the caller holds a stream slot.
+pub(super) async fn find(
+    visit: &Visit,
+    partition: PartitionId,
+    offset: u64,
+) -> Result<Found, Problem> {
+    let topic = visit.part("topic");
+    let missing = |reason: &str| {
+        let message = format!("{topic}/{partition} has no committed record at offset {offset}.");
+        Problem::new(StatusCode::NOT_FOUND, message).hint(reason)
+    };
+    let wanted = [(partition, OffsetSpec::LastStable)];
+    let ends = visit.admin().list_partition_offsets(topic, &wanted).await?;
+    let end = ends.first().and_then(|end| end.offset).unwrap_or_default();
+    if offset >= end.get() {
+        return Err(missing(&format!(
+            "Its committed records end before offset {end}."
+        )));
+    }
+    let batch = batch_at(&visit.client, topic, partition, offset)
+        .await
+        .map_err(problem)?;
+    let found = apart(move || batch.as_ref().map(only_record).transpose()).await;
+    found.map_err(|error| problem(error.into()))?.flatten().ok_or_else(|| {
+        missing("Retention or compaction has removed it, or the offset belongs to an aborted transaction or to a marker.")
+    })
+}
+
+fn only_record(batch: &ReadBatch) -> Result<Option<Found>, ReadError> {
+    let header = *batch.header();
+    Ok(batch
+        .to_records()?
+        .pop()
+        .map(|record| Found { record, header }))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn problem(failure: Failure) -> Problem {
+    let code = match &failure {
+        Failure::Read(error) => error.broker_code(),
+        _ => None,
+    };
+    let status = match code {
+        Some(highwater_client::ErrorCode::NotAuthorized) => StatusCode::FORBIDDEN,
+        _ => StatusCode::BAD_GATEWAY,
+    };
+    Problem::new(status, failure.to_string())
+}
+
+fn place(visit: &Visit) -> Result<(PartitionId, u64), Problem> {
+    Ok((
+        visit.parsed_part("partition")?,
+        visit.parsed_part("offset")?,
+    ))
+}
+
+/// `GET /topics/T/P/O/value`. The type never depends on the content, so no browser renders or runs it.
+pub(super) async fn value(visit: Visit) -> Answer {
+    let (partition, offset) = place(&visit)?;
+    let slot = visit.stream_slot()?;
+    let Some(mut value) = find(&visit, partition, offset).await?.record.value else {
+        let message = "The record is a tombstone: it has no value.";
+        return Err(Problem::new(StatusCode::NOT_FOUND, message));
+    };
+    // The topic exists, so its name has no character that needs quoting.
+    let name = format!("{}-{partition}-{offset}.bin", visit.part("topic"));
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream".to_owned()),
+        (
+            CONTENT_DISPOSITION,
+            format!("attachment; filename=\"{name}\""),
+        ),
+        (CONTENT_LENGTH, value.len().to_string()),
+    ];
+    let chunks = std::iter::from_fn(move || {
+        // The slot pays for the value until the last chunk has left.
+        let _paid = &slot;
+        let chunk = value.split_to(value.len().min(DOWNLOAD_CHUNK_BYTES));
+        (!chunk.is_empty()).then_some(Ok::<_, Infallible>(chunk))
+    });
+    Ok((
+        headers,
+        Body::from_stream(futures_util::stream::iter(chunks)),
+    )
+        .into_response())
+}
+
+/// `GET /topics/T/P/O`.
+pub(super) async fn page(visit: Visit) -> Answer {
+    let (partition, offset) = place(&visit)?;
+    let _slot = visit.stream_slot()?;
+    let Found { record, header } = find(&visit, partition, offset).await?;
+    let (value, view) = (record.value.clone(), visit.fields.text("view").to_owned());
+    let shown = apart(move || value.map(|value| views::show(&value, &view))).await;
+    let name = visit.part("topic");
+    let title = format!("{name}/{partition} at offset {offset}");
+    let here = format!("{}/{partition}/{offset}", address::topic(name));
+    let size = record.value.as_ref().map_or(0, |value| value.len());
+    let (partition, offset) = (partition.to_string(), offset.to_string());
+    let body = html! {
+        (topic::head(&visit, name, Tab::Records))
+        article #record {
+            header {
+                h2 { a href=(here) { (title) } }
+                button #close type="button" hidden { "Close" }
+            }
+            (facts(&record, &header))
+            div .buttons {
+                @if let Some(shown) = &shown {
+                    nav .views aria-label="Views of the value" {
+                        @for view in shown.views {
+                            @let (parameter, label) = view.names();
+                            a href={ (here) "?view=" (parameter) } data-view=(parameter)
+                                aria-current=[(*view == shown.view).then_some("true")] { (label) }
+                        }
+                    }
+                    @if shown.bytes == size { button #copy type="button" { (copy_label(shown, &record)) } }
+                    a .button href={ (here) "/value" } download { "Download" }
+                }
+                @if visit.allows(Allow::Changes) && size <= TEXT_BYTES_MAX {
+                    a .button href={ (address::topic(name)) "/send?like=" (partition) "/" (offset) } { "Send again…" }
+                }
+            }
+            @if let Some(shown) = &shown { (value_view(shown, size)) }
+            (look::command(&visit.command(&["consume", name, "-p", &partition, "-o", &offset, "-n", "1"])))
+        }
+    };
+    Ok(frame(&title).render(&visit, body))
+}
+
+/// The button copies the text on the screen, which is not always the value.
+fn copy_label(shown: &Shown, record: &Record) -> &'static str {
+    match shown.view {
+        _ if record.value.as_deref() == Some(shown.text.as_bytes()) => "Copy value",
+        View::Json => "Copy JSON",
+        View::Text | View::Hex => "Copy as shown",
+    }
+}
+
+fn value_view(shown: &Shown, size: usize) -> Markup {
+    html! {
+        @if shown.bytes < size {
+            (look::notice(Tone::Quiet, format!(
+                "This is the first {} of {}. The download has the whole value.",
+                look::bytes(shown.bytes as u64),
+                look::bytes(size as u64),
+            )))
+        }
+        @if size > 0 {
+            // The parser of HTML drops one line feed at the start of a `pre`.
+            pre #value .dump[shown.view == View::Hex] tabindex="0" role="region" aria-label="Value" { "\n" (shown.text) }
+        }
+    }
+}
+
+fn facts(record: &Record, batch: &BatchHeader) -> Markup {
+    let field = |bytes: Option<&[u8]>| {
+        html! {
+            @match bytes {
+                None => span .muted { "none" },
+                Some([]) => span .muted { "empty" },
+                Some(bytes) => bdi .mono { (views::short(bytes, FIELD_BYTES_MAX)) },
+            }
+        }
+    };
+    let more = record.headers.len().saturating_sub(HEADERS_SHOWN_MAX);
+    html! {
+        dl {
+            dt { "Time" }
+            dd { (look::time(record.timestamp.millis())) }
+            dt { "Key" }
+            dd { (field(record.key.as_deref())) }
+            @if !record.headers.is_empty() {
+                dt { "Headers" }
+                dd {
+                    @for (name, value) in record.headers.iter().take(HEADERS_SHOWN_MAX) {
+                        div { (field(Some(name.as_bytes()))) span .muted { " = " } (field(value)) }
+                    }
+                    @if more > 0 { div .muted { "and " (look::number(more as u64)) " more" } }
+                }
+            }
+            dt { "Batch" }
+            dd { (batch_facts(record, batch)) }
+            dt { "Value" }
+            dd {
+                @match record.value.as_deref() {
+                    None => "none: the record is a tombstone",
+                    Some(value) => {
+                        (look::number(value.len() as u64)) @if value.len() == 1 { " byte" } @else { " bytes" }
+                        @if let Some(id) = split_schema_id(value).0 { " · begins like schema id " (id) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn batch_facts(record: &Record, batch: &BatchHeader) -> String {
+    let mut facts = vec![match batch.compression {
+        Compression::None => "not compressed".to_owned(),
+        codec => codec.to_string(),
+    }];
+    if let Some(producer) = batch.producer {
+        let mut text = format!("producer {}, epoch {}", producer.id, producer.epoch);
+        if let Some(base) = producer.base_sequence {
+            // Sequence numbers wrap at 2^31.
+            let sequence = (u64::from(base.get()) + record.offset.records_since(batch.base_offset))
+                % (1 << 31);
+            text += &format!(", sequence {sequence}");
+        }
+        facts.push(text);
+    }
+    if batch.is_transactional {
+        facts.push("in a transaction".to_owned());
+    }
+    facts.extend(
+        batch
+            .leader_epoch
+            .map(|epoch| format!("leader epoch {epoch}")),
+    );
+    facts.join(" · ")
+}

@@ -1,0 +1,369 @@
+//! An exact search in a fixed range.
+//!
+//! Each partition is read in windows, from the end of its range for "newest first". The partitions are merged by time: the next
+//! step always belongs to the partition whose next hit, or else whose last examined record, comes first in the order.
+//!
+//! An offset leaves `unread` only when its record is known not to match or is in the output. So the ranges of `unread`, which are
+//! the value of `next`, neither skip nor repeat a hit.
+
+use std::collections::{BTreeSet, BinaryHeap};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_client::{Client, PartitionId, ReadError};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::cursor::Cursor;
+use super::lines::{End, Note, Output, Progress, write_record};
+use super::plan::Plan;
+use super::query::{Order, Query};
+use super::reading::{Failure, PATIENCE, Pace, Round, apart, batch_at, reader_of};
+use super::window::Window;
+
+const BYTES_PER_SECOND: u32 = 64 << 20;
+/// Hits that wait for their turn, in all partitions and in one.
+const HITS_WAITING_MAX: usize = 100_000;
+const WINDOW_HITS_MAX: usize = 1000;
+const FIRST_WINDOW_MIN: usize = 16;
+const REPORT_EVERY: Duration = Duration::from_millis(200);
+const OUTPUT_BYTES_MAX: usize = 256 << 10;
+
+/// The budget that the searches of one console share.
+#[derive(Debug, Clone)]
+pub(super) struct Budget {
+    /// A search needs a turn to read more than `free_bytes`. So a short list never waits for long searches.
+    pub(super) turns: Arc<Semaphore>,
+    pub(super) free_bytes: u64,
+    /// A response ends after this many bytes of batches.
+    pub(super) response_bytes: u64,
+    /// Windows double up to a quarter of this size, and are given up beyond it.
+    pub(super) window_bytes: u64,
+    /// Memory of one search for the lines of hits that wait for their turn.
+    pub(super) line_bytes: usize,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self {
+            turns: Arc::new(Semaphore::new(2)),
+            free_bytes: 16 << 20,
+            response_bytes: 1 << 30,
+            window_bytes: 32 << 20,
+            line_bytes: 16 << 20,
+        }
+    }
+}
+
+/// The state of one partition.
+#[derive(Debug)]
+struct Lane {
+    partition: PartitionId,
+    unread: Range<u64>,
+    window: Window,
+    /// Number of offsets in the next window.
+    width: u64,
+    /// Timestamp of the last record that was examined, in the order of the search.
+    frontier: Option<i64>,
+    has_failed: bool,
+}
+
+impl Lane {
+    /// The lane with the greatest rank takes the next step; `None` if this lane has no step left.
+    fn rank(&self, order: Order) -> Option<(i128, bool)> {
+        let hit = self.window.next_hit(order).map(|hit| hit.time);
+        let rank = match (hit.or(self.frontier), order) {
+            (None, _) => i128::MAX,
+            (Some(time), Order::Newest) => i128::from(time),
+            (Some(time), Order::Oldest) => -i128::from(time),
+        };
+        (!self.unread.is_empty() && !self.has_failed).then_some((rank, hit.is_some()))
+    }
+
+    fn next_window(&self, order: Order) -> Range<u64> {
+        let Range { start, end } = self.unread;
+        let width = self.width.min(end - start);
+        match order {
+            Order::Newest => end - width..end,
+            Order::Oldest => start..start + width,
+        }
+    }
+}
+
+/// One response of a search.
+pub(super) struct Search {
+    client: Client,
+    query: Arc<Query>,
+    budget: Budget,
+    output: Output,
+    /// The range of this response.
+    range: Cursor,
+    lanes: Vec<Lane>,
+    progress: Progress,
+    /// Size of the lines in all windows.
+    line_bytes: usize,
+    /// Partitions that had no leader at the last failure. Waiting for each in turn could take hours.
+    leaderless: BTreeSet<PartitionId>,
+    is_incomplete: bool,
+    turn: Option<OwnedSemaphorePermit>,
+    pace: Pace,
+    reported: Instant,
+}
+
+impl Search {
+    pub(super) fn new(
+        client: Client,
+        query: Query,
+        plan: Plan,
+        budget: Budget,
+        mut output: Output,
+    ) -> Self {
+        let Plan { cursor, notes } = plan;
+        let of = cursor.offsets();
+        output.note(&Note::Range {
+            of,
+            tail: cursor.tail().to_string(),
+        });
+        for note in &notes {
+            output.note(note);
+        }
+        let width = query.limit.div_ceil(cursor.ranges.len().max(1));
+        let lanes = cursor.ranges.iter().map(|(partition, unread)| Lane {
+            partition: *partition,
+            unread: unread.clone(),
+            window: Window::default(),
+            width: width.clamp(FIRST_WINDOW_MIN, WINDOW_HITS_MAX) as u64,
+            frontier: None,
+            has_failed: false,
+        });
+        Self {
+            client,
+            query: Arc::new(query),
+            budget,
+            output,
+            lanes: lanes.collect(),
+            is_incomplete: cursor.is_partial,
+            range: cursor,
+            progress: Progress {
+                of: Some(of),
+                ..Progress::default()
+            },
+            line_bytes: 0,
+            leaderless: BTreeSet::new(),
+            turn: None,
+            pace: Pace::new(BYTES_PER_SECOND),
+            reported: Instant::now(),
+        }
+    }
+
+    /// Searches until the range, the limit or the budget ends.
+    pub(super) async fn run(mut self) {
+        let order = self.query.order;
+        let lanes = self.lanes.iter().enumerate();
+        let mut queue: BinaryHeap<_> = lanes
+            .filter_map(|(at, lane)| Some((lane.rank(order)?, at)))
+            .collect();
+        let mut end = End::Range;
+        self.report().await;
+        while let Some(((_, has_hit), at)) = queue.pop() {
+            if self.hits_left() == 0 {
+                end = End::Limit;
+                break;
+            }
+            let step = if has_hit {
+                self.send_hit(at).await
+            } else if self.progress.bytes >= self.budget.response_bytes {
+                // The hits of the other lanes are still sent: every response makes progress.
+                end = End::Budget;
+                continue;
+            } else {
+                self.read_window(at).await
+            };
+            if let Err(failure) = step {
+                self.on_failure(at, failure).await;
+            }
+            queue.extend(self.lanes[at].rank(order).map(|rank| (rank, at)));
+            self.report_if_due().await;
+        }
+        let has_failed = end == End::Range && self.is_incomplete;
+        self.progress.end = Some(if has_failed { End::Error } else { end });
+        self.turn = None;
+        self.report().await;
+    }
+
+    fn hits_left(&self) -> usize {
+        self.query.limit - self.progress.hits as usize
+    }
+
+    async fn send_hit(&mut self, at: usize) -> Result<(), Failure> {
+        let (order, lane) = (self.query.order, &mut self.lanes[at]);
+        let Some(hit) = lane.window.take_hit(order) else {
+            return Ok(());
+        };
+        let partition = lane.partition;
+        let line = if let Some(line) = hit.line {
+            self.line_bytes -= line.len();
+            line
+        } else {
+            let batch = batch_at(&self.client, &self.query.topic, partition, hit.offset).await?;
+            self.spend(
+                batch
+                    .as_ref()
+                    .map_or(0, |batch| batch.unpacked_bytes() as u64),
+            )
+            .await;
+            let query = Arc::clone(&self.query);
+            apart(move || {
+                let mut line = Vec::new();
+                for record in batch.iter().flatten().flatten() {
+                    write_record(&query, partition, &record, &mut line);
+                }
+                line
+            })
+            .await
+        };
+        if line.is_empty() {
+            let partition = partition.get();
+            self.output.note(&Note::Gone { gone: 1, partition });
+        } else {
+            self.output.buffer.extend(line);
+            self.progress.hits += 1;
+        }
+        let lane = &mut self.lanes[at];
+        self.progress.not_json += lane.window.settle(order, &mut lane.unread);
+        Ok(())
+    }
+
+    async fn read_window(&mut self, at: usize) -> Result<(), Failure> {
+        let (order, partition) = (self.query.order, self.lanes[at].partition);
+        if self.leaderless.contains(&partition) {
+            return Err(Failure::NoLeader);
+        }
+        let offsets = self.lanes[at].next_window(order);
+        let share = (HITS_WAITING_MAX / self.lanes.len()).min(WINDOW_HITS_MAX);
+        let hits_max = self.hits_left().min(share);
+        let room = self.budget.line_bytes - self.line_bytes;
+        let mut window = Window::new(offsets.clone(), hits_max, room);
+        let mut reader = reader_of(&self.client, &self.query.topic, partition, &offsets).await?;
+        let (mut position, mut moved) = (offsets.start, Instant::now());
+        while window.reached < window.offsets.end {
+            if window.bytes > self.budget.window_bytes {
+                self.lanes[at].width = (window.records / 2).max(1);
+                match order {
+                    // The newest records of the window are still ahead. Start again with a smaller one.
+                    Order::Newest => return Ok(()),
+                    Order::Oldest => window.offsets.end = window.reached,
+                }
+                break;
+            }
+            let Round {
+                batches,
+                bytes,
+                outcome,
+            } = Round::take(&mut reader, REPORT_EVERY).await;
+            let query = Arc::clone(&self.query);
+            window = apart(move || {
+                let examined = batches
+                    .iter()
+                    .try_for_each(|batch| window.examine(&query, batch));
+                examined.map(|()| window)
+            })
+            .await?;
+            self.spend(bytes).await;
+            if let Some(outcome) = outcome {
+                outcome?;
+                break;
+            }
+            // Aborted transactions move the reader without a batch. After an unclean election, nothing may move it.
+            let now_at = reader
+                .positions()
+                .values()
+                .next()
+                .map_or(position, |at| at.get());
+            if now_at != position {
+                (position, moved) = (now_at, Instant::now());
+            } else if moved.elapsed() > 2 * PATIENCE {
+                return Err(Failure::Silent(position));
+            }
+            self.report_if_due().await;
+        }
+        let lane = &mut self.lanes[at];
+        if window.offsets != offsets {
+            lane.width = lane.width.min(window.offsets.end - window.offsets.start);
+        } else if window.bytes < self.budget.window_bytes / 4 && window.hits() <= hits_max / 2 {
+            lane.width = lane.width.saturating_mul(2);
+        }
+        lane.frontier = window.last_time(order).or(lane.frontier);
+        self.line_bytes += window.line_bytes();
+        self.progress.not_json += window.settle(order, &mut lane.unread);
+        lane.window = window;
+        Ok(())
+    }
+
+    async fn on_failure(&mut self, at: usize, failure: Failure) {
+        let lane = &mut self.lanes[at];
+        if let Failure::Read(ReadError::OffsetOutOfRange {
+            requested, start, ..
+        }) = failure
+            && requested < start
+        {
+            let first = start.get().clamp(lane.unread.start, lane.unread.end);
+            let (gone, partition) = (first - lane.unread.start, lane.partition.get());
+            lane.unread.start = first;
+            return self.output.note(&Note::Gone { gone, partition });
+        }
+        lane.has_failed = true;
+        self.is_incomplete = true;
+        self.output.note(&Note::failed(lane.partition, &failure));
+        if matches!(&failure, Failure::Read(error) if error.is_retriable()) {
+            self.report().await;
+            let topic = self.client.admin().describe_topic(&self.query.topic).await;
+            let led = topic.iter().flat_map(|topic| &topic.partitions);
+            let led = led.filter(|partition| partition.leader.is_some());
+            self.leaderless = self.range.ranges.keys().copied().collect();
+            for partition in led {
+                self.leaderless.remove(&partition.partition);
+            }
+        }
+    }
+
+    /// Counts bytes that were read, and waits as the budget requires.
+    async fn spend(&mut self, bytes: u64) {
+        self.progress.bytes += bytes;
+        if self.turn.is_none() && self.progress.bytes > self.budget.free_bytes {
+            let turns = Arc::clone(&self.budget.turns);
+            if turns.available_permits() == 0 {
+                self.output.note(&Note::Waiting { waiting: true });
+                self.output.flush().await;
+            }
+            self.turn = turns.acquire_owned().await.ok();
+        }
+        self.pace.spend(bytes).await;
+    }
+
+    async fn report_if_due(&mut self) {
+        if self.reported.elapsed() >= REPORT_EVERY || self.output.buffer.len() >= OUTPUT_BYTES_MAX {
+            self.report().await;
+        }
+    }
+
+    async fn report(&mut self) {
+        let lanes = self.lanes.iter().filter(|lane| !lane.unread.is_empty());
+        let next = Cursor {
+            ranges: lanes
+                .map(|lane| (lane.partition, lane.unread.clone()))
+                .collect(),
+            ..self.range
+        };
+        self.progress.read = self.range.offsets() - next.offsets();
+        self.progress.next = (!next.ranges.is_empty()).then(|| next.to_string());
+        self.output.note(&Note::Progress(self.progress.clone()));
+        if self.output.is_blocked() {
+            // A slow receiver must not keep other searches waiting.
+            self.turn = None;
+        }
+        self.output.flush().await;
+        self.reported = Instant::now();
+    }
+}
