@@ -1,0 +1,123 @@
+//! What holds for all pages.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use highwater_client::{NewTopic, ProducerRecord};
+use serde_json::json;
+
+use crate::site::Site;
+use crate::webdriver::Browser;
+use crate::{audit, shop};
+
+pub(crate) fn a_refresh_keeps_the_readers_place(browser: &Browser, site: &Site) {
+    for number in 0..30 {
+        site.create(NewTopic::new(format!("place-{number:02}")));
+    }
+    browser.go(&site.url("/topics?q=place"));
+    browser.wait_for_text("tbody", "place-29");
+    let row = "$('tr[data-key=\"place-20\"] a')";
+    browser.eval(&format!(
+        "{row}.focus(), getSelection().selectAllChildren({row}), scrollTo(0, 300)"
+    ));
+    let place =
+        format!("[document.activeElement === {row}, String(getSelection()), scrollY >= 250]");
+    // One row comes and one goes, above the reader.
+    site.create(NewTopic::new("place-0"));
+    site.runtime
+        .block_on(site.client.admin().delete_topic("place-10"))
+        .unwrap();
+    browser.wait("$('tr[data-key=\"place-0\"]') && !$('tr[data-key=\"place-10\"]')");
+    assert_eq!(browser.eval(&place), json!([true, "place-20", true]));
+
+    browser.go(&site.url("/"));
+    browser.click("details#more summary");
+    // A refresh removes what the server did not send.
+    browser.eval("$('h1').dataset.stale = 1");
+    browser.wait("!$('h1').dataset.stale");
+    assert_eq!(
+        browser.eval("[$('#more').open, document.activeElement.tagName]"),
+        json!([true, "SUMMARY"])
+    );
+}
+
+/// Pages of one kind have the same shape: their address without names, numbers and parameters.
+fn shape(address: &str) -> String {
+    let segments: Vec<_> = address
+        .split('?')
+        .next()
+        .unwrap()
+        .split('/')
+        .skip(1)
+        .collect();
+    let kinds = segments
+        .iter()
+        .enumerate()
+        .map(|(at, segment)| match (segments[0], at) {
+            ("", _) => "overview",
+            ("topics" | "groups" | "brokers" | "transactions", 1) => "one",
+            _ if segment.parse::<u64>().is_ok() => "n",
+            _ => segment,
+        });
+    kinds.collect::<Vec<_>>().join("-")
+}
+
+/// Follows the links to one page of each kind, checks it, and keeps its pictures.
+pub(crate) fn every_page_is_valid_named_and_reachable(browser: &Browser) {
+    let (site, _load) = shop::open(20);
+    let mut producer = site
+        .runtime
+        .block_on(site.client.transactional("import-1").build())
+        .unwrap();
+    let transaction = site.runtime.block_on(producer.begin()).unwrap();
+    let customer = ProducerRecord::new("customers", "Ada").key("c7");
+    site.runtime.block_on(transaction.send(customer)).unwrap();
+
+    browser.go(&site.url("/topics/orders/send"));
+    audit::assert_faults_are_found(browser);
+    let starts = [
+        "/",
+        "/topics/orders/browse?open=0/0",
+        "/groups/billing",
+        "/transactions",
+    ];
+    let mut queue = VecDeque::from(starts.map(str::to_owned));
+    let (mut seen, mut faults) = (BTreeSet::new(), Vec::new());
+    crate::eventually("a record", || {
+        (crate::http::get(&site.console, "/topics/orders/0/0").0 == 200).then_some(())
+    });
+    while let Some(address) = queue.pop_front() {
+        let name = shape(&address);
+        if !seen.insert(name.clone()) {
+            continue;
+        }
+        browser.go(&site.url(&address));
+        browser.wait("!$('#list') || $('#stop').hidden && (!location.search.includes('open') || $('#record'))");
+        let links = browser
+            .eval("$$('a[href^=\"/\"]:not([download])').map(link => link.pathname + link.search)");
+        queue.extend(
+            links
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|link| link.as_str().unwrap().to_owned()),
+        );
+        browser.keep_pictures(&name);
+        let found = audit::faults(browser)
+            .into_iter()
+            .chain(browser.complaints());
+        faults.extend(found.map(|fault| format!("{address}: {fault}")));
+    }
+    browser.resize(420, 800, 1.0);
+    for address in starts {
+        browser.go(&site.url(address));
+        browser.keep_pictures(&format!("narrow-{}", shape(address)));
+        if browser.eval("document.documentElement.scrollWidth > innerWidth") == true {
+            faults.push(format!("{address}: the page is wider than a phone"));
+        }
+    }
+    browser.resize(1280, 800, 1.0);
+    browser.go("about:blank");
+    println!("    {} pages", seen.len());
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(seen.len() >= 25, "{seen:?}");
+}
