@@ -105,10 +105,8 @@ impl Resources {
             (ResourceKind::Group, &self.group),
             (ResourceKind::TransactionalId, &self.transactional_id),
         ] {
-            named.extend(names.iter().map(|name| match name.strip_suffix('*') {
-                None | Some("") => (kind, AclPattern::Literal, name.as_str()),
-                Some(prefix) => (kind, AclPattern::Prefixed, prefix),
-            }));
+            let names = names.iter().map(|name| pattern(name));
+            named.extend(names.map(|(pattern, name)| (kind, pattern, name)));
         }
         named.extend(self.cluster.then_some((
             ResourceKind::Cluster,
@@ -119,7 +117,16 @@ impl Resources {
     }
 }
 
-fn principal(text: &str) -> Result<String, String> {
+/// A name that ends with `*` is a prefix.
+pub(crate) fn pattern(name: &str) -> (AclPattern, &str) {
+    match name.strip_suffix('*') {
+        None | Some("") => (AclPattern::Literal, name),
+        Some(prefix) => (AclPattern::Prefixed, prefix),
+    }
+}
+
+/// Parses `NAME`, `User:NAME` or `Group:NAME`.
+pub(crate) fn principal(text: &str) -> Result<String, String> {
     match text.split_once(':') {
         _ if text.is_empty() => Err("write a name, User:NAME or Group:NAME".to_owned()),
         Some(("User" | "Group", _)) => Ok(text.to_owned()),
@@ -131,7 +138,8 @@ fn principal(text: &str) -> Result<String, String> {
     }
 }
 
-fn operation(text: &str) -> Result<AclOperation, String> {
+/// Parses the name of an operation.
+pub(crate) fn operation(text: &str) -> Result<AclOperation, String> {
     let wanted = text.replace(['-', '_'], "");
     let mut all = AclOperation::ALL.into_iter();
     all.find(|operation| format!("{operation:?}").eq_ignore_ascii_case(&wanted)).ok_or_else(|| {

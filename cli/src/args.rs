@@ -7,6 +7,8 @@ use std::time::Duration;
 use clap::{Args, ColorChoice, Parser, Subcommand, ValueEnum};
 
 use crate::acl::AclArgs;
+use crate::apply::ApplyArgs;
+use crate::backup::BackupArgs;
 use crate::balance::BalanceArgs;
 use crate::bench::BenchArgs;
 use crate::broker::BrokerArgs;
@@ -80,6 +82,10 @@ pub(crate) enum Verb {
     Consume(ConsumeArgs),
     /// Copy a topic from a Kafka cluster
     Import(ImportArgs),
+    /// Back topics up, and restore them with their offsets
+    Backup(BackupArgs),
+    /// Make topics, users, ACLs and quotas match a file
+    Apply(ApplyArgs),
     /// Show consumer groups, set and delete their offsets
     Group(GroupArgs),
     /// Show transactions, and abort them
@@ -134,6 +140,8 @@ impl Verb {
             Self::Produce(args) => args.output.json(),
             Self::Consume(args) => args.reports_json(),
             Self::Import(args) => args.output.json(),
+            Self::Backup(args) => args.output.json(),
+            Self::Apply(args) => args.output.json(),
             Self::Group(args) => args.output.json(),
             Self::Txn(args) => args.output.json(),
             Self::User(args) => args.output.json(),

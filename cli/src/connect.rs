@@ -37,16 +37,13 @@ impl Session {
 
 impl ConnectArgs {
     /// The file, overridden by the environment and the flags.
-    pub(crate) fn config(&self) -> Result<ClientConfig, Failure> {
-        let failure = |error: ClientConfigError| {
-            Failure::new(Exit::Error, "invalid_client_config", error.to_string())
-        };
+    pub(crate) fn settings(&self) -> Result<ClientSettings, Failure> {
         let mut settings = match self
             .client_config
             .clone()
             .or_else(ClientSettings::usual_file)
         {
-            Some(path) => ClientSettings::read(&path).map_err(failure)?,
+            Some(path) => ClientSettings::read(&path).map_err(|error| invalid_config(&error))?,
             None => ClientSettings::default(),
         };
         for (key, value) in [
@@ -61,7 +58,15 @@ impl ConnectArgs {
                 settings.set(key, value);
             }
         }
-        let mut config = settings.load().map_err(failure)?;
+        Ok(settings)
+    }
+
+    /// The configuration that results from [`Self::settings`].
+    pub(crate) fn config(&self) -> Result<ClientConfig, Failure> {
+        let mut config = self
+            .settings()?
+            .load()
+            .map_err(|error| invalid_config(&error))?;
         if !self.bootstrap.is_empty() {
             config.bootstrap.clone_from(&self.bootstrap);
         } else if config.bootstrap.is_empty() {
@@ -69,6 +74,10 @@ impl ConnectArgs {
         }
         Ok(config)
     }
+}
+
+fn invalid_config(error: &ClientConfigError) -> Failure {
+    Failure::new(Exit::Error, "invalid_client_config", error.to_string())
 }
 
 /// Connects to the first broker that responds.

@@ -12,7 +12,9 @@
 
 mod acks;
 mod acl;
+mod apply;
 mod args;
+mod backup;
 mod balance;
 mod bench;
 mod broker;
@@ -98,6 +100,8 @@ fn run(verb: Verb) -> Outcome {
         Verb::Produce(args) => block_on(produce::run(&args)),
         Verb::Consume(args) => block_on(consume::run(&args)),
         Verb::Import(args) => block_on(import::run(&args)),
+        Verb::Backup(args) => block_on(backup::run(&args)),
+        Verb::Apply(args) => block_on(apply::run(&args)),
         Verb::Group(args) => block_on(group::run(&args)),
         Verb::Txn(args) => block_on(txn::run(&args)),
         Verb::User(args) => block_on(user::run(&args)),

@@ -76,6 +76,11 @@ impl Progress {
         }
     }
 
+    /// Adds processed bytes, and keeps the message.
+    pub(crate) fn add_bytes(&self, bytes: u64) {
+        self.bar.inc(bytes);
+    }
+
     /// Removes the line.
     pub(crate) fn finish(&self) {
         self.bar.finish_and_clear();

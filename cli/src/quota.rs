@@ -11,7 +11,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{self, Column, Rows};
 
 /// The name of each limit, whether it is a size, and its period; in the order of [`QuotaLimit::ALL`].
-const LIMITS: [(&str, bool, &str); QuotaLimit::ALL.len()] = [
+pub(crate) const LIMITS: [(&str, bool, &str); QuotaLimit::ALL.len()] = [
     ("produce-bytes", true, " a second"),
     ("fetch-bytes", true, " a second"),
     ("requests", false, " a second"),
@@ -119,11 +119,15 @@ fn assignment(text: &str) -> Result<(QuotaLimit, u64), String> {
         .split_once('=')
         .ok_or("write LIMIT=VALUE, such as produce-bytes=10MiB")?;
     let limit = limit(name)?;
-    let value = match LIMITS[limit as usize] {
-        (_, true, _) => parse_size(value).map_err(|_| "write a size, such as 10MiB")?,
-        (_, false, _) => value.parse().map_err(|_| "write a whole number")?,
-    };
-    Ok((limit, value))
+    Ok((limit, parse_value(limit, value)?))
+}
+
+/// Parses the value of a limit.
+pub(crate) fn parse_value(limit: QuotaLimit, text: &str) -> Result<u64, &'static str> {
+    match LIMITS[limit as usize] {
+        (_, true, _) => parse_size(text).map_err(|_| "write a size, such as 10MiB"),
+        (_, false, _) => text.parse().map_err(|_| "write a whole number"),
+    }
 }
 
 /// Runs the command.

@@ -1,9 +1,18 @@
 //! Replicas of partitions in text and in JSON.
 
-use highwater_client::PartitionDescription;
+use highwater_client::{PartitionDescription, TopicDescription};
 pub(crate) use highwater_diagnosis::is_offline;
 use highwater_protocol::ids::NodeId;
 use serde_json::{Value, json};
+
+/// The number of replicas of a topic's first partition, once its move is over.
+pub(crate) fn replication_factor(topic: &TopicDescription) -> u16 {
+    let first = topic.partitions.first();
+    let count = first.map_or(0, |one| {
+        one.replicas.len().saturating_sub(one.removing.len())
+    });
+    u16::try_from(count).unwrap_or(u16::MAX)
+}
 
 /// `1,2,3`.
 pub(crate) fn join(nodes: &[NodeId]) -> String {

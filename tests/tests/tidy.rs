@@ -186,6 +186,7 @@ fn crates_depend_only_as_the_map_says() {
                 "highwater-client",
                 "highwater-config",
                 "highwater-console",
+                "highwater-coordination",
                 "highwater-diagnosis",
                 "highwater-kafka",
                 "highwater-storage",

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod acls;
+mod apply;
+mod backup;
 mod bench;
 mod broker_process;
 mod cluster;

@@ -1,0 +1,126 @@
+//! `highwater backup show` and `verify`, and the summary of a backup.
+
+use std::path::Path;
+
+use highwater_client::Timestamp;
+use serde_json::{Value, json};
+
+use super::archive::{Archive, VERDICTS};
+use super::manifest::{Manifest, Topic};
+use super::scan::scan;
+use crate::exit::{Exit, Failure, Failures, Outcome};
+use crate::moment::format_timestamp;
+use crate::output::{self, Column, Rows, printable};
+use crate::progress::Progress;
+
+/// The warning behind the name of a compacted partition that ends at a point in time.
+pub(super) const COMPACTED_BEFORE_CUT: &str =
+    "is compacted: a key that was written again after the point in time may be missing";
+
+pub(super) fn show(path: &Path, json: bool) -> Outcome {
+    let archive = Archive::open(path)?;
+    print(&archive.manifest, &archive.checksum, json)?;
+    Ok(Exit::Ok)
+}
+
+/// Reports every damaged partition.
+pub(super) fn verify(path: &Path, json: bool) -> Outcome {
+    let judge = |failure: Failure| match VERDICTS.contains(&&*failure.code) {
+        true => Failure {
+            exit: Exit::Findings,
+            ..failure
+        },
+        false => failure,
+    };
+    let archive = Archive::open(path).map_err(judge)?;
+    let topics = &archive.manifest.topics;
+    let progress = Progress::bytes(Some(topics.iter().map(Topic::bytes).sum()));
+    let places = topics.iter().enumerate();
+    let places =
+        places.flat_map(|(at, topic)| (0..topic.partitions.len()).map(move |one| (at, one)));
+    let damage: Vec<_> = places
+        .filter_map(|place| scan(&archive, place, None, &progress).err())
+        .collect();
+    progress.finish();
+    let mut failures = Failures::new(json);
+    damage.into_iter().for_each(|one| failures.add(judge(one)));
+    if let Some(exit) = failures.exit() {
+        return Ok(exit);
+    }
+    print(&archive.manifest, &archive.checksum, json)?;
+    if !json {
+        output::print("the backup is intact\n")?;
+    }
+    Ok(Exit::Ok)
+}
+
+/// Prints the summary to stdout.
+pub(super) fn print(manifest: &Manifest, checksum: &str, json: bool) -> Result<(), Failure> {
+    match json {
+        true => output::print_json(&to_json(manifest, checksum)),
+        false => output::print(to_text(manifest, checksum)),
+    }
+}
+
+/// Prints the summary to stderr, because the backup itself is on stdout.
+pub(super) fn note(manifest: &Manifest, checksum: &str, json: bool) {
+    match json {
+        true => output::note(to_json(manifest, checksum)),
+        false => output::note(to_text(manifest, checksum).trim_end()),
+    }
+}
+
+/// One line for each warning.
+pub(super) fn warnings(warnings: &[String]) -> String {
+    let lines = warnings
+        .iter()
+        .map(|one| format!("warning: {}\n", printable(one)));
+    lines.collect()
+}
+
+fn records(topic: &Topic) -> u64 {
+    let counts = topic.partitions.iter().map(|one| one.records);
+    counts.fold(0, u64::saturating_add)
+}
+
+fn to_text(manifest: &Manifest, checksum: &str) -> String {
+    let time = |millis| format_timestamp(Timestamp::from_millis(millis));
+    let numbers = ["PARTITIONS", "REPLICAS", "RECORDS", "SIZE", "GROUPS"].map(Column::Number);
+    let mut rows = Rows::new(&[&[Column::Text("TOPIC")], &numbers[..]].concat());
+    for topic in &manifest.topics {
+        rows.push([
+            topic.name.clone(),
+            topic.partitions.len().to_string(),
+            topic.replicas.to_string(),
+            records(topic).to_string(),
+            output::bytes(topic.bytes()),
+            topic.groups.len().to_string(),
+        ]);
+    }
+    let until = manifest
+        .until_ms
+        .map(|until| format!("until     {}\n", time(until)));
+    format!(
+        "cluster   {}\ncreated   {}\n{}checksum  {checksum}\n\n{rows}{}",
+        printable(&manifest.cluster_id),
+        time(manifest.created_at_ms),
+        until.unwrap_or_default(),
+        warnings(&manifest.warnings)
+    )
+}
+
+fn to_json(manifest: &Manifest, checksum: &str) -> Value {
+    let topics = manifest.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().enumerate().map(|(partition, one)| {
+            json!({ "partition": partition, "start": one.start, "end": one.end, "records": one.records })
+        });
+        json!({
+            "name": topic.name, "replicas": topic.replicas, "records": records(topic), "bytes": topic.bytes(),
+            "settings": topic.settings, "groups": topic.groups, "partitions": partitions.collect::<Vec<_>>(),
+        })
+    });
+    json!({
+        "checksum": checksum, "cluster_id": manifest.cluster_id, "created_at_ms": manifest.created_at_ms,
+        "until_ms": manifest.until_ms, "warnings": manifest.warnings, "topics": topics.collect::<Vec<_>>(),
+    })
+}

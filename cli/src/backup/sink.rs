@@ -1,0 +1,175 @@
+//! Writes the files of a backup to a directory, a tar file or stdout.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, IsTerminal as _, Write as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use super::manifest::{MANIFEST, MANIFEST_BYTES_MAX, Manifest, SEAL, seal, sha256};
+use crate::exit::{Exit, Failure};
+use crate::moment;
+
+/// A backup that is being written. If it is dropped before [`Sink::finish`], its files are removed.
+pub(super) struct Sink {
+    path: PathBuf,
+    target: Target,
+    is_complete: bool,
+}
+
+enum Target {
+    /// With the directories whose entries are not synced yet.
+    Directory(BTreeSet<PathBuf>),
+    Tar(tar::Builder<File>),
+    Stdout(tar::Builder<File>),
+}
+
+impl Sink {
+    /// Begins a backup. An existing file is never replaced, and a directory must be empty.
+    pub(super) fn create(path: &Path) -> Result<Self, Failure> {
+        let target = if path == Path::new("-") {
+            if io::stdout().is_terminal() {
+                return Err(
+                    Failure::usage("stdout is a terminal").hint("redirect it, or name a file")
+                );
+            }
+            let stdout = io::stdout().as_fd().try_clone_to_owned();
+            stdout.map(|stdout| Target::Stdout(tar::Builder::new(stdout.into())))
+        } else if path.extension().is_some_and(|extension| extension == "tar") {
+            new_file(path).map(|file| Target::Tar(tar::Builder::new(file)))
+        } else {
+            claim_directory(path).map(|()| Target::Directory(BTreeSet::new()))
+        };
+        match target {
+            Ok(target) => Ok(Self {
+                path: path.to_owned(),
+                target,
+                is_complete: false,
+            }),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                let message = format!("{} exists, and a backup replaces nothing", path.display());
+                Err(Failure::new(Exit::Error, "BackupExists", message)
+                    .hint("name a new tar file, or a new or empty directory"))
+            }
+            Err(error) => Err(unwritable(path, &error)),
+        }
+    }
+
+    pub(super) fn is_stdout(&self) -> bool {
+        matches!(self.target, Target::Stdout(_))
+    }
+
+    /// Adds a file.
+    pub(super) fn add(&mut self, name: &str, bytes: &[u8]) -> Result<(), Failure> {
+        let written = match &mut self.target {
+            Target::Directory(unsynced) => {
+                let path = self.path.join(name);
+                let inner = path.ancestors().skip(1).take(name.split('/').count());
+                unsynced.extend(inner.map(Path::to_owned));
+                write_file(&path, bytes)
+            }
+            Target::Tar(tar) | Target::Stdout(tar) => {
+                let mut header = tar::Header::new_ustar();
+                header.set_size(bytes.len() as u64);
+                header.set_mode(0o600);
+                header.set_mtime(moment::now().millis().unsigned_abs() / 1000);
+                tar.append_data(&mut header, name, bytes)
+            }
+        };
+        written.map_err(|error| unwritable(&self.path, &error))
+    }
+
+    /// Removes a file that the manifest will not list. In a tar it stays, and readers ignore it.
+    pub(super) fn discard(&self, name: &str) -> Result<(), Failure> {
+        match self.target {
+            Target::Directory(_) => fs::remove_file(self.path.join(name)),
+            Target::Tar(_) | Target::Stdout(_) => Ok(()),
+        }
+        .map_err(|error| unwritable(&self.path, &error))
+    }
+
+    /// Completes the backup, durably. Returns the checksum of the manifest.
+    pub(super) fn finish(mut self, manifest: &Manifest) -> Result<String, Failure> {
+        let unreadable = |problem| Failure::error(format!("cannot back this up: {problem}"));
+        manifest.check().map_err(unreadable)?;
+        let text = serde_json::to_vec_pretty(manifest).map_err(|e| unreadable(e.to_string()))?;
+        if text.len() as u64 > MANIFEST_BYTES_MAX {
+            return Err(unreadable("the manifest is too large".to_owned()).hint("use --topic"));
+        }
+        let checksum = sha256(&text);
+        self.add(MANIFEST, &text)?;
+        // After a power loss, a seal must not exist without the files for which it vouches.
+        self.sync()?;
+        self.add(SEAL, seal(&checksum).as_bytes())?;
+        if let Target::Tar(tar) | Target::Stdout(tar) = &mut self.target {
+            tar.finish().map_err(|e| unwritable(&self.path, &e))?;
+        }
+        self.sync()?;
+        self.is_complete = true;
+        Ok(checksum)
+    }
+
+    fn sync(&mut self) -> Result<(), Failure> {
+        let sync = |path: &Path| File::open(path)?.sync_all();
+        let synced = match &mut self.target {
+            Target::Directory(unsynced) => std::mem::take(unsynced)
+                .iter()
+                .try_for_each(|dir| sync(dir)),
+            Target::Tar(tar) => tar.get_ref().sync_all(),
+            Target::Stdout(_) => return Ok(()),
+        };
+        let parent = self.path.parent().filter(|dir| *dir != Path::new(""));
+        synced
+            .and_then(|()| sync(parent.unwrap_or(Path::new("."))))
+            .map_err(|error| unwritable(&self.path, &error))
+    }
+}
+
+impl Drop for Sink {
+    fn drop(&mut self) {
+        // Files that cannot be removed do no harm, because they have no seal.
+        let _ = match self.target {
+            _ if self.is_complete => Ok(()),
+            Target::Directory(_) => {
+                for name in [SEAL, MANIFEST] {
+                    let _ = fs::remove_file(self.path.join(name));
+                }
+                fs::remove_dir_all(self.path.join("data"))
+            }
+            Target::Tar(_) => fs::remove_file(&self.path),
+            Target::Stdout(_) => Ok(()),
+        };
+    }
+}
+
+/// Of two backups that begin in the same directory, only one can create `data`.
+fn claim_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    let mut entries = fs::read_dir(path)?.flatten();
+    if entries.any(|entry| entry.file_name() != "lost+found") {
+        return Err(io::ErrorKind::AlreadyExists.into());
+    }
+    DirBuilder::new().mode(0o700).create(path.join("data"))
+}
+
+fn new_file(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true).mode(0o600).open(path)
+}
+
+fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    if let Some(dir) = path.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    }
+    let mut file = new_file(path)?;
+    file.write_all(bytes)?;
+    file.sync_all()
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Failure {
+    Failure::error(format!(
+        "cannot write the backup to {}: {error}",
+        path.display()
+    ))
+}
