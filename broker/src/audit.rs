@@ -240,6 +240,11 @@ impl Audit {
         }
     }
 
+    /// Whether the last attempt to write lines has failed.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.mailbox.backlog.lock().is_failing
+    }
+
     /// With `audit.required`, refuses a change while lines cannot be written.
     pub(crate) fn check_writable(&self) -> Result<(), Refusal> {
         let backlog = self.mailbox.backlog.lock();

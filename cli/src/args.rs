@@ -25,6 +25,7 @@ use crate::health::HealthArgs;
 use crate::import::ImportArgs;
 use crate::log::LogArgs;
 use crate::manual::ManualArgs;
+use crate::monitoring::MonitoringArgs;
 use crate::node::NodeArgs;
 use crate::partition::PartitionArgs;
 use crate::produce::ProduceArgs;
@@ -44,7 +45,7 @@ Examples:
   highwater consume orders -o start -e -f '%o %k %v\\n'
 
 Exit status: 0 done, 1 failed, 2 something was found (check, verify, conformance), 3 timed out, 4 denied,
-5 not found, 6 too little to judge (verify), 64 wrong usage, 130 interrupted.
+5 not found, 6 too little to judge (verify, doctor), 64 wrong usage, 130 interrupted.
 
 Try first:
   highwater demo                 see it work; needs nothing else
@@ -110,6 +111,8 @@ pub(crate) enum Verb {
     Security(SecurityArgs),
     /// Find what is wrong with a cluster, and what to do about it
     Doctor(DoctorArgs),
+    /// Print alert rules for Prometheus and dashboards for Grafana
+    Monitoring(MonitoringArgs),
     /// Ask a broker whether it is ready, for health checks
     Health(HealthArgs),
     /// Start a new metadata quorum after the old one was lost permanently, offline
@@ -154,6 +157,7 @@ impl Verb {
             Self::Balance(args) => args.output.json(),
             Self::Security(args) => args.output.json(),
             Self::Doctor(args) => args.output.json(),
+            Self::Monitoring(_) => false,
             Self::Verify(args) => args.output.json(),
             Self::Conformance(args) => args.output.json(),
             Self::Log(args) => args.output.json(),

@@ -38,6 +38,7 @@ mod interrupt;
 mod log;
 mod login;
 mod manual;
+mod monitoring;
 mod node;
 mod output;
 mod own_brokers;
@@ -114,6 +115,7 @@ fn run(verb: Verb) -> Outcome {
         Verb::Balance(args) => block_on(balance::run(&args)),
         Verb::Security(args) => block_on(security::run(&args)),
         Verb::Doctor(args) => block_on(doctor::run(&args)),
+        Verb::Monitoring(args) => monitoring::run(&args),
         Verb::Health(args) => block_on(health::run(&args)),
         Verb::Quorum(args) => block_on(quorum::run(&args)),
         Verb::Verify(args) => block_on(verify::run(&args)),

@@ -2,7 +2,7 @@
 //!
 //! A [`Surveyor`] asks a cluster for its state. [`findings`] applies the [`checks`] to that [`Survey`], without I/O or a
 //! clock, and [`verdict`] sums them up in a word and a sentence. The console, `cluster health` and `doctor` show the
-//! results. The alert rules and the table in `docs/OPERATIONS.md` are made from the same checks.
+//! results. The alert rules ([`monitoring`]) and the table in `docs/OPERATIONS.md` are made from the same checks.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]
@@ -24,9 +24,12 @@ mod checks;
 mod condition;
 mod finding;
 mod lag;
+pub mod monitoring;
 mod reading;
 mod report;
 mod survey;
+#[cfg(test)]
+mod tests;
 pub mod text;
 
 pub use check::{Alert, Check, Severity};

@@ -70,14 +70,9 @@ fn settings_exist() {
 #[test]
 fn metrics_exist() {
     let (text, sources) = (document(), sources());
-    for behind in ["## Alarms", "Further metrics"] {
-        for name in first_column(&text, behind) {
-            let name = name.split([' ', '=', '>', '{']).next().unwrap();
-            // Names with a dot are settings.
-            if !name.contains('.') {
-                assert!(sources.contains(&format!("{name:?}")), "no metric {name}");
-            }
-        }
+    // Prometheus checks those of the alarms: `cli/tests/monitoring/live.rs`.
+    for name in first_column(&text, "Further metrics") {
+        assert!(sources.contains(&format!("{name:?}")), "no metric {name}");
     }
 }
 

@@ -153,6 +153,7 @@ fn links_between_documents_lead_somewhere() {
         "REPLICATION.md",
         "OPERATIONS.md",
         "INSTALL.md",
+        "MONITORING.md",
         "SECURITY.md",
         "STORAGE.md",
         "GROUPS.md",

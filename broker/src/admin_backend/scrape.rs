@@ -54,6 +54,7 @@ pub(crate) fn scrape(shared: &Shared) -> Scrape {
         disk_is_low: shared.is_disk_low(),
         disk_total_bytes: shared.disk.total_bytes(),
         disk_min_free_bytes: shared.config.storage.min_free_bytes,
+        audit_is_failing: shared.audit.is_failing(),
         clock_seconds: shared.clock.now().millis() as f64 / 1000.0,
         storage: Some(storage(&shared.engine.stats())),
         cluster: Some(cluster(shared, &online)),

@@ -42,6 +42,8 @@ pub(crate) struct Scrape {
     pub(crate) disk_min_free_bytes: u64,
     /// The wall clock, in seconds since the Unix epoch.
     pub(crate) clock_seconds: f64,
+    /// Whether the audit log cannot be written.
+    pub(crate) audit_is_failing: bool,
     /// The storage engine, once it is open.
     pub(crate) storage: Option<StorageScrape>,
     /// The cluster as this broker sees it, after it has joined.
@@ -186,6 +188,13 @@ impl Collector for Scrape {
             "disk_min_free_bytes",
             help,
             self.disk_min_free_bytes,
+        )?;
+        let help = "Whether the audit log cannot be written";
+        gauge(
+            &mut encoder,
+            "audit_failing",
+            help,
+            u64::from(self.audit_is_failing),
         )?;
         let help = "The broker's wall clock, in seconds since the Unix epoch";
         let clock = encoder.encode_descriptor("clock_seconds", help, None, MetricType::Gauge)?;

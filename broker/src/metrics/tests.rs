@@ -157,6 +157,7 @@ fn the_state_of_the_moment_is_rendered() {
         disk_total_bytes: 9000,
         disk_min_free_bytes: 900,
         clock_seconds: 1.5,
+        audit_is_failing: false,
         in_flight_bytes: 10,
         in_flight_bytes_max: 20,
         admission_waiting: 4,

@@ -56,6 +56,16 @@ impl Run {
     }
 }
 
+/// Runs a command with nothing but a `client.toml`.
+#[track_caller]
+pub(crate) fn as_user(dir: &Path, line: &str, input: &[u8]) -> Run {
+    let mut command = highwater();
+    command
+        .args(line.split(' '))
+        .env("HIGHWATER_CLIENT_CONFIG", dir.join("client.toml"));
+    run_command(&mut command, input)
+}
+
 /// Runs the binary without a broker.
 #[track_caller]
 pub(crate) fn run(args: &[&str]) -> Run {

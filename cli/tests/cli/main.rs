@@ -10,6 +10,7 @@ mod cluster;
 mod conformance;
 mod consume;
 mod demo;
+mod doctor;
 mod errors;
 mod group_client;
 mod groups;

@@ -6,17 +6,7 @@ use std::time::{Duration, Instant};
 use highwater_broker::free_loopback_addresses;
 use highwater_rig::{Cleanup, Cluster, Launch};
 
-use crate::harness::{Broker, Run, highwater, run, run_command};
-
-/// Runs a command with nothing but a `client.toml`.
-#[track_caller]
-fn as_user(dir: &Path, line: &str, input: &[u8]) -> Run {
-    let mut command = highwater();
-    command
-        .args(line.split(' '))
-        .env("HIGHWATER_CLIENT_CONFIG", dir.join("client.toml"));
-    run_command(&mut command, input)
-}
+use crate::harness::{Broker, as_user, highwater, run, run_command};
 
 #[test]
 fn a_secure_broker_needs_one_flag_and_its_clients_one_variable() {

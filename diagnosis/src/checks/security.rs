@@ -112,11 +112,18 @@ pub(super) const CHECKS: &[Check] = &[
         severity: Severity::Warning,
         effect: State::Healthy,
         title: "The audit log misses events",
-        meaning: "Events arrive faster than the broker can write them, or the file cannot be written.",
+        meaning: "The file cannot be written, or events arrive faster than the broker can write them. With `audit.required`, changes are refused meanwhile.",
         remedy: "Check the disk of `audit.file`, and whether `audit.all` is needed.",
         command: None,
         see: Some("SECURITY.md#audit"),
-        alert: alert("increase(highwater_audit_dropped_total[10m]) > 0", 0),
-        judge: Judge::Broker(|r| grown(r, "audit_dropped", 1, ("has dropped", "event"))),
+        alert: alert(
+            "highwater_audit_failing == 1 or increase(highwater_audit_dropped_total[10m]) > 0",
+            0,
+        ),
+        judge: Judge::Broker(|reading| {
+            let is_failing = reading.gauge("audit_failing").is_some_and(|is| is > 0.0);
+            let failing = is_failing.then(|| "cannot write its audit log".to_owned());
+            failing.or_else(|| grown(reading, "audit_dropped", 1, ("has dropped", "event")))
+        }),
     },
 ];

@@ -1,0 +1,142 @@
+//! Faults that take too long or need broken hardware: one value in the survey of a real broker is changed.
+
+use std::time::Duration;
+
+use highwater_broker::EmbeddedBroker;
+use highwater_client::{BrokerLoad, NodeId};
+
+use super::{Patient, find};
+use crate::{Severity, Survey};
+
+const GIB: u64 = 1 << 30;
+
+async fn healthy() -> Survey {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    Patient::at(broker.address()).await.is_well().await
+}
+
+fn load(survey: &mut Survey) -> &mut BrokerLoad {
+    let reading = survey.loads.values_mut().next().unwrap();
+    &mut reading.as_mut().unwrap().load
+}
+
+/// The evidence of a check after a change; empty if it finds nothing.
+fn after(survey: &Survey, code: &str, change: impl FnOnce(&mut Survey)) -> String {
+    assert!(find(survey, code).is_none());
+    let mut survey = survey.clone();
+    change(&mut survey);
+    find(&survey, code)
+        .map(|finding| finding.evidence)
+        .unwrap_or_default()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_of_the_broker_become_findings() {
+    let healthy = healthy().await;
+    // The last value without a finding.
+    for (code, name, label, harmless) in [
+        ("isr-unstable", "isr_shrinks", "", 9),
+        ("unclean-election", "unclean_elections", "", 0),
+        ("disk-errors", "sync_failures", "", 0),
+        ("compaction-failing", "compaction_failed", "", 0),
+        ("compaction-memory", "compaction_map_used_ratio", "", 0),
+        ("overloaded", "admission_waiting", "", 0),
+        ("coordinator-unavailable", "coordinators", "unavailable", 0),
+        ("coordinator-loading", "coordinators", "loading", 0),
+        ("members-expiring", "group_rebalances", "session_expired", 4),
+        ("oidc-keys-failing", "oidc_key_failures", "", 0),
+    ] {
+        let with = |value: u64, is_recent: bool| {
+            after(&healthy, code, |survey| {
+                let mut metrics = load(survey).metrics.iter_mut();
+                let metric = metrics.find(|m| m.name == name && m.labels.contains(label));
+                let metric = metric.unwrap_or_else(|| panic!("the broker has no {name}"));
+                if is_recent || metric.growth.is_some() {
+                    metric.value = value.to_string();
+                }
+                metric.growth = metric.growth.map(|_| if is_recent { value } else { 0 });
+            })
+        };
+        assert_eq!(with(harmless, true), "", "{code}");
+        assert!(with(harmless + 1, true).starts_with("Broker "), "{code}");
+        assert_eq!(with(1000, false), "", "{code}: old events do not count");
+    }
+
+    let mut survey = healthy;
+    for metric in &mut load(&mut survey).metrics {
+        metric.value = "1".to_owned();
+    }
+    assert_eq!(
+        find(&survey, "overloaded").unwrap().severity,
+        Severity::Note
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_disk_is_slow_or_fills_up() {
+    let healthy = healthy().await;
+    let sync = |count, p50_us, p99_us| {
+        after(&healthy, "slow-sync", |survey| {
+            let sync = &mut load(survey).recent.sync;
+            (sync.count, sync.p50_us, sync.p99_us) = (count, p50_us, p99_us);
+        })
+    };
+    assert!(sync(500, 4000, 2_500_000).contains("needs 2s for a sync"));
+    assert!(sync(20, 3_000_000, 4_000_000).contains("3s at the median"));
+    assert_eq!(sync(3, 4000, 2_500_000), "", "one slow sync");
+    assert_eq!(sync(500, 4000, 900_000), "");
+
+    let forecast = |steps: u64, free: fn(u64) -> u64| {
+        after(&healthy, "disk-filling", |survey| {
+            let load = load(survey);
+            load.history.clear();
+            for step in 0..steps {
+                (load.current.disk_free_bytes, load.current.duration_ms) = (free(step), 10_000);
+                load.history.push(load.current.clone());
+            }
+        })
+    };
+    // 1 GiB in 100 s, and 63.1 GiB above the reserve at the end.
+    let steady = |step| 100 * GIB - step * GIB / 10;
+    assert!(forecast(360, steady).contains("lasts for 1h45m"));
+    assert_eq!(forecast(30, steady), "", "too little history");
+    assert_eq!(
+        forecast(360, |step| 100 * GIB - step * 1000),
+        "",
+        "too slow"
+    );
+    assert_eq!(
+        forecast(360, |step| 100 * GIB - step % 50 * GIB),
+        "",
+        "retention"
+    );
+    assert_eq!(
+        forecast(360, |step| 100 * GIB - step / 200 * 50 * GIB),
+        "",
+        "one large file"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_controller_reports_trouble_and_a_slow_response_is_no_skew() {
+    let healthy = healthy().await;
+    let versions = after(&healthy, "mixed-versions", |survey| {
+        let brokers = &mut survey.cluster.as_mut().unwrap().brokers;
+        brokers.push(brokers[0].clone());
+        (brokers[1].node_id, brokers[1].version) = (NodeId::new(2), "99.0.0".to_owned());
+    });
+    assert!(versions.ends_with("and 99.0.0."), "{versions}");
+    let paused = |waiting| {
+        after(&healthy, "healing-paused", |survey| {
+            let moves = survey.moves.as_mut().unwrap();
+            (moves.paused, moves.waiting) = (Some("safe mode".to_owned()), waiting);
+        })
+    };
+    assert_eq!(paused(3), "Healing and moves wait: safe mode.");
+    assert_eq!(paused(0), "", "every new controller begins in safe mode");
+    let skew = after(&healthy, "clock-skew", |survey| {
+        let reading = survey.loads.values_mut().next().unwrap().as_mut().unwrap();
+        (reading.clock_offset_ms, reading.round_trip) = (3000, Duration::from_secs(4));
+    });
+    assert_eq!(skew, "");
+}
