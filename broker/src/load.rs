@@ -217,3 +217,41 @@ fn certificates(shared: &Shared) -> Vec<CertificateExpiry> {
     });
     expiries.collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EmbeddedBroker;
+
+    #[tokio::test]
+    async fn the_past_is_bounded_and_old_events_leave_the_recent_window() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        shared.metrics.segment_damaged();
+        for step in 0..400 {
+            shared.load.step(shared, Timestamp::from_millis(step));
+        }
+        shared.metrics.segment_damaged();
+        let request = DescribeLoadRequest {
+            history_steps: u16::MAX,
+            recent_minutes: u8::MAX,
+            metrics: true,
+            detail: LoadDetail::Broker,
+            topics: None,
+        };
+        let load = describe(shared, &request);
+        assert_eq!(load.history.len(), 360);
+        assert!(load.history[0].end >= Timestamp::from_millis(40));
+        let damaged = load.metric("scrub_damaged_segments").next().unwrap();
+        assert_eq!((&*damaged.value, damaged.growth), ("2", Some(1)));
+        {
+            let past = shared.load.past.lock();
+            assert_eq!(past.minutes.len(), 11);
+            let newest = past.minutes.back().unwrap();
+            let later = newest.reading.at + Duration::from_mins(1);
+            assert!(Arc::ptr_eq(&past.snapshot(1, later), newest));
+            assert!(Arc::ptr_eq(&past.snapshot(10, later), &past.minutes[0]));
+        }
+        broker.shutdown().await.unwrap();
+    }
+}

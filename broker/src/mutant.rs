@@ -49,6 +49,8 @@ highwater_protocol::mutants! {
     WaitingFetchKeepsRight,
     /// The list of all topics has those that the caller may not see.
     ListsShowAll,
+    /// The load of a broker has the topics that the caller may not see.
+    LoadShowsAll,
     /// Clients with Kafka's protocol join groups and commit offsets without a rule for the group.
     ClassicGroupsOpen,
     /// Clients with Kafka's protocol get to topics whose rule only the translation checks.

@@ -262,7 +262,7 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::WaitingFetchKeepsRight => {
             &["access::tests::behaviour::a_fetch_that_has_waited_looks_again"]
         }
-        BrokerMutant::ListsShowAll => {
+        BrokerMutant::ListsShowAll | BrokerMutant::LoadShowsAll => {
             &["access::tests::behaviour::lists_have_only_what_the_caller_may_see"]
         }
         BrokerMutant::ClassicGroupsOpen => {

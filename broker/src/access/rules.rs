@@ -15,6 +15,7 @@ use highwater_replica::refusal::Refusal;
 use serde_json::json;
 
 use super::{CLUSTER, Guard, Guarded, Rights};
+use crate::mutant::{Mutant, is_on};
 
 /// `Request, Request => |request, rights| check;`
 macro_rules! whole {
@@ -76,6 +77,9 @@ impl Guarded for m::DescribeLoadRequest {
             return rights.check_node(None).map(|()| None);
         }
         rights.check(Describe, CLUSTER)?;
+        if is_on(Mutant::LoadShowsAll) {
+            return Ok(None);
+        }
         Ok(Some(Box::new(|rights, response| {
             let topics = &mut response.topics;
             topics.retain(|topic| rights.may(Describe, (Topic, &topic.name)));

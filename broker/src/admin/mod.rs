@@ -13,6 +13,7 @@ mod entrance;
 mod error;
 mod groups;
 mod identities;
+mod inspection;
 mod quotas;
 mod routes;
 mod server;

@@ -27,8 +27,8 @@ use tokio::sync::Semaphore;
 
 use super::visit::{Need, admit};
 use super::{
-    AdminBackend, AdminError, NewTopic, Status, Visit, acls, groups, identities, quotas,
-    transactions,
+    AdminBackend, AdminError, NewTopic, Status, Visit, acls, groups, identities, inspection,
+    quotas, transactions,
 };
 use crate::access::CLUSTER;
 use crate::metrics;
@@ -82,6 +82,8 @@ pub(super) const ROUTES: &[Route] = routes! {
     get "/metrics" => metrics_text, needs Need::Metrics;
     get "/openapi.json" => openapi, needs Need::Nothing;
     get "/v1/limits" => limits, needs Need::Cluster(Describe);
+    get "/v1/load" => inspection::load, needs Need::Cluster(Describe);
+    get "/v1/settings" => inspection::settings, needs Need::Cluster(DescribeConfigs);
     get "/v1/cluster" => cluster, needs Need::Cluster(Describe);
     get "/v1/cluster/quorum" => quorum, needs Need::Cluster(Describe);
     get "/v1/cluster/moves" => moves, needs Need::Cluster(Describe);
@@ -166,7 +168,7 @@ impl App {
     }
 
     /// Calls the backend on a blocking thread, for responses that can be large.
-    async fn ask<T: Send + 'static>(
+    pub(super) async fn ask<T: Send + 'static>(
         &self,
         question: impl FnOnce(&dyn AdminBackend) -> T + Send + 'static,
     ) -> Result<T, AdminError> {

@@ -15,6 +15,7 @@ mod connections;
 mod consuming;
 mod examples;
 mod failover;
+mod load;
 mod ordering;
 mod partitioning;
 mod reading;

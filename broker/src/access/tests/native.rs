@@ -76,7 +76,10 @@ impl Protocol for Native {
     }
 
     fn refuses(shown: &str, _: Option<ResourceKind>) -> bool {
-        shown.contains("NotAuthorized") || shown.contains("AuthenticationRequired")
+        // Metrics count the refusals of other requests by their codes.
+        let has_metrics = ["Ok(DescribeLoadResponse", "Ok(DumpDiagnosticsResponse"];
+        !has_metrics.iter().any(|start| shown.starts_with(start))
+            && (shown.contains("NotAuthorized") || shown.contains("AuthenticationRequired"))
     }
 
     fn cases(api: ApiKey, world: &World, names: Names) -> Vec<(Rule, Bytes)> {

@@ -63,6 +63,7 @@ fn case(method: &str, path: &str) -> Option<(Needs, Value)> {
             let quota = json!({"entity": "user", "name": "x", "limit": "requests", "value": 1});
             return Some((&[(Alter, Cluster)], json!({ "quotas": [quota] })));
         }
+        ("get", "/v1/settings") => &[(AclOperation::DescribeConfigs, Cluster)],
         ("get", _) => &[(Describe, Cluster)],
         _ => &[(Alter, Cluster)],
     };
@@ -233,6 +234,37 @@ async fn strangers_get_one_word_and_users_see_only_their_own() {
         assert_eq!(answer.status, 200);
         assert!(!answer.body.contains("present"), "{answer:?}");
     }
+}
+
+#[tokio::test]
+async fn the_load_has_the_requested_parts_and_only_topics_that_the_caller_may_see() {
+    let world = World::start(SecurityMode::On, |_| {}).await;
+    let local = local_token(&world);
+    let local = Some(local.as_str());
+    let everything = "/v1/load?history_seconds=3600&metrics=true&detail=replicas";
+    let load = get(&world, local, everything).await.json();
+    openapi::conforms(&load, "Load");
+    assert!(load.to_string().contains(name_of(Topic)), "{load}");
+    assert!(load["certificates"][0]["expires"].is_i64(), "{load}");
+    let one = get(&world, local, "/v1/load?topic=present-topic")
+        .await
+        .json();
+    assert_eq!(one["topics"].as_array().unwrap().len(), 1, "{one}");
+    assert_eq!(one["topics"][0]["replicas"][0]["is_leader"], true);
+    assert_eq!(
+        get(&world, local, "/v1/load").await.json()["topics"],
+        json!([])
+    );
+    assert_eq!(get(&world, local, "/v1/load?detail=all").await.status, 400);
+    openapi::conforms(&get(&world, local, "/v1/settings").await.json(), "Settings");
+
+    add_bearer(&world, "watcher", None).await;
+    world.add(vec![allow("watcher", (Describe, Cluster))]).await;
+    let seen = get(&world, Some("watcher"), everything).await;
+    assert!(
+        seen.status == 200 && !seen.body.contains("present"),
+        "{seen:?}"
+    );
 }
 
 #[tokio::test]

@@ -188,7 +188,12 @@ impl AdminBackend for FakeBackend {
                 from: nodes(&[1, 2]),
                 to: nodes(&[2, 3]),
                 reason: MoveReason::Drain,
-                progress: None,
+                progress: Some(highwater_protocol::messages::MoveProgress {
+                    done_bytes: 1,
+                    total_bytes: 2,
+                    bytes_per_second: 0,
+                    left_ms: None,
+                }),
             }],
             waiting: 1,
             paused: Some("safe mode".to_owned()),

@@ -1,0 +1,64 @@
+//! The load and the settings of this broker over HTTP. The responses are those of DescribeLoad and DescribeSettings.
+
+use std::sync::Arc;
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::{
+    DescribeLoadRequest, DescribeSettingsRequest, LOAD_STEP_MS, LoadDetail,
+};
+use serde::Deserialize;
+
+use super::routes::{App, shown};
+use super::{AdminError, Visit};
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct LoadQuery {
+    history_seconds: u32,
+    recent_minutes: u8,
+    metrics: bool,
+    detail: Option<Detail>,
+    topic: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Detail {
+    Broker,
+    Topics,
+    Replicas,
+}
+
+pub(super) async fn load(
+    State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
+    query: Result<Query<LoadQuery>, QueryRejection>,
+) -> Result<Response, AdminError> {
+    let Query(query) = query.map_err(|error| {
+        AdminError::of_broker(ErrorCode::InvalidRequest, shown(&error.body_text()))
+    })?;
+    let steps = query.history_seconds.div_ceil(LOAD_STEP_MS / 1000);
+    let request = DescribeLoadRequest {
+        history_steps: u16::try_from(steps).unwrap_or(u16::MAX),
+        recent_minutes: query.recent_minutes,
+        metrics: query.metrics,
+        detail: match (query.detail, &query.topic) {
+            (Some(Detail::Broker), _) | (None, None) => LoadDetail::Broker,
+            (Some(Detail::Topics), _) => LoadDetail::Topics,
+            (Some(Detail::Replicas), _) | (None, Some(_)) => LoadDetail::Replicas,
+        },
+        topics: query.topic.map(|topic| vec![topic]),
+    };
+    let load = visit.ask(request).await?;
+    // With all replicas the text has megabytes.
+    app.ask(move |_| Json(load).into_response()).await
+}
+
+pub(super) async fn settings(Extension(visit): Extension<Visit>) -> Result<Response, AdminError> {
+    let request = DescribeSettingsRequest { reserved: false };
+    Ok(Json(visit.ask(request).await?).into_response())
+}
