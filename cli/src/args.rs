@@ -32,7 +32,9 @@ use crate::produce::ProduceArgs;
 use crate::quorum::QuorumArgs;
 use crate::quota::QuotaArgs;
 use crate::security::SecurityArgs;
+use crate::support::SupportArgs;
 use crate::token::TokenArgs;
+use crate::top::TopArgs;
 use crate::topic::TopicArgs;
 use crate::txn::TxnArgs;
 use crate::user::UserArgs;
@@ -107,6 +109,10 @@ pub(crate) enum Verb {
     Partition(PartitionArgs),
     /// Give every broker its share of the replicas
     Balance(BalanceArgs),
+    /// Watch rates, brokers, topics, groups and findings live
+    Top(TopArgs),
+    /// Collect the state, settings and logs of all brokers in one file
+    Support(SupportArgs),
     /// Make, check, renew and revoke the certificates of a cluster
     Security(SecurityArgs),
     /// Find what is wrong with a cluster, and what to do about it
@@ -155,6 +161,8 @@ impl Verb {
             Self::Node(args) => args.output.json(),
             Self::Partition(args) => args.output.json(),
             Self::Balance(args) => args.output.json(),
+            Self::Top(args) => args.output.json(),
+            Self::Support(args) => args.output.json(),
             Self::Security(args) => args.output.json(),
             Self::Doctor(args) => args.output.json(),
             Self::Monitoring(_) => false,

@@ -1,9 +1,9 @@
 //! `highwater balance`: spreads replicas evenly over the brokers.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use highwater_client::{AdminError, BalanceStatus};
+use highwater_client::{AdminError, BalanceStatus, MoveProgress, PlannedMove};
 use tokio::time::sleep;
 
 use crate::args::{ConnectArgs, OutputArgs};
@@ -14,6 +14,9 @@ use crate::replicas;
 
 /// Interval at which the progress of moves is checked.
 const PERIOD: Duration = Duration::from_secs(1);
+
+/// Interval at which it is printed while the same moves are under way.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 /// Arguments of `highwater balance`.
 #[derive(Debug, Args)]
@@ -39,7 +42,7 @@ Examples:
 Examples:
   highwater balance run -w")]
     Run(WatchArgs),
-    /// Show the moves in progress, and the brokers that are unavailable
+    /// Show the moves under way with their progress, and the brokers that are unavailable
     #[command(after_help = "\
 Examples:
   highwater balance status
@@ -82,8 +85,9 @@ pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
 
 const UNDER_WAY: &str = "under way";
 
-/// Prints the moves in progress whenever they change, until there are none.
+/// Prints the moves whenever they change, and their progress at intervals, until there are none.
 async fn watch(session: &Session) -> Result<(), Failure> {
+    let mut printed = Instant::now();
     let mut before: Option<BalanceStatus> = None;
     loop {
         let status = match session.admin().balance_status().await {
@@ -95,10 +99,13 @@ async fn watch(session: &Session) -> Result<(), Failure> {
             Err(error) => return Err(error.into()),
         };
         let news = before.as_ref().is_none_or(|before| {
-            (&before.moves, before.waiting, &before.paused)
-                != (&status.moves, status.waiting, &status.paused)
+            let names =
+                |status: &BalanceStatus| Vec::from_iter(status.moves.iter().map(PlannedMove::name));
+            (names(before), before.waiting, &before.paused)
+                != (names(&status), status.waiting, &status.paused)
         });
-        if news {
+        if news || !status.moves.is_empty() && printed.elapsed() >= PROGRESS_EVERY {
+            printed = Instant::now();
             print(&status, UNDER_WAY, session.json)?;
         }
         if status.moves.is_empty() && status.waiting == 0 {
@@ -150,28 +157,59 @@ fn to_text(status: &BalanceStatus, what: &str) -> String {
         ));
     }
     if !status.moves.is_empty() {
-        let mut rows = Rows::new(&[
-            Column::Text("PARTITION"),
-            Column::Text("FROM"),
-            Column::Text("TO"),
-            Column::Text("REASON"),
-        ]);
-        for planned in &status.moves {
-            rows.push([
-                planned.name().to_string(),
-                replicas::join(&planned.from),
-                replicas::join(&planned.to),
-                planned.reason.name().to_owned(),
-            ]);
-        }
-        text.push_str(&format!("\n{rows}"));
+        text.push_str(&format!("\n{}", table(&status.moves)));
     }
     text
 }
 
+/// One row for each move, with its progress if any move has one.
+pub(crate) fn table(moves: &[PlannedMove]) -> Rows {
+    let columns = [
+        Column::Text("PARTITION"),
+        Column::Text("FROM"),
+        Column::Text("TO"),
+        Column::Text("REASON"),
+        Column::Number("DONE"),
+        Column::Number("OF"),
+        Column::Number("RATE"),
+        Column::Number("LEFT"),
+    ];
+    let has_progress = moves.iter().any(|planned| planned.progress.is_some());
+    let columns = &columns[..if has_progress { columns.len() } else { 4 }];
+    let mut rows = Rows::new(columns);
+    for planned in moves {
+        let cells = [
+            planned.name().to_string(),
+            replicas::join(&planned.from),
+            replicas::join(&planned.to),
+            planned.reason.name().to_owned(),
+        ];
+        let unknown = || ["-"; 4].map(str::to_owned);
+        let progress = planned.progress.as_ref().map_or_else(unknown, progress);
+        rows.push(cells.into_iter().chain(progress).take(columns.len()));
+    }
+    rows
+}
+
+fn progress(progress: &MoveProgress) -> [String; 4] {
+    let percent = progress
+        .done_bytes
+        .saturating_mul(100)
+        .checked_div(progress.total_bytes);
+    let left = progress
+        .left_ms
+        .map(|ms| Duration::from_secs(ms.div_ceil(1000)));
+    [
+        format!("{}%", percent.unwrap_or(100)),
+        output::bytes(progress.total_bytes),
+        format!("{}/s", output::bytes(progress.bytes_per_second)),
+        left.map_or_else(|| "-".to_owned(), output::short_duration),
+    ]
+}
+
 #[cfg(test)]
 mod tests {
-    use highwater_client::{AbsentNode, MoveReason, PlannedMove};
+    use highwater_client::{AbsentNode, MoveReason};
     use highwater_protocol::ids::{NodeId, PartitionId};
 
     use super::*;
@@ -184,7 +222,12 @@ mod tests {
                 from: [1, 2, 3].map(NodeId::new).to_vec(),
                 to: [1, 2, 4].map(NodeId::new).to_vec(),
                 reason: MoveReason::Heal,
-                progress: None,
+                progress: Some(MoveProgress {
+                    done_bytes: 412 << 20,
+                    total_bytes: 580 << 20,
+                    bytes_per_second: 2 << 20,
+                    left_ms: Some(83_500),
+                }),
             }],
             waiting: 5,
             paused: Some("too many brokers are gone".to_owned()),
@@ -213,8 +256,8 @@ paused: too many brokers are gone
 node 3 is gone: 1 replica will be rebuilt in 1m30s
 node 5 is gone: 2 replicas are not rebuilt
 
-PARTITION  FROM   TO     REASON
-orders/3   1,2,3  1,2,4  heal
+PARTITION  FROM   TO     REASON  DONE         OF       RATE   LEFT
+orders/3   1,2,3  1,2,4  heal     71%  580.0 MiB  2.0 MiB/s  1m24s
 "
         );
         let json = serde_json::json!(sample());

@@ -3,6 +3,7 @@
 mod health;
 mod info;
 mod quorum;
+pub(crate) mod settings;
 mod upgrade;
 mod voters;
 
@@ -39,6 +40,8 @@ Examples:
   highwater cluster quorum
   highwater cluster quorum -o json | jq '.members[] | select(.voter) | .node_id'")]
     Quorum,
+    /// Show the settings of all brokers, and where they differ
+    Settings(settings::SettingsArgs),
     /// Change the voters of the metadata quorum
     Voters(voters::VotersArgs),
     /// Allow the cluster to use the formats of a new build, which excludes older builds
@@ -54,6 +57,7 @@ pub(crate) async fn run(args: &ClusterArgs) -> Outcome {
     match &args.verb {
         ClusterVerb::Info | ClusterVerb::Health(_) => info::run(&session).await,
         ClusterVerb::Quorum => quorum::run(&session).await,
+        ClusterVerb::Settings(which) => settings::run(which, &session, args.connect.timeout).await,
         ClusterVerb::Voters(args) => voters::run(args, &session).await,
         ClusterVerb::Upgrade(args) => upgrade::run(args, &session).await,
     }

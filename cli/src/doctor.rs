@@ -153,17 +153,7 @@ pub(crate) fn describe(finding: &Finding) -> String {
 }
 
 fn wrap(indent: &str, text: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in printable(text).split_whitespace() {
-        match lines
-            .last_mut()
-            .filter(|line| line.len() + word.len() < WIDTH)
-        {
-            Some(line) => *line += &format!(" {word}"),
-            None => lines.push(format!("{indent}{word}")),
-        }
-    }
-    lines.into_iter().map(|line| line + "\n").collect()
+    output::wrap(indent, text, WIDTH)
 }
 
 #[cfg(test)]

@@ -49,8 +49,10 @@ mod quorum;
 mod quota;
 mod replicas;
 mod security;
+mod support;
 mod systemd;
 mod token;
+mod top;
 mod topic;
 mod txn;
 mod user;
@@ -113,6 +115,8 @@ fn run(verb: Verb) -> Outcome {
         Verb::Node(args) => block_on(node::run(&args)),
         Verb::Partition(args) => block_on(partition::run(&args)),
         Verb::Balance(args) => block_on(balance::run(&args)),
+        Verb::Top(args) => block_on(top::run(&args)),
+        Verb::Support(args) => block_on(support::run(&args)),
         Verb::Security(args) => block_on(security::run(&args)),
         Verb::Doctor(args) => block_on(doctor::run(&args)),
         Verb::Monitoring(args) => monitoring::run(&args),

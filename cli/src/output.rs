@@ -86,6 +86,21 @@ fn finish(result: io::Result<()>) -> Result<(), Failure> {
     }
 }
 
+/// Indented lines of at most `width` columns, broken between words, without control characters.
+pub(crate) fn wrap(indent: &str, text: &str, width: usize) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in printable(text).split_whitespace() {
+        match lines
+            .last_mut()
+            .filter(|line| line.len() + word.len() < width)
+        {
+            Some(line) => *line += &format!(" {word}"),
+            None => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.into_iter().map(|line| line + "\n").collect()
+}
+
 /// Removes control characters from external text, so that it cannot move the cursor.
 pub(crate) fn printable(text: &str) -> String {
     text.chars()

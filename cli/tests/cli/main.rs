@@ -17,6 +17,7 @@ mod groups;
 mod harness;
 mod health;
 mod import;
+mod inspection;
 mod naive_client;
 mod offline;
 mod produce;
