@@ -46,6 +46,11 @@ pub fn checked_quota(quota: &Quota) -> Result<Quota, ControllerError> {
                 "a storage quota needs the beginning of the names of topics, without *",
             ));
         }
+        (QuotaEntity::User, Some("*")) => {
+            return Err(invalid(
+                "no user is called *; the default for all users is the quota without a name",
+            ));
+        }
         (QuotaEntity::Address, Some(name)) => {
             let address = name
                 .parse()
@@ -162,6 +167,7 @@ mod tests {
         for refused in [
             quota(User, None, Requests, 0),
             quota(User, None, StorageBytes, 1),
+            quota(User, Some("*"), Requests, 1),
             quota(TopicPrefix, None, StorageBytes, 1),
             quota(TopicPrefix, Some("a*"), StorageBytes, 1),
             quota(TopicPrefix, Some("a"), Requests, 1),
