@@ -15,7 +15,8 @@
 //! others. The brokers of the cluster have a budget of their own: clients that exhaust theirs must
 //! not stop replication, heartbeats and the metadata quorum.
 //!
-//! A quota for memory is a further share (`quotas.rs`), from which a connection reserves first.
+//! A quota for memory is a further share (`quotas.rs`), from which a connection reserves first. Each quota has its own
+//! overdraft: a user that exhausts its quota must not take the one that the others rely on.
 
 mod quotas;
 mod shortage;
@@ -97,6 +98,8 @@ pub(crate) struct Reservation {
     share: Share,
     /// One for each quota of the connection.
     allowances: Vec<Allowance>,
+    /// Permission to exceed the quotas. It covers all of them, so that its holder waits for no other overdraft of a quota.
+    quota_overdraft: Option<OwnedSemaphorePermit>,
     permits: Option<Permits>,
     /// Permission to exceed the budget.
     overdraft: Option<OwnedSemaphorePermit>,
@@ -107,8 +110,12 @@ pub(crate) struct Reservation {
 type Queued = Pin<Box<dyn Future<Output = Granted> + Send>>;
 
 enum Granted {
-    /// With the blocks of each quota.
-    Permits(Permits, Vec<OwnedSemaphorePermit>),
+    /// With the blocks of each quota, or the overdraft of one.
+    Permits(
+        Permits,
+        Vec<OwnedSemaphorePermit>,
+        Option<OwnedSemaphorePermit>,
+    ),
     Overdraft(OwnedSemaphorePermit),
 }
 
@@ -124,6 +131,7 @@ impl Reservation {
         Self {
             share: share.clone(),
             allowances: Vec::new(),
+            quota_overdraft: None,
             permits: None,
             overdraft: None,
             queued: None,
@@ -144,6 +152,7 @@ impl Reservation {
         self.allowances.iter_mut().for_each(|one| one.shrink(0));
         self.permits = None;
         self.overdraft = None;
+        self.quota_overdraft = None;
         self.queued = None;
     }
 
@@ -157,9 +166,23 @@ impl Reservation {
         self.queued = None;
     }
 
-    /// Whether this connection holds the overdraft, for which others may be waiting.
+    /// Whether this connection holds an overdraft, for which others may be waiting.
     pub(crate) fn is_overdrawn(&self) -> bool {
-        self.overdraft.is_some()
+        self.overdraft.is_some() || self.quota_overdraft.is_some()
+    }
+
+    /// Whether this reservation alone is larger than one of its quotas. It must not grow by further requests.
+    pub(crate) fn exceeds_quota(&self) -> bool {
+        let blocks = self.blocks();
+        self.allowances.iter().any(|one| one.is_less_than(blocks))
+    }
+
+    /// The quotas from which further memory must be taken.
+    fn binding(&self) -> &[Allowance] {
+        match self.quota_overdraft {
+            Some(_) => &[],
+            None => &self.allowances,
+        }
     }
 
     /// The reserved bytes.
@@ -175,7 +198,10 @@ impl Reservation {
 
     /// The shortages that this reservation may cause, except that of the whole budget.
     fn shortages(&self) -> impl Iterator<Item = &Arc<Shortage>> {
-        let of_quotas = self.allowances.iter().map(|one| &one.share().shortage);
+        let of_quotas = self
+            .allowances
+            .iter()
+            .map(|one| &one.quota().share.shortage);
         of_quotas.chain([&self.share.shortage])
     }
 
@@ -230,19 +256,22 @@ impl Budget {
     /// Cancel safety: a cancelled call leaves the reservation unchanged, and the next call keeps its position in the
     /// queue.
     pub(crate) async fn reserve(&self, reservation: &mut Reservation, capacity: usize) {
-        while !reservation.is_overdrawn() && !self.try_reserve(reservation, capacity) {
+        while reservation.overdraft.is_none() && !self.try_reserve(reservation, capacity) {
             let wanted = self.blocks_for(capacity);
             let missing = wanted.saturating_sub(reservation.blocks()) as u32;
-            let (share, allowances) = (&reservation.share, &reservation.allowances);
+            let quotas = reservation.binding().iter();
+            let quotas = quotas.map(|one| (Arc::clone(one.quota()), one.missing(wanted)));
+            let (quotas, share) = (quotas.collect(), &reservation.share);
             let queued = reservation.queued.get_or_insert_with(|| {
-                let quotas = allowances.iter();
-                let quotas = quotas.map(|one| (one.share().clone(), one.missing(wanted)));
-                Box::pin(self.clone().queue(quotas.collect(), share.clone(), missing))
+                Box::pin(self.clone().queue(quotas, share.clone(), missing))
             });
             let granted = queued.await;
             reservation.queued = None;
             match granted {
-                Granted::Permits(more, of_quotas) => reservation.add(more, of_quotas),
+                Granted::Permits(more, of_quotas, overdraft) => {
+                    reservation.add(more, of_quotas);
+                    reservation.quota_overdraft = overdraft.or(reservation.quota_overdraft.take());
+                }
                 Granted::Overdraft(overdraft) => reservation.overdraft = Some(overdraft),
             }
         }
@@ -250,19 +279,31 @@ impl Budget {
     }
 
     /// Waits for the narrowest limit first, so that a connection over its quota holds nothing that others need.
-    async fn queue(self, quotas: Vec<(Share, u32)>, share: Share, blocks: u32) -> Granted {
-        // Waiting for the overdraft is not counted: every connection that does also waits for memory.
+    async fn queue(
+        self,
+        quotas: Vec<(Arc<QuotaShare>, u32)>,
+        share: Share,
+        blocks: u32,
+    ) -> Granted {
+        // Waiting for an overdraft is not counted: every connection that does also waits for memory.
         let uncounted = Arc::default();
-        let all = async {
-            let mut of_quotas = Vec::new();
-            for (quota, blocks) in &quotas {
-                of_quotas.push(acquire(&quota.blocks, &quota.shortage, *blocks).await);
+        let (mut of_quotas, mut quota_overdraft) = (Vec::new(), None);
+        for (quota, blocks) in &quotas {
+            tokio::select! {
+                biased;
+                more = acquire(&quota.share.blocks, &quota.share.shortage, *blocks) => of_quotas.push(more),
+                overdraft = acquire(&quota.overdraft, &uncounted, 1) => {
+                    quota_overdraft = Some(overdraft);
+                    break;
+                }
             }
+        }
+        let all = async {
             let permits = Permits {
                 of_share: acquire(&share.blocks, &share.shortage, blocks).await,
                 of_budget: acquire(&self.blocks, &self.shortage, blocks).await,
             };
-            Granted::Permits(permits, of_quotas)
+            Granted::Permits(permits, of_quotas, quota_overdraft)
         };
         tokio::select! {
             biased;
@@ -331,7 +372,7 @@ impl Budget {
 
     fn try_take(&self, reservation: &mut Reservation, wanted: usize) -> Result<(), Arc<Shortage>> {
         let missing = wanted.saturating_sub(reservation.blocks()) as u32;
-        let allowances = &reservation.allowances;
+        let allowances = reservation.binding();
         if missing == 0 && allowances.iter().all(|one| one.missing(wanted) == 0) {
             return Ok(());
         }
@@ -340,7 +381,7 @@ impl Budget {
             permits.map_err(|_| Arc::clone(shortage))
         };
         let of_quotas = allowances.iter().map(|one| {
-            let quota = one.share();
+            let quota = &one.quota().share;
             take(&quota.blocks, &quota.shortage, one.missing(wanted))
         });
         let of_quotas = of_quotas.collect::<Result<_, _>>()?;

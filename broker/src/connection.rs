@@ -583,6 +583,8 @@ impl Connection<'_> {
             && self.half_closed.is_none()
             && (self.postponed.is_none() || self.in_flight.is_empty())
             && self.shortage.is_none()
+            && (!self.reservation.exceeds_quota()
+                || self.in_flight.is_empty() && self.outbox.is_empty())
             && self.throttle.until().is_none()
             && (self.in_flight.len() as u64) < u64::from(network.connection_in_flight_requests_max)
             && self.outbox.held < RESPONSE_BYTES_MAX

@@ -12,7 +12,9 @@ use super::{BLOCK_BYTES, Share};
 /// The memory of one user, client or address.
 #[derive(Debug)]
 pub(crate) struct QuotaShare {
-    share: Share,
+    pub(super) share: Share,
+    /// Lets one connection at a time exceed the quota by a frame.
+    pub(super) overdraft: Arc<Semaphore>,
     blocks_total: usize,
 }
 
@@ -46,6 +48,7 @@ impl QuotaShares {
                     blocks: Arc::new(Semaphore::new(blocks_total)),
                     shortage: Arc::default(),
                 },
+                overdraft: Arc::new(Semaphore::new(1)),
                 blocks_total,
             });
             *entry = Arc::downgrade(&share);
@@ -75,8 +78,13 @@ impl Allowance {
         own.eq(quotas.iter().map(Arc::as_ptr))
     }
 
-    pub(super) fn share(&self) -> &Share {
-        &self.quota.share
+    pub(super) fn quota(&self) -> &Arc<QuotaShare> {
+        &self.quota
+    }
+
+    /// Whether the whole quota is less than this many blocks.
+    pub(super) fn is_less_than(&self, blocks: usize) -> bool {
+        self.quota.blocks_total < blocks
     }
 
     fn blocks(&self) -> usize {
@@ -139,9 +147,20 @@ mod tests {
         assert!(second.is_overdrawn());
         assert!(budget.reserve(&mut third, 3 << 20).now_or_never().is_none());
         assert!(budget.is_contended(&first) && !budget.is_contended(&other));
+        assert!(!first.exceeds_quota());
         budget.resize(&mut other, 3 << 20).unwrap();
+        assert!(other.exceeds_quota());
+        // Neither the overdraft of the budget nor that of another user is taken.
+        assert_eq!(budget.overdraft.available_permits(), 1);
+        let mut fourth = connection(&budgets, "b", 1 << 20);
+        assert!(
+            budget
+                .reserve(&mut fourth, 3 << 20)
+                .now_or_never()
+                .is_some()
+        );
 
-        drop((first, other));
+        drop((first, other, fourth));
         budget.resize(&mut second, 0).unwrap();
         budget.reserve(&mut third, 3 << 20).await;
         assert!(!third.is_overdrawn());

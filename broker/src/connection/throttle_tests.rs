@@ -323,11 +323,26 @@ async fn incomplete_frames_hold_no_more_memory_than_the_quota() {
         eventually("a frame has its memory", async || used() > 0).await;
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_millis(10)).await;
-            assert!(used() <= FRAME_BYTES as u64, "{}", used());
+            // One frame has all of the quota, and one has its overdraft.
+            assert!(used() <= 2 * FRAME_BYTES as u64, "{}", used());
         }
         senders.shutdown().await;
         eventually("the memory is released", async || used() == 0).await;
     }
+
+    // Small requests that wait, on one connection.
+    let waiting = frame(&world.fetch(1, 60_000));
+    let length = u32::try_from(waiting.len()).unwrap().to_be_bytes();
+    let mut wire = Wire::open(&world, "greedy").await;
+    let many = [&length, &waiting[..]].concat().repeat(1000);
+    let sender = tokio::spawn(async move { (wire.0.write_all(&many).await, wire) });
+    eventually("the quota is used up", async || used() >= 100 << 10).await;
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert!(used() < 120 << 10, "{}", used());
+    sender.abort();
+    drop(sender);
+    world.insist(&world.produce(None)).await;
+    eventually("the memory is released", async || used() == 0).await;
 
     // A request and a response that are larger than the quota.
     let names = (0..1000).map(|number| format!("{number:0>200}"));
