@@ -1,5 +1,10 @@
 //! The console over HTTP, against real brokers.
 
+mod guards;
+mod logins;
+mod pages;
+mod reading;
+
 use std::net::SocketAddr;
 
 use axum::body::Body;

@@ -8,6 +8,7 @@ mod bench;
 mod broker_process;
 mod cluster;
 mod conformance;
+mod console;
 mod consume;
 mod demo;
 mod doctor;

@@ -1,0 +1,152 @@
+//! The console of `highwater broker`, and `highwater console`.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Command, Stdio};
+
+use crate::harness::{Broker, highwater, run, run_command, signal, wait};
+
+/// The whole response.
+fn http(url: &str, request: &str, headers: &str, body: &str) -> String {
+    let mut stream = TcpStream::connect(url.strip_prefix("http://").unwrap()).unwrap();
+    let length = body.len();
+    let head = format!(
+        "{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {length}\r\n"
+    );
+    stream
+        .write_all(format!("{head}{headers}\r\n{body}").as_bytes())
+        .unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
+fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
+    let (_, rest) = text
+        .split_once(start)
+        .unwrap_or_else(|| panic!("no {start} in {text}"));
+    rest.split_once(end).unwrap().0
+}
+
+#[test]
+fn the_commands_that_the_console_shows_work() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut broker = Broker::start_in(dir.path(), &["--console", "127.0.0.1:0"]);
+    let url = between(&broker.ready_line, " console ", " ").to_owned();
+    assert!(
+        broker
+            .http("GET", "/", "")
+            .1
+            .contains(&format!("href=\"{url}/\""))
+    );
+    let run_shown = |action: &str| {
+        let page = http(&url, &format!("GET {action}"), "", "");
+        let line = between(&page, "data-copy=\"highwater", "\"");
+        let mut shell = Command::new("sh");
+        shell.args([
+            "-c",
+            &format!("\"$0\" {line}"),
+            env!("CARGO_BIN_EXE_highwater"),
+        ]);
+        run_command(&mut shell, b"a password\n").ok();
+    };
+    run_shown("/create-topic?name=t&partitions=1&replicas=1&settings=retention.ms%3D1d");
+    broker.run_with(&["produce", "t"], "a\nb\nc\n").ok();
+    broker
+        .run(&["group", "reset", "it's", "--topic", "t", "--to", "start"])
+        .ok();
+    for action in [
+        "/topics/t/add-partitions?to=2",
+        "/topics/t/configure?key=retention.ms&value=2d",
+        "/topics/t/configure?key=retention.ms&value=",
+        "/topics/t/trim?before=1&partitions=0",
+        "/groups/it%27s/reset?to=-1&partitions=0",
+        "/groups/it%27s/forget",
+        "/topics/t/delete",
+        "/changes/balance",
+        "/changes/cancel",
+        "/changes/elect",
+        "/brokers/1/undrain",
+        "/access/users/create?name=bob",
+        "/access/users/password?name=bob",
+        "/access/rules/add?principal=*&operation=describe-configs&name=a*",
+        "/access/rules/delete?principal=*&operation=describe-configs&name=a*",
+        "/access/rules/add?principal=bob&resource=cluster&operation=describe",
+        "/access/quotas/set?entity=topic-prefix&name=a&limit=storage-bytes&value=1GiB",
+        "/access/quotas/set?entity=topic-prefix&name=a&limit=storage-bytes",
+        "/access/tokens/create?name=ci&user=bob",
+        "/access/tokens/revoke?name=ci",
+        "/access/users/delete?name=bob",
+    ] {
+        run_shown(action);
+    }
+    broker.stop();
+}
+
+#[test]
+fn a_closed_broker_lends_its_console_no_rights() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start_in(dir.path(), &["--secure", "--console", "127.0.0.1:0"]);
+    let admin = dir.path().join("security/user-admin");
+    let password = std::fs::read_to_string(admin.join("password")).unwrap();
+    let logs_in = |url: &str| {
+        assert!(http(url, "GET /access", "", "").starts_with("HTTP/1.1 401"));
+        let login = http(
+            url,
+            "POST /login",
+            "",
+            &format!("user=admin&password={}", password.trim()),
+        );
+        let cookie = format!("Cookie: {}\r\n", between(&login, "set-cookie: ", ";"));
+        assert!(http(url, "GET /", &cookie, "").contains("Broker 1"));
+    };
+    logs_in(between(&broker.ready_line, " console ", " "));
+
+    for flags in [&["--login"][..], &[]] {
+        let mut command = highwater();
+        command
+            .args(["console", "--listen", "127.0.0.1:0"])
+            .args(flags);
+        command.env("HIGHWATER_CLIENT_CONFIG", admin.join("client.toml"));
+        let mut console = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut line = String::new();
+        BufReader::new(console.stdout.take().unwrap())
+            .read_line(&mut line)
+            .unwrap();
+        let checked = std::panic::catch_unwind(|| {
+            let url = between(&line, "highwater console ready: ", "\n");
+            match url.split_once("/login?key=") {
+                Some((url, _)) => assert!(
+                    flags.is_empty() && http(url, "GET /", "", "").starts_with("HTTP/1.1 401")
+                ),
+                None => logs_in(url),
+            }
+        });
+        signal(&console, rustix::process::Signal::TERM);
+        assert!(wait(&mut console).success() && checked.is_ok());
+    }
+}
+
+#[test]
+fn an_unusable_address_of_the_console_is_named() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let dir = tempfile::tempdir().unwrap();
+    let broker = [
+        "broker",
+        "--listen",
+        "127.0.0.1:0",
+        "--data-dir",
+        dir.path().to_str().unwrap(),
+        "--console",
+    ];
+    let error = run(&[&broker[..], &[&address]].concat()).fails(1);
+    assert!(
+        error.contains(&address) && error.contains("console.listen"),
+        "{error}"
+    );
+    let error = run(&[&broker[..], &["0.0.0.0:0"]].concat()).fails(1);
+    assert!(error.contains("security.mode"), "{error}");
+    let error = run(&["console", "--listen", "0.0.0.0:0"]).fails(1);
+    assert!(error.contains("--plain-text"), "{error}");
+}
