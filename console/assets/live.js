@@ -285,7 +285,8 @@
     address.searchParams.delete("done");
     history.replaceState(null, "", address);
   }
-  if (!$("[autofocus]")) $("form.action label > :is(input, select)")?.focus();
+  // A link from another site can fill in a form. A stray Enter must not send it.
+  if (!$("[autofocus], #preview .command")) $("form.action label > :is(input, select)")?.focus();
   if (live) {
     showLive();
     schedule();

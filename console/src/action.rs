@@ -1,6 +1,8 @@
 //! Forms that change something. One handler serves both methods: it makes a [`Plan`] from the fields, which GET shows with the
 //! equivalent command, and POST carries out.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::FutureExt as _;
@@ -8,7 +10,7 @@ use futures_util::future::BoxFuture;
 use highwater_client::{ErrorCode, PartitionOutcome};
 use maud::{Markup, html};
 
-use crate::look::{self, Page, Section};
+use crate::look::{self, Page, Section, Tone};
 use crate::problem::Problem;
 use crate::visit::{Answer, Visit};
 
@@ -35,12 +37,24 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// For a plan that depends on the moment, such as the offsets of an hour ago. `shown` comes back in the field `plan`, and
-    /// the work must use that.
-    pub(crate) fn pinned(mut self, shown: String) -> Self {
-        self.shown = Some(shown);
+    /// The plan is carried out only after its preview, and only with the fields of that preview. If it depends on the moment,
+    /// as the offsets of an hour ago do, `values` says what was shown, and the work must use [`shown`].
+    pub(crate) fn pinned(mut self, values: &str) -> Self {
+        self.shown = Some(format!("{}|{values}", self.fingerprint()));
         self
     }
+
+    fn fingerprint(&self) -> String {
+        let mut hasher = DefaultHasher::new();
+        self.command.hash(&mut hasher);
+        hasher.finish().to_string()
+    }
+}
+
+/// The values of the [pinned](Plan::pinned) plan that the viewer has confirmed.
+pub(crate) fn shown(visit: &Visit) -> &str {
+    let plan = visit.fields.text("plan").split_once('|');
+    plan.map_or("", |(_, values)| values)
 }
 
 /// The page of an action.
@@ -103,7 +117,9 @@ impl Action {
             }
         };
         let mut failure = None;
-        if acts && (plan.shown.is_none() || visit.fields.has("plan")) {
+        let previewed = visit.fields.text("plan").split('|').next();
+        let is_unseen = plan.shown.is_some() && previewed != Some(&plan.fingerprint());
+        if acts && !is_unseen {
             let typed = visit.fields.text("confirm").trim();
             let outcome = match self.typed.as_ref().filter(|name| name.trim() != typed) {
                 Some(name) => Err(Problem::bad(format!(
@@ -121,6 +137,7 @@ impl Action {
                 (problem.notice())
                 @if problem.status.is_server_error() { p { "The change may have been made nevertheless." } }
             }
+            @if acts && is_unseen { (look::notice(Tone::Warning, "Nothing was changed yet. Check this preview, and send the form again.")) }
             (plan.effect)
             @if let Some(shown) = &plan.shown { input type="hidden" name="plan" value=(shown); }
             p.label { "The same on the command line" }

@@ -183,7 +183,8 @@ async fn respond(
         Err(Refusal::NeedsLogin) => return login::demand(request, target),
         Err(Refusal::Unreachable(error)) => return Err(Problem::unreachable(&error)),
     };
-    let is_trusted = state.options.listen.ip().is_loopback() || viewer.session.user.is_some();
+    let is_local = state.options.listen.ip().is_loopback() && guard::is_direct(request);
+    let is_trusted = is_local || viewer.session.until.is_some();
     let allow = state.options.allow.unwrap_or(match is_trusted {
         true => Allow::Changes,
         false => Allow::Overview,

@@ -1,5 +1,7 @@
 //! Keeps other web sites from reading or using the console through a viewer's browser.
 
+use std::net::IpAddr;
+
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -53,6 +55,17 @@ pub(crate) fn check_origin(request: &Parts) -> Result<(), Problem> {
     let message = "The request comes from another web site.";
     Err(Problem::new(StatusCode::FORBIDDEN, message)
         .hint("A proxy in front of the console must keep the Host header."))
+}
+
+/// Whether a request to a loopback address shows no sign of a proxy, behind which anybody could be.
+pub(crate) fn is_direct(request: &Parts) -> bool {
+    let host = text(&request.headers, "host").unwrap_or("localhost");
+    let is_loopback = host.parse::<Authority>().is_ok_and(|host| {
+        let name = host.host().trim_matches(['[', ']']);
+        name == "localhost" || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    });
+    let has = |name| request.headers.contains_key(name);
+    is_loopback && !has("forwarded") && !has("x-forwarded-for")
 }
 
 /// Adds the headers of every response.

@@ -74,7 +74,8 @@ impl Display for Allow {
 pub struct Options {
     /// The address; port 0 takes any free port.
     pub listen: SocketAddr,
-    /// `None`: [`Allow::Changes`] on a loopback address and for viewers who have logged in, otherwise [`Allow::Overview`].
+    /// `None`: [`Allow::Changes`] for viewers on this machine if the address is a loopback address, and for viewers who
+    /// have logged in, otherwise [`Allow::Overview`].
     pub allow: Option<Allow>,
     /// Host names under which browsers may reach it, besides IP addresses and `localhost`.
     pub hosts: Vec<String>,

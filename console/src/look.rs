@@ -280,7 +280,7 @@ pub(crate) fn link(visit: &Visit, address: &str, text: &str) -> Markup {
 
 /// A large number with its name.
 pub(crate) fn figure(name: &str, value: impl Render) -> Markup {
-    html! { div { dt { (name) } dd { (value) } } }
+    html! { dl { dt { (name) } dd { (value) } } }
 }
 
 /// A table. The name of a column of numbers begins with `#`; the column of actions has no name.

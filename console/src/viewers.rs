@@ -168,18 +168,22 @@ impl Viewers {
             Secret::new(password.to_owned()),
         ));
         let session = self.session_of(Some(user.to_owned()), config);
-        match session.open().await {
+        let mut guess = Guess {
+            failures: &self.failures,
+            peer,
+            user,
+            counts: true,
+        };
+        let opened = session.open().await;
+        guess.counts = opened.as_ref().is_err_and(is_wrong_login);
+        match opened {
             Ok(_) => {
                 // The brokers' logs have the console's address, so this line has the browser's.
                 info!(user, address = %peer.address, "login at the console");
                 self.failures.succeeded(peer.address, user);
                 Ok(self.keep(session, peer))
             }
-            Err(error) if is_wrong_login(&error) => {
-                warn!(user, address = %peer.address, %error, "login at the console failed");
-                self.failures.failed(peer.address, user, now());
-                Err(LoginError::Wrong)
-            }
+            Err(_) if guess.counts => Err(LoginError::Wrong),
             Err(error) => Err(LoginError::Unreachable(error)),
         }
     }
@@ -261,6 +265,25 @@ impl Viewers {
         let (name, seconds) = (self.cookie_name(peer), lifetime.as_secs());
         let secure = if peer.is_encrypted { "; Secure" } else { "" };
         format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}")
+    }
+}
+
+/// Counts as a failure when it is dropped. The brokers delay only wrong passwords, so a guesser could otherwise hang up early.
+struct Guess<'a> {
+    failures: &'a Failures,
+    peer: Peer,
+    user: &'a str,
+    counts: bool,
+}
+
+impl Drop for Guess<'_> {
+    fn drop(&mut self) {
+        if self.counts {
+            let (user, address) = (self.user, self.peer.address);
+            warn!(user, %address, "login at the console failed");
+            self.failures
+                .failed(address, user, Instant::now().into_std());
+        }
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) fn chart(series: &Series<'_>) -> Markup {
         let _ = write!(line, "{},{y:.0} ", x(*at));
     }
     let window = span(Duration::from_secs(
-        window.unsigned_abs().div_ceil(60_000) * 60,
+        (window.unsigned_abs() + 5_000) / 10_000 * 10,
     ));
     // For the pointer: the position, the time and the text of each point.
     let values = joined(

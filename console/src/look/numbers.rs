@@ -32,9 +32,11 @@ pub(crate) fn rate(bytes_per_second: f64) -> String {
     format!("{}/s", bytes(bytes_per_second.ceil() as u64))
 }
 
-/// `0.4 ms`, `31 ms`, `2.5 s`
+/// A latency: `0.4 ms`, `31 ms`, `2.5 s`
 pub(crate) fn micros(micros: f64) -> String {
     match micros / 1000.0 {
+        // There was no operation.
+        millis if millis <= 0.0 => super::NONE.to_owned(),
         millis if millis < 9.95 => format!("{millis:.1} ms"),
         millis if millis < 999.5 => format!("{millis:.0} ms"),
         millis => format!("{:.1} s", millis / 1000.0),

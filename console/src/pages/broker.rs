@@ -46,7 +46,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let known = reading.and_then(|reading| reading.as_ref().ok());
     let body = html! {
         (look::heading(Section::Brokers, &title, buttons))
-        dl.figures {
+        div.figures {
             (look::figure("State", brokers::state(broker, &survey)))
             (look::figure("Leads", look::number(broker.leaders.into())))
             (look::figure("Replicas", look::number(broker.replicas.into())))

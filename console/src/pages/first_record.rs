@@ -60,7 +60,7 @@ pub(super) fn help(visit: &Visit, survey: &Survey) -> Markup {
         section.first data-key="first" {
             div {
                 h2 { "Send your first record" }
-                p { "This cluster has no topics yet. Kafka's clients work as they are, and this page notices the first topic." }
+                p { "This cluster has no topics yet. Use the command line, the Rust client, or any client for Kafka." }
                 @if visit.allows(Allow::Changes) { a.button.primary href="/create-topic" { "Create a topic…" } }
             }
             div.ways {

@@ -68,7 +68,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     ];
     let body = html! {
         (look::heading(Section::Groups, name, buttons))
-        dl.figures {
+        div.figures {
             (look::figure("State", groups::state(group.state)))
             (look::figure("Members", group.members.len()))
             @if let Some(lag) = &lag {

@@ -98,7 +98,7 @@ fn totals(survey: &Survey) -> Markup {
         number(own.map(|topic| topic.partitions.len()).sum())
     });
     html! {
-        dl.figures {
+        div.figures {
             (total("Brokers", "/brokers", brokers))
             (total("Topics", "/topics", topics::own(survey).map(number)))
             (total("Partitions", "/topics?sort=partitions", partitions))

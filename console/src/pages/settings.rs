@@ -73,7 +73,7 @@ fn row(setting: &ComparedSetting) -> Markup {
         if value.is_empty() {
             "(empty)".to_owned()
         } else {
-            value.to_owned()
+            value.replace(',', ", ")
         }
     };
     html! {

@@ -170,7 +170,7 @@ async fn by_id<'a>(visit: &'a Visit, id: &'a str) -> Result<Plan<'a>, Problem> {
         }
     };
     let shown = begun.millis().to_string();
-    let is_same = visit.fields.text("plan") == shown;
+    let is_same = action::shown(visit) == shown;
     let plan = Plan::new(effect, visit.command(&["txn", "abort", id]), async move {
         if !is_same {
             return Err(Problem::conflict(
@@ -183,7 +183,7 @@ async fn by_id<'a>(visit: &'a Visit, id: &'a str) -> Result<Plan<'a>, Problem> {
             format!("The transaction of {id} is aborted."),
         ))
     });
-    Ok(plan.pinned(shown))
+    Ok(plan.pinned(&shown))
 }
 
 async fn in_partition(visit: &Visit) -> Result<Plan<'_>, Problem> {

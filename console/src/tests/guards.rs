@@ -68,6 +68,12 @@ async fn other_sites_can_only_link_to_pages() {
             assert_eq!(reply.header("cache-control"), "no-store");
         }
     }
+    for proxied in [("host", "10.0.0.1"), ("x-forwarded-for", "10.0.0.1")] {
+        browser
+            .send("GET", "/create-topic", &[proxied], "")
+            .await
+            .says(403, "allows overview");
+    }
     assert_eq!(
         browser.send("DELETE", "/topics/t", &[], "").await.status,
         405

@@ -69,7 +69,9 @@ impl Closed {
         let mut options = options();
         options.tls = Some(ServerTls::from_files(self.pki.key_files(&NODE)).unwrap());
         let console = Console::start(options).unwrap();
-        console.connect_to(Cluster::new(self.config.clone()));
+        let mut cluster = Cluster::new(self.config.clone());
+        cluster.is_closed = true;
+        console.connect_to(cluster);
         console
     }
 }
@@ -301,6 +303,18 @@ async fn one_guesser_does_not_keep_others_out() {
     assert_eq!(
         guesses.iter().filter(|reply| reply.status() == 429).count(),
         50 - judged
+    );
+
+    // Each of these hangs up while its password is being checked.
+    for _ in 0..5 {
+        let mut guess = Box::pin(remote_login(&console, 3, true, "user=eve&password=wrong"));
+        assert!(futures_util::FutureExt::now_or_never(&mut guess).is_none());
+    }
+    assert_eq!(
+        remote_login(&console, 3, true, "user=eve&password=wrong")
+            .await
+            .status(),
+        429
     );
 
     let right = "user=bob&password=right&next=//evil.example";

@@ -124,7 +124,7 @@ async fn topics_groups_and_transactions_are_shown_and_changed() {
         .does(
             "/topics/orders/configure?key=retention.ms&value=5d",
             "to 5d",
-            &[],
+            &[("confirm", "orders")],
         )
         .await;
     browser.sees("/topics/orders/settings", "this topic").await;
@@ -167,6 +167,11 @@ async fn topics_groups_and_transactions_are_shown_and_changed() {
         .post(reset, &[])
         .await
         .says(200, "1,214 will never be read");
+    browser
+        .post("/groups/billing/reset?to=100", &[("plan", &plan)])
+        .await
+        .says(200, "Nothing was changed yet");
+    assert_eq!(committed(&client, "billing").await, Some(96));
     commit(&client, "billing", 97).await;
     browser
         .post(reset, &[("plan", &plan)])

@@ -1,6 +1,6 @@
 //! The users of the cluster.
 
-use highwater_client::{Secret, UserChange, UserDescription};
+use highwater_client::{AdminError, Secret, UserChange, UserDescription};
 use highwater_security::random;
 use maud::{Markup, html};
 
@@ -69,10 +69,17 @@ async fn save(visit: &Visit, name: &str, change: UserChange, is_new: bool) -> An
     let entered = visit.fields.get("password");
     let password = entered.map_or_else(random::text::<24>, str::to_owned);
     let change = change.password(Secret::new(password.clone()));
-    match is_new {
-        true => visit.admin().create_user(change).await?,
-        false => visit.admin().alter_user(change).await?,
+    let saved = match is_new {
+        true => visit.admin().create_user(change).await,
+        false => visit.admin().alter_user(change).await,
     };
+    // Otherwise nobody might know the password that is in force.
+    if entered.is_none() && saved.as_ref().is_err_and(AdminError::may_have_committed) {
+        let title =
+            format!("The cluster did not respond, but this may now be the password of {name}");
+        return Ok(super::secret(visit, &title, &password, "/access"));
+    }
+    saved?;
     Ok(match entered {
         Some(_) => visit.done("/access", format!("The password of {name} is set.")),
         None => super::secret(
@@ -149,11 +156,11 @@ pub(crate) async fn role(visit: Visit) -> Answer {
     };
     let effect = html! { p { b { (name) } " may then do " (rights) "." } };
     let plan = Plan::new(effect, visit.command(&["user", verb, name]), async {
-        // From the form, so that sending it twice does not undo it.
-        let change = UserChange::new(name).administrator(visit.fields.text("plan") == "promote");
+        let change = UserChange::new(name).administrator(!user.administrator);
         visit.admin().alter_user(change).await?;
         Ok(visit.done("/access", format!("The rights of {name} are changed.")))
     });
+    // Pinned, so that sending the form twice does not undo it.
     let action = Action::new(
         Section::Access,
         format!("{button} {name}?"),
@@ -161,7 +168,7 @@ pub(crate) async fn role(visit: Visit) -> Answer {
         "/access",
     );
     let action = action.inputs(action::hidden(&visit, "name")).dangerous();
-    action.run(&visit, Ok(plan.pinned(verb.to_owned()))).await
+    action.run(&visit, Ok(plan.pinned(""))).await
 }
 
 pub(crate) async fn delete(visit: Visit) -> Answer {

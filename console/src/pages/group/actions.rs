@@ -129,13 +129,13 @@ async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a
         .iter()
         .map(|(at, before, _, place)| format!("{at}:{}:{}", look::joined(before, ""), place.to));
     let plan = Plan::new(effect, visit.command(&words), set_as_shown(visit, group));
-    Ok(plan.pinned(look::joined(shown, " ")))
+    Ok(plan.pinned(&look::joined(shown, " ")))
 }
 
 /// Sets the offsets that the viewer has seen, unless the group has moved since then.
 async fn set_as_shown(visit: &Visit, group: &Group<'_>) -> Answer {
     let mut offsets = BTreeMap::new();
-    for entry in visit.fields.text("plan").split(' ') {
+    for entry in action::shown(visit).split(' ') {
         let mut parts = entry.split(':');
         let mut next = || parts.next().unwrap_or_default();
         let (at, before, to): (PartitionName, _, _) = (parse("plan", next())?, next(), next());

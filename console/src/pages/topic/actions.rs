@@ -59,7 +59,7 @@ async fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
         .create_topic(topic.clone().validate_only())
         .await?;
     let effect = html! {
-        p { b { (name) } " gets " (look::count(checked.partitions, "partition")) " with " (look::count(checked.replicas, "replica")) " each." }
+        p { b { (name) } " gets " (look::count(checked.partitions, "partition")) " with " (look::count(checked.replicas, "replica")) @if checked.partitions > 1 { " each" } "." }
     };
     Ok(Plan::new(effect, visit.command(&words), async move {
         visit.admin().create_topic(topic).await?;
@@ -196,7 +196,7 @@ async fn trimming<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Probl
     words.extend(["-p", &list].into_iter().filter(|_| !list.is_empty()));
     let work = async move {
         let mut shown = Vec::new();
-        for cut in visit.fields.text("plan").split(' ') {
+        for cut in action::shown(visit).split(' ') {
             let (partition, to) = cut.split_once('=').unwrap_or_default();
             shown.push((
                 parse::<PartitionId>("plan", partition)?,
@@ -214,5 +214,5 @@ async fn trimming<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Probl
             .map(|cut| format!("{}={}", cut.partition, cut.to)),
         " ",
     );
-    Ok(Plan::new(effect, visit.command(&words), work).pinned(shown))
+    Ok(Plan::new(effect, visit.command(&words), work).pinned(&shown))
 }

@@ -59,7 +59,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     ];
     let body = html! {
         (head(&visit, name, Tab::Partitions))
-        dl.figures {
+        div.figures {
             (look::figure("Partitions", look::number(topic.partitions.len() as u64)))
             (look::figure("Replicas", replicas(&topic)))
             @if let Some(total) = totals.get(name) {

@@ -46,6 +46,7 @@ pub(crate) async fn configure(visit: Visit) -> Answer {
         .first()
         .ok_or_else(|| Problem::not_found(format!("There is no setting {key}.")))?;
     let back = address::topic(name) + "/settings";
+    let may_delete = key.starts_with("retention") || key == "cleanup.policy";
     let plan = async {
         let value = visit.fields.all("value").next().map(str::trim);
         let value = value.filter(|value| *value != setting.value);
@@ -56,7 +57,7 @@ pub(crate) async fn configure(visit: Visit) -> Answer {
             p {
                 code { (key) } " changes from " b { (setting.value) } " to "
                 @if value.is_empty() { "the broker's value" } @else { b { (value) } } ", at once."
-                @if key.starts_with("retention") || key == "cleanup.policy" {
+                @if may_delete {
                     " Records that the new value does not keep are deleted, and do not come back."
                 }
             }
@@ -69,7 +70,8 @@ pub(crate) async fn configure(visit: Visit) -> Answer {
         Ok(Plan::new(effect, command, async move {
             admin.alter_configs(name, change).await?;
             Ok(visit.done(back, format!("{key} is changed.")))
-        }))
+        })
+        .pinned(""))
     };
     let inputs = html! {
         input type="hidden" name="key" value=(key);
@@ -82,5 +84,10 @@ pub(crate) async fn configure(visit: Visit) -> Answer {
         "Change setting",
         &back,
     );
+    let action = if may_delete {
+        action.typed(name)
+    } else {
+        action
+    };
     action.inputs(inputs).run(&visit, plan.await).await
 }
