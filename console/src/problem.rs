@@ -112,6 +112,12 @@ pub(crate) fn wants_page(request: &Parts) -> bool {
 impl From<AdminError> for Problem {
     fn from(error: AdminError) -> Self {
         let message = match &error {
+            // The refusal of a look-up has no message of its own.
+            AdminError::Refused {
+                subject, message, ..
+            } if message == ErrorCode::NotAuthorized.name() => {
+                format!("no rule allows your user to see {subject}")
+            }
             AdminError::Refused {
                 subject, message, ..
             } if message.contains(subject) => message.clone(),

@@ -161,7 +161,7 @@ async fn a_viewer_has_the_rights_of_its_user_and_no_others() {
     alice
         .get("/topics/salaries/partitions")
         .await
-        .says(403, "User:alice");
+        .says(403, "No rule allows");
     alice
         .post("/topics/orders/delete", &[("confirm", "orders")])
         .await

@@ -168,7 +168,7 @@ async fn topics_groups_and_transactions_are_shown_and_changed() {
         .await
         .says(200, "1,214 will never be read");
     browser
-        .post("/groups/billing/reset?to=100", &[("plan", &plan)])
+        .post("/groups/billing/reset?to=start", &[("plan", &plan)])
         .await
         .says(200, "Nothing was changed yet");
     assert_eq!(committed(&client, "billing").await, Some(96));
