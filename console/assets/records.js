@@ -261,7 +261,7 @@
   const count = (value, one, many = `${one}s`) => `${number(value)} ${value === 1 ? one : many}`;
   function bytes(value) {
     const unit = Math.min(4, Math.floor(Math.log2(value || 1) / 10)), scaled = value / 1024 ** unit;
-    return `${scaled.toFixed(unit && scaled < 10 ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][unit]}`;
+    return `${scaled.toFixed(unit ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][unit]}`;
   }
 
   function searchText() {

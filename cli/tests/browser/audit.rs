@@ -25,12 +25,17 @@ const NAMED_ROLES: [&str; 13] = [
     "DisclosureTriangle",
 ];
 /// Debian's tidy is older than these parts of HTML.
-const NEWER_THAN_TIDY: [&str; 5] = [
+const NEWER_THAN_TIDY: [&str; 9] = [
     "proprietary attribute \"aria-",
     "proprietary attribute \"autocapitalize\"",
     "proprietary attribute \"inputmode\"",
     "proprietary attribute \"minlength\"",
     "attribute \"method\" has invalid value \"dialog\"",
+    // A `div` may group the terms of a `dl`.
+    "missing <dd>",
+    "missing </div> before <dt>",
+    "inserting implicit <dl>",
+    "missing </dl> before </div>",
 ];
 
 /// The faults of the page that the browser shows.

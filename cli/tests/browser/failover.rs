@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use highwater_client::TopicDescription;
+use highwater_rig::number_of;
 use serde_json::json;
 
 use crate::webdriver::Browser;
@@ -13,24 +15,11 @@ const PICTURE_BYTES_MAX: u64 = 200_000;
 /// With `HIGHWATER_TEST_BLESS=1`, this also makes the picture of the README.
 pub(crate) fn a_leader_is_killed(browser: &Browser) {
     let is_blessing = std::env::var_os("HIGHWATER_TEST_BLESS").is_some();
-    let (mut site, load) = shop::open(if is_blessing { 2000 } else { 20 });
+    let (mut site, load) = shop::open(if is_blessing { 1000 } else { 20 });
     if is_blessing {
         // The charts have a point for every 10 s.
-        std::thread::sleep(Duration::from_secs(150));
+        std::thread::sleep(Duration::from_secs(120));
     }
-    // The first broker serves the console. Each broker leads a partition of `orders`.
-    let victim = highwater_rig::node_of(2);
-    let orders = site
-        .runtime
-        .block_on(site.observer().whole("orders", 3))
-        .unwrap();
-    assert!(
-        orders
-            .partitions
-            .iter()
-            .any(|partition| partition.leader == Some(victim))
-    );
-
     browser.go(&site.url("/topics/orders/browse?follow=1"));
     browser.wait("/[1-9]\\d* new/.test(text('#followed'))");
     // The list begins with the newest 100 orders. Without the older ones, it could not be compared.
@@ -43,11 +32,26 @@ pub(crate) fn a_leader_is_killed(browser: &Browser) {
     browser.wait_for_text("h1", "Healthy");
     browser.eval("window.isFirstLoad = true");
 
-    site.cluster.kill(2).unwrap();
+    // The first broker serves the console, so another one dies.
+    let victim_in = |topic: &TopicDescription| {
+        let mut leaders = topic
+            .partitions
+            .iter()
+            .filter_map(|partition| partition.leader);
+        leaders.rfind(|leader| number_of(*leader) > 0)
+    };
+    let observer = site.observer();
+    let orders = observer.topic("orders", "another broker leads", |topic| {
+        victim_in(topic).is_some()
+    });
+    let victim = victim_in(&site.runtime.block_on(orders).unwrap()).unwrap();
+    site.cluster.kill(number_of(victim)).unwrap();
     let killed = Instant::now();
-    browser.wait("!text('h1').includes('Healthy') && /Broker 3/.test(text('main'))");
+    browser.wait(&format!(
+        "!text('h1').includes('Healthy') && text('.findings').includes('Broker {victim}')"
+    ));
     report("the page says so", killed.elapsed(), Duration::from_secs(5));
-    let has_new_leaders = |topic: &highwater_client::TopicDescription| {
+    let has_new_leaders = |topic: &TopicDescription| {
         topic
             .partitions
             .iter()
@@ -69,7 +73,7 @@ pub(crate) fn a_leader_is_killed(browser: &Browser) {
             .as_u64()
             .unwrap();
         browser.eval("document.documentElement.style.scrollbarGutter = 'auto'");
-        browser.resize(1200, height as u32, 1.5);
+        browser.resize(1200, height as u32, 1.0);
         browser.screenshot(&file);
         browser.resize(1280, 800, 1.0);
         assert!(file.metadata().unwrap().len() < PICTURE_BYTES_MAX);

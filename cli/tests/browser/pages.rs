@@ -105,7 +105,8 @@ pub(crate) fn every_page_is_valid_named_and_reachable(browser: &Browser) {
         let found = audit::faults(browser)
             .into_iter()
             .chain(browser.complaints());
-        faults.extend(found.map(|fault| format!("{address}: {fault}")));
+        let found = found.map(|fault| format!("{address}: {fault}"));
+        faults.extend(found.inspect(|fault| println!("    {fault}")));
     }
     browser.resize(420, 800, 1.0);
     for address in starts {
@@ -118,6 +119,6 @@ pub(crate) fn every_page_is_valid_named_and_reachable(browser: &Browser) {
     browser.resize(1280, 800, 1.0);
     browser.go("about:blank");
     println!("    {} pages", seen.len());
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(faults.is_empty(), "{faults:#?}");
     assert!(seen.len() >= 25, "{seen:?}");
 }

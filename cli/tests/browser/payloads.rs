@@ -93,10 +93,10 @@ pub(crate) fn a_record_of_20_megabytes(browser: &Browser, site: &Site) {
     site.send([ProducerRecord::new("large", value.clone())]);
     let began = Instant::now();
     browser.go(&site.url("/topics/large"));
-    browser.wait_for_text("#rows", "(19 MiB) [1000000000000000000,");
+    browser.wait_for_text("#rows", "MiB) [1000000000000000000,");
     report("the list", began.elapsed(), Duration::from_secs(1));
     browser.click("#rows .row");
-    browser.wait_for_text("#record", "This is the first 256 KiB of 19");
+    browser.wait_for_text("#record", "This is the first 256.0 KiB of 19.1 MiB");
     assert_eq!(
         browser.eval("document.body.textContent.length < 400000"),
         true

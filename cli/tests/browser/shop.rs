@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use highwater_client::{Client, NewTopic, ProducerRecord, Start};
+use highwater_client::{Client, Commit, NewTopic, ProducerRecord, Start};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
@@ -29,13 +29,7 @@ impl Load {
 
 /// Starts the cluster and its load, with about this many clicks a second.
 pub(crate) fn open(clicks: u32) -> (Site, Load) {
-    let site = Site::start(
-        3,
-        &[
-            "cluster.heartbeat.interval=250ms",
-            "cluster.session.timeout=3s",
-        ],
-    );
+    let site = Site::start(3, &[]);
     for (name, partitions) in [("orders", 3), ("clicks", 6)] {
         site.create(NewTopic::new(name).partitions(partitions).replicas(3));
         site.runtime
@@ -53,7 +47,8 @@ pub(crate) fn open(clicks: u32) -> (Site, Load) {
             .client
             .consumer(group)
             .topics([topic])
-            .start(Start::Beginning);
+            .start(Start::Beginning)
+            .commit(Commit::Handled);
         let mut consumer = site.runtime.block_on(consumer.build()).unwrap();
         site.runtime.spawn(async move {
             loop {

@@ -119,7 +119,7 @@ pub(super) fn write_record(
     let limit = query.value_bytes;
     let excess = |size: usize| (size > limit).then_some(size);
     let (mut headers, mut header_bytes) = (Vec::new(), 0);
-    for (name, value) in record.headers.iter() {
+    for (name, value) in record.headers {
         // The two bytes are the lengths in the batch. Without them, empty headers would be free.
         header_bytes += 2 + name.len() + value.map_or(0, <[u8]>::len);
         if header_bytes <= limit {

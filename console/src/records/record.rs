@@ -128,7 +128,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let name = visit.part("topic");
     let title = format!("{name}/{partition} at offset {offset}");
     let here = format!("{}/{partition}/{offset}", address::topic(name));
-    let size = record.value.as_ref().map_or(0, |value| value.len());
+    let size = record.value.as_ref().map_or(0, bytes::Bytes::len);
     let (partition, offset) = (partition.to_string(), offset.to_string());
     let body = html! {
         (topic::head(&visit, name, Tab::Records))

@@ -248,7 +248,7 @@ pub(super) async fn form(visit: Visit) -> Answer {
     let parts = [&record.key, &record.value]
         .into_iter()
         .flatten()
-        .map(|part| part.len());
+        .map(bytes::Bytes::len);
     if parts.chain(headers).sum::<usize>() > 2 * TEXT_BYTES_MAX {
         return Err(Problem::bad("The record is too large for the form.")
             .hint("`highwater consume --output json` and `highwater produce --from-json` copy records of any size."));
