@@ -1,6 +1,7 @@
 //! A broker dies while somebody watches.
 
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use highwater_client::TopicDescription;
@@ -73,9 +74,12 @@ pub(crate) fn a_leader_is_killed(browser: &Browser) {
             .as_u64()
             .unwrap();
         browser.eval("document.documentElement.style.scrollbarGutter = 'auto'");
-        browser.resize(1200, height as u32, 1.0);
+        browser.resize(1200, height as u32, 1.5);
         browser.screenshot(&file);
         browser.resize(1280, 800, 1.0);
+        let mut reduce = Command::new("pngquant");
+        reduce.args(["--nofs", "--force", "--ext", ".png", "256"]);
+        assert!(reduce.arg(&file).status().unwrap().success());
         assert!(file.metadata().unwrap().len() < PICTURE_BYTES_MAX);
     }
     assert_eq!(browser.eval("isFirstLoad"), true);
