@@ -28,6 +28,10 @@
 # Every broker has a console that shows the whole cluster: https://localhost:7170, :7270 and :7370. The user is `admin`, the
 # password is in admin/password, and the browser has to trust admin/nodes-ca.pem.
 #
+# `docker-compose --profile monitoring up -d` adds Prometheus with the alert rules (http://localhost:9090) and Grafana with
+# the dashboards (http://localhost:3000). Both ask for no login, and are only published on the loopback address. No test runs
+# their images.
+#
 # `SECURITY=permissive docker-compose up -d` also lets everybody in without TLS and login, for experiments.
 
 x-broker: &broker
@@ -67,6 +71,21 @@ x-environment: &environment
   HIGHWATER_SECURITY_MODE: "${SECURITY:-on}"
   HIGHWATER_CLUSTER_SEEDS: broker1:7175,broker2:7175,broker3:7175
   HIGHWATER_ADMIN_LISTEN: 0.0.0.0:7180
+
+x-monitoring: &monitoring
+  profiles:
+    - monitoring
+  restart: unless-stopped
+  depends_on:
+    monitoring-files:
+      condition: service_completed_successfully
+  # The group of those files.
+  group_add:
+    - "7171"
+  cap_drop:
+    - ALL
+  security_opt:
+    - no-new-privileges:true
 
 services:
   # Runs once, and is the only service with the keys of the authorities. Certificates last a year; running brokers take
@@ -156,7 +175,7 @@ services:
 
   # Not started by `up`: `docker-compose run --rm client highwater VERB ...`. It does not depend on the
   # brokers, so that running it never starts one that was stopped on purpose.
-  client:
+  client: &client
     image: ${IMAGE:-highwater:latest}
     build: .
     profiles:
@@ -177,6 +196,59 @@ services:
       - admin-keys:/etc/highwater:ro
     command: ["highwater", "cluster", "info"]
 
+  # Runs once for each `up`: a user and a token for Prometheus, and the rules and dashboards of this version.
+  monitoring-files:
+    <<: *client
+    profiles:
+      - monitoring
+    depends_on:
+      broker1:
+        condition: service_healthy
+    volumes:
+      - admin-keys:/etc/highwater:ro
+      - monitoring-files:/var/lib/highwater
+    command:
+      - sh
+      - -ec
+      - |
+        umask 027
+        if [ ! -s prometheus.token ]; then
+          highwater user list | grep -qw '^monitor' || highwater user create monitor --no-password
+          highwater acl allow monitor describe --cluster
+          highwater token create "prometheus-$$(date +%s)" --for monitor --forever >prometheus.token
+        fi
+        cat /etc/highwater/nodes-ca.pem >nodes-ca.pem
+        highwater monitoring alerts >alerts.yml
+        mkdir -p dashboards
+        highwater monitoring dashboard cluster >dashboards/cluster.json
+        highwater monitoring dashboard topic >dashboards/topic.json
+
+  prometheus:
+    <<: *monitoring
+    image: prom/prometheus:v3.5.0
+    ports:
+      - "127.0.0.1:9090:9090"
+    volumes:
+      - monitoring-files:/highwater:ro
+      - prometheus-data:/prometheus
+      - ./packaging/monitoring/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+
+  grafana:
+    <<: *monitoring
+    image: grafana/grafana:12.1.0
+    environment:
+      # Everybody may look, and nobody can log in with the default password.
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_AUTH_BASIC_ENABLED: "false"
+      GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /highwater/dashboards/cluster.json
+    ports:
+      - "127.0.0.1:3000:3000"
+    volumes:
+      - monitoring-files:/highwater:ro
+      - ./packaging/monitoring/grafana-datasources.yml:/etc/grafana/provisioning/datasources/highwater.yml:ro
+      - ./packaging/monitoring/grafana-dashboards.yml:/etc/grafana/provisioning/dashboards/highwater.yml:ro
+
 volumes:
   broker1-data:
   broker2-data:
@@ -186,3 +258,5 @@ volumes:
   broker2-keys:
   broker3-keys:
   admin-keys:
+  monitoring-files:
+  prometheus-data:

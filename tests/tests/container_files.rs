@@ -100,7 +100,7 @@ fn environments() -> BTreeMap<String, Vec<(String, String)>> {
         };
         match indent {
             0 => service = None,
-            2 if value.is_empty() => service = Some(name.to_owned()),
+            2 if value.is_empty() || value.starts_with(" &") => service = Some(name.to_owned()),
             _ if name.starts_with("HIGHWATER_") => {
                 let value = value.trim().trim_matches('"');
                 let value = value.replace("${KAFKA_HOST:-127.0.0.1}", "127.0.0.1");

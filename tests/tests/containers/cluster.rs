@@ -220,6 +220,12 @@ fn a_cluster_survives_a_kill_and_a_cut_network() {
     let mounts = project.inspect(1, "{{range .Mounts}}{{.Name}} {{end}}");
     assert!(!mounts.contains("authorities"), "{mounts}");
 
+    // Twice, as after another `up`. The profile's other images cannot be pulled everywhere.
+    let monitoring = ["--profile", "monitoring", "run", "--rm", "-T", "--no-deps"];
+    for _ in 0..2 {
+        project.compose(&[&monitoring[..], &["monitoring-files"]].concat());
+    }
+
     println!("stop all, start all: the volumes keep what there is");
     project.compose(&["down"]);
     project.up();
