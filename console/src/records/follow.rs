@@ -328,7 +328,7 @@ fn examine(query: &Query, batches: &[ReadBatch]) -> Examined {
                 Verdict::Miss => {}
                 Verdict::NotJson => examined.not_json += 1,
                 Verdict::Hit if examined.lines.len() > ROUND_OUTPUT_BYTES_MAX => {
-                    examined.skipped += 1
+                    examined.skipped += 1;
                 }
                 Verdict::Hit => {
                     examined.hits += 1;

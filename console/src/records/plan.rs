@@ -103,7 +103,7 @@ pub(super) async fn resolve(
                 }
             }
             Err(error) => {
-                notes.extend(led.iter().map(|partition| Note::failed(*partition, &error)))
+                notes.extend(led.iter().map(|partition| Note::failed(*partition, &error)));
             }
         }
     }
