@@ -239,7 +239,7 @@ async fn strangers_get_one_word_and_users_see_only_their_own() {
 #[tokio::test]
 async fn the_load_has_the_requested_parts_and_only_topics_that_the_caller_may_see() {
     let world = World::start(SecurityMode::On, |_| {}).await;
-    let local = local_token(&world);
+    let local = local_token(&world.broker);
     let local = Some(local.as_str());
     let everything = "/v1/load?history_seconds=3600&metrics=true&detail=replicas";
     let load = get(&world, local, everything).await.json();
