@@ -25,7 +25,8 @@ pub(super) fn check_login(shared: &Shared, api: ApiKey, peer: &Peer) -> Result<(
         // The connection looks at intervals, which costs these two nothing.
         ApiKey::Produce | ApiKey::Fetch => return Ok(()),
         _ if peer.login.has_ended(shared) => {
-            "the password of this connection was changed or removed, or its token has expired".to_owned()
+            "the password of this connection was changed or removed, or its token has expired"
+                .to_owned()
         }
         _ => return Ok(()),
     };
