@@ -108,6 +108,14 @@ impl Visit {
         })
     }
 
+    /// The command line whose third argument is a name that a client has chosen, such as that of a group.
+    pub(crate) fn command_with_name(&self, arguments: &[&str]) -> String {
+        match without_dashed_name(arguments) {
+            Some((others, name)) => format!("{} -- {}", self.command(&others), quote(name)),
+            None => self.command(arguments),
+        }
+    }
+
     /// Goes to another page, which says that something was done.
     pub(crate) fn done(&self, next: &str, note: impl Into<String>) -> Response {
         let id = self.viewer.session.note(note.into());
@@ -165,9 +173,25 @@ fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
+/// Takes out a name that would be read as an option: a group called `-bevil:7171` must not redirect a pasted command.
+fn without_dashed_name<'a>(arguments: &[&'a str]) -> Option<(Vec<&'a str>, &'a str)> {
+    let name = arguments.get(2).filter(|name| name.starts_with('-'))?;
+    Some(([&arguments[..2], &arguments[3..]].concat(), name))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::quote;
+    use super::{quote, without_dashed_name};
+
+    #[test]
+    fn a_name_cannot_become_an_option() {
+        let split = without_dashed_name(&["group", "forget", "-bevil", "--topic", "t"]);
+        assert_eq!(
+            split,
+            Some((vec!["group", "forget", "--topic", "t"], "-bevil"))
+        );
+        assert_eq!(without_dashed_name(&["group", "delete", "a-b"]), None);
+    }
 
     #[test]
     fn a_name_cannot_add_a_command() {

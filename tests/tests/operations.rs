@@ -58,6 +58,8 @@ fn settings_exist() {
             && !name.ends_with(".yml")
             // The version of the cluster's formats, which is not a setting but is raised by a command.
             && name != "metadata.version"
+            // A file in the data directory.
+            && name != "admin.token"
             && name.chars().all(|c| c.is_ascii_lowercase() || c == '.');
         if is_name {
             assert!(highwater_config::find(name).is_some(), "no setting {name}");

@@ -171,18 +171,22 @@ async fn by_id<'a>(visit: &'a Visit, id: &'a str) -> Result<Plan<'a>, Problem> {
     };
     let shown = begun.millis().to_string();
     let is_same = action::shown(visit) == shown;
-    let plan = Plan::new(effect, visit.command(&["txn", "abort", id]), async move {
-        if !is_same {
-            return Err(Problem::conflict(
-                "Nothing was aborted: that transaction has ended, and this is a later one.",
-            ));
-        }
-        visit.admin().abort_transaction(id).await?;
-        Ok(visit.done(
-            "/transactions",
-            format!("The transaction of {id} is aborted."),
-        ))
-    });
+    let plan = Plan::new(
+        effect,
+        visit.command_with_name(&["txn", "abort", id]),
+        async move {
+            if !is_same {
+                return Err(Problem::conflict(
+                    "Nothing was aborted: that transaction has ended, and this is a later one.",
+                ));
+            }
+            visit.admin().abort_transaction(id).await?;
+            Ok(visit.done(
+                "/transactions",
+                format!("The transaction of {id} is aborted."),
+            ))
+        },
+    );
     Ok(plan.pinned(&shown))
 }
 

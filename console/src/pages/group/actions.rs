@@ -128,7 +128,11 @@ async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a
     let shown = moves
         .iter()
         .map(|(at, before, _, place)| format!("{at}:{}:{}", look::joined(before, ""), place.to));
-    let plan = Plan::new(effect, visit.command(&words), set_as_shown(visit, group));
+    let plan = Plan::new(
+        effect,
+        visit.command_with_name(&words),
+        set_as_shown(visit, group),
+    );
     Ok(plan.pinned(&look::joined(shown, " ")))
 }
 
@@ -169,7 +173,7 @@ pub(crate) async fn forget(visit: Visit) -> Answer {
             "No member may subscribe to the topic."
         }
     };
-    let command = visit.command(&["group", "forget", group.name, "--topic", topic]);
+    let command = visit.command_with_name(&["group", "forget", group.name, "--topic", topic]);
     let plan = Plan::new(effect, command, async {
         visit
             .admin()
@@ -206,10 +210,14 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
             "A new member would start where its own settings say."
         }
     };
-    let plan = Plan::new(effect, visit.command(&["group", "delete", name]), async {
-        visit.admin().delete_group(name).await?;
-        Ok(visit.done("/groups", format!("Group {name} is deleted.")))
-    });
+    let plan = Plan::new(
+        effect,
+        visit.command_with_name(&["group", "delete", name]),
+        async {
+            visit.admin().delete_group(name).await?;
+            Ok(visit.done("/groups", format!("Group {name} is deleted.")))
+        },
+    );
     let action = Action::new(
         Section::Groups,
         format!("Delete {name}?"),
