@@ -51,7 +51,7 @@ Exit status: 0 done, 1 failed, 2 something was found (check, verify, conformance
 
 Try first:
   highwater demo                 see it work; needs nothing else
-  highwater broker               run a broker on 127.0.0.1:7171, with its console on http://127.0.0.1:7170";
+  highwater broker               run a broker, with its console on http://127.0.0.1:7170";
 
 /// Highwater: an append-only distributed log broker.
 #[derive(Debug, Parser)]

@@ -403,7 +403,6 @@ async fn errors_of_the_broker_keep_their_code() {
 async fn what_is_not_there_says_so_in_json() {
     let served = Served::start().await;
     for path in [
-        "/",
         "/v1",
         "/v1/topics/",
         "/v1/topics/a/b",
