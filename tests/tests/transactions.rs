@@ -225,7 +225,9 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
     };
     set_producer(&mut invented, Some(stamp));
     let appended = client.produce(orders, PartitionId::ZERO, Acks::All, invented.into());
-    appended.unwrap().unwrap();
+    // A closed cluster knows the owner of the id.
+    let refusal = highwater_tests::secured::switched_on().map(|_| ErrorCode::NotAuthorized);
+    assert_eq!(appended.unwrap().err().map(|refused| refused.code), refusal);
 
     // An administrator cannot end a part of a transaction that has a coordinator.
     producer.send("orders", orders, 0, "open").unwrap();
