@@ -1,4 +1,4 @@
-//! A client inside a broker trusts that broker's certificate, whoever has signed it and whatever hosts it names.
+//! A client inside a broker trusts that broker's certificate, regardless of its issuer and its host names.
 
 use std::sync::Arc;
 
