@@ -66,6 +66,13 @@ fn failovers_and_interruptions_lose_and_double_nothing() {
     let bootstrap = seeds.join(",");
     let sh = Shell::new(&dir, &bootstrap);
     let healthy = || sh.run("cluster health --wait healthy --timeout 55s").ok();
+    // A new cluster has one voter, and would not survive its loss.
+    until("three brokers vote", || {
+        let quorum = sh.run("cluster quorum -o json").stdout;
+        let quorum: Value = quorum.parse().unwrap_or_default();
+        let members = quorum["members"].as_array().into_iter().flatten();
+        members.filter(|member| member["voter"] == true).count() == 3
+    });
     healthy();
     sh.run(&format!("topic create t -r 3 {SMALL}")).ok();
     sh.feed("produce t -K :", lines(0..4000, 4000)).ok();
