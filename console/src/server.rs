@@ -94,7 +94,10 @@ async fn open(
     stream.peek(&mut first).await.ok()?;
     match &state.options.tls {
         Some(tls) if first[0] == FIRST_BYTE => {
-            let accepting = TlsAcceptor::from(tls.config()).accept(stream);
+            let config = tls.config(|error| {
+                warn!(%error, "the console cannot use its new certificate files, and keeps the earlier ones");
+            });
+            let accepting = TlsAcceptor::from(config).accept(stream);
             Some(Either::Right(Box::new(accepting.await.ok()?)))
         }
         _ => Some(Either::Left(stream)),
