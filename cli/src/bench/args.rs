@@ -11,6 +11,7 @@ use highwater_protocol::compression::Compression;
 use crate::args::OutputArgs;
 use crate::bench::catch_up::CatchUpArgs;
 use crate::bench::compaction::CompactionArgs;
+use crate::bench::compare::CompareArgs;
 use crate::bench::failover::FailoverArgs;
 use crate::bench::groups::GroupsArgs;
 use crate::bench::kafka::KafkaArgs;
@@ -61,6 +62,8 @@ pub(crate) enum BenchCommand {
     Transactions(TransactionsArgs),
     /// Write and read with Kafka's protocol; compared with Highwater's own
     Kafka(KafkaArgs),
+    /// Run a workload with two programs or two sets of options in turn, and print the ratios
+    Compare(CompareArgs),
     /// The second process of a limit
     #[command(hide = true)]
     Peer(PeerArgs),
@@ -134,8 +137,13 @@ pub(crate) struct WorkloadArgs {
     /// Use TLS: the brokers run with security.mode = on, and the limits are those of bare TLS streams
     #[arg(long, conflicts_with = "bootstrap")]
     pub(crate) tls: bool,
-    /// Touch and release a few GiB before each measured run, so that the cost of fresh memory in a
-    /// virtual machine is not measured; `--warm=false` turns this off
+    /// With --tls: be an ordinary user instead of the administrator, with this many ACLs and with
+    /// quotas that are never reached
+    #[arg(long, requires = "tls", value_name = "N",
+          value_parser = clap::value_parser!(u32).range(1..=5000))]
+    pub(crate) acls: Option<u32>,
+    /// Hold a few GiB of free memory warm, so that the cost of fresh memory in a virtual machine
+    /// is not measured; `--warm=false` turns this off
     #[arg(long, value_name = "BOOL", default_value_t = true, num_args = 0..=1,
           default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     pub(crate) warm: bool,

@@ -82,8 +82,8 @@ pub(crate) fn measure_catch_up(args: &CatchUpArgs, cleanup: &Cleanup) -> Result<
         .push(format!("replication.catchup.rate={throttle}"));
     let mut cluster = Cluster::start(&settings, cleanup)?;
     let mut runs = Vec::new();
+    warm_memory();
     for _ in 0..args.repeat {
-        warm_memory();
         let limit = pipelines::sink(cluster.scratch(), args.size)?;
         runs.push(run(&mut cluster, args, limit)?);
     }
@@ -117,7 +117,6 @@ fn run(cluster: &mut Cluster, args: &CatchUpArgs, limit: f64) -> Result<Run> {
         .context("there are brokers besides the controller")?;
     cluster.stop_one(away)?;
     let written = write(cluster, &cluster.producer(), args)?;
-    warm_memory();
     let began = Instant::now();
     cluster.restart(away)?;
     let served = began.elapsed();

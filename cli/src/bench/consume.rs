@@ -20,7 +20,6 @@ use crate::bench::produce::{load_and_check, plan_of};
 use crate::bench::result::{Run, WorkloadReport};
 use crate::bench::scratch::Scratch;
 use crate::bench::target::Target;
-use crate::bench::warm::warm_memory;
 
 /// A reader that gets nothing for this long has missed records.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,9 +37,6 @@ pub(crate) fn measure_consume(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<
     let mut runs = Vec::new();
     for _ in 0..args.repeat {
         let measured = Limit::Source.measure(&scratch, args, cleanup)?;
-        if args.warm {
-            warm_memory();
-        }
         let outcome = read_all(args, &target, records)?;
         runs.push(Run::new(measured, &outcome, args.size));
     }

@@ -22,7 +22,6 @@ use crate::bench::produce::plan_of;
 use crate::bench::result::{Run, WorkloadReport};
 use crate::bench::scratch::Scratch;
 use crate::bench::target::Target;
-use crate::bench::warm::warm_memory;
 
 const RATE: u64 = 1000;
 const DURATION: Duration = Duration::from_secs(10);
@@ -57,9 +56,6 @@ pub(crate) fn measure_e2e(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<Work
     for _ in 0..args.repeat {
         let measured = Limit::Echo.measure(&scratch, args, cleanup)?;
         let topic = target.open_topic(args)?;
-        if args.warm {
-            warm_memory();
-        }
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let outcome = runtime.block_on(send_and_receive(&plan_of(args, &target)))?;
         topic.check_records(outcome.records + outcome.uncounted)?;

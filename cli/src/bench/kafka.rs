@@ -46,7 +46,7 @@ pub(crate) struct KafkaArgs {
     /// Bytes of the value of each record in a batch
     #[arg(long, default_value = "1KiB", value_name = "BYTES", value_parser = parse_bytes)]
     pub(crate) record: u64,
-    /// Touch and release memory before each measurement, so that a hypervisor has it ready
+    /// Hold a few GiB of free memory warm, so that a hypervisor has it ready
     #[arg(long, default_value_t = true, value_name = "BOOL", action = clap::ArgAction::Set)]
     pub(crate) warm: bool,
     #[command(flatten)]
@@ -86,6 +86,9 @@ pub(crate) fn measure_kafka(args: &KafkaArgs, cleanup: &Cleanup) -> Result<Kafka
     let mut comparison = args.comparison.clone();
     let settings = &mut comparison.brokers.settings;
     settings.push(format!("kafka.listeners={kafka}"));
+    if args.warm {
+        warm_memory();
+    }
     let mut runs = Vec::new();
     comparison.with_broker(cleanup, |broker| {
         let own = broker.process(0).context("the broker runs")?.address();
@@ -93,9 +96,6 @@ pub(crate) fn measure_kafka(args: &KafkaArgs, cleanup: &Cleanup) -> Result<Kafka
         let client = runtime.block_on(connect(broker.seeds()))?;
         let run_with = |is_kafka| {
             let topic_id = runtime.block_on(new_topic(&client))?;
-            if args.warm {
-                warm_memory();
-            }
             let figures = match is_kafka {
                 true => run(&Kafka, Connection::open(kafka)?, args)?,
                 false => run(&Own { topic_id }, Connection::open(own)?.greeted()?, args)?,

@@ -10,7 +10,6 @@ use crate::bench::args::{DurabilityArg, WorkloadArgs};
 use crate::bench::latency::{Latencies, Percentiles};
 use crate::bench::limits::PIPELINE_BYTES;
 use crate::bench::scratch::Scratch;
-use crate::bench::warm::warm_memory;
 use crate::bench::{disk, echo, pipelines, produce};
 
 /// With fewer bytes, the run ends before a connection reaches its full speed.
@@ -40,6 +39,8 @@ pub(crate) enum Limit {
 pub(crate) struct MeasuredLimit {
     pub(crate) bytes_per_s: f64,
     pub(crate) latency: Option<Percentiles>,
+    /// The rate at which a plain file was written right afterwards. It shows whether the memory is warm.
+    pub(crate) plain_write_bytes_per_s: f64,
 }
 
 impl Limit {
@@ -65,10 +66,7 @@ impl Limit {
     ) -> Result<MeasuredLimit> {
         let record_bytes = usize::try_from(args.size)?;
         let bytes = comparable_bytes(args);
-        if args.warm && self != Limit::Alone {
-            warm_memory();
-        }
-        Ok(match self {
+        let (bytes_per_s, latency) = match self {
             Limit::Sink => throughput(pipelines::sink(scratch, bytes)?),
             Limit::Source => throughput(pipelines::source(scratch, bytes)?),
             Limit::SeqWriteSync => throughput(disk::sequential_write_synced(
@@ -84,6 +82,11 @@ impl Limit {
                 record_bytes,
             ),
             Limit::Alone => throughput(produce::alone(scratch, args, cleanup)?),
+        };
+        Ok(MeasuredLimit {
+            bytes_per_s,
+            latency,
+            plain_write_bytes_per_s: disk::sequential_write(scratch, PIPELINE_BYTES_MIN)?,
         })
     }
 }
@@ -98,18 +101,12 @@ fn comparable_bytes(args: &WorkloadArgs) -> u64 {
     })
 }
 
-fn throughput(bytes_per_s: f64) -> MeasuredLimit {
-    MeasuredLimit {
-        bytes_per_s,
-        latency: None,
-    }
+fn throughput(bytes_per_s: f64) -> (f64, Option<Percentiles>) {
+    (bytes_per_s, None)
 }
 
 #[allow(clippy::cast_precision_loss)] // the size of a record
-fn one_at_a_time(latencies: &Latencies, bytes: usize) -> MeasuredLimit {
+fn one_at_a_time(latencies: &Latencies, bytes: usize) -> (f64, Option<Percentiles>) {
     let latency = latencies.percentiles();
-    MeasuredLimit {
-        bytes_per_s: bytes as f64 / (latency.mean / 1e6),
-        latency: Some(latency),
-    }
+    (bytes as f64 / (latency.mean / 1e6), Some(latency))
 }

@@ -10,7 +10,6 @@ use crate::bench::args::WorkloadArgs;
 use crate::bench::latency::Percentiles;
 use crate::bench::median::median;
 use crate::bench::scratch::Scratch;
-use crate::bench::warm::warm_memory;
 use crate::bench::{disk, echo, pipelines};
 
 /// Bytes that one run of a pipeline moves: long enough to measure, and below what the kernel lets
@@ -40,28 +39,19 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
     let scratch = Scratch::of(args, cleanup)?;
     let duration = args.duration.unwrap_or(DURATION_EACH);
     let record_bytes = usize::try_from(args.size)?;
-    let before_each = || {
-        if args.warm {
-            warm_memory();
-        }
-    };
     let mut rates: [Vec<f64>; 7] = Default::default();
     let (mut echoes, mut syncs) = (Vec::new(), Vec::new());
     for _ in 0..args.repeat {
-        before_each();
         rates[0].push(pipelines::loopback(&scratch, 1, PIPELINE_BYTES)?);
         rates[1].push(pipelines::loopback(&scratch, 2, PIPELINE_BYTES)?);
         rates[2].push(disk::memcpy(duration / 4));
-        before_each();
         rates[3].push(disk::sequential_write(&scratch, PIPELINE_BYTES)?);
         rates[4].push(disk::sequential_write_synced(
             &scratch,
             PIPELINE_BYTES,
             duration,
         )?);
-        before_each();
         rates[5].push(pipelines::sink(&scratch, PIPELINE_BYTES)?);
-        before_each();
         rates[6].push(pipelines::source(&scratch, PIPELINE_BYTES)?);
         echoes.push(echo::echo(&scratch, record_bytes, duration)?.percentiles());
         syncs.push(disk::fdatasync(&scratch, record_bytes, duration)?.percentiles());

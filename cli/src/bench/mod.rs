@@ -13,6 +13,7 @@ mod cluster;
 mod committed_reads;
 mod compaction;
 mod compaction_latency;
+mod compare;
 mod consume;
 mod cpu;
 mod disk;
@@ -41,6 +42,7 @@ mod produce;
 mod producer;
 mod rebalances;
 mod report;
+mod restricted;
 mod result;
 mod scratch;
 mod target;
@@ -74,6 +76,9 @@ pub(crate) async fn run(args: BenchArgs) -> Result<ExitCode> {
         match args.command {
             BenchCommand::Limits(workload) => {
                 report::print_limits(&limits::measure_limits(&workload, cleanup)?, json)?;
+            }
+            BenchCommand::Compare(compare) => {
+                compare::print_comparison(&compare::measure_comparison(&compare)?, json)?;
             }
             BenchCommand::Peer(peer) => peer::run_peer(&peer)?,
             BenchCommand::Produce(workload) => {

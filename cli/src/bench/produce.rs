@@ -14,7 +14,6 @@ use crate::bench::pipelines::rate;
 use crate::bench::result::{Run, WorkloadReport};
 use crate::bench::scratch::Scratch;
 use crate::bench::target::{Target, Topic};
-use crate::bench::warm::warm_memory;
 
 const DURATION: Duration = Duration::from_secs(10);
 
@@ -50,9 +49,6 @@ pub(crate) fn alone(scratch: &Scratch, args: &WorkloadArgs, cleanup: &Cleanup) -
 
 fn run_once(args: &WorkloadArgs, target: &Target) -> Result<LoadOutcome> {
     let topic = target.open_topic(args)?;
-    if args.warm {
-        warm_memory();
-    }
     let outcome = load_and_check(&plan_of(args, target), &topic)?;
     topic.close()?;
     Ok(outcome)

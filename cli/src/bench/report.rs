@@ -118,6 +118,14 @@ pub(crate) fn print_workload(report: &WorkloadReport, json: bool) -> Result<()> 
     if report.tls {
         notes.push_str("All connections use TLS, also those of the limit.\n");
     }
+    if let Some(acls) = report.acls {
+        let acls = count(acls.into(), "ACL");
+        notes.push_str(&format!("The user has {acls} and quotas.\n"));
+    }
+    notes.push_str(&format!(
+        "Before the runs, a plain file was written at {} GB/s.\n",
+        gigabytes(report.plain_write_bytes_per_s)
+    ));
     if let Some(ratio) = report.latency_ratio {
         notes.push_str(&format!(
             "Latency against {}: p50 {:.2}x, p99 {:.2}x.\n",

@@ -58,6 +58,8 @@ pub(crate) struct WorkloadReport {
     pub(crate) compression: String,
     /// Whether the workload used TLS, and so did the limit if it has a connection.
     pub(crate) tls: bool,
+    /// The number of ACLs, if the client was an ordinary user.
+    pub(crate) acls: Option<u32>,
     pub(crate) rate: Option<u64>,
     pub(crate) in_flight: Option<u32>,
     pub(crate) runs: usize,
@@ -71,6 +73,8 @@ pub(crate) struct WorkloadReport {
     pub(crate) limit: Limit,
     pub(crate) limit_bytes_per_s: f64,
     pub(crate) ratio: f64,
+    /// The rate at which a plain file was written before the runs: several times lower on cold memory.
+    pub(crate) plain_write_bytes_per_s: f64,
     pub(crate) latency_us: Percentiles,
     /// Latency of the limit, where it has one: `echo` and `fdatasync`.
     pub(crate) limit_latency_us: Option<Percentiles>,
@@ -119,6 +123,7 @@ impl WorkloadReport {
             durability: args.durability.name(),
             compression: args.compression.to_string(),
             tls: args.tls,
+            acls: args.acls,
             rate: args.rate,
             in_flight: args.in_flight,
             runs: runs.len(),
@@ -129,6 +134,7 @@ impl WorkloadReport {
             limit,
             limit_bytes_per_s,
             ratio: bytes_per_s / limit_bytes_per_s,
+            plain_write_bytes_per_s: middle(|run| run.limit.plain_write_bytes_per_s)?,
             latency_us,
             limit_latency_us,
             latency_ratio: limit_latency_us.map(|limit| LatencyRatio {

@@ -9,6 +9,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use tempfile::TempDir;
 
 use crate::bench::args::WorkloadArgs;
+use crate::bench::warm::warm_memory;
 
 /// A new directory that is removed when this is dropped.
 #[derive(Debug)]
@@ -33,8 +34,11 @@ impl Scratch {
         })
     }
 
-    /// The directory of a workload, with certificates if it uses TLS.
+    /// Prepares a workload: its directory, certificates if it uses TLS, and warm memory.
     pub(crate) fn of(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<Scratch> {
+        if args.warm {
+            warm_memory();
+        }
         let mut scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
         scratch.tls = args.tls.then(|| scratch.path("pki"));
         scratch.tls().map(crate::bench::tls::set_up).transpose()?;

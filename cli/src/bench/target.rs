@@ -10,6 +10,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::bench::args::WorkloadArgs;
 use crate::bench::own_brokers;
+use crate::bench::restricted::restrict;
 use crate::bench::scratch::Scratch;
 
 /// Time limit for the arrival of unacknowledged records.
@@ -45,6 +46,9 @@ impl Target {
             None => args.bootstrap.clone(),
         };
         let runtime = Builder::new_current_thread().enable_all().build()?;
+        if let Some((acls, certificates)) = args.acls.zip(scratch.tls()) {
+            runtime.block_on(restrict(&seeds, certificates, &args.topic, acls))?;
+        }
         let client = runtime.block_on(
             Client::builder()
                 .seeds(seeds.iter().cloned())

@@ -23,7 +23,8 @@ pub(crate) trait Stream: Read + Write + Send {}
 
 impl<S: Read + Write + Send> Stream for S {}
 
-fn admin() -> Holder {
+/// The first user of the brokers.
+pub(crate) fn admin() -> Holder {
     Holder::User("admin".to_owned())
 }
 
@@ -38,8 +39,13 @@ pub(crate) fn set_up(dir: &Path) -> Result<()> {
         )?;
     }
     random_password().write(&dir.join("password"))?;
+    act_as(&pki, &admin())
+}
+
+/// Lets all clients that this process creates from now on log in with the certificate of a user.
+pub(crate) fn act_as(pki: &Pki, user: &Holder) -> Result<()> {
     let mut config = ClientConfig::default();
-    config.tls = Some(pki.client_tls(&admin())?);
+    config.tls = Some(pki.client_tls(user)?);
     config.install();
     Ok(())
 }

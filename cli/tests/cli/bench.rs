@@ -38,7 +38,8 @@ fn has_numbers(report: &Value, fields: &[&str]) {
     }
 }
 
-const WORKLOAD_FIELDS: [&str; 10] = [
+const WORKLOAD_FIELDS: [&str; 11] = [
+    "/plain_write_bytes_per_s",
     "/records_per_s",
     "/bytes_per_s",
     "/limit_bytes_per_s",
@@ -56,6 +57,21 @@ fn with_tls_the_brokers_and_the_limit_are_encrypted() {
     let report = bench(&["consume", "--tls", "--records", "2000"]);
     has_numbers(&report, &WORKLOAD_FIELDS);
     assert_eq!(report["tls"], true);
+}
+
+#[test]
+fn an_ordinary_user_is_compared_with_the_administrator() {
+    let dir = tempfile::tempdir().unwrap();
+    let line = "bench compare --pairs 1 --warm=false --new-with=--acls=100 -o json -- produce --tls --records 2000 --data-dir";
+    let mut args: Vec<_> = line.split(' ').collect();
+    args.push(dir.path().to_str().unwrap());
+    let report = run(&args).json();
+    assert_eq!(report["figures"][0]["name"], "records/s");
+    has_numbers(&report["figures"][0], &["/old", "/new", "/ratio"]);
+    // Only the second program gets the option, and its failure is shown.
+    args[5] = "--new-with=--acls=0";
+    let error = run(&args).fails(1);
+    assert!(error.contains("--acls"), "{error}");
 }
 
 #[test]
