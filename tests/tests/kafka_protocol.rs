@@ -486,8 +486,21 @@ async fn members_of_consumer_groups_can_be_removed() {
         }],
         ..LeaveGroupRequest::default()
     };
-    for expected in [NONE, UNKNOWN_MEMBER_ID] {
-        let left = client.ask(&leave, 5);
+    let of_no_group = LeaveGroupRequest {
+        group_id: "absent".to_owned(),
+        ..leave.clone()
+    };
+    for (leave, expected) in [
+        (&leave, NONE),
+        (&leave, UNKNOWN_MEMBER_ID),
+        (&of_no_group, UNKNOWN_MEMBER_ID),
+    ] {
+        let mut left = client.ask(leave, 5);
+        // The other group may have a coordinator that is still loading.
+        while left.members.is_empty() && left.error_code != UNKNOWN_MEMBER_ID {
+            assert!(began.elapsed() < Duration::from_secs(60), "{left:?}");
+            left = client.ask(leave, 5);
+        }
         assert_eq!(
             (left.error_code, left.members[0].error_code),
             (NONE, expected)

@@ -456,6 +456,10 @@ async fn leave(handlers: &Handlers, request: LeaveGroupRequest) -> LeaveGroupRes
         Err(refusal) if refusal.code == ErrorCode::InconsistentGroupProtocol => {
             remove_consumers(handlers, &request.group_id, &members).await
         }
+        // The group does not exist. Kafka reports that for each member.
+        Err(refusal) if refusal.code == ErrorCode::UnknownMember => {
+            Ok(vec![refusal.code; members.len()])
+        }
         Ok(GroupReply::LeaveClassic(results)) => Ok(results),
         Ok(_) => Ok(vec![WRONG_REPLY; members.len()]),
         Err(refusal) => Err(refusal),
