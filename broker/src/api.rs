@@ -81,7 +81,7 @@ pub(crate) use self::metadata::reachable_host;
 pub(crate) use self::producer_turns::ProducerTurns;
 pub(crate) use self::reply::Reply;
 use self::reply::Sender;
-pub(crate) use self::response::Response;
+pub(crate) use self::response::{Repeatable, Response};
 pub(crate) use self::write_markers::write as write_markers;
 use crate::access::{Guarded, Origin, Rights};
 use crate::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};

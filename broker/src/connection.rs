@@ -199,6 +199,10 @@ pub(crate) async fn serve(
                 .note(address, &"it uses TLS, but security.mode is off");
         }
         End::Distrusted(reason) => shared.foreign.note(address, reason),
+        End::OutOfMemory => {
+            let reason = "there is no memory for its response; raise its quota `memory`, or network.in.flight.bytes.max";
+            shared.foreign.note(address, &reason);
+        }
         End::Frame(error) => {
             let reason = format!("it does not use the protocol of this port: {error}");
             shared.foreign.note(address, &reason);

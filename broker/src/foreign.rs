@@ -1,5 +1,5 @@
-//! Logs clients that this broker cannot serve, because they use another protocol than their port has, or an older version of
-//! it. Such a client shows its user no more than a lost connection. One message for each client is enough, because it
+//! Logs clients that this broker cannot serve, mostly because they use another protocol than their port has, or an older
+//! version of it. Such a client shows its user no more than a lost connection. One message for each client is enough, because it
 //! connects again and again.
 
 use std::collections::HashMap;

@@ -208,7 +208,7 @@ pub(crate) fn may_overlap(frame: &[u8]) -> bool {
 
 /// The client that waits for a response.
 #[derive(Debug, Clone, Copy)]
-struct Recipient {
+pub(crate) struct Recipient {
     version: i16,
     correlation_id: i32,
     received: Instant,

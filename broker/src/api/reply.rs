@@ -10,7 +10,7 @@ use highwater_protocol::frame::encode_response;
 use highwater_protocol::ids::CorrelationId;
 use highwater_replica::refusal::Refusal;
 
-use super::Response;
+use super::{Repeatable, Response};
 use crate::access::{Amend, Origin, Rights};
 use crate::quotas::Payers;
 use crate::shared::Shared;
@@ -99,7 +99,9 @@ impl<R: Request> Reply<R> {
             .request_answered(R::API, sender.received.elapsed());
         let slices = encode_response(&response, sender.version, sender.correlation);
         match R::API.repeat() {
-            Repeat::Freely => Response::repeatable(slices, sender.correlation),
+            Repeat::Freely => {
+                Response::new(slices).repeatable(Repeatable::Native(sender.correlation))
+            }
             // The response contains the outcome of a change. A client that received "try again"
             // instead would make the change twice.
             Repeat::Harmless | Repeat::Never => Response::new(slices),

@@ -7,6 +7,8 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_error_response;
 use highwater_protocol::ids::CorrelationId;
 
+use crate::kafka::Recipient;
+
 /// Memory overhead of a slice.
 const SLICE_BYTES: usize = 64;
 
@@ -15,10 +17,17 @@ const SLICE_BYTES: usize = 64;
 pub(crate) struct Response {
     slices: Vec<Bytes>,
     held: usize,
-    /// Set if the request may be repeated, so that `Busy` can replace the response.
-    repeatable: Option<CorrelationId>,
+    /// Set if the request may be repeated, so that "try again later" can replace the response.
+    repeatable: Option<Repeatable>,
     /// Whether the connection ends with it.
     pub(crate) closes: bool,
+}
+
+/// A request that its client may repeat.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Repeatable {
+    Native(CorrelationId),
+    KafkaFetch(Recipient),
 }
 
 impl Response {
@@ -59,12 +68,10 @@ impl Response {
         self
     }
 
-    /// The response to a request that can be repeated.
-    pub(super) fn repeatable(slices: Vec<Bytes>, correlation: CorrelationId) -> Self {
-        Self {
-            repeatable: Some(correlation),
-            ..Self::new(slices)
-        }
+    /// The same response, to a request that can be repeated.
+    pub(crate) const fn repeatable(mut self, request: Repeatable) -> Self {
+        self.repeatable = Some(request);
+        self
     }
 
     /// The response to a request that failed as a whole.
@@ -89,8 +96,10 @@ impl Response {
     pub(crate) fn busy_instead(&self) -> Option<Self> {
         let message =
             "the broker has not enough memory for a response of this size; try again later";
-        self.repeatable
-            .map(|correlation| Self::error(ErrorCode::Busy, message, correlation))
+        self.repeatable.map(|request| match request {
+            Repeatable::Native(correlation) => Self::error(ErrorCode::Busy, message, correlation),
+            Repeatable::KafkaFetch(to) => to.throttled_fetch(),
+        })
     }
 
     /// The bytes to send, in order.

@@ -1,6 +1,8 @@
 //! Quotas on a running broker.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
+use highwater_kafka::api::{encode_request, read_response};
+use highwater_kafka::messages::fetch as k;
 use highwater_protocol::api_key::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
@@ -382,5 +384,46 @@ async fn a_user_of_a_closed_broker_gets_a_quarter_of_the_memory_unless_a_quota_s
     let alice = (QuotaEntity::User, Some("alice"));
     set(&world, alice, QuotaLimit::Memory, Some(fifth * 7 / 2)).await;
     assert_eq!((fifths_of(user("alice")), fifths_of(user("bob"))), (3, 1));
+    world.broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_kafka_fetch_without_memory_is_throttled_and_keeps_its_connection() {
+    const PARTITIONS: usize = 1000;
+    let world = World::start(SecurityMode::Off, |_| {}).await;
+    let (shared, address) = (world.shared(), world.broker.kafka_address());
+    let budget = &shared.budgets.clients;
+    let half = shared.limits.in_flight_bytes_max as usize / 2;
+    let mut held = [(); 2].map(|()| Reservation::empty(&budget.share()));
+    for reservation in &mut held {
+        budget.reserve(reservation, half).await;
+    }
+    // The errors of unknown partitions need more than the free allowance.
+    let partitions = (0..PARTITIONS as i32).map(|partition| k::FetchPartition {
+        partition,
+        ..Default::default()
+    });
+    let request = k::FetchRequest {
+        topics: vec![k::FetchTopic {
+            topic: "unknown".to_owned(),
+            partitions: partitions.collect(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let mut fetch = async || {
+        let frame = encode_request(&request, 12, 0, "consumer").concat();
+        stream.write_all(&frame).await.unwrap();
+        let length = tokio::time::timeout(Duration::from_secs(60), stream.read_u32()).await;
+        let mut response = vec![0; length.unwrap().unwrap() as usize];
+        stream.read_exact(&mut response).await.unwrap();
+        let response = read_response::<k::FetchRequest>(response.into(), 12, 100_000);
+        response.unwrap().1
+    };
+    let throttled = fetch().await;
+    assert!(throttled.responses.is_empty() && throttled.throttle_time_ms > 0);
+    drop(held);
+    assert_eq!(fetch().await.responses[0].partitions.len(), PARTITIONS);
     world.broker.shutdown().await.unwrap();
 }

@@ -2,6 +2,7 @@
 //!
 //! Every request names all of its partitions: there are no fetch sessions for clients.
 
+use highwater_kafka::api::{ApiKey, encode_response};
 use highwater_kafka::error::codes::NONE;
 use highwater_kafka::messages::fetch::{
     AbortedTransaction, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
@@ -15,10 +16,13 @@ use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic, Use};
 use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
-use crate::api::{Answer, translated};
+use crate::api::{Answer, Repeatable, Response, translated};
 
 /// Kafka's FETCH_SESSION_ID_NOT_FOUND: the client then begins a new session, which the response declines.
 const NO_SESSION: i16 = 70;
+
+/// The pause of a client whose response found no memory.
+const NO_MEMORY_THROTTLE_MS: i32 = 500;
 
 /// What a client asks of a partition.
 struct Asked {
@@ -108,8 +112,22 @@ impl Translate for FetchRequest {
                 let moved = moved(&mut response.responses);
                 response.node_endpoints = name_leaders(shared, &entrance, moved);
                 to.respond::<Self>(shared, &response)
+                    .repeatable(Repeatable::KafkaFetch(to))
             },
         )
+    }
+}
+
+impl Recipient {
+    /// Replaces a response for which there is no memory. Kafka throttles a consumer in the same way: no partitions, and a
+    /// time. Without the time, Java's client would miss the partitions.
+    pub(crate) fn throttled_fetch(self) -> Response {
+        let response = FetchResponse {
+            throttle_time_ms: NO_MEMORY_THROTTLE_MS,
+            ..FetchResponse::default()
+        };
+        let slices = encode_response(ApiKey::Fetch, self.version, self.correlation_id, &response);
+        Response::new(slices)
     }
 }
 
