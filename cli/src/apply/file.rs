@@ -153,7 +153,7 @@ fn acls(tables: Vec<Fields<'_>>) -> Vec<Acl> {
     all.filter(|acl| seen.insert(acl.to_string())).collect()
 }
 
-/// An entry stands for each of its operations on each of its resources.
+/// An entry stands for each of its operations on each of its resources. Repetitions are dropped before they multiply.
 fn acls_of_entry(mut fields: Fields<'_>) -> Vec<Acl> {
     let principal = fields.require("principal");
     let principal = principal.and_then(|field| field.parse(acl::principal));
@@ -168,7 +168,9 @@ fn acls_of_entry(mut fields: Fields<'_>) -> Vec<Acl> {
         for text in field.texts() {
             let operation = acl::operation(text)
                 .map_or_else(|known| field.fault(format!("not {text:?}: {known}")), Some);
-            operations.push((permission, operation));
+            if !operations.contains(&(permission, operation)) {
+                operations.push((permission, operation));
+            }
         }
     }
     let mut flag = |key| fields.take(key).and_then(|field| field.flag()) == Some(true);
@@ -179,7 +181,12 @@ fn acls_of_entry(mut fields: Fields<'_>) -> Vec<Acl> {
     }
     for (key, kind) in RESOURCE_KEYS {
         let names = fields.take(key).map(|field| field.texts());
-        resources.extend(names.into_iter().flatten().map(|name| match is_literal {
+        let mut seen = HashSet::new();
+        let names = names
+            .into_iter()
+            .flatten()
+            .filter(|name| seen.insert(*name));
+        resources.extend(names.map(|name| match is_literal {
             true => (kind, (AclPattern::Literal, name)),
             false => (kind, acl::pattern(name)),
         }));
@@ -302,6 +309,15 @@ name = 'b'
             assert!(found.starts_with(expected), "{found}");
             assert!(!found.contains("hunter2"), "{found}");
         }
+    }
+
+    #[test]
+    fn repetitions_in_an_acl_are_not_multiplied() {
+        let (allow, topics) = ("'read',".repeat(5_000), "'a',".repeat(5_000));
+        let text = format!("[[acl]]\nprincipal = 'alice'\nallow = [{allow}]\ntopics = [{topics}]");
+        let began = std::time::Instant::now();
+        assert_eq!(parse(Path::new("f"), &text).unwrap().acls.unwrap().len(), 1);
+        assert!(began.elapsed().as_secs() < 10);
     }
 
     #[test]
