@@ -4,9 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::Offset;
-use highwater_protocol::record::{BatchRecords, RecordError};
+use highwater_protocol::record::{BatchRecords, RecordError, RecordLimits};
 use highwater_protocol::record_batch::verify_batch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -19,6 +20,8 @@ use crate::error::ReadError;
 /// Compressed batches from this size on are decompressed on the runtime's blocking threads, so that
 /// they do not delay other tasks. Smaller ones take less time than the hand-over.
 const UNPACK_APART_BYTES: usize = 64 << 10;
+/// The same goes for a small batch that turns out to have more than this: 2 kB of zstd can hold 64 MiB.
+const UNPACKED_HERE_BYTES_MAX: usize = 1 << 20;
 
 /// What there is to hand out.
 #[derive(Debug)]
@@ -137,15 +140,13 @@ impl Intake {
             return Ok(None);
         }
         let limits = self.core.options.limits;
-        let packed = frame.header.compression != Compression::None;
-        if packed && frame.bytes.len() >= UNPACK_APART_BYTES {
-            let bytes = frame.bytes.clone();
-            let task = tokio::task::spawn_blocking(move || BatchRecords::open(bytes, limits));
-            self.unpacking = Some(Unpacking { frame, task });
-            return Ok(None);
+        if let Some(records) = open_if_quick(&frame.bytes, frame.header.compression, limits) {
+            return self.finish(frame, records);
         }
-        let records = BatchRecords::open(frame.bytes.clone(), limits);
-        self.finish(frame, records)
+        let bytes = frame.bytes.clone();
+        let task = tokio::task::spawn_blocking(move || BatchRecords::open(bytes, limits));
+        self.unpacking = Some(Unpacking { frame, task });
+        Ok(None)
     }
 
     fn poll_unpacked(
@@ -228,6 +229,45 @@ impl Intake {
     fn forget_unpacking(&mut self, key: Key) {
         if self.unpacking().is_some_and(|(of, _)| of == key) {
             self.unpacking = None;
+        }
+    }
+}
+
+/// Opens a batch, unless that would delay other tasks.
+fn open_if_quick(
+    batch: &Bytes,
+    compression: Compression,
+    mut limits: RecordLimits,
+) -> Option<Result<BatchRecords, RecordError>> {
+    let packed = compression != Compression::None;
+    if packed && batch.len() >= UNPACK_APART_BYTES {
+        return None;
+    }
+    if !packed || limits.decompressed_bytes_max <= UNPACKED_HERE_BYTES_MAX {
+        return Some(BatchRecords::open(batch.clone(), limits));
+    }
+    limits.decompressed_bytes_max = UNPACKED_HERE_BYTES_MAX;
+    // Any error may come from the lower limit, which also bounds the window of zstd.
+    BatchRecords::open(batch.clone(), limits).ok().map(Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::batch_builder::BatchBuilder;
+
+    use super::*;
+    use crate::Timestamp;
+
+    #[test]
+    fn a_small_batch_with_much_in_it_is_unpacked_on_another_thread() {
+        for (value_bytes, is_quick) in [(100_000, true), (2 << 20, false)] {
+            let mut builder = BatchBuilder::new(Compression::Zstd, None);
+            let value = vec![0; value_bytes];
+            let _ = builder.push(Timestamp::from_millis(1), None, Some(&value), &[]);
+            let batch = builder.build();
+            assert!(batch.len() < UNPACK_APART_BYTES);
+            let opened = open_if_quick(&batch, Compression::Zstd, RecordLimits::default());
+            assert_eq!(opened.is_some(), is_quick);
         }
     }
 }
