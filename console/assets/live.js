@@ -2,7 +2,6 @@
 // Pages are fetched as documents and never parsed from text: the content security policy forbids that.
 "use strict";
 (() => {
-  const INTERVAL_MS = 2000;
   const TYPING_MS = 200;
   const $ = selector => document.querySelector(selector);
   const root = document.documentElement;
@@ -103,11 +102,13 @@
   }
 
   const live = $("#live");
+  // The server chooses the interval: pages of large clusters cost more.
+  let intervalMs = Number(document.body.dataset.live);
   let timer, paused = false, updated = Date.now();
 
   function schedule() {
     clearTimeout(timer);
-    if (live && !paused && !document.hidden) timer = setTimeout(refresh, INTERVAL_MS);
+    if (live && !paused && !document.hidden) timer = setTimeout(refresh, intervalMs);
   }
 
   function refresh() {
@@ -122,6 +123,7 @@
         if (focused !== document.activeElement && focused?.isConnected) focused.focus({ preventScroll: true });
         document.title = page.title;
         updated = Date.now();
+        intervalMs = Number(page.body.dataset.live ?? intervalMs);
       }
       document.body.classList.toggle("stale", !page);
       showLive();

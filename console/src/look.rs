@@ -4,6 +4,8 @@ mod chart;
 mod listing;
 mod numbers;
 
+use std::time::Duration;
+
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use highwater_client::ClusterId;
@@ -15,7 +17,7 @@ pub(crate) use self::numbers::{bytes, count, micros, number, rate, span, time};
 use crate::Allow;
 use crate::assets::{self, Asset};
 use crate::viewers::Viewer;
-use crate::visit::Visit;
+use crate::visit::{REFRESH_MIN, Visit};
 
 /// Stands for a value that is not known, or does not exist.
 pub(crate) const NONE: &str = "–";
@@ -64,13 +66,14 @@ impl Header {
     }
 }
 
-/// A whole page. Unless it is [`still`](Self::still), the browser asks for it again every 2 s.
+/// A whole page. Unless it is [`still`](Self::still), the browser keeps asking for it again.
 #[derive(Debug)]
 pub(crate) struct Page {
     section: Section,
     title: String,
     assets: Vec<&'static Asset>,
     is_live: bool,
+    refresh: Duration,
     status: StatusCode,
 }
 
@@ -81,6 +84,7 @@ impl Page {
             title: title.into(),
             assets: Vec::new(),
             is_live: true,
+            refresh: REFRESH_MIN,
             status: StatusCode::OK,
         }
         .asset(&assets::CONSOLE_CSS)
@@ -102,7 +106,8 @@ impl Page {
         self
     }
 
-    pub(crate) fn render(self, visit: &Visit, body: impl Render) -> Response {
+    pub(crate) fn render(mut self, visit: &Visit, body: impl Render) -> Response {
+        self.refresh = visit.refresh();
         let note = visit.viewer.session.take_note(visit.fields.text("done"));
         self.render_with(
             &Header::of(&visit.viewer, visit.allow),
@@ -129,7 +134,7 @@ impl Page {
                         }
                     }
                 }
-                body data-status=(self.status.as_u16()) data-live[self.is_live] {
+                body data-status=(self.status.as_u16()) data-live=[self.is_live.then_some(self.refresh.as_millis())] {
                     a.skip href="#main" { "Skip to the content" }
                     (self.top(top))
                     @if let Some(note) = note { div #done role="status" { (notice(Tone::Good, note)) } }

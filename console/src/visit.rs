@@ -10,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use highwater_client::{Admin, Client};
 use highwater_diagnosis::{Scope, Survey};
+use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -27,6 +28,9 @@ const DEFAULT_BROKER: &str = "127.0.0.1:7171";
 /// Time limit for one part of a page. A broker that hangs costs that part, and not the page.
 pub(crate) const PART_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A page updates itself at most this often.
+pub(crate) const REFRESH_MIN: Duration = Duration::from_secs(2);
+
 /// A request of a viewer who has passed all checks of the console. The brokers check the rest.
 pub(crate) struct Visit {
     /// The viewer's own.
@@ -38,6 +42,7 @@ pub(crate) struct Visit {
     pub(crate) is_post: bool,
     parts: routes::Parts,
     state: Arc<State>,
+    refresh: Mutex<Duration>,
 }
 
 impl Visit {
@@ -58,6 +63,7 @@ impl Visit {
             is_post: request.method == Method::POST,
             parts,
             state,
+            refresh: Mutex::new(REFRESH_MIN),
         }
     }
 
@@ -94,7 +100,16 @@ impl Visit {
             let partitions = survey.counts().partitions;
             (survey, lifetime(partitions))
         });
-        link.cache.get(format!("{scope:?}"), fetch.boxed()).await
+        let survey = link.cache.get(format!("{scope:?}"), fetch.boxed()).await;
+        let topics = survey.topics.iter().flatten();
+        let partitions = topics.map(|topic| topic.partitions.len()).sum();
+        *self.refresh.lock() = lifetime(partitions).max(REFRESH_MIN);
+        survey
+    }
+
+    /// The time after which the browser asks for the page again. An earlier request would get the same survey.
+    pub(crate) fn refresh(&self) -> Duration {
+        *self.refresh.lock()
     }
 
     /// The command line with these arguments, for a shell.
@@ -136,9 +151,9 @@ impl Visit {
     }
 }
 
-/// For how long a response about this number of partitions is used.
+/// For how long a response about this number of partitions is used. Its cost grows with them.
 pub(crate) fn lifetime(partitions: usize) -> Duration {
-    Duration::from_millis((partitions as u64).clamp(1_000, 10_000))
+    Duration::from_millis(2 * (partitions as u64).clamp(500, 5_000))
 }
 
 /// The permission to stream records, until it is dropped.
@@ -181,7 +196,13 @@ fn without_dashed_name<'a>(arguments: &[&'a str]) -> Option<(Vec<&'a str>, &'a s
 
 #[cfg(test)]
 mod tests {
-    use super::{quote, without_dashed_name};
+    use super::{lifetime, without_dashed_name};
+
+    #[test]
+    fn responses_about_more_partitions_are_used_for_longer() {
+        let seconds = [0, 500, 2_000, 5_000, 50_000].map(|number| lifetime(number).as_secs());
+        assert_eq!(seconds, [1, 1, 4, 10, 10]);
+    }
 
     #[test]
     fn a_name_cannot_become_an_option() {

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 mod audit;
+mod cost;
 mod failover;
 mod first_steps;
 mod guards;
@@ -21,6 +22,7 @@ mod webdriver;
 use std::cell::LazyCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use site::Site;
@@ -28,6 +30,9 @@ use webdriver::{Browser, pictures};
 
 /// Nothing takes this long unless it hangs.
 const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Whether the running scenario has missed a limit. It goes on, so that its other figures are printed.
+static IS_TOO_SLOW: AtomicBool = AtomicBool::new(false);
 
 enum Scenario {
     /// Shares one broker with the others of this kind.
@@ -53,6 +58,7 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
     Shared(scale::following_counts_every_record),
     Shared(scale::a_search_is_stopped_and_continued),
     Alone(scale::thousands_of_topics),
+    Alone(cost::a_small_cluster_with_and_without_a_viewer),
     Alone(guards::a_closed_cluster_needs_a_login),
     Alone(pages::every_page_is_valid_named_and_reachable),
     Alone(failover::a_leader_is_killed),
@@ -77,12 +83,14 @@ fn main() -> ExitCode {
     for (name, scenario) in chosen {
         println!("{name}");
         let began = Instant::now();
+        IS_TOO_SLOW.store(false, Ordering::Relaxed);
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             match scenario {
                 Scenario::Shared(run) => run(&browser, &shared),
                 Scenario::Alone(run) => run(&browser),
             }
             assert_eq!(browser.complaints(), [""; 0], "the browser's log");
+            assert!(!IS_TOO_SLOW.load(Ordering::Relaxed), "a limit is missed");
         }));
         let verdict = if outcome.is_ok() { "ok" } else { "FAILED" };
         println!("    {verdict} after {:.1?}", began.elapsed());
@@ -105,10 +113,9 @@ fn is_full() -> bool {
 }
 
 /// Prints a time. With `--full`, it must be within its limit.
-#[track_caller]
 fn report(what: &str, time: Duration, limit: Duration) {
     println!("    {what}: {time:.2?} (the aim is {limit:?})");
-    assert!(time <= limit || !is_full(), "{what} takes too long");
+    IS_TOO_SLOW.fetch_or(time > limit && is_full(), Ordering::Relaxed);
 }
 
 /// Waits until there is a value.

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::site::Site;
 use crate::webdriver::{Browser, ENTER};
-use crate::{http, is_full, report};
+use crate::{cost, http, is_full, report};
 
 /// Writes orders with these ids to a partition.
 async fn write(
@@ -165,7 +165,7 @@ pub(crate) fn thousands_of_topics(browser: &Browser) {
     site.runtime
         .block_on(creations.for_each(async |created| drop(created.unwrap())));
     println!(
-        "    {total} topics are created after {:.1?}",
+        "    brokers: {brokers}; {total} topics are created after {:.1?}",
         began.elapsed()
     );
     // The first request of each page finds nothing in the console's cache.
@@ -191,5 +191,7 @@ pub(crate) fn thousands_of_topics(browser: &Browser) {
     browser.wait_for_text("tbody tr", "topic-0100");
     browser.fill("q", &format!("topic-0999{ENTER}"));
     browser.wait("$$('tbody tr').length === 1 && text('tbody').includes('topic-0999')");
-    browser.go("about:blank");
+    let interval = browser.eval("document.body.dataset.live");
+    assert_eq!(interval, if is_full() { "10000" } else { "2000" });
+    cost::of_a_viewer(browser, &site);
 }
