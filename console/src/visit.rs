@@ -9,6 +9,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use highwater_client::{Admin, Client};
+use highwater_diagnosis::text::quote;
 use highwater_diagnosis::{Scope, Survey};
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
@@ -178,16 +179,6 @@ pub(crate) fn see_other(address: &str) -> Response {
     (StatusCode::SEE_OTHER, [(header::LOCATION, address)]).into_response()
 }
 
-/// One word for a shell. Strangers choose the names of groups, and the viewer pastes the command.
-fn quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/=@+".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    let word = word.replace(char::is_control, "\u{fffd}");
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 /// Takes out a name that would be read as an option: a group called `-bevil:7171` must not redirect a pasted command.
 fn without_dashed_name<'a>(arguments: &[&'a str]) -> Option<(Vec<&'a str>, &'a str)> {
     let name = arguments.get(2).filter(|name| name.starts_with('-'))?;
@@ -212,12 +203,5 @@ mod tests {
             Some((vec!["group", "forget", "--topic", "t"], "-bevil"))
         );
         assert_eq!(without_dashed_name(&["group", "delete", "a-b"]), None);
-    }
-
-    #[test]
-    fn a_name_cannot_add_a_command() {
-        assert_eq!(quote("orders/0=1,2"), "orders/0=1,2");
-        assert_eq!(quote(""), "''");
-        assert_eq!(quote("a'; rm $HOME\n"), "'a'\\''; rm $HOME\u{fffd}'");
     }
 }

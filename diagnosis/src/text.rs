@@ -57,16 +57,21 @@ pub(crate) fn listed(names: impl ExactSizeIterator<Item = impl Display>) -> Stri
     }
 }
 
-/// A name as the last argument of a command. Strangers choose the names of groups and transactions, and an operator
-/// pastes the command into a shell.
-pub(crate) fn argument(name: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:".contains(c);
-    let end_of_options = if name.starts_with('-') { "-- " } else { "" };
-    if !name.is_empty() && name.chars().all(is_plain) {
-        return format!("{end_of_options}{name}");
+/// One word for a shell. Strangers choose the names of groups and transactions, and an operator pastes the command.
+#[must_use]
+pub fn quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/=@+".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
     }
-    let name = name.replace(char::is_control, "\u{fffd}");
-    format!("{end_of_options}'{}'", name.replace('\'', r"'\''"))
+    let word = word.replace(char::is_control, "\u{fffd}");
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// A name as the last argument of a command.
+pub(crate) fn argument(name: &str) -> String {
+    let end_of_options = if name.starts_with('-') { "-- " } else { "" };
+    format!("{end_of_options}{}", quote(name))
 }
 
 #[cfg(test)]
@@ -81,9 +86,15 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_become_a_command_or_an_option() {
+    fn a_name_cannot_add_a_command() {
+        assert_eq!(quote("orders/0=1,2"), "orders/0=1,2");
+        assert_eq!(quote(""), "''");
+        assert_eq!(quote("a'; rm $HOME\n"), "'a'\\''; rm $HOME\u{fffd}'");
+    }
+
+    #[test]
+    fn a_name_cannot_become_an_option() {
         assert_eq!(argument("billing-7"), "billing-7");
-        assert_eq!(argument("a'; rm x\n"), "'a'\\''; rm x\u{fffd}'");
         assert_eq!(argument("-y"), "-- -y");
     }
 
