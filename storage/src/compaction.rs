@@ -503,6 +503,7 @@ fn note_batch(rules: &mut Rules, batch: &ReadBatch<'_>, at: Offset) -> Offset {
     let count = header.record_count as usize;
     let has_room = rules.keys.has_room(count);
     if !rules.keys.reaches(next) || !(has_room || rules.keys.is_empty()) {
+        rules.keys.turn_away(count);
         rules.end = header.base_offset;
         return rules.end;
     }

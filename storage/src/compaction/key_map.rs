@@ -39,6 +39,8 @@ pub(crate) struct KeyMap {
     used: usize,
     /// The number of keys for which there is memory.
     used_max: usize,
+    /// The records of the batch before which the pass has ended.
+    turned_away: usize,
     hashers: [RandomState; 2],
 }
 
@@ -58,6 +60,7 @@ impl KeyMap {
             entries: vec![Entry::default(); entries.min(most)],
             used: 0,
             used_max: most / 5 * 4,
+            turned_away: 0,
             hashers: [RandomState::new(), RandomState::new()],
         }
     }
@@ -91,9 +94,14 @@ impl KeyMap {
         self.entries = vec![Entry::default(); entries];
     }
 
-    /// The used part of the memory that the map may use, in percent.
+    /// Notes that a batch with so many keys did not fit.
+    pub(crate) fn turn_away(&mut self, keys: usize) {
+        self.turned_away = keys;
+    }
+
+    /// The used part of the memory that the map may use, in percent. It is 100 if a batch did not fit into the rest.
     pub(crate) fn used_percent(&self) -> u8 {
-        (self.used * 100 / self.used_max).min(100) as u8
+        ((self.used + self.turned_away) * 100 / self.used_max).min(100) as u8
     }
 
     fn hash(&self, key: &[u8]) -> (usize, [u32; 3]) {
