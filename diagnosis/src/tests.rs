@@ -1,13 +1,16 @@
-//! Every check finds its fault: in `planted` and in the tests of `highwater doctor` the fault is real, and in `altered`
-//! one value of a real survey is changed.
+//! Every check finds its fault: in `planted`, `planted_events` and the tests of `highwater doctor` the fault is real, and in
+//! `altered` one value of a real survey is changed.
 
 mod altered;
 mod document;
 mod planted;
+mod planted_events;
 mod surveys;
 
+use std::os::unix::fs::FileExt as _;
 use std::time::{Duration, Instant};
 
+use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, NewTopic, ProducerRecord};
 
 use crate::{Finding, Report, Scope, Survey, Surveyor, checks, findings};
@@ -40,6 +43,18 @@ impl Patient {
             drop(producer.enqueue(record).await.unwrap());
         }
         producer.close(WITHIN).await.unwrap();
+    }
+
+    /// Overwrites some bytes in the first segment of a topic.
+    async fn damage(&self, broker: &EmbeddedBroker, topic: &str) {
+        let topic = self.client.admin().describe_topic(topic).await;
+        let dir = format!("{}-0", topic.unwrap().topic_id);
+        let files = std::fs::read_dir(broker.data_dir().join(dir)).unwrap();
+        let files = files.map(|file| file.unwrap().path());
+        let segments = files.filter(|path| path.extension().is_some_and(|end| end == "log"));
+        let path = segments.min().unwrap();
+        let segment = std::fs::File::options().write(true).open(path).unwrap();
+        segment.write_all_at(b"rot", 300_000).unwrap();
     }
 
     /// Takes surveys until one has the wanted property.
@@ -78,16 +93,29 @@ fn find(survey: &Survey, code: &str) -> Option<Finding> {
     findings(survey).into_iter().find(|f| f.check.code == code)
 }
 
+/// `altered` says why their faults cannot be planted.
+const ONLY_ALTERED: [&str; 6] = [
+    "coordinator-loading",
+    "coordinator-unavailable",
+    "disk-filling",
+    "mixed-versions",
+    "overloaded",
+    "slow-sync",
+];
+
 #[test]
 fn every_check_has_a_test_and_a_code_of_its_own() {
-    let tests = [
+    let planted = [
         include_str!("tests/planted.rs"),
-        include_str!("tests/altered.rs"),
+        include_str!("tests/planted_events.rs"),
         include_str!("../../cli/tests/cli/doctor.rs"),
     ];
     for check in checks() {
         let quoted = format!("\"{}\"", check.code);
-        let is_tested = tests.iter().any(|text| text.contains(&quoted));
+        let is_tested = match ONLY_ALTERED.contains(&check.code) {
+            true => include_str!("tests/altered.rs").contains(&quoted),
+            false => planted.iter().any(|text| text.contains(&quoted)),
+        };
         assert!(is_tested || !check.is_surveyed(), "no test plants {quoted}");
         assert!(check.is_surveyed() || check.alert.is_some(), "{quoted}");
         assert_eq!(checks().filter(|c| c.code == check.code).count(), 1);

@@ -1,4 +1,14 @@
-//! Faults that take too long or need broken hardware: one value in the survey of a real broker is changed.
+//! One value in the survey of a real broker is changed. That tests the thresholds of checks, and the faults that cannot be
+//! planted:
+//!
+//! | Check | Its fault needs |
+//! |---|---|
+//! | `slow-sync` | a disk that takes a second for a sync |
+//! | `disk-filling` | ten minutes of history, and a disk that no other test uses |
+//! | `mixed-versions` | a second build |
+//! | `coordinator-unavailable` | a log that a newer build has written |
+//! | `coordinator-loading` | a log so large that a survey reliably arrives while it is read |
+//! | `overloaded` | a lasting shortage of memory, but the broker closes the clients that cause one after 2 s |
 
 use std::time::Duration;
 

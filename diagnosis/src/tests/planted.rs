@@ -1,7 +1,6 @@
 //! Real faults in embedded brokers.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
@@ -314,14 +313,7 @@ async fn a_segment_is_damaged() {
             .unwrap();
     }
     patient.is_well().await;
-    let topic = patient.client.admin().describe_topic("orders").await;
-    let dir = format!("{}-0", topic.unwrap().topic_id);
-    let files = std::fs::read_dir(broker.data_dir().join(dir)).unwrap();
-    let files = files.map(|file| file.unwrap().path());
-    let segments = files.filter(|path| path.extension().is_some_and(|end| end == "log"));
-    let path = segments.min().unwrap();
-    let segment = std::fs::File::options().write(true).open(path).unwrap();
-    segment.write_all_at(b"rot", 300_000).unwrap();
+    patient.damage(&broker, "orders").await;
     patient
         .has("disk-errors", "has found 1 damaged segment")
         .await;
