@@ -193,15 +193,7 @@ pub(crate) fn own_cluster(
 
 /// A panic in the console costs one request. All others still end the process.
 pub(crate) fn abort_on_panic_outside() {
-    let report = std::sync::Arc::new(std::panic::take_hook());
-    let first = std::sync::Arc::clone(&report);
-    std::panic::set_hook(Box::new(move |panic| first(panic)));
-    highwater_broker::abort_on_panic();
-    let abort = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| match std::thread::current().name() {
-        Some(name) if name.starts_with(highwater_console::THREAD_NAME) => report(panic),
-        _ => abort(panic),
-    }));
+    highwater_broker::abort_on_panic(highwater_console::THREAD_NAME);
 }
 
 /// The certificate that the broker shows to clients, and its key.
@@ -265,4 +257,63 @@ fn unusable(error: TlsFileError) -> Failure {
         "start_failed",
         format!("a certificate cannot be used: {error}"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt;
+    use std::io::{Read as _, Write as _};
+    use std::net::TcpStream;
+    use std::os::unix::process::ExitStatusExt as _;
+    use std::process::Command;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use rustix::process::Signal;
+
+    use super::*;
+
+    /// Set in the process that panics.
+    const PANICS: &str = "HIGHWATER_TEST_PANICS";
+    const SURVIVED: &str = "the console has survived";
+
+    /// The progress of a start that panics when a page first shows it.
+    struct PanicsOnce(AtomicBool);
+
+    impl fmt::Display for PanicsOnce {
+        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            assert!(self.0.swap(true, Ordering::Relaxed), "the test wants it");
+            f.write_str("still here")
+        }
+    }
+
+    fn get(console: &Console) -> String {
+        let mut stream = TcpStream::connect(console.address()).unwrap();
+        let request = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+        stream.write_all(request).unwrap();
+        let mut response = String::new();
+        // The connection of the panic may be reset.
+        let _ = stream.read_to_string(&mut response);
+        response
+    }
+
+    #[test]
+    fn a_panic_in_the_console_costs_one_request_and_others_end_the_process() {
+        if std::env::var_os(PANICS).is_none() {
+            let name = "console::tests::a_panic_in_the_console_costs_one_request_and_others_end_the_process";
+            let mut test = Command::new(std::env::current_exe().unwrap());
+            let test = test.args(["--exact", name, "--nocapture"]).env(PANICS, "1");
+            let run = test.output().unwrap();
+            let printed = String::from_utf8_lossy(&run.stderr);
+            assert!(printed.contains(SURVIVED), "{run:?}");
+            assert_eq!(run.status.signal(), Some(Signal::ABORT.as_raw()));
+            return;
+        }
+        abort_on_panic_outside();
+        let mut options = Options::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+        options.starting = Some(Box::new(PanicsOnce(AtomicBool::new(false))));
+        let console = Console::start(options).unwrap();
+        assert_eq!(get(&console), "");
+        assert!(get(&console).contains("still here"));
+        panic!("{SURVIVED}");
+    }
 }

@@ -2,7 +2,8 @@
 //!
 //! After a panic, state that was changed by half would stay behind, and the broker would go on without the thread or the task.
 //! So the process ends at once, as in a crash, and the next start recovers the logs ([`abort_on_panic`]). The exceptions are
-//! calls in [`contain`]: what they change belongs to them alone, and their caller drops it.
+//! calls in [`contain`]: what they change belongs to them alone, and their caller drops it. Threads that share no state with the
+//! broker, such as those of the console, can be spared as a whole.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
@@ -36,12 +37,16 @@ pub fn contained() -> usize {
     CONTAINED.get()
 }
 
-/// From now on, every panic ends the process, except in [`contain`].
-pub fn abort_on_panic() {
+/// From now on, every panic ends the process, except in [`contain`] and in threads whose names begin with `spared_threads`.
+pub fn abort_on_panic(spared_threads: &'static str) {
     let report = take_hook();
     set_hook(Box::new(move |panic| {
         report(panic);
-        if !IS_CONTAINED.get() {
+        let thread = std::thread::current();
+        let is_spared = thread
+            .name()
+            .is_some_and(|name| name.starts_with(spared_threads));
+        if !is_spared && !IS_CONTAINED.get() {
             std::process::abort();
         }
     }));
@@ -74,7 +79,7 @@ mod tests {
             assert_eq!(run_again("after a contained one").signal(), Some(SIGABRT));
             return;
         };
-        abort_on_panic();
+        abort_on_panic("spared");
         if how != "in a thread" {
             assert_eq!(contain(|| 1), Ok(1));
             assert_eq!(
