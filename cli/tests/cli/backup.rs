@@ -211,6 +211,24 @@ fn another_cluster_gets_the_same_records_offsets_settings_and_positions() {
 }
 
 #[test]
+fn a_partition_that_needs_several_files_is_restored_whole() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.run("topic create large -p 1").ok();
+    // 20 MB; a file ends after 16 MiB.
+    let values = (0..200).map(|n| format!("{n:09} ").repeat(10_000) + "\n");
+    let values: String = values.collect();
+    sh.feed("produce large -z none", &values).ok();
+    sh.run("backup create b").ok();
+    let files = std::fs::read_dir(dir.path().join("b/data/0/0")).unwrap();
+    assert_eq!(files.count(), 2);
+    sh.run("backup restore b --as copy").ok();
+    assert_eq!(sh.offset("copy", "latest"), Some(200));
+    let is_same = sh.run("consume copy -o start -e").ok() == values;
+    assert!(is_same, "the records differ");
+}
+
+#[test]
 fn a_point_in_time_is_the_same_at_create_and_at_restore() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);

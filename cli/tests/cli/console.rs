@@ -2,9 +2,15 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use highwater_rig::{BrokerProcess, Cleanup, Launch};
 
 use crate::harness::{Broker, highwater, run, run_command, signal, wait};
+
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The whole response.
 fn http(url: &str, request: &str, headers: &str, body: &str) -> String {
@@ -149,4 +155,54 @@ fn an_unusable_address_of_the_console_is_named() {
     assert!(error.contains("security.mode"), "{error}");
     let error = run(&["console", "--listen", "0.0.0.0:0"]).fails(1);
     assert!(error.contains("--plain-text"), "{error}");
+}
+
+#[test]
+fn a_broker_warns_and_starts_without_a_console_if_the_default_port_is_taken() {
+    const DEFAULT: &str = "127.0.0.1:7170";
+    let began = Instant::now();
+    loop {
+        // If another process has the port, it may give it up before the broker starts.
+        let taken = TcpListener::bind(DEFAULT);
+        let dir = tempfile::tempdir().unwrap();
+        let (data, log) = (dir.path().join("data"), dir.path().join("log"));
+        let program = Path::new(env!("CARGO_BIN_EXE_highwater"));
+        let launch = Launch::new(program, "127.0.0.1:0", &data)
+            .settings(["log.level=warn"])
+            .arguments(["--console", DEFAULT])
+            .log_to(&log);
+        let broker = BrokerProcess::start(&launch, &Cleanup::default()).unwrap();
+        let has_none = broker.ready_line().contains(" console off ");
+        broker.stop().unwrap();
+        if has_none {
+            let log = std::fs::read_to_string(log).unwrap();
+            assert!(log.contains("the port of the console is in use"), "{log}");
+            return;
+        }
+        assert!(taken.is_err() && began.elapsed() < DEADLINE);
+    }
+}
+
+#[test]
+fn the_demo_prints_the_address_of_a_console_that_shows_its_cluster() {
+    let files = tempfile::tempdir().unwrap();
+    std::fs::write(files.path().join("a.txt"), "text\n".repeat(100)).unwrap();
+    let mut command = highwater();
+    command.args(["demo", "--duration", "10m", "--files"]);
+    command.arg(files.path()).stdout(Stdio::null());
+    let mut demo = command.stderr(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(demo.stderr.take().unwrap()).lines();
+    let mut lines = lines.map(Result::unwrap);
+    let url = lines.find_map(|line| Some(line.split_once("in the console: ")?.1.to_owned()));
+    let checked = std::panic::catch_unwind(|| {
+        let (url, began) = (url.as_deref().unwrap(), Instant::now());
+        while !http(url, "GET /", "", "").contains("Broker 1") {
+            assert!(began.elapsed() < DEADLINE, "the console shows no broker");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    });
+    signal(&demo, rustix::process::Signal::INT);
+    let rest: Vec<_> = lines.collect();
+    wait(&mut demo);
+    assert!(checked.is_ok(), "{rest:?}");
 }
