@@ -21,16 +21,23 @@ const fn bit(operation: AclOperation) -> Operations {
     1 << operation as u8
 }
 
-/// The operations whose permission includes this one.
-const fn allowing(operation: AclOperation) -> Operations {
-    use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-    let wider = match operation {
-        Describe => bit(Read) | bit(Write) | bit(Delete) | bit(Alter),
-        DescribeConfigs => bit(AlterConfigs),
-        _ => 0,
-    };
-    bit(All) | bit(operation) | wider
+/// For each operation, the operations of the rules with this permission that speak about it.
+const fn deciding(permission: AclPermission) -> [Operations; AclOperation::ALL.len()] {
+    let all = AclOperation::ALL;
+    let mut table = [0; AclOperation::ALL.len()];
+    let mut pair = 0;
+    while pair < all.len() * all.len() {
+        let (asked, ruled) = (all[pair / all.len()], all[pair % all.len()]);
+        if asked.is_decided_by(ruled, permission) {
+            table[asked as usize] |= bit(ruled);
+        }
+        pair += 1;
+    }
+    table
 }
+
+const ALLOWING: &[Operations] = &deciding(AclPermission::Allow);
+const DENYING: &[Operations] = &deciding(AclPermission::Deny);
 
 /// The operations that the rules with one name allow and deny, by [`AclPermission`].
 type Effects = [Operations; 2];
@@ -129,11 +136,14 @@ impl Acls {
                         name,
                     })
                 };
-                let denying = denies & (bit(AclOperation::All) | bit(operation));
+                let denying = denies & DENYING[operation as usize];
                 if let Some(denied) = ruling(AclPermission::Deny, denying) {
                     return Some(denied);
                 }
-                allowed = allowed.or(ruling(AclPermission::Allow, allows & allowing(operation)));
+                allowed = allowed.or(ruling(
+                    AclPermission::Allow,
+                    allows & ALLOWING[operation as usize],
+                ));
             }
         }
         allowed

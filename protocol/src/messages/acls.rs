@@ -185,6 +185,22 @@ impl AclOperation {
         Self::AlterConfigs,
         Self::IdempotentWrite,
     ];
+
+    /// Whether a rule with this operation and permission speaks about `self`. Allowing some operations includes others;
+    /// denying includes nothing.
+    #[must_use]
+    pub const fn is_decided_by(self, operation: Self, permission: AclPermission) -> bool {
+        let is_included = matches!(
+            (operation, self),
+            (
+                Self::Read | Self::Write | Self::Delete | Self::Alter,
+                Self::Describe
+            ) | (Self::AlterConfigs, Self::DescribeConfigs)
+        );
+        matches!(operation, Self::All)
+            || operation as u8 == self as u8
+            || is_included && matches!(permission, AclPermission::Allow)
+    }
 }
 
 impl Acl {

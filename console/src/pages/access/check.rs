@@ -79,7 +79,10 @@ async fn answer(visit: &Visit) -> Result<Markup, Problem> {
             ..AclFilter::ALL
         };
         let mut rules = admin.describe_acls(filter).await?;
-        rules.retain(|rule| principals.contains(&rule.principal) && decides(rule, operation));
+        rules.retain(|rule| {
+            principals.contains(&rule.principal)
+                && operation.is_decided_by(rule.operation, rule.permission)
+        });
         Ok::<_, Problem>(rules)
     };
     let mut found = covering(resource, name).await?;
@@ -108,16 +111,4 @@ async fn answer(visit: &Visit) -> Result<Markup, Problem> {
         (look::notice(tone, html! { b { (word) } " " (reason) }))
         @if !deciding.is_empty() { (rules::table(visit, &deciding)) }
     })
-}
-
-/// Whether a rule speaks about an operation. Allowing some operations includes others; denying includes nothing.
-fn decides(rule: &Acl, asked: AclOperation) -> bool {
-    use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-    let includes = matches!(
-        (rule.operation, asked),
-        (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
-    );
-    rule.operation == All
-        || rule.operation == asked
-        || (includes && rule.permission == AclPermission::Allow)
 }
