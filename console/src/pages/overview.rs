@@ -93,9 +93,14 @@ fn totals(survey: &Survey) -> Markup {
             _ => number(all),
         }
     });
+    // Findings and brokers count the internal partitions, too.
     let partitions = survey.topics.as_ref().ok().map(|all| {
         let own = all.iter().filter(|topic| !topics::is_internal(&topic.name));
-        number(own.map(|topic| topic.partitions.len()).sum())
+        let own: usize = own.map(|topic| topic.partitions.len()).sum();
+        match survey.counts().partitions - own {
+            0 => number(own),
+            internal => format!("{} + {} internal", number(own), number(internal)),
+        }
     });
     html! {
         div.figures {
