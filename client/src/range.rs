@@ -3,12 +3,14 @@
 //! It is the grammar of `rpk topic consume`:
 //! `start`, `end`, `N`, `+N`, `-N`, `N:M`, `:M`, `:end`, `@TIME`, `@T1:T2`, `@:T2`, `@-1h:end`.
 
+mod reset;
 mod span;
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::moment::Moment;
 
+pub use reset::{OutsideOfPartition, Reset};
 pub use span::{PartitionFacts, Span};
 
 /// Reason why a text is not a range of offsets.

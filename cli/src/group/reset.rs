@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use highwater_client::PartitionName;
+use highwater_client::range::Reset;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{Offset, PartitionId};
+use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::OffsetSpec;
 use serde_json::{Value, json};
 
 use super::{SelectedPartitions, has_members};
 use crate::connect::{Session, confirm};
-use crate::consume::{Bounds, OffsetRange, Place};
+use crate::consume::{OffsetRange, Place};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::moment::now;
 use crate::output::{self, Column, Rows};
@@ -55,47 +55,25 @@ fn parse_place(text: &str) -> Result<Place, String> {
     }
 }
 
-/// The new offset of a partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Move {
-    partition: PartitionName,
-    before: Option<Offset>,
-    to: Offset,
-    start: Offset,
+fn effect(reset: &Reset) -> String {
+    match (reset.before, reset.again, reset.skipped) {
+        (None, ..) => "first offset".to_owned(),
+        (_, 0, 0) => "unchanged".to_owned(),
+        (_, again, 0) => format!("{} again", output::count(again, "record")),
+        (_, _, skipped) => format!("{} skipped", output::count(skipped, "record")),
+    }
 }
 
-impl Move {
-    /// Records that are handled again, if positive, or skipped, if negative. `None` if nothing was committed.
-    fn again(&self) -> Option<i64> {
-        // Records that are deleted are neither.
-        let before = self.before?.max(self.start).get() as i64;
-        Some(before - self.to.get() as i64)
-    }
-
-    fn effect(&self) -> String {
-        match self.again() {
-            None => "first offset".to_owned(),
-            Some(0) => "unchanged".to_owned(),
-            Some(again) => {
-                let records = output::count(again.unsigned_abs(), "record");
-                let what = if again > 0 { "again" } else { "skipped" };
-                format!("{records} {what}")
-            }
-        }
-    }
-
-    fn to_json(&self, is_set: bool) -> Value {
-        let again = self.again().unwrap_or(0);
-        json!({
-            "topic": self.partition.topic,
-            "partition": self.partition.partition.get(),
-            "committed_offset_before": self.before,
-            "committed_offset": self.to,
-            "records_again": again.max(0),
-            "records_skipped": (-again).max(0),
-            "set": is_set,
-        })
-    }
+fn to_json(reset: &Reset, is_set: bool) -> Value {
+    json!({
+        "topic": reset.partition.topic,
+        "partition": reset.partition.partition.get(),
+        "committed_offset_before": reset.before,
+        "committed_offset": reset.to,
+        "records_again": reset.again,
+        "records_skipped": reset.skipped,
+        "set": is_set,
+    })
 }
 
 pub(super) async fn run(args: &ResetArgs, session: &Session) -> Outcome {
@@ -118,7 +96,7 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Outcome {
         }
     }
     if session.json {
-        let list = moves.iter().map(|m| m.to_json(!args.dry_run));
+        let list = moves.iter().map(|m| to_json(m, !args.dry_run));
         output::print_json(&list.collect::<Vec<_>>())?;
     }
     Ok(Exit::Ok)
@@ -142,14 +120,10 @@ async fn check_members(args: &ResetArgs, session: &Session) -> Result<(), Failur
     }
 }
 
-async fn plan(args: &ResetArgs, session: &Session) -> Result<Vec<Move>, Failure> {
+async fn plan(args: &ResetArgs, session: &Session) -> Result<Vec<Reset>, Failure> {
     let admin = session.admin();
     let selected: Vec<_> = args.selected.find(session).await?.into_iter().collect();
-    let positions = admin.group_positions(&args.name).await?;
-    let committed: BTreeMap<_, _> = positions
-        .into_iter()
-        .filter_map(|position| Some((position.partition, position.committed?)))
-        .collect();
+    let committed = admin.group_offsets(&args.name).await?;
     let mut moves = Vec::with_capacity(selected.len());
     for of_topic in selected.chunk_by(|a, b| a.topic == b.topic) {
         let topic = &of_topic[0].topic;
@@ -164,35 +138,19 @@ async fn plan(args: &ResetArgs, session: &Session) -> Result<Vec<Move>, Failure>
                 continue;
             };
             let at_time = at_time.get(&partition.partition).copied();
-            moves.push(Move {
-                partition: partition.clone(),
-                before: committed.get(partition).copied(),
-                to: resolve(args.to, *bounds, at_time, partition)?,
-                start: bounds.start,
-            });
+            let before = committed.get(partition).map(|committed| committed.offset);
+            let to = args.to.resolve(*bounds, at_time);
+            let reset = Reset::plan(partition.clone(), *bounds, before, to);
+            moves.push(reset.map_err(|error| {
+                Failure::new(Exit::Error, "OffsetOutOfRange", error.to_string())
+                    .hint("-p selects partitions")
+            })?);
         }
     }
     Ok(moves)
 }
 
-fn resolve(
-    place: Place,
-    bounds: Bounds,
-    at_time: Option<Offset>,
-    partition: &PartitionName,
-) -> Result<Offset, Failure> {
-    let to = place.resolve(bounds, at_time);
-    if (bounds.start..=bounds.end).contains(&to) {
-        return Ok(to);
-    }
-    let message = format!(
-        "{partition} has the offsets {} to {}: cannot go on at {to}",
-        bounds.start, bounds.end
-    );
-    Err(Failure::new(Exit::Error, "OffsetOutOfRange", message).hint("-p selects partitions"))
-}
-
-fn to_rows(moves: &[Move]) -> Rows {
+fn to_rows(moves: &[Reset]) -> Rows {
     let mut rows = Rows::new(&[
         Column::Text("PARTITION"),
         Column::Number("COMMITTED"),
@@ -205,7 +163,7 @@ fn to_rows(moves: &[Move]) -> Rows {
             change.partition.to_string(),
             before.map_or_else(|| "-".to_owned(), |before| before.to_string()),
             change.to.to_string(),
-            change.effect(),
+            effect(change),
         ]);
     }
     rows
@@ -213,20 +171,23 @@ fn to_rows(moves: &[Move]) -> Rows {
 
 #[cfg(test)]
 mod tests {
+    use highwater_client::Offset;
+    use highwater_client::range::Bounds;
+
     use super::*;
 
-    fn moved(before: Option<u64>, to: u64) -> Move {
-        Move {
-            partition: "orders/0".parse().unwrap(),
-            before: before.map(Offset::new),
-            to: Offset::new(to),
+    fn moved(before: Option<u64>, to: u64) -> Reset {
+        let bounds = Bounds {
             start: Offset::new(10),
-        }
+            end: Offset::new(30),
+        };
+        let (before, to) = (before.map(Offset::new), Offset::new(to));
+        Reset::plan("orders/0".parse().unwrap(), bounds, before, to).unwrap()
     }
 
     #[test]
     fn the_plan_says_what_will_happen() {
-        for (before, to, effect) in [
+        for (before, to, expected) in [
             (None, 10, "first offset"),
             (Some(20), 20, "unchanged"),
             (Some(20), 10, "10 records again"),
@@ -234,9 +195,9 @@ mod tests {
             // The group was behind the first record that is left.
             (Some(3), 12, "2 records skipped"),
         ] {
-            assert_eq!(moved(before, to).effect(), effect);
+            assert_eq!(effect(&moved(before, to)), expected);
         }
-        let json = moved(Some(20), 10).to_json(true);
+        let json = to_json(&moved(Some(20), 10), true);
         assert_eq!(
             (&json["records_again"], &json["records_skipped"]),
             (&json!(10), &json!(0))
@@ -252,18 +213,5 @@ mod tests {
         for bad in ["", "3:5", ":end", "@-2h:-1h", "begin"] {
             assert!(parse_place(bad).is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn offsets_outside_of_the_partition_are_refused() {
-        let bounds = Bounds {
-            start: Offset::new(10),
-            end: Offset::new(20),
-        };
-        let at = |place| resolve(place, bounds, None, &"t/0".parse().unwrap());
-        assert_eq!(at(Place::Exact(Offset::new(20))), Ok(Offset::new(20)));
-        assert!(at(Place::Exact(Offset::new(21))).is_err());
-        assert!(at(Place::Exact(Offset::new(9))).is_err());
-        assert_eq!(at(Place::BeforeEnd(500)), Ok(Offset::new(10)));
     }
 }

@@ -15,6 +15,7 @@ pub(super) const SHOWN_MAX: usize = 200;
 pub(super) struct Resolved {
     pub(super) partition: PartitionId,
     pub(super) bounds: Bounds,
+    /// An exact offset may be outside of the bounds.
     pub(super) to: Offset,
     /// The time of the first record from `to` on.
     time: Option<Timestamp>,
@@ -64,16 +65,10 @@ pub(super) async fn resolve(
         let end = found[2].offset.unwrap_or_default().max(start);
         let bounds = Bounds { start, end };
         let to = place.resolve(bounds, found[1].offset);
-        if to > end {
-            return Err(
-                Problem::bad(format!("{topic}/{partition} ends at offset {end}."))
-                    .hint("Choose the partitions."),
-            );
-        }
         resolved.push(Resolved {
             partition,
             bounds,
-            to: to.max(start),
+            to,
             time: None,
         });
     }

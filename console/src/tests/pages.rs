@@ -193,6 +193,18 @@ async fn topics_groups_and_transactions_are_shown_and_changed() {
     browser
         .sees("/topics/orders/partitions", "1,0001,310")
         .await;
+    // Like the command that the preview shows.
+    for to in [999, 1311] {
+        let outside = format!("/groups/billing/reset?to={to}&partitions=0");
+        browser.sees(&outside, "has the offsets 1000 to 1310").await;
+    }
+    browser
+        .sees(
+            "/topics/orders/trim?before=1311&partitions=0",
+            "ends at offset 1310",
+        )
+        .await;
+    browser.sees("/", " internalGroups").await;
     browser
         .does("/groups/billing/forget", "3 partitions of orders", &[])
         .await;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use highwater_client::range::Reset;
 use highwater_client::{Offset, PartitionId, PartitionName};
 use maud::{Markup, html};
 
@@ -23,8 +24,8 @@ impl<'a> Group<'a> {
     async fn of(visit: &'a Visit) -> Result<Self, Problem> {
         let (name, admin) = (visit.part("group"), visit.admin());
         let members = admin.describe_group(name).await?.members.len();
-        let positions = admin.group_positions(name).await?.into_iter();
-        let committed = positions.filter_map(|at| Some((at.partition, at.committed?)));
+        let offsets = admin.group_offsets(name).await?.into_iter();
+        let committed = offsets.map(|(at, committed)| (at, committed.offset));
         Ok(Self {
             name,
             members,
@@ -88,33 +89,32 @@ async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a
         for place in places::resolve(visit, topic, &partitions, to).await? {
             let at = PartitionName::new(topic, place.partition);
             let before = group.committed.get(&at).copied();
-            // Deleted records are neither read again nor skipped.
-            let from = before.map_or(place.to, |before| before.max(place.bounds.start));
-            let change = (from.records_since(place.to), place.to.records_since(from));
-            moves.push((at, before, change, place));
+            let reset = Reset::plan(at, place.bounds, before, place.to).map_err(|error| {
+                Problem::bad(format!("{error}.")).hint("Choose the partitions.")
+            })?;
+            moves.push((reset, place));
         }
     }
     let rows = html! {
-        @for (at, before, change, place) in moves.iter().take(places::SHOWN_MAX) {
+        @for (reset, place) in moves.iter().take(places::SHOWN_MAX) {
             tr {
-                td { (at) }
-                (look::cell(before.map(|before| look::number(before.get()))))
-                td.n { (look::number(place.to.get())) }
+                td { (reset.partition) }
+                (look::cell(reset.before.map(|before| look::number(before.get()))))
+                td.n { (look::number(reset.to.get())) }
                 td.nowrap {
-                    @match change {
-                        _ if before.is_none() => "first offset",
+                    @match (reset.again, reset.skipped) {
+                        _ if reset.before.is_none() => "first offset",
                         (0, 0) => span.muted { "unchanged" },
-                        (again, 0) => { (look::number(*again)) " again" },
-                        (_, skipped) => (look::state(Tone::Warning, format!("{} skipped", look::number(*skipped)))),
+                        (again, 0) => { (look::number(again)) " again" },
+                        (_, skipped) => (look::state(Tone::Warning, format!("{} skipped", look::number(skipped)))),
                     }
                 }
                 td { (place.first_record()) }
             }
         }
     };
-    let (again, skipped) = moves
-        .iter()
-        .fold((0, 0), |sum, (_, _, one, _)| (sum.0 + one.0, sum.1 + one.1));
+    let again: u64 = moves.iter().map(|(reset, _)| reset.again).sum();
+    let skipped: u64 = moves.iter().map(|(reset, _)| reset.skipped).sum();
     let effect = html! {
         (group.members_notice())
         p { b { (look::count(again, "record")) } " will be read again, and " b { (look::number(skipped)) } " will never be read." }
@@ -125,9 +125,14 @@ async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a
     let mut words = vec!["group", "reset", group.name, "--to", to];
     words.extend(topics.iter().flat_map(|topic| ["--topic", topic]));
     words.extend(["-p", &list].into_iter().filter(|_| !list.is_empty()));
-    let shown = moves
-        .iter()
-        .map(|(at, before, _, place)| format!("{at}:{}:{}", look::joined(before, ""), place.to));
+    let shown = moves.iter().map(|(reset, _)| {
+        format!(
+            "{}:{}:{}",
+            reset.partition,
+            look::joined(reset.before, ""),
+            reset.to
+        )
+    });
     let plan = Plan::new(
         effect,
         visit.command_with_name(&words),

@@ -170,6 +170,13 @@ async fn trimming<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Probl
     }
     let partitions = visit.fields.list::<PartitionId>("partitions")?;
     let mut cuts = places::resolve(visit, name, &partitions, before).await?;
+    if let Some(cut) = cuts.iter().find(|cut| cut.to > cut.bounds.end) {
+        let message = format!(
+            "{name}/{} ends at offset {}.",
+            cut.partition, cut.bounds.end
+        );
+        return Err(Problem::bad(message).hint("Choose the partitions."));
+    }
     cuts.retain(|cut| cut.to > cut.bounds.start);
     if cuts.is_empty() {
         return Err(Problem::conflict("There are no records before that."));
