@@ -53,10 +53,11 @@ pub struct Group {
 }
 
 impl Group {
-    /// How far the group is behind, if the survey has measured that.
+    /// How far the group is behind, if the survey has measured that. Unknown for a group without committed offsets.
     #[must_use]
     pub fn lag(&self) -> Option<Lag> {
-        self.positions.as_deref().ok().map(Lag::of)
+        let positions = self.positions.as_deref().ok();
+        positions.filter(|all| !all.is_empty()).map(Lag::of)
     }
 
     /// The topics in which the group has committed offsets, by name.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
-use highwater_client::{NewTopic, Offset, PartitionId, PartitionName};
+use highwater_client::{Commit, NewTopic, Offset, PartitionId, PartitionName};
 
 use super::{Patient, WITHIN};
 use crate::{Gap, GroupScope, Lag, Report, Scope, State, Survey, checks};
@@ -131,4 +131,22 @@ async fn a_cluster_that_is_gone_is_unknown_and_passes_nothing() {
         report.unchecked.len(),
         checks().filter(|c| c.is_surveyed()).count()
     );
+}
+
+/// Regression: it was shown as 0 records behind.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lag_of_a_group_that_has_never_committed_is_unknown() {
+    let broker = EmbeddedBroker::start_with(|config| config.coordinators.group_partitions = 1);
+    let broker = broker.await.unwrap();
+    let patient = Patient::at(broker.address()).await;
+    patient.create(NewTopic::new("orders")).await;
+    patient.write("orders", 10).await;
+    let member = patient.client.consumer("billing").topics(["orders"]);
+    let _member = member.commit(Commit::Manual).build().await.unwrap();
+    let is_measured = |survey: &Survey| {
+        let mut groups = survey.groups.iter().flat_map(|all| &all.groups);
+        groups.any(|group| group.positions.is_ok())
+    };
+    let survey = patient.until("measured", is_measured).await;
+    assert_eq!(survey.groups.unwrap().groups[0].lag(), None);
 }
