@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use highwater_client::{Admin, AdminError, ErrorCode, PartitionDescription, TopicDescription};
+use highwater_protocol::limits::isr_min_auto;
 use highwater_protocol::messages::DescribeConfigsRequest;
 
 /// Number of topics in one request for settings.
@@ -95,8 +96,7 @@ impl IsrMins {
             .replicas
             .len()
             .saturating_sub(partition.adding.len());
-        // The broker's rule for `auto`: 2 with three or more replicas, otherwise 1.
-        let auto = if replicas >= 3 { 2 } else { 1 };
+        let auto = isr_min_auto(replicas).into();
         Condition::of(partition, self.0.get(topic).copied().unwrap_or(auto))
     }
 }

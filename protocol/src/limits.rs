@@ -42,3 +42,9 @@ pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=65_536;
 
 /// Size of the salt of a password, in bytes.
 pub const SCRAM_SALT_BYTES: std::ops::RangeInclusive<usize> = 8..=256;
+
+/// `min.insync.replicas = auto` for a partition with this number of replicas.
+#[must_use]
+pub const fn isr_min_auto(replicas: usize) -> u16 {
+    if replicas >= 3 { 2 } else { 1 }
+}

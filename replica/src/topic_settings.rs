@@ -10,6 +10,7 @@ use highwater_config::{
 };
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
 use highwater_protocol::ids::{MetadataVersion, TopicId};
+use highwater_protocol::limits::isr_min_auto;
 use highwater_protocol::messages::{ConfigChange, ConfigEntry};
 use highwater_storage::{CompactionOptions, Durability, LogOptions};
 use thiserror::Error;
@@ -225,7 +226,7 @@ impl TopicSettings {
 
     /// `min.insync.replicas` of a topic; by default 2 with 3 or more replicas, otherwise 1.
     pub fn isr_min(&self, config: &TopicConfig, replicas: u16) -> u16 {
-        let auto = if replicas >= 3 { 2 } else { 1 };
+        let auto = isr_min_auto(replicas.into());
         config
             .min_insync_replicas
             .map_or(auto, |number| u16::try_from(number).unwrap_or(u16::MAX))
