@@ -62,7 +62,7 @@ pub(super) async fn run(args: &SettingsArgs, session: &Session, timeout: Duratio
         return Err(failure.hint("`highwater cluster settings --all` lists the settings"));
     }
     all.settings.retain(|setting| match keys.is_empty() {
-        true => args.all || setting.values.iter().any(|of| of.source != "default"),
+        true => args.all || setting.is_changed(),
         false => keys.iter().any(|key| selects(key, setting)),
     });
     if session.json {

@@ -204,7 +204,9 @@ fn brokers_that_differ_come_first_and_one_that_is_down_is_noted() {
         settings: &[],
     };
     let mut launches = plan.launches();
-    launches[1] = plan.launch(2, &seeds[1]).settings(["retention.ms=3d"]);
+    launches[1] = plan
+        .launch(2, &seeds[1])
+        .settings(["retention.ms=3d", "heal.moves.max=20"]);
     let mut cluster = Cluster::start(launches, &Cleanup::default()).unwrap();
     let ask = |line: &str| run(&Vec::from_iter(line.split(' ').chain(["-b", &seeds[0]])));
     ask("cluster health --wait healthy").ok();
@@ -215,6 +217,7 @@ fn brokers_that_differ_come_first_and_one_that_is_down_is_noted() {
     assert_eq!(lines[0], "The brokers differ in:", "{text}");
     assert!(lines[2].starts_with("retention.ms 1,3 "), "{text}");
     assert_eq!(lines[3..6], ["2 3d --set", "", "Other settings:"], "{text}");
+    assert!(!text.contains("heal.moves.max"), "the default: {text}");
     ask("cluster settings --check").fails(2);
     assert!(
         ask("cluster settings heal. --check")

@@ -32,6 +32,14 @@ pub struct ComparedSetting {
     pub values: Vec<SettingValue>,
 }
 
+impl ComparedSetting {
+    /// Whether some broker has another value than the default. Setting the default explicitly changes nothing.
+    #[must_use]
+    pub fn is_changed(&self) -> bool {
+        self.values.iter().any(|one| one.value != self.default)
+    }
+}
+
 /// The value of a setting on one broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

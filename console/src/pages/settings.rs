@@ -31,10 +31,10 @@ pub(super) async fn page(visit: Visit) -> Answer {
                 .await;
             let is_wanted = |one: &&ComparedSetting| {
                 (listing.matches(&one.key) || listing.matches(&one.doc))
-                    && (!visit.fields.has("changed") || is_changed(one))
+                    && (!visit.fields.has("changed") || one.is_changed())
             };
             let mut rows: Vec<_> = all.settings.iter().filter(is_wanted).collect();
-            rows.sort_by_key(|one| (!one.differs, !is_changed(one)));
+            rows.sort_by_key(|one| (!one.differs, !one.is_changed()));
             html! {
                 div { @for (node, error) in &all.failed { (look::missing(&format!("the settings of broker {node}"), error)) } }
                 @if !rows.is_empty() {
@@ -52,13 +52,6 @@ pub(super) async fn page(visit: Visit) -> Answer {
         div { (content) }
     };
     Ok(Page::new(Section::Settings, "Settings").render(&visit, body))
-}
-
-fn is_changed(setting: &ComparedSetting) -> bool {
-    setting
-        .values
-        .iter()
-        .any(|one| one.value != setting.default)
 }
 
 fn row(setting: &ComparedSetting) -> Markup {
@@ -90,7 +83,7 @@ fn row(setting: &ComparedSetting) -> Markup {
                         }
                     }
                 }
-                @if is_changed(setting) { small { "default: " (shown(&setting.default)) } }
+                @if setting.is_changed() { small { "default: " (shown(&setting.default)) } }
             }
             td.doc { (meaning(&setting.doc)) }
         }
