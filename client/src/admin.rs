@@ -38,11 +38,11 @@ pub use transactions::{
 };
 pub use types::{
     AbsentNode, ApiLoad, BalanceStatus, BrokerDescription, BrokerDiagnostics, BrokerLoad,
-    BrokerSetting, CertificateExpiry, ClusterDescription, ConfigDescription, ConfigSource,
-    CreatedTopic, Election, FollowerLag, Latency, LoadPeriod, MetricValue, MoveProgress,
-    MoveReason, NewTopic, PartitionDescription, PartitionName, PartitionOffset, PartitionOutcome,
-    PlannedMove, QuorumDescription, QuorumMember, ReplicaLoad, ReplicaMove, TopicDescription,
-    TopicLoad, TrimmedPartition,
+    CertificateExpiry, ClusterDescription, ConfigDescription, ConfigSource, CreatedTopic, Election,
+    FollowerLag, Latency, LoadPeriod, MetricValue, MoveProgress, MoveReason, NewTopic,
+    PartitionDescription, PartitionName, PartitionOffset, PartitionOutcome, PlannedMove,
+    QuorumDescription, QuorumMember, ReplicaLoad, ReplicaMove, TopicDescription, TopicLoad,
+    TrimmedPartition,
 };
 
 /// The administrative calls of a [`Client`](crate::Client).

@@ -128,10 +128,10 @@ pub use admin::{
     TransactionDescription, TransactionList, TransactionState, TrimmedPartition, UserChange,
 };
 pub use admin::{
-    ApiLoad, BrokerDiagnostics, BrokerLoad, BrokerSetting, CertificateExpiry, ClusterRates,
-    ClusterSettings, ComparedSetting, FollowerLag, Latency, LoadPeriod, LoadQuery, MetricValue,
-    MoveProgress, PerBroker, ReplicaLoad, SettingValue, TopicLoad, TopicTotals, sum_current,
-    sum_history, sum_topics,
+    ApiLoad, BrokerDiagnostics, BrokerLoad, CertificateExpiry, ClusterRates, ClusterSettings,
+    ComparedSetting, FollowerLag, Latency, LoadPeriod, LoadQuery, MetricValue, MoveProgress,
+    PerBroker, ReplicaLoad, SettingValue, TopicLoad, TopicTotals, sum_current, sum_history,
+    sum_topics,
 };
 pub use client::{Client, ClientBuilder};
 pub use config::{ClientConfig, ClientConfigError, ClientSettings};

@@ -8,7 +8,7 @@ use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages as m;
 
 use super::settings::ClusterSettings;
-use super::{Admin, BrokerDiagnostics, BrokerLoad, BrokerSetting, ClusterDescription, LoadQuery};
+use super::{Admin, BrokerDiagnostics, BrokerLoad, ClusterDescription, LoadQuery};
 use crate::client::address;
 use crate::error::{AdminError, RequestError};
 
@@ -43,18 +43,6 @@ impl Admin {
         timeout: Duration,
     ) -> PerBroker<BrokerLoad> {
         self.ask_each(cluster, query.request.clone(), timeout).await
-    }
-
-    /// The settings with which one broker runs.
-    ///
-    /// # Errors
-    /// [`AdminError`] if the broker does not respond, or the client lacks DescribeConfigs on the cluster.
-    ///
-    /// # Cancel safety
-    /// Dropping the future only discards the response.
-    pub async fn broker_settings(&self, node: NodeId) -> Result<Vec<BrokerSetting>, AdminError> {
-        let request = m::DescribeSettingsRequest { reserved: false };
-        Ok(self.ask_broker(node, &request).await?.settings)
     }
 
     /// The settings of all brokers of `cluster`, side by side. Each broker has `timeout` to respond.

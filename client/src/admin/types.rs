@@ -7,13 +7,13 @@ use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionId, Timestam
 use highwater_protocol::messages as m;
 
 pub use highwater_protocol::messages::{
-    AbsentNode, ApiLoad, BalanceResponse as BalanceStatus, BrokerDescription, BrokerSetting,
-    CertificateExpiry, ConfigDescription, ConfigSource,
-    DescribeClusterResponse as ClusterDescription, DescribeLoadResponse as BrokerLoad,
-    DescribeQuorumResponse as QuorumDescription, DumpDiagnosticsResponse as BrokerDiagnostics,
-    FollowerLag, Latency, LoadPeriod, MetricValue, MoveProgress, MoveReason,
-    PartitionMetadata as PartitionDescription, PlannedMove, QuorumMember, ReplicaLoad, ReplicaMove,
-    TopicLoad, TopicPartition as PartitionName, TopicResult as PartitionOutcome,
+    AbsentNode, ApiLoad, BalanceResponse as BalanceStatus, BrokerDescription, CertificateExpiry,
+    ConfigDescription, ConfigSource, DescribeClusterResponse as ClusterDescription,
+    DescribeLoadResponse as BrokerLoad, DescribeQuorumResponse as QuorumDescription,
+    DumpDiagnosticsResponse as BrokerDiagnostics, FollowerLag, Latency, LoadPeriod, MetricValue,
+    MoveProgress, MoveReason, PartitionMetadata as PartitionDescription, PlannedMove, QuorumMember,
+    ReplicaLoad, ReplicaMove, TopicLoad, TopicPartition as PartitionName,
+    TopicResult as PartitionOutcome,
 };
 
 /// A topic to create.
