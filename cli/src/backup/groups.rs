@@ -98,7 +98,7 @@ pub(super) fn collect(
 }
 
 /// Removes the offsets that an earlier run has committed, because consumers may be waiting at them by now. Any other offset in
-/// a closed topic is a reset, not progress, and is replaced. Fails if a group that needs offsets has members.
+/// a locked topic is a reset, not progress, and is replaced. Fails if a group that needs offsets has members.
 pub(super) async fn missing(
     admin: &Admin,
     all: BTreeMap<String, Offsets>,

@@ -1,6 +1,6 @@
 //! `highwater backup restore`
 //!
-//! Every step can be repeated, so the same command continues an interrupted restore. Topics stay closed to producers and
+//! Every step can be repeated, so the same command continues an interrupted restore. Topics stay locked for producers and
 //! consumers until all of them are verified.
 
 use std::collections::BTreeMap;
@@ -223,7 +223,7 @@ impl<'a> Restore<'a> {
             }
             open.push(target);
         }
-        // A run that was interrupted while it opened its topics has created all of them.
+        // A run that was interrupted while it unlocked its topics has created all of them.
         if let Some(name) = live
             .first()
             .filter(|_| open.is_empty() || open.iter().any(|one| !one.exists))
@@ -340,25 +340,25 @@ impl<'a> Restore<'a> {
         } in &destinations
         {
             // Settings are changed by name, and hours may have passed.
-            self.check_closed(topic, *restore_id).await?;
+            self.check_locked(topic, *restore_id).await?;
             let name = &topic.name;
-            let open = async || {
+            let unlock = async || {
                 self.admin
                     .alter_configs(name, [(RESTORE_ID, None::<&str>)])
                     .await
             };
-            patiently(self.patience, open).await?;
+            patiently(self.patience, unlock).await?;
         }
         Ok(())
     }
 
-    /// Creates a closed topic, or takes over that of an earlier run.
+    /// Creates a locked topic, or takes over that of an earlier run.
     async fn prepare(&self, target: &Target<'_>) -> Result<TopicDescription, Failure> {
         let name = &target.name;
         if !target.exists {
             self.create(target, self.new_topic(target)).await?;
         }
-        // Also without changes: the right to open the topic is needed at the end.
+        // Also without changes: the right to unlock the topic is needed at the end.
         let changes = || self.overrides.iter().map(|(key, value)| (key, Some(value)));
         patiently(self.patience, async || {
             self.admin.alter_configs(name, changes()).await
@@ -373,12 +373,12 @@ impl<'a> Restore<'a> {
                 "topic {name} has too few partitions"
             )));
         }
-        self.check_closed(&topic, target.restore_id).await?;
+        self.check_locked(&topic, target.restore_id).await?;
         Ok(topic)
     }
 
-    /// Checks that this very topic still exists, and that no other run has opened it.
-    async fn check_closed(&self, topic: &TopicDescription, restore_id: u64) -> Result<(), Failure> {
+    /// Checks that this very topic still exists, and that no other run has unlocked it.
+    async fn check_locked(&self, topic: &TopicDescription, restore_id: u64) -> Result<(), Failure> {
         let nothing =
             self.admin
                 .restore_batches(topic, PartitionId::ZERO, restore_id, Bytes::new(), None);
@@ -435,7 +435,7 @@ impl<'a> Restore<'a> {
         })
     }
 
-    /// Retention counts from the timestamps of the records, so it may delete those of an old backup as soon as the topic opens.
+    /// Retention counts from the timestamps of the records, so it may delete those of an old backup once the topic is unlocked.
     fn check_retention(&self, target: &Target<'_>, retention: Duration) -> Result<(), Failure> {
         let millis = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let limit = Timestamp::from_millis(moment::now().millis().saturating_sub(millis));

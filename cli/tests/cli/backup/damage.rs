@@ -136,7 +136,7 @@ fn a_log_may_start_beyond_the_offsets_of_one_segment() {
 }
 
 #[test]
-fn a_topic_that_differs_from_its_backup_stays_closed() {
+fn a_topic_that_differs_from_its_backup_stays_locked() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     sh.run("topic create t").ok();
