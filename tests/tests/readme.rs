@@ -48,80 +48,41 @@ fn its_links_lead_somewhere() {
     }
 }
 
-/// Every test that a document names for an invariant exists.
+/// Every test that a document names exists. A name of four or more words is that of a test, a field or a metric.
 #[test]
-fn invariants_name_tests_that_exist() {
-    for (document, folders) in [
-        (
-            "docs/STORAGE.md",
-            &[
-                "storage",
-                "replica",
-                "protocol",
-                "coordination",
-                "broker",
-                "tests",
-            ][..],
-        ),
-        ("docs/GROUPS.md", &["coordination", "tests"]),
-        (
-            "docs/TRANSACTIONS.md",
-            &[
-                "coordination",
-                "replica",
-                "storage",
-                "broker",
-                "cli",
-                "tests",
-            ],
-        ),
-        (
-            "docs/REPLICATION.md",
-            &[
-                "protocol",
-                "coordination",
-                "replica",
-                "broker",
-                "storage",
-                "client",
-                "verify",
-                "tests",
-            ][..],
-        ),
-    ] {
-        let text = fs::read_to_string(workspace_root().join(document)).unwrap();
-        let sources = sources_of(folders);
-        let named: Vec<&str> = text
-            .split('`')
-            .skip(1)
-            .step_by(2)
-            .filter(|name| name.matches('_').count() >= 3)
-            .filter(|name| {
-                name.chars()
-                    .all(|c| c.is_ascii_lowercase() || c == '_' || c.is_numeric())
-            })
-            .collect();
-        assert!(named.len() > 5, "{document} names tests: {named:?}");
-        for name in named {
+fn documents_name_tests_that_exist() {
+    let sources = sources();
+    let is_in_a_name = |c: char| c.is_ascii_lowercase() || c == '_' || c.is_numeric();
+    let mut checked = 0;
+    for document in documents() {
+        let text = fs::read_to_string(workspace_root().join("docs").join(&document)).unwrap();
+        let quoted = text.split('`').skip(1).step_by(2);
+        let names =
+            quoted.filter(|name| name.matches('_').count() >= 3 && name.chars().all(is_in_a_name));
+        for name in names.filter(|name| !name.starts_with("highwater_")) {
+            let forms = [
+                format!("fn {name}("),
+                format!("pub {name}:"),
+                format!("\"{name}\""),
+            ];
             assert!(
-                sources.contains(&format!("fn {name}(")),
+                forms.iter().any(|form| sources.contains(form)),
                 "{document} names {name}"
             );
+            checked += 1;
         }
     }
+    assert!(checked > 500, "only {checked} names are found");
 }
 
-/// All Rust source files in these directories.
-fn sources_of(folders: &[&str]) -> String {
+/// All Rust source files of the workspace.
+fn sources() -> String {
     let mut sources = String::new();
-    let mut folders: Vec<_> = folders
-        .iter()
-        .map(|folder| workspace_root().join(folder))
-        .collect();
+    let mut folders = vec![workspace_root().to_path_buf()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
-            if path.is_dir() {
+            if path.is_dir() && !path.ends_with("target") && !path.ends_with(".git") {
                 folders.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 sources.push_str(&fs::read_to_string(path).unwrap());
@@ -129,6 +90,15 @@ fn sources_of(folders: &[&str]) -> String {
         }
     }
     sources
+}
+
+/// The file names of the documents in `docs`.
+fn documents() -> Vec<String> {
+    let files = fs::read_dir(workspace_root().join("docs")).unwrap();
+    let files = files.map(|file| file.unwrap().path());
+    let documents = files.filter(|path| path.extension().is_some_and(|end| end == "md"));
+    let names = documents.map(|path| path.file_name().unwrap().to_str().unwrap().to_owned());
+    names.collect()
 }
 
 /// Checks the links between documents, including their headings.
@@ -147,19 +117,7 @@ fn links_between_documents_lead_somewhere() {
             })
             .collect()
     };
-    for document in [
-        "PROTOCOL.md",
-        "CLI.md",
-        "REPLICATION.md",
-        "OPERATIONS.md",
-        "INSTALL.md",
-        "MONITORING.md",
-        "SECURITY.md",
-        "STORAGE.md",
-        "GROUPS.md",
-        "DELIVERY.md",
-        "TRANSACTIONS.md",
-    ] {
+    for document in &documents() {
         let text = fs::read_to_string(docs.join(document)).unwrap();
         for link in text.split("](").skip(1) {
             let target = link.split(')').next().unwrap();
@@ -167,7 +125,11 @@ fn links_between_documents_lead_somewhere() {
                 continue;
             }
             let (file, heading) = target.split_once('#').unwrap_or((target, ""));
-            let path = docs.join(if file.is_empty() { document } else { file });
+            let path = docs.join(if file.is_empty() {
+                document.as_str()
+            } else {
+                file
+            });
             assert!(path.exists(), "{document} links to {target}");
             if !heading.is_empty() {
                 let there = headings(&fs::read_to_string(&path).unwrap());
