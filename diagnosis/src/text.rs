@@ -65,7 +65,9 @@ pub fn quote(word: &str) -> String {
         return word.to_owned();
     }
     let word = word.replace(char::is_control, "\u{fffd}");
-    format!("'{}'", word.replace('\'', r"'\''"))
+    // Within quotes, fish reads a backslash as an escape and sh does not. Outside of them they agree.
+    let pieces = word.split('\'').map(|piece| piece.replace('\\', r"'\\'"));
+    format!("'{}'", pieces.collect::<Vec<_>>().join(r"'\''"))
 }
 
 /// A name as the last argument of a command.
@@ -89,6 +91,7 @@ mod tests {
     fn a_name_cannot_add_a_command() {
         assert_eq!(quote("orders/0=1,2"), "orders/0=1,2");
         assert_eq!(quote(""), "''");
+        assert_eq!(quote(r"a\'; touch x; #"), r"'a'\\''\''; touch x; #'");
         assert_eq!(quote("a'; rm $HOME\n"), "'a'\\''; rm $HOME\u{fffd}'");
     }
 
