@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{Method, Request, StatusCode};
 use axum::response::Response;
 use highwater_security::hosts::AllowedHosts;
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -17,19 +17,15 @@ use crate::fields::Fields;
 use crate::look::Header;
 use crate::pages::login;
 use crate::problem::Problem;
+use crate::shares::{Permit, Pools, Share};
 use crate::viewers::{Refusal, Viewers};
 use crate::visit::{Answer, Visit, see_other};
-use crate::{Allow, Cluster, Options, assets, guard, records, routes};
+use crate::{Allow, Cluster, Options, assets, body, guard, records, routes};
 
-/// Maximum number of streams of records.
-const STREAMS_MAX: usize = 16;
-/// Maximum number of pages that are being made. Others wait.
-const PAGES_MAX: usize = 32;
 /// Maximum size of a form.
 const BODY_BYTES_MAX: usize = 4 << 20;
-/// Every connection may have a form of this size. Larger ones take turns, and need a viewer.
+/// Every connection may have a form of this size. Larger ones take turns, and need a viewer and a route with long fields.
 const SMALL_BODY_BYTES: usize = 16 << 10;
-const LARGE_BODIES_MAX: usize = 4;
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit from the head of a request to the head of its response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,12 +41,10 @@ pub(crate) struct Peer {
 pub(crate) struct State {
     pub(crate) options: Options,
     pub(crate) stop: CancellationToken,
-    pub(crate) streams: Arc<Semaphore>,
+    pub(crate) pools: Pools,
     pub(crate) records: records::Shared,
     hosts: AllowedHosts,
     viewers: OnceLock<Viewers>,
-    pages: Semaphore,
-    large_bodies: Semaphore,
     visited: Notify,
 }
 
@@ -60,19 +54,16 @@ impl State {
             hosts: AllowedHosts::new(options.hosts.clone(), options.listen.ip()),
             options,
             stop: CancellationToken::new(),
-            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            pools: Pools::default(),
             records: Default::default(),
             viewers: OnceLock::new(),
-            pages: Semaphore::new(PAGES_MAX),
-            large_bodies: Semaphore::new(LARGE_BODIES_MAX),
             visited: Notify::new(),
         }
     }
 
     pub(crate) fn connect_to(&self, cluster: Cluster) {
-        let port = self.options.listen.port();
         self.viewers
-            .get_or_init(|| Viewers::new(cluster, port, self.stop.clone()));
+            .get_or_init(|| Viewers::new(cluster, &self.options, self.stop.clone()));
     }
 
     /// `None` until the cluster is named.
@@ -96,42 +87,46 @@ impl State {
             }
         }
     }
+}
 
-    /// The fields of the address, and those of a form of at most `bytes_max`. The permit pays for their memory.
-    async fn fields(
-        &self,
-        request: &Parts,
-        body: Body,
-        bytes_max: usize,
-    ) -> Result<(Fields, Option<SemaphorePermit<'_>>), Problem> {
-        let mut fields = Fields::default();
-        let mut permit = None;
-        // First, so that they win over those of the address.
-        if request.method == Method::POST {
-            let too_large = || {
-                let message = format!("A form may have {} KiB at most.", bytes_max >> 10);
-                Problem::new(StatusCode::PAYLOAD_TOO_LARGE, message)
-            };
-            let size = body.size_hint();
-            if size.lower() > bytes_max as u64 {
-                return Err(too_large());
-            }
-            let is_small = size.upper().is_some_and(|at| at <= SMALL_BODY_BYTES as u64);
-            if !is_small && bytes_max > SMALL_BODY_BYTES {
-                permit = self.large_bodies.acquire().await.ok();
-            }
-            let read = timeout(BODY_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await;
-            let late = |_| {
-                Problem::new(
-                    StatusCode::REQUEST_TIMEOUT,
-                    "The form did not arrive in time.",
-                )
-            };
-            fields.read(&read.map_err(late)?.map_err(|_| too_large())?)?;
+/// The fields of the address and of the form. A large form needs a place in `large_forms`, and is refused without them.
+async fn read_fields(
+    request: &Parts,
+    body: Body,
+    long: &'static [&'static str],
+    large_forms: Option<Share>,
+) -> Result<(Fields, Option<Permit>), Problem> {
+    let mut fields = Fields::new(long);
+    let mut permit = None;
+    // First, so that they win over those of the address.
+    if request.method == Method::POST {
+        let bytes_max = match large_forms {
+            Some(_) => BODY_BYTES_MAX,
+            None => SMALL_BODY_BYTES,
+        };
+        let too_large = || {
+            let message = format!("This form may have {} KiB at most.", bytes_max >> 10);
+            Problem::new(StatusCode::PAYLOAD_TOO_LARGE, message)
+        };
+        let size = body.size_hint();
+        if size.lower() > bytes_max as u64 {
+            return Err(too_large());
         }
-        fields.read(request.uri.query().unwrap_or_default().as_bytes())?;
-        Ok((fields, permit))
+        let is_small = size.upper().is_some_and(|at| at <= SMALL_BODY_BYTES as u64);
+        if let Some(share) = large_forms.filter(|_| !is_small) {
+            permit = Some(share.take().await);
+        }
+        let read = timeout(BODY_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await;
+        let late = |_| {
+            Problem::new(
+                StatusCode::REQUEST_TIMEOUT,
+                "The form did not arrive in time.",
+            )
+        };
+        fields.read(&read.map_err(late)?.map_err(|_| too_large())?)?;
     }
+    fields.read(request.uri.query().unwrap_or_default().as_bytes())?;
+    Ok((fields, permit))
 }
 
 /// Answers a request.
@@ -175,7 +170,7 @@ async fn respond(
     let viewers = state.viewers().ok_or_else(|| starting(&state.options))?;
     state.visited.notify_one();
     if matches!(path, "/login" | "/logout") {
-        let (fields, _) = state.fields(request, body, SMALL_BODY_BYTES).await?;
+        let (fields, _) = read_fields(request, body, &["next"], None).await?;
         return login::answer(viewers, peer, request, &fields).await;
     }
     let viewer = match viewers.admit(&request.headers, peer).await {
@@ -199,8 +194,10 @@ async fn respond(
         return Err(Problem::new(StatusCode::FORBIDDEN, message)
             .hint("The setting console.allow, or --allow of highwater console, decides."));
     }
-    let (fields, _memory) = state.fields(request, body, BODY_BYTES_MAX).await?;
-    let _turn = state.pages.acquire().await;
+    let (user, long) = (viewer.session.user.as_deref(), route.long_fields());
+    let large_forms = (!long.is_empty()).then(|| state.pools.large_forms.share(user));
+    let (fields, memory) = read_fields(request, body, long, large_forms).await?;
+    let _turn = state.pools.pages.share(user).take().await;
     let visit = Visit::new(
         Arc::clone(state),
         viewer.clone(),
@@ -214,7 +211,12 @@ async fn respond(
         // The next page shows the change.
         viewer.link.cache.clear();
     }
-    answer
+    let Some(permit) = memory else {
+        return answer;
+    };
+    // The response may repeat the form.
+    let response = answer.unwrap_or_else(|problem| problem.respond(request, header));
+    Ok(body::paid_page(&viewer.session, permit, response).await)
 }
 
 fn starting(options: &Options) -> Problem {

@@ -2,37 +2,52 @@
 
 use std::str::FromStr;
 
+use axum::http::StatusCode;
+
 use crate::address;
 use crate::problem::Problem;
 
 const FIELDS_MAX: usize = 1_000;
+/// Maximum size of a name and its value. A page may repeat a value several times, and escaping multiplies its size.
+const FIELD_BYTES_MAX: usize = 8 << 10;
 
 /// Names and values, in the order in which they came. Not `Debug`: one of them may be a password.
 #[derive(Default)]
-pub(crate) struct Fields(Vec<(String, String)>);
+pub(crate) struct Fields {
+    pairs: Vec<(String, String)>,
+    long: &'static [&'static str],
+}
 
 impl Fields {
+    /// No fields yet. Those with the names in `long` may have any size.
+    pub(crate) fn new(long: &'static [&'static str]) -> Self {
+        let pairs = Vec::new();
+        Self { pairs, long }
+    }
+
     /// Adds fields in the form `a=1&b=2`.
     pub(crate) fn read(&mut self, encoded: &[u8]) -> Result<(), Problem> {
         let decode =
             |text| address::decode(text, b' ').ok_or_else(|| Problem::bad("A field is not UTF-8."));
         let fields = encoded.split(|byte| *byte == b'&');
         for field in fields.filter(|field| !field.is_empty()) {
-            if self.0.len() >= FIELDS_MAX {
+            if self.pairs.len() >= FIELDS_MAX {
                 return Err(Problem::bad("The request has too many fields."));
             }
             let mut halves = field.splitn(2, |byte| *byte == b'=');
-            let (name, value) = (halves.next(), halves.next());
-            self.0.push((
-                decode(name.unwrap_or_default())?,
-                decode(value.unwrap_or_default())?,
-            ));
+            let name = decode(halves.next().unwrap_or_default())?;
+            let value = decode(halves.next().unwrap_or_default())?;
+            if name.len() + value.len() > FIELD_BYTES_MAX && !self.long.contains(&&*name) {
+                let message = format!("A field may have {} KiB at most.", FIELD_BYTES_MAX >> 10);
+                return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+            }
+            self.pairs.push((name, value));
         }
         Ok(())
     }
 
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (&**name, &**value))
+        self.pairs.iter().map(|(name, value)| (&**name, &**value))
     }
 
     /// All values of a name.

@@ -5,6 +5,7 @@
 //! dispatch   the path of a request: guard -> viewers -> routes -> a page
 //! guard      host names, foreign origins, and the headers of every response
 //! viewers    sessions; each has its own client, so the brokers decide what a viewer may do
+//! shares     the pools that viewers share, and each user's part; body: responses that hold a part
 //! visit      what a page gets: the viewer's client, the path's parts, the fields
 //! pages      one function from a visit to HTML for each address; action: forms that change something
 //! records    browsing, following and searching the records of a topic
@@ -17,6 +18,7 @@
 mod action;
 mod address;
 mod assets;
+mod body;
 mod cache;
 mod dispatch;
 mod fields;
@@ -27,6 +29,7 @@ mod problem;
 mod records;
 mod routes;
 mod server;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod viewers;
@@ -83,7 +86,7 @@ pub struct Options {
     pub tls: Option<ServerTls>,
     /// Whether other machines are served without TLS. Otherwise they are redirected to HTTPS.
     pub plain_text: bool,
-    /// Maximum number of open connections, at least 1. Default: 128.
+    /// Maximum number of open connections, at least 1. There may be twice as many sessions. Default: 128.
     pub connections_max: usize,
     /// What every page says until [`Console::connect_to`] is called.
     pub starting: Option<Box<dyn Display + Send + Sync>>,

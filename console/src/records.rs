@@ -3,6 +3,7 @@
 //! [`page`] is an empty list that `records.js` fills from [`stream`]. That checks a [`query`], fixes its range in a [`plan`],
 //! and runs a [`search`] or a [`follow`]er, which write [`lines`]. [`record`] shows one record, and [`send`] writes one.
 
+mod apart;
 mod cursor;
 mod decimal;
 mod filter;
@@ -16,7 +17,6 @@ mod reading;
 mod record;
 mod search;
 mod send;
-mod shares;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -40,5 +40,4 @@ pub(crate) const ROUTES: &[Route] = &[
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     budget: search::Budget,
-    shares: shares::Shares,
 }

@@ -49,6 +49,19 @@ pub(crate) fn find(method: &Method, path: &str) -> Result<(&'static Route, Parts
 }
 
 impl Route {
+    /// The fields that may be long. Only a route that has some takes a large form.
+    pub(crate) fn long_fields(&self) -> &'static [&'static str] {
+        match (self.method, self.path) {
+            ("POST", "/topics/{topic}/send" | "/topics/{topic}/records") => {
+                &["key", "value", "headers"]
+            }
+            ("GET", "/topics/{topic}/records") => &["next"],
+            (_, "/topics/{topic}/trim") => &["plan"],
+            (_, "/groups/{group}/reset") => &["plan", "topics"],
+            _ => &[],
+        }
+    }
+
     fn parts_of(&self, path: &str) -> Option<Parts> {
         let (mut segments, mut parts) = (path.split('/'), Vec::new());
         for own in self.path.split('/') {

@@ -14,17 +14,17 @@ use highwater_diagnosis::Surveyor;
 use highwater_security::failures::Failures;
 use highwater_security::{random, token};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::Cluster;
 use crate::cache::Cache;
 use crate::dispatch::Peer;
+use crate::{Cluster, Options};
 
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
-/// A further session ends the least recently used one of the user who has the most.
-const SESSIONS_MAX: usize = 256;
+/// A further login ends the user's least recently used session.
+const SESSIONS_PER_USER_MAX: usize = 8;
 /// A client that no page has used for this time is closed. Its session stays.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// The brokers see all logins come from the console's address, and forgive it one failure a second. A browser's address
@@ -49,7 +49,7 @@ pub(crate) struct Session {
     pub(crate) user: Option<String>,
     /// `None`: it is the shared one.
     pub(crate) until: Option<Instant>,
-    pub(crate) ended: CancellationToken,
+    ended: CancellationToken,
     config: ClientConfig,
     used: Mutex<Instant>,
     link: tokio::sync::Mutex<Linked>,
@@ -93,6 +93,8 @@ pub(crate) struct Viewers {
     shared: Arc<Session>,
     /// By the digest of the cookie, so that the time of a look-up tells nothing.
     sessions: Mutex<HashMap<Vec<u8>, Arc<Session>>>,
+    /// Each session has connections to the brokers. A further one ends a session of the user who has the most.
+    sessions_max: usize,
     failures: Failures,
     /// One login at a time, so that guesses that arrive together are counted, too.
     turn: tokio::sync::Mutex<()>,
@@ -103,14 +105,15 @@ fn digest(secret: &str) -> Vec<u8> {
 }
 
 impl Viewers {
-    pub(crate) fn new(cluster: Cluster, port: u16, stop: CancellationToken) -> Self {
+    pub(crate) fn new(cluster: Cluster, options: &Options, stop: CancellationToken) -> Self {
         Self {
             key: cluster.has_identity().then(random::text::<24>),
             shared: Session::new(None, None, cluster.client.clone(), &stop),
             cluster,
-            port,
+            port: options.listen.port(),
             stop,
             sessions: Mutex::default(),
+            sessions_max: options.connections_max.saturating_mul(2),
             failures: Failures::new(GUESSES.0, GUESSES.1),
             turn: tokio::sync::Mutex::default(),
         }
@@ -218,12 +221,18 @@ impl Viewers {
 
     fn keep(&self, session: Arc<Session>, peer: Peer) -> String {
         let mut sessions = self.sessions.lock();
-        if sessions.len() >= SESSIONS_MAX {
+        let is_own = |other: &Session| other.user.is_some() && other.user == session.user;
+        let own = sessions.values().filter(|other| is_own(other)).count();
+        let has_share = own >= SESSIONS_PER_USER_MAX;
+        if has_share || sessions.len() >= self.sessions_max {
             let mut counts = HashMap::<_, usize>::new();
             for session in sessions.values() {
                 *counts.entry(session.user.clone()).or_default() += 1;
             }
-            let first_to_go = sessions.iter().min_by_key(|(_, session)| {
+            let candidates = sessions
+                .iter()
+                .filter(|(_, other)| !has_share || is_own(other));
+            let first_to_go = candidates.min_by_key(|(_, session)| {
                 (
                     std::cmp::Reverse(counts[&session.user]),
                     *session.used.lock(),
@@ -313,6 +322,14 @@ impl Session {
             link: tokio::sync::Mutex::new(Linked::No),
             notes: Mutex::default(),
         })
+    }
+
+    /// Completes when the session ends or the console stops. Cancel safe.
+    pub(crate) async fn ends(&self) {
+        match self.until {
+            Some(until) => drop(timeout_at(until, self.ended.cancelled()).await),
+            None => self.ended.cancelled().await,
+        }
     }
 
     fn is_over(&self) -> bool {

@@ -12,13 +12,11 @@ use highwater_client::{Admin, Client};
 use highwater_diagnosis::text::quote;
 use highwater_diagnosis::{Scope, Survey};
 use parking_lot::Mutex;
-use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::{Instant, timeout_at};
-use tokio_util::sync::CancellationToken;
 
 use crate::dispatch::State;
 pub(crate) use crate::fields::Fields;
 pub(crate) use crate::problem::Problem;
+use crate::shares::{Full, Permit, Pool, Pools, Share};
 use crate::viewers::Viewer;
 use crate::{Allow, Cluster, address, fields, records, routes};
 
@@ -138,41 +136,38 @@ impl Visit {
         see_other(&address::with(next, &[("done", &id)]))
     }
 
-    pub(crate) fn stream_slot(&self) -> Result<StreamSlot, Problem> {
-        let permit = Arc::clone(&self.state.streams).try_acquire_owned();
-        let full = |_| {
-            Problem::unavailable("Too many viewers are reading records.")
-                .hint("Try again later, or run highwater console on your own machine.")
-        };
-        Ok(StreamSlot {
-            _permit: permit.map_err(full)?,
-            ended: self.viewer.session.ended.clone(),
-            until: self.viewer.session.until,
-        })
+    /// The viewer's share of a pool.
+    pub(crate) fn share(&self, pool: fn(&Pools) -> &Pool) -> Share {
+        pool(&self.state.pools).share(self.viewer.session.user.as_deref())
+    }
+
+    /// Takes an amount from a pool, or refuses the request. `activity` is what uses the pool, as in "reading records".
+    pub(crate) fn take(
+        &self,
+        pool: fn(&Pools) -> &Pool,
+        amount: usize,
+        activity: &str,
+    ) -> Result<Permit, Problem> {
+        self.share(pool)
+            .try_take(amount)
+            .map_err(|full| match full {
+                Full::Share => Problem::unavailable(format!(
+                    "You are already {activity} in too many places. Stop one of them."
+                )),
+                Full::Pool => Problem::unavailable(format!("Too many viewers are {activity}."))
+                    .hint("Try again later, or run highwater console on your own machine."),
+            })
+    }
+
+    /// The permission to read or write records.
+    pub(crate) fn stream_slot(&self) -> Result<Permit, Problem> {
+        self.take(|pools| &pools.streams, 1, "reading records")
     }
 }
 
 /// For how long a response about this number of partitions is used. Its cost grows with them.
 pub(crate) fn lifetime(partitions: usize) -> Duration {
     Duration::from_millis(2 * (partitions as u64).clamp(500, 5_000))
-}
-
-/// The permission to stream records, until it is dropped.
-#[derive(Debug)]
-pub(crate) struct StreamSlot {
-    _permit: OwnedSemaphorePermit,
-    ended: CancellationToken,
-    until: Option<Instant>,
-}
-
-impl StreamSlot {
-    /// Completes when the session ends or the console stops. Cancel safe.
-    pub(crate) async fn ended(&self) {
-        match self.until {
-            Some(until) => drop(timeout_at(until, self.ended.cancelled()).await),
-            None => self.ended.cancelled().await,
-        }
-    }
 }
 
 pub(crate) fn see_other(address: &str) -> Response {

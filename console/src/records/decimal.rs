@@ -1,5 +1,6 @@
 //! Exact comparison of decimal numbers of any length.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 /// Larger exponents count as this one. A filter has smaller ones, so every comparison with a filter is exact.
@@ -11,7 +12,7 @@ pub(super) struct Decimal<'a> {
     /// -1, 0 or 1.
     sign: i8,
     /// The digits before and after the point. Together they have no leading or trailing zero.
-    digits: (&'a str, &'a str),
+    digits: (Cow<'a, str>, Cow<'a, str>),
     magnitude: i64,
 }
 
@@ -43,9 +44,22 @@ impl<'a> Decimal<'a> {
         };
         Some(Self {
             sign: if digits == ("", "") { 0 } else { sign },
-            digits,
+            digits: (digits.0.into(), digits.1.into()),
             magnitude: point + i64::from(exponent_sign) * exponent,
         })
+    }
+
+    pub(super) fn into_owned(self) -> Decimal<'static> {
+        let (whole, fraction) = self.digits;
+        Decimal {
+            sign: self.sign,
+            digits: (whole.into_owned().into(), fraction.into_owned().into()),
+            magnitude: self.magnitude,
+        }
+    }
+
+    fn digits(&self) -> impl Iterator<Item = u8> {
+        self.digits.0.bytes().chain(self.digits.1.bytes())
     }
 
     /// Whether a filter may contain this number.
@@ -55,10 +69,9 @@ impl<'a> Decimal<'a> {
 
     /// Compares by value: `1.0` equals `1` and `10e-1`.
     pub(super) fn compare(&self, other: &Self) -> Ordering {
-        let digits = |number: &Self| number.digits.0.bytes().chain(number.digits.1.bytes());
         let by_size = || {
             let by_magnitude = self.magnitude.cmp(&other.magnitude);
-            by_magnitude.then_with(|| digits(self).cmp(digits(other)))
+            by_magnitude.then_with(|| self.digits().cmp(other.digits()))
         };
         match (self.sign, other.sign) {
             (1, 1) => by_size(),

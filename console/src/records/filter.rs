@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use highwater_client::RecordRef;
 use memchr::memmem::Finder;
 
+use super::apart::Cancel;
 use super::decimal::Decimal;
 use super::json::{self, Step};
 
@@ -66,23 +67,24 @@ enum Operator {
 #[derive(Debug)]
 enum Literal {
     Text(String),
-    Number(String),
+    /// As it was written, and its value.
+    Number(String, Decimal<'static>),
     /// `true`, `false` or `null`.
     Word(String),
 }
 
 impl Filter {
-    /// Applies the filter to a record.
-    pub(super) fn check(&self, record: &RecordRef<'_>) -> Verdict {
+    /// Applies the filter to a record. Once `cancel` is set, the verdict means nothing.
+    pub(super) fn check(&self, record: &RecordRef<'_>, cancel: &Cancel) -> Verdict {
         for (part, test) in &self.on_bytes {
             if !part.passes(test, record) {
                 return Verdict::Miss;
             }
         }
-        self.check_fields(record.value)
+        self.check_fields(record.value, cancel)
     }
 
-    fn check_fields(&self, value: Option<&[u8]>) -> Verdict {
+    fn check_fields(&self, value: Option<&[u8]>, cancel: &Cancel) -> Verdict {
         if self.on_json.is_empty() {
             return Verdict::Hit;
         }
@@ -93,8 +95,8 @@ impl Filter {
             return Verdict::NotJson;
         };
         for field in &self.on_json {
-            match json::find(text, &field.path) {
-                Ok(Some(found)) if field.holds(found) => {}
+            match json::find(text, &field.path, cancel) {
+                Ok(Some(found)) if field.holds(found, cancel) => {}
                 Ok(_) => return Verdict::Miss,
                 Err(_) => return Verdict::NotJson,
             }
@@ -134,7 +136,7 @@ impl Test {
 
 impl Field {
     /// Whether the condition holds for this JSON text.
-    fn holds(&self, found: &str) -> bool {
+    fn holds(&self, found: &str, cancel: &Cancel) -> bool {
         let is = |test: fn(Ordering) -> bool| self.literal.order_of(found).is_some_and(test);
         match self.operator {
             Operator::Equal => is(Ordering::is_eq),
@@ -145,13 +147,13 @@ impl Field {
             Operator::GreaterOrEqual => is(Ordering::is_ge),
             Operator::Contains if found.starts_with('[') => {
                 let mut has = false;
-                let checked = json::members(found, |_, element| {
+                let checked = json::members(found, cancel, |_, element| {
                     has |= self.literal.order_of(element).is_some_and(Ordering::is_eq);
                 });
                 checked.is_ok() && has
             }
             Operator::Contains => {
-                let (Literal::Text(part) | Literal::Number(part) | Literal::Word(part)) =
+                let (Literal::Text(part) | Literal::Number(part, _) | Literal::Word(part)) =
                     &self.literal;
                 json::string(found).is_some_and(|text| text.contains(part))
             }
@@ -164,7 +166,7 @@ impl Literal {
     fn order_of(&self, found: &str) -> Option<Ordering> {
         match self {
             Self::Text(text) => Some((*json::string(found)?).cmp(text)),
-            Self::Number(number) => Some(Decimal::parse(found)?.compare(&Decimal::parse(number)?)),
+            Self::Number(_, number) => Some(Decimal::parse(found)?.compare(number)),
             Self::Word(word) => (found == word).then_some(Ordering::Equal),
         }
     }
@@ -180,7 +182,15 @@ mod tests {
 
     fn verdict(filter: &str, value: &str) -> Verdict {
         let filter = Filter::parse(filter).unwrap_or_else(|error| panic!("{filter}: {error}"));
-        filter.check_fields(Some(value.as_bytes()))
+        filter.check_fields(Some(value.as_bytes()), &Cancel::default())
+    }
+
+    #[test]
+    fn a_cancelled_filter_does_not_read_a_value_to_its_end() {
+        let (filter, cancel) = (Filter::parse("$ contains 2").unwrap(), Cancel::default());
+        assert_eq!(filter.check_fields(Some(b"[1,2]"), &cancel), Verdict::Hit);
+        cancel.set();
+        assert_ne!(filter.check_fields(Some(b"[1,2]"), &cancel), Verdict::Hit);
     }
 
     #[test]
@@ -224,7 +234,8 @@ mod tests {
             value in any_json(),
         ) {
             if let Ok(filter) = Filter::parse(&text) {
-                prop_assert_ne!(filter.check_fields(Some(value.as_bytes())), Verdict::NotJson);
+                let verdict = filter.check_fields(Some(value.as_bytes()), &Cancel::default());
+                prop_assert_ne!(verdict, Verdict::NotJson);
             }
         }
 

@@ -15,12 +15,14 @@ use highwater_client::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
+use super::apart::{Cancel, apart};
 use super::cursor::{Cursor, PARTITIONS_MAX};
 use super::filter::Verdict;
 use super::lines::{End, Note, Output, Progress, write_record};
 use super::plan::{self, Plan};
 use super::query::Query;
-use super::reading::{self, Pace, Round, apart};
+use super::reading::{self, Pace, Round};
+use crate::shares::Share;
 
 const BYTES_PER_SECOND: u32 = 16 << 20;
 /// Records are collected for this time, so that a busy topic does not cause a write for each.
@@ -35,6 +37,7 @@ const ROUND_OUTPUT_BYTES_MAX: usize = 8 << 20;
 /// One response that follows a topic.
 pub(super) struct Follower {
     client: Client,
+    threads: Share,
     query: Arc<Query>,
     output: Output,
     cursor: Cursor,
@@ -56,7 +59,13 @@ struct Examined {
 }
 
 impl Follower {
-    pub(super) fn new(client: Client, query: Query, plan: Plan, mut output: Output) -> Self {
+    pub(super) fn new(
+        client: Client,
+        threads: Share,
+        query: Query,
+        plan: Plan,
+        mut output: Output,
+    ) -> Self {
         for note in &plan.notes {
             output.note(note);
         }
@@ -66,6 +75,7 @@ impl Follower {
         }
         Self {
             client,
+            threads,
             query: Arc::new(query),
             output,
             cursor,
@@ -145,7 +155,9 @@ impl Follower {
             } = round;
             if !batches.is_empty() {
                 let query = Arc::clone(&self.query);
-                self.add(apart(move || examine(&query, &batches)).await, bytes);
+                let work = move |cancel: &Cancel| examine(&query, &batches, cancel);
+                let examined = apart(&self.threads, work).await;
+                self.add(examined, bytes);
             }
             self.take_positions(reader);
             if let Some(Err(error)) = outcome {
@@ -312,10 +324,10 @@ impl Follower {
     }
 }
 
-fn examine(query: &Query, batches: &[ReadBatch]) -> Examined {
+fn examine(query: &Query, batches: &[ReadBatch], cancel: &Cancel) -> Examined {
     let mut examined = Examined::default();
     for batch in batches {
-        for record in batch {
+        for record in batch.records().take_while(|_| !cancel.is_set()) {
             let record = match record {
                 Ok(record) => record,
                 Err(error) => {
@@ -324,7 +336,7 @@ fn examine(query: &Query, batches: &[ReadBatch]) -> Examined {
                 }
             };
             examined.records += 1;
-            match query.filter.check(&record) {
+            match query.filter.check(&record, cancel) {
                 Verdict::Miss => {}
                 Verdict::NotJson => examined.not_json += 1,
                 Verdict::Hit if examined.lines.len() > ROUND_OUTPUT_BYTES_MAX => {

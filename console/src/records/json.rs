@@ -3,6 +3,8 @@
 
 use std::borrow::Cow;
 
+use super::apart::Cancel;
+
 /// A text with deeper nesting does not count as JSON.
 const DEPTH_MAX: usize = 10_000;
 /// Deeper levels are not indented further, so that the output stays proportional to the input.
@@ -15,6 +17,8 @@ pub(super) enum NotJson {
     Truncated,
     /// No continuation can make it JSON.
     Malformed,
+    /// The check was given up.
+    Cancelled,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,11 +207,15 @@ impl<'a> Tokens<'a> {
 /// Checks the text, and calls `visit` with the key (if any) and the text of each member of the outermost object or array.
 pub(super) fn members<'a>(
     text: &'a str,
+    cancel: &Cancel,
     mut visit: impl FnMut(Option<&'a str>, &'a str),
 ) -> Result<(), NotJson> {
     let mut tokens = Tokens::new(text);
     let (mut key, mut opened) = (None, 0);
     while let Some(token) = tokens.next()? {
+        if cancel.is_set() {
+            return Err(NotJson::Cancelled);
+        }
         if token.depth != 1 {
             continue;
         }
@@ -231,13 +239,17 @@ pub(super) enum Step {
 }
 
 /// The text of the value at a path; `None` if there is none.
-pub(super) fn find<'a>(mut text: &'a str, path: &[Step]) -> Result<Option<&'a str>, NotJson> {
+pub(super) fn find<'a>(
+    mut text: &'a str,
+    path: &[Step],
+    cancel: &Cancel,
+) -> Result<Option<&'a str>, NotJson> {
     if path.is_empty() {
-        members(text, |_, _| {})?;
+        members(text, cancel, |_, _| {})?;
     }
     for step in path {
         let (mut found, mut index) = (None, 0);
-        members(text, |key, member| {
+        members(text, cancel, |key, member| {
             let is_wanted = match (step, key) {
                 (Step::Field(name), Some(key)) => string(key).is_some_and(|key| key == *name),
                 (Step::Index(wanted), None) => *wanted == index,
@@ -375,7 +387,7 @@ pub(super) mod tests {
                 Some(index) => Step::Index(index as usize),
                 None => Step::Field(step.to_string()),
             });
-            let found = find(&text, &steps.collect::<Vec<_>>()).unwrap();
+            let found = find(&text, &steps.collect::<Vec<_>>(), &Cancel::default()).unwrap();
             let found: Option<Value> = found.map(|text| serde_json::from_str(text).unwrap());
             prop_assert_eq!(found.as_ref(), whole.pointer(&pointer));
         }
@@ -394,6 +406,7 @@ pub(super) mod tests {
         let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
         let indented = indent(&nested(DEPTH_MAX), false).unwrap();
         assert!(indented.len() <= 2 * DEPTH_MAX * (2 * INDENT_MAX + 2));
-        assert_eq!(find(&nested(1_000_000), &[]), Err(NotJson::Malformed));
+        let found = find(&nested(1_000_000), &[], &Cancel::default()).err();
+        assert_eq!(found, Some(NotJson::Malformed));
     }
 }

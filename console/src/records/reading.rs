@@ -1,4 +1,4 @@
-//! Reading within the console's budget: bounded memory, a bounded rate, and no heavy work on the thread that serves pages.
+//! Reading within the console's budget: bounded memory and a bounded rate.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -7,7 +7,6 @@ use futures_util::FutureExt as _;
 use highwater_client::{
     Client, Offset, PartitionId, ReadBatch, ReadError, Reader, ReaderBuilder, Start, Until,
 };
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Batches are examined in rounds of about this size.
@@ -103,24 +102,6 @@ impl Round {
     /// Whether more batches may be ready.
     pub(super) const fn is_full(&self) -> bool {
         self.bytes >= ROUND_BYTES
-    }
-}
-
-/// Runs work on a thread of its own. Work that has begun outlives a request that is given up, so it keeps one of a few places.
-pub(super) async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    static PLACES: Semaphore = Semaphore::const_new(4);
-    let place = PLACES.acquire().await;
-    let work = move || {
-        let _place = place;
-        work()
-    };
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) => match error.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // The runtime shuts down, and drops this task next.
-            Err(_) => std::future::pending().await,
-        },
     }
 }
 

@@ -1,42 +1,45 @@
 //! One record: its page, which is also the detail of the list, and its value as a download.
 
-use std::convert::Infallible;
-
-use axum::body::Body;
 use axum::http::StatusCode;
-use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE};
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse as _;
 use highwater_client::{Compression, OffsetSpec, PartitionId, ReadBatch, ReadError, Record};
 use highwater_protocol::record_batch::BatchHeader;
 use maud::{Markup, html};
 
+use super::apart::apart;
 use super::json::split_schema_id;
 use super::page::frame;
-use super::reading::{Failure, apart, batch_at};
+use super::reading::{Failure, batch_at};
 use super::views::{self, Shown, TEXT_BYTES_MAX, View};
 use crate::look::{self, Tone};
 use crate::pages::topic::{self, Tab};
+use crate::shares::Permit;
 use crate::visit::{Answer, Problem, Visit};
-use crate::{Allow, address};
+use crate::{Allow, address, body};
 
 const HEADERS_SHOWN_MAX: usize = 200;
 /// The page shows this many bytes of the key and of each header.
 const FIELD_BYTES_MAX: usize = 2048;
-const DOWNLOAD_CHUNK_BYTES: usize = 64 << 10;
+/// A stream slot pays for a batch of this size. Larger ones cannot keep viewers from the usual records.
+const SMALL_BATCH_BYTES: usize = 1 << 20;
 
 /// A record and the header of its batch.
 #[derive(Debug)]
 pub(super) struct Found {
     pub(super) record: Record,
     header: BatchHeader,
+    /// They pay for the batch, which the record keeps in memory.
+    pub(super) permits: [Permit; 2],
 }
 
-/// Reads the committed record at an offset. It keeps its batch in memory, so the caller holds a stream slot.
+/// Reads the committed record at an offset.
 pub(super) async fn find(
     visit: &Visit,
     partition: PartitionId,
     offset: u64,
 ) -> Result<Found, Problem> {
+    let slot = visit.stream_slot()?;
     let topic = visit.part("topic");
     let missing = |reason: &str| {
         let message = format!("{topic}/{partition} has no committed record at offset {offset}.");
@@ -53,18 +56,28 @@ pub(super) async fn find(
     let batch = batch_at(&visit.client, topic, partition, offset)
         .await
         .map_err(problem)?;
-    let found = apart(move || batch.as_ref().map(only_record).transpose()).await;
-    found.map_err(|error| problem(error.into()))?.flatten().ok_or_else(|| {
-        missing("Retention or compaction has removed it, or the offset belongs to an aborted transaction or to a marker.")
-    })
+    let removed = || {
+        missing(
+            "Retention or compaction has removed it, or the offset belongs to an aborted transaction or to a marker.",
+        )
+    };
+    let batch = batch.ok_or_else(removed)?;
+    let excess = batch.unpacked_bytes().saturating_sub(SMALL_BATCH_BYTES);
+    let memory = visit.take(|pools| &pools.batch_bytes, excess, "reading large records")?;
+    let threads = visit.share(|pools| &pools.threads);
+    let found = apart(&threads, move |_| only_record(&batch, [slot, memory])).await;
+    found
+        .map_err(|error| problem(error.into()))?
+        .ok_or_else(removed)
 }
 
-fn only_record(batch: &ReadBatch) -> Result<Option<Found>, ReadError> {
+fn only_record(batch: &ReadBatch, permits: [Permit; 2]) -> Result<Option<Found>, ReadError> {
     let header = *batch.header();
-    Ok(batch
-        .to_records()?
-        .pop()
-        .map(|record| Found { record, header }))
+    Ok(batch.to_records()?.pop().map(|record| Found {
+        record,
+        header,
+        permits,
+    }))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
@@ -90,8 +103,8 @@ fn place(visit: &Visit) -> Result<(PartitionId, u64), Problem> {
 /// `GET /topics/T/P/O/value`. The type never depends on the content, so no browser renders or runs it.
 pub(super) async fn value(visit: Visit) -> Answer {
     let (partition, offset) = place(&visit)?;
-    let slot = visit.stream_slot()?;
-    let Some(mut value) = find(&visit, partition, offset).await?.record.value else {
+    let found = find(&visit, partition, offset).await?;
+    let Some(value) = found.record.value else {
         let message = "The record is a tombstone: it has no value.";
         return Err(Problem::new(StatusCode::NOT_FOUND, message));
     };
@@ -103,28 +116,25 @@ pub(super) async fn value(visit: Visit) -> Answer {
             CONTENT_DISPOSITION,
             format!("attachment; filename=\"{name}\""),
         ),
-        (CONTENT_LENGTH, value.len().to_string()),
     ];
-    let chunks = std::iter::from_fn(move || {
-        // The slot pays for the value until the last chunk has left.
-        let _paid = &slot;
-        let chunk = value.split_to(value.len().min(DOWNLOAD_CHUNK_BYTES));
-        (!chunk.is_empty()).then_some(Ok::<_, Infallible>(chunk))
-    });
-    Ok((
-        headers,
-        Body::from_stream(futures_util::stream::iter(chunks)),
-    )
-        .into_response())
+    let download = body::paid(&visit.viewer.session, found.permits, value);
+    Ok((headers, download).into_response())
 }
 
 /// `GET /topics/T/P/O`.
 pub(super) async fn page(visit: Visit) -> Answer {
     let (partition, offset) = place(&visit)?;
-    let _slot = visit.stream_slot()?;
-    let Found { record, header } = find(&visit, partition, offset).await?;
+    let Found {
+        record,
+        header,
+        permits,
+    } = find(&visit, partition, offset).await?;
     let (value, view) = (record.value.clone(), visit.fields.text("view").to_owned());
-    let shown = apart(move || value.map(|value| views::show(&value, &view))).await;
+    let threads = visit.share(|pools| &pools.threads);
+    let shown = apart(&threads, move |_| {
+        value.map(|value| views::show(&value, &view))
+    })
+    .await;
     let name = visit.part("topic");
     let title = format!("{name}/{partition} at offset {offset}");
     let here = format!("{}/{partition}/{offset}", address::topic(name));
@@ -158,7 +168,8 @@ pub(super) async fn page(visit: Visit) -> Answer {
             (look::command(&visit.command(&["consume", name, "-p", &partition, "-o", &offset, "-n", "1"])))
         }
     };
-    Ok(frame(&title).render(&visit, body))
+    let page = frame(&title).render(&visit, body);
+    Ok(body::paid_page(&visit.viewer.session, permits, page).await)
 }
 
 /// The button copies the text on the screen, which is not always the value.

@@ -15,12 +15,14 @@ use highwater_client::{Client, PartitionId, ReadError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::apart::apart;
 use super::cursor::Cursor;
 use super::lines::{End, Note, Output, Progress, write_record};
 use super::plan::Plan;
 use super::query::{Order, Query};
-use super::reading::{Failure, PATIENCE, Pace, Round, apart, batch_at, reader_of};
+use super::reading::{Failure, PATIENCE, Pace, Round, batch_at, reader_of};
 use super::window::Window;
+use crate::shares::Share;
 
 const BYTES_PER_SECOND: u32 = 64 << 20;
 /// Hits that wait for their turn, in all partitions and in one.
@@ -94,6 +96,7 @@ impl Lane {
 /// One response of a search.
 pub(super) struct Search {
     client: Client,
+    threads: Share,
     query: Arc<Query>,
     budget: Budget,
     output: Output,
@@ -114,6 +117,7 @@ pub(super) struct Search {
 impl Search {
     pub(super) fn new(
         client: Client,
+        threads: Share,
         query: Query,
         plan: Plan,
         budget: Budget,
@@ -139,6 +143,7 @@ impl Search {
         });
         Self {
             client,
+            threads,
             query: Arc::new(query),
             budget,
             output,
@@ -207,21 +212,21 @@ impl Search {
             line
         } else {
             let batch = batch_at(&self.client, &self.query.topic, partition, hit.offset).await?;
-            self.spend(
-                batch
-                    .as_ref()
-                    .map_or(0, |batch| batch.unpacked_bytes() as u64),
-            )
-            .await;
+            let bytes = batch
+                .as_ref()
+                .map_or(0, |batch| batch.unpacked_bytes() as u64);
             let query = Arc::clone(&self.query);
-            apart(move || {
+            let line = apart(&self.threads, move |_| {
                 let mut line = Vec::new();
                 for record in batch.iter().flatten().flatten() {
                     write_record(&query, partition, &record, &mut line);
                 }
                 line
             })
-            .await
+            .await;
+            // This may wait for long, so it comes after the batch is dropped.
+            self.spend(bytes).await;
+            line
         };
         if line.is_empty() {
             let partition = partition.get();
@@ -263,10 +268,10 @@ impl Search {
                 outcome,
             } = Round::take(&mut reader, REPORT_EVERY).await;
             let query = Arc::clone(&self.query);
-            window = apart(move || {
+            window = apart(&self.threads, move |cancel| {
                 let examined = batches
                     .iter()
-                    .try_for_each(|batch| window.examine(&query, batch));
+                    .try_for_each(|batch| window.examine(&query, batch, cancel));
                 examined.map(|()| window)
             })
             .await?;

@@ -12,10 +12,10 @@ use maud::html;
 use super::page::frame;
 use super::record::find;
 use super::views::{TEXT_BYTES_MAX, as_text};
-use crate::address;
 use crate::look::{self, Tone};
 use crate::pages::topic::{self, Tab};
 use crate::visit::{Answer, Fields, Problem, Visit};
+use crate::{address, body};
 
 /// Long enough for an election.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -239,8 +239,8 @@ pub(super) async fn form(visit: Visit) -> Answer {
         .and_then(|(p, o)| Some((p.parse().ok()?, o.parse().ok()?)));
     let (partition, offset) =
         place.ok_or_else(|| Problem::bad("like must be PARTITION/OFFSET."))?;
-    let _slot = visit.stream_slot()?;
-    let record = find(&visit, partition, offset).await?.record;
+    let found = find(&visit, partition, offset).await?;
+    let record = &found.record;
     let headers = record
         .headers
         .iter()
@@ -253,16 +253,14 @@ pub(super) async fn form(visit: Visit) -> Answer {
         return Err(Problem::bad("The record is too large for the form.")
             .hint("`highwater consume --output json` and `highwater produce --from-json` copy records of any size."));
     }
-    let content = Content::of(&record);
+    let content = Content::of(record);
     let mut draft = Draft::like(&content);
     draft.partition = partition.to_string();
     let warning = "The form cannot express this record exactly: its key is empty, or the name of a header is unusual.";
     let is_exact = draft.content().is_ok_and(|copy| copy == content);
-    Ok(draft.page(
-        &visit,
-        StatusCode::OK,
-        (!is_exact).then_some((Tone::Warning, warning)),
-    ))
+    let notice = (!is_exact).then_some((Tone::Warning, warning));
+    let page = draft.page(&visit, StatusCode::OK, notice);
+    Ok(body::paid_page(&visit.viewer.session, found.permits, page).await)
 }
 
 /// `POST /topics/T/send`.

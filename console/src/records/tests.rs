@@ -19,6 +19,7 @@ use super::plan::Plan;
 use super::query::Query;
 use super::search::{Budget, Search};
 use crate::address::encode;
+use crate::shares::Pools;
 use crate::visit::Fields;
 
 const TOPIC: &str = "t";
@@ -51,7 +52,7 @@ struct Lines {
 
 impl Lines {
     async fn open(client: &Client, budget: &Budget, parameters: &[(&str, &str)]) -> Self {
-        let mut fields = Fields::default();
+        let mut fields = Fields::new(&["next"]);
         for (name, value) in parameters {
             fields
                 .read(format!("{name}={}", encode(value)).as_bytes())
@@ -61,10 +62,11 @@ impl Lines {
         let plan = Plan::new(&client.admin(), &query).await.unwrap();
         let (sender, chunks) = mpsc::channel(1);
         let (client, output, mut task) = (client.clone(), Output::new(sender), JoinSet::new());
+        let threads = Pools::default().threads.share(None);
         if query.follow {
-            task.spawn(Follower::new(client, query, plan, output).run());
+            task.spawn(Follower::new(client, threads, query, plan, output).run());
         } else {
-            task.spawn(Search::new(client, query, plan, budget.clone(), output).run());
+            task.spawn(Search::new(client, threads, query, plan, budget.clone(), output).run());
         }
         Self {
             chunks,

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use highwater_client::{ReadBatch, ReadError};
 
+use super::apart::Cancel;
 use super::filter::Verdict;
 use super::lines::write_record;
 use super::query::{Order, Query};
@@ -55,11 +56,16 @@ impl Window {
     }
 
     /// Examines the next batch. If there are too many hits, the window shrinks to those that come first in the order.
-    pub(super) fn examine(&mut self, query: &Query, batch: &ReadBatch) -> Result<(), ReadError> {
+    pub(super) fn examine(
+        &mut self,
+        query: &Query,
+        batch: &ReadBatch,
+        cancel: &Cancel,
+    ) -> Result<(), ReadError> {
         for record in batch {
             let record = record?;
             let (offset, time) = (record.offset.get(), record.timestamp.millis());
-            if offset >= self.offsets.end {
+            if offset >= self.offsets.end || cancel.is_set() {
                 break;
             }
             self.reached = offset + 1;
@@ -68,7 +74,7 @@ impl Window {
                 + record.key.map_or(0, <[u8]>::len)
                 + record.value.map_or(0, <[u8]>::len)) as u64;
             self.times = Some((self.times.map_or(time, |(first, _)| first), time));
-            match query.filter.check(&record) {
+            match query.filter.check(&record, cancel) {
                 Verdict::Miss => continue,
                 Verdict::NotJson => {
                     self.not_json.end += 1;

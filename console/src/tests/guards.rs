@@ -110,7 +110,11 @@ async fn a_flood_of_slow_connections_closes_its_own() {
 async fn a_form_that_is_too_large_is_not_read() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let console = console_of([broker.address()]);
-    for (path, bytes) in [("/login", 20_000), ("/create-topic", 5 << 20)] {
+    for (path, bytes) in [
+        ("/login", 20_000),
+        ("/access/users/delete", 20_000),
+        ("/topics/t/send", 5 << 20),
+    ] {
         let mut stream = TcpStream::connect(console.address()).await.unwrap();
         let head =
             format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {bytes}\r\n\r\n");

@@ -22,18 +22,18 @@ use crate::dispatch::{self, Peer};
 use crate::{Cluster, Console, ServerTls};
 
 const NODE: Holder = Holder::Node(NodeId::new(1));
-const PASSWORD: &str = "correct horse";
+pub(super) const PASSWORD: &str = "correct horse";
 
-struct Closed {
+pub(super) struct Closed {
     /// Without credentials.
-    config: ClientConfig,
-    admin: Client,
+    pub(super) config: ClientConfig,
+    pub(super) admin: Client,
     pki: Pki,
     _broker: (EmbeddedBroker, TempDir),
 }
 
 impl Closed {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let pki = Pki::create(&dir.path().join("pki"), None).unwrap();
         pki.issue(&NODE, &["127.0.0.1".to_owned()], end_of(&NODE, YEAR))
@@ -65,7 +65,7 @@ impl Closed {
         }
     }
 
-    fn console(&self) -> Console {
+    pub(super) fn console(&self) -> Console {
         let mut options = options();
         options.tls = Some(ServerTls::from_files(self.pki.key_files(&NODE)).unwrap());
         let console = Console::start(options).unwrap();
@@ -76,7 +76,7 @@ impl Closed {
     }
 }
 
-async fn logged_in(console: &Console, user: &str, password: &str) -> Browser {
+pub(super) async fn logged_in(console: &Console, user: &str, password: &str) -> Browser {
     let browser = Browser::new(console);
     browser
         .post("/login", &[("user", user), ("password", password)])

@@ -10,6 +10,7 @@ use crate::records::json::{self, Step};
 const TEXT_BYTES_MAX: usize = 4096;
 const CONDITIONS_MAX: usize = 8;
 const STEPS_MAX: usize = 16;
+const NUMBER_BYTES_MAX: usize = 100;
 
 /// Longer operators come before their prefixes.
 const OPERATORS: [(&str, Operator); 7] = [
@@ -221,7 +222,12 @@ impl<'a> Parser<'a> {
             Operand::Quoted(text) => Literal::Text(text),
             Operand::Bare(word @ ("true" | "false" | "null")) => Literal::Word(word.to_owned()),
             Operand::Bare(word) => match Decimal::parse(word) {
-                Some(number) if number.is_moderate() => Literal::Number(word.to_owned()),
+                Some(_) if word.len() > NUMBER_BYTES_MAX => {
+                    return Err(before.error("a number of at most 100 characters"));
+                }
+                Some(number) if number.is_moderate() => {
+                    Literal::Number(word.to_owned(), number.into_owned())
+                }
                 Some(_) => return Err(before.error("a number with a smaller exponent")),
                 None => Literal::Text(word.to_owned()),
             },
@@ -292,6 +298,7 @@ mod tests {
         }
         assert!(Filter::parse(&["a"; 9].join(" and ")).is_err());
         assert!(Filter::parse(&format!("${} = 1", ".a".repeat(17))).is_err());
+        assert!(Filter::parse(&format!("$ contains {}", "7".repeat(101))).is_err());
         assert!(Filter::parse(&"ä".repeat(3000)).is_err());
     }
 }
