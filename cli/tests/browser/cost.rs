@@ -29,7 +29,9 @@ fn cpu_time(dir: &Path) -> Duration {
     let stat = fs::read_to_string(dir.join("stat")).unwrap();
     let (_, fields) = stat.rsplit_once(')').unwrap();
     let ticks = fields.split_whitespace().skip(11).take(2);
-    TICK * ticks.map(|ticks| ticks.parse::<u32>().unwrap()).sum()
+    TICK * ticks
+        .map(|ticks| ticks.parse::<u32>().unwrap())
+        .sum::<u32>()
 }
 
 fn console_thread(process: &Path) -> PathBuf {
