@@ -39,8 +39,8 @@ pub(crate) struct DemoArgs {
     /// Keep the data directories, and print their paths
     #[arg(long)]
     pub(crate) keep: bool,
-    /// Directory with text files to send [default: the sources of Cargo's packages, or another
-    /// directory tree with text on this machine]
+    /// Directory with text files to send; every user of this machine can read them in the console
+    /// [default: /usr/include, /usr/share/doc, or generated text]
     #[arg(long, value_name = "DIR")]
     pub(crate) files: Option<PathBuf>,
 }

@@ -41,6 +41,8 @@ struct State {
     consumers: Consumers,
     events: VecDeque<String>,
     changed: bool,
+    /// From now on, silent producers and absent consumers are no failure.
+    has_stream_ended: bool,
 }
 
 /// Acknowledgements of a partition.
@@ -131,6 +133,16 @@ impl Board {
         );
     }
 
+    /// The producers and consumers are about to stop.
+    pub(crate) fn end_stream(&self) {
+        self.state.lock().has_stream_ended = true;
+    }
+
+    /// Whether [`Self::end_stream`] was called.
+    pub(crate) fn has_stream_ended(&self) -> bool {
+        self.state.lock().has_stream_ended
+    }
+
     /// The killed broker is ready again.
     pub(crate) fn returned(&self) {
         self.state.lock().down = None;
@@ -159,7 +171,7 @@ impl Board {
     /// Updates the consumers.
     pub(crate) fn take_consumers(&self, consumers: Vec<MemberState>) {
         let mut state = self.state.lock();
-        if state.consumers.take(consumers, self.partitions) {
+        if !state.has_stream_ended && state.consumers.take(consumers, self.partitions) {
             let event = format!("consumers: {}", state.consumers);
             self.add_event(&mut state, &event);
         }
@@ -337,6 +349,7 @@ impl Board {
             };
             let (ends, acks) = (partition.ends, state.acks.get(&number));
             let or_dash = |n: Option<u64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());
+            let acks = acks.filter(|_| !state.has_stream_ended);
             let silent_for = acks.map(|acks| acks.silent_for.as_millis());
             rows.push([
                 name(number),
@@ -359,12 +372,15 @@ impl Board {
             format!("{node} {what}")
         });
         let brokers: Vec<_> = brokers.collect();
+        let consumers = match state.has_stream_ended {
+            true => "finished".to_owned(),
+            false => state.consumers.to_string(),
+        };
         format!(
-            "{rows}Controller: broker {}, term {}\nBrokers: {}\nConsumers: {}\n",
+            "{rows}Controller: broker {}, term {}\nBrokers: {}\nConsumers: {consumers}\n",
             name_of(state.controller),
             state.term,
             brokers.join(", "),
-            state.consumers
         )
     }
 }
@@ -488,5 +504,9 @@ mod tests {
         for line in board.screen().lines() {
             assert!(line.chars().count() <= 80, "{line}");
         }
+        // Regression: the last screen looked like a failure.
+        board.end_stream();
+        let screen = board.screen();
+        assert!(screen.contains(" -\nController") && screen.contains("Consumers: finished"));
     }
 }

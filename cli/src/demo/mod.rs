@@ -42,7 +42,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<ExitCode> {
     let mut interrupt = Interrupt::listen_and(move || of_signals.run())?;
     let files = FileSet::find(args.files.as_deref())?;
     let verdict = tokio::select! {
-        verdict = story::tell(&args, &files, &cleanup) => verdict?,
+        verdict = story::tell(&args, files.as_ref(), &cleanup) => verdict?,
         () = interrupt.wait() => {
             cleanup.run();
             let message = "interrupted before the verdict";

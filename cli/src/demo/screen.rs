@@ -136,10 +136,14 @@ impl Screen {
             now.copied.to_string(),
         ]);
         self.seen = now;
+        let elapsed = self.board.start().elapsed();
+        let planned = match self.board.has_stream_ended() || elapsed > self.duration {
+            true => String::new(),
+            false => format!(" of {:.0} s", self.duration.as_secs_f64()),
+        };
         format!(
-            "{:.1} s of {:.0} s: {}\n{rows}",
-            self.board.start().elapsed().as_secs_f64(),
-            self.duration.as_secs_f64(),
+            "{:.1} s{planned}: {}\n{rows}",
+            elapsed.as_secs_f64(),
             self.phase.get()
         )
     }

@@ -49,23 +49,30 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Starts the brokers and the stream, kills a leader, restarts it, and judges the responses to
 /// clients.
-pub(super) async fn tell(args: &DemoArgs, files: &FileSet, cleanup: &Cleanup) -> Result<Verdict> {
+pub(super) async fn tell(
+    args: &DemoArgs,
+    files: Option<&FileSet>,
+    cleanup: &Cleanup,
+) -> Result<Verdict> {
     let began = Instant::now();
     let mut brokers = Brokers::start("demo", args.nodes, &[], cleanup)?;
     let seeds = brokers.seeds();
     note(format_args!(
-        "{} in processes of this binary, serving after {}; bootstrap {}",
+        "{} started, serving after {}; bootstrap {}",
         crate::output::count(args.nodes.into(), "broker"),
         millis(began.elapsed()),
         seeds.join(",")
     ));
     note(format_args!("Settings: {}", SETTINGS.join(",\n          ")));
-    note(format_args!(
-        "Sending the lines of {} files in {} ({})",
-        files.len(),
-        files.root().display(),
-        bytes(files.bytes())
-    ));
+    match files {
+        Some(files) => note(format_args!(
+            "Sending the lines of {} in {} ({})",
+            crate::output::count(files.len() as u64, "file"),
+            files.root().display(),
+            bytes(files.bytes())
+        )),
+        None => note("Sending generated text"),
+    }
     let console = crate::console::for_demo(seeds.clone())?;
     note(format_args!("Watch it in the console: {}", console.url()));
     if !args.no_pause {
@@ -102,6 +109,7 @@ pub(super) async fn tell(args: &DemoArgs, files: &FileSet, cleanup: &Cleanup) ->
     load.restart_member(VICTIM - 1);
     board.note(format!("consumer {VICTIM} is started again"));
     sleep(args.duration.saturating_sub(start.elapsed())).await;
+    board.end_stream();
     phase.set("waiting for the last records");
     load.settle().await;
     let stopped = load.stop().await?;
@@ -122,7 +130,11 @@ pub(super) async fn tell(args: &DemoArgs, files: &FileSet, cleanup: &Cleanup) ->
     })
 }
 
-async fn start_load(args: &DemoArgs, files: &FileSet, seeds: &[String]) -> Result<Workload> {
+async fn start_load(
+    args: &DemoArgs,
+    files: Option<&FileSet>,
+    seeds: &[String],
+) -> Result<Workload> {
     let client = Client::builder().seeds(seeds);
     let client = client.client_name("highwater-demo").connect().await?;
     let observer = Observer::new(client.admin(), STEP_TIMEOUT);
@@ -143,7 +155,7 @@ async fn start_load(args: &DemoArgs, files: &FileSet, seeds: &[String]) -> Resul
     let mut plan = Plan::new(TOPIC, PARTITIONS);
     plan.rate = Some(RECORDS_PER_SECOND);
     plan.in_flight = RECORDS_IN_FLIGHT;
-    plan.texts = files.lines();
+    plan.texts = files.map_or_else(super::text::generated, FileSet::lines);
     plan.group = Some(GroupPlan {
         name: GROUP.to_owned(),
         members: CONSUMERS,

@@ -15,6 +15,9 @@ const FILES_MAX: usize = 50_000;
 const TEXT_BYTES_MAX: u64 = 16 << 20;
 /// Longer lines are skipped.
 const LINE_BYTES_MAX: usize = 4 << 10;
+/// Every user of the machine can read the records in the demo's console, so by default they come only from files that
+/// every user can read anyway. Cargo's sources are not among them: a registry may be private.
+const PUBLIC_TREES: [&str; 2] = ["/usr/include", "/usr/share/doc"];
 
 /// The files whose text is sent.
 #[derive(Debug)]
@@ -25,19 +28,17 @@ pub(crate) struct FileSet {
 }
 
 impl FileSet {
-    /// The files below `root`, or below the first directory with text on this machine.
-    pub(crate) fn find(root: Option<&Path>) -> Result<FileSet> {
+    /// The files below `root`, or else those of the first public tree on this machine, if there is one.
+    pub(crate) fn find(root: Option<&Path>) -> Result<Option<FileSet>> {
         if let Some(root) = root {
             let set = FileSet::below(root)
                 .with_context(|| format!("reading the directory {}", root.display()))?;
             ensure!(!set.files.is_empty(), "no text files in {}", root.display());
-            return Ok(set);
+            return Ok(Some(set));
         }
-        usual_trees()
-            .iter()
-            .filter_map(|tree| FileSet::below(tree).ok())
-            .find(|set| !set.files.is_empty())
-            .context("no text files found on this machine: name a directory with --files")
+        let trees = PUBLIC_TREES.iter();
+        let mut sets = trees.filter_map(|tree| FileSet::below(Path::new(tree)).ok());
+        Ok(sets.find(|set| !set.files.is_empty()))
     }
 
     fn below(root: &Path) -> Result<FileSet> {
@@ -111,18 +112,17 @@ impl FileSet {
     }
 }
 
-/// Directories with source text on a machine that builds or runs this program, largest first.
-fn usual_trees() -> Vec<PathBuf> {
-    let cargo_home = std::env::var_os("CARGO_HOME")
-        .map(PathBuf::from)
-        .or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cargo")));
-    let mut trees: Vec<PathBuf> = cargo_home
-        .map(|home| home.join("registry/src"))
-        .into_iter()
-        .collect();
-    trees.extend(std::env::current_dir());
-    trees.extend(["/usr/include", "/usr/share/doc", "/usr/share", "/etc"].map(PathBuf::from));
-    trees
+/// Text for a machine without a public tree.
+pub(crate) fn generated() -> Arc<[Vec<u8>]> {
+    const WORDS: [&str; 7] = [
+        "river", "tide", "harbour", "anchor", "current", "delta", "shore",
+    ];
+    let line = |number: usize| {
+        let words = WORDS.iter().cycle().skip(number % WORDS.len());
+        let words: Vec<_> = words.take(3 + number % 11).copied().collect();
+        format!("{number}: {}", words.join(" ")).into_bytes()
+    };
+    (0..10_000).map(line).collect()
 }
 
 fn is_of_no_interest(directory: &Path) -> bool {
@@ -143,7 +143,7 @@ fn has_text_ending(path: &Path) -> bool {
 mod tests {
     use std::fs;
 
-    use super::FileSet;
+    use super::{FileSet, PUBLIC_TREES, generated};
 
     #[test]
     fn text_is_found_at_any_depth_and_the_rest_is_left() {
@@ -154,7 +154,7 @@ mod tests {
         fs::write(dir.path().join("a/y.bin"), "binary").unwrap();
         fs::write(dir.path().join("target/z.rs"), "generated").unwrap();
         fs::write(dir.path().join("empty.rs"), "").unwrap();
-        let set = FileSet::find(Some(dir.path())).unwrap();
+        let set = FileSet::find(Some(dir.path())).unwrap().unwrap();
         assert_eq!((set.len(), set.bytes()), (1, 10));
         assert_eq!(*set.lines(), [b"fn x() {}".to_vec()]);
     }
@@ -164,5 +164,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         assert!(FileSet::find(Some(dir.path())).is_err());
         assert!(FileSet::find(Some(&dir.path().join("missing"))).is_err());
+    }
+
+    /// Regression: it sent the files of the current directory, or of /etc.
+    #[test]
+    fn by_default_the_text_is_public_or_generated() {
+        if let Some(set) = FileSet::find(None).unwrap() {
+            assert!(set.root().starts_with("/usr"), "{:?}", set.root());
+        }
+        assert!(PUBLIC_TREES.iter().all(|tree| tree.starts_with("/usr/")));
+        assert_eq!(generated()[1], b"1: tide harbour anchor current");
     }
 }
