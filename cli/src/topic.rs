@@ -13,6 +13,7 @@ mod trim;
 
 use clap::{Args, Subcommand};
 use highwater_client::Client;
+use highwater_config::nearest_word;
 use highwater_protocol::ids::PartitionId;
 
 use crate::args::{ConnectArgs, OutputArgs};
@@ -99,6 +100,16 @@ pub(crate) fn partitions_of(
     partitions.sort_unstable();
     partitions.dedup();
     Ok(partitions)
+}
+
+/// Another topic whose name is nearly `typed`. The list has only the topics that the user may describe.
+pub(crate) async fn meant_topic(client: &Client, typed: &str) -> Option<String> {
+    let topics = client.admin().list_topics().await.ok()?;
+    if topics.iter().any(|topic| topic.name == typed) {
+        return None;
+    }
+    let names = topics.iter().map(|topic| topic.name.as_str());
+    nearest_word(typed, names).map(str::to_owned)
 }
 
 /// Runs the command.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use highwater_client::range::{PartitionFacts, Span};
 use highwater_client::{Client, PartitionName, ReadBatch, ReadError, Reader, RecordView, Start};
-use highwater_config::nearest_word;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::OffsetSpec;
 use tokio::time::sleep;
@@ -20,6 +19,7 @@ use crate::interrupt::Interrupt;
 use crate::output;
 use crate::progress::Progress;
 use crate::topic::bounds::{bounds_to, offsets};
+use crate::topic::meant_topic;
 use crate::topic::partitions_of;
 
 /// Time between two looks whether the end is reached, while no records come.
@@ -38,16 +38,6 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
         }
         outcome => outcome,
     }
-}
-
-/// Another topic whose name is nearly `typed`. The list has only the topics that the user may describe.
-async fn meant_topic(client: &Client, typed: &str) -> Option<String> {
-    let topics = client.admin().list_topics().await.ok()?;
-    if topics.iter().any(|topic| topic.name == typed) {
-        return None;
-    }
-    let names = topics.iter().map(|topic| topic.name.as_str());
-    nearest_word(typed, names).map(str::to_owned)
 }
 
 async fn print_records(args: &ConsumeArgs, client: &Client, interrupt: &mut Interrupt) -> Outcome {

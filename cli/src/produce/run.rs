@@ -17,7 +17,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::output;
 use crate::progress::Progress;
-use crate::topic::partitions_of;
+use crate::topic::{meant_topic, partitions_of};
 
 /// Time by which the final wait exceeds the delivery timeout, so that the error of the record is
 /// reported and not that of closing.
@@ -54,21 +54,21 @@ pub(super) enum Stopped {
 }
 
 async fn check_topic(args: &ProduceArgs, client: &Client) -> Result<TopicDescription, Failure> {
-    let topic = client
+    let name = args.topic.as_str();
+    let topic = match client
         .admin()
-        .describe_topic(args.topic.as_str())
+        .describe_topic(name)
         .await
-        .map_err(|error| {
-            let failure = Failure::from(error);
-            if failure.exit == Exit::NotFound {
-                failure.hint(format!(
-                    "create it with `highwater topic create {}`",
-                    args.topic
-                ))
-            } else {
-                failure
-            }
-        })?;
+        .map_err(Failure::from)
+    {
+        Err(failure) if failure.exit == Exit::NotFound => {
+            return Err(failure.hint(match meant_topic(client, name).await {
+                Some(topic) => format!("did you mean `{topic}`?"),
+                None => format!("create it with `highwater topic create {name}`"),
+            }));
+        }
+        found => found?,
+    };
     if let Some(partition) = args.partition {
         partitions_of(args.topic.as_str(), topic.partitions.len(), &[partition])?;
     }

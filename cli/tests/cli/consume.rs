@@ -123,6 +123,7 @@ fn a_mistyped_topic_gets_the_name_that_is_meant() {
     for args in [
         &["consume", "oredrs"][..],
         &["consume", "oredrs", "-g", "g"],
+        &["produce", "oredrs"],
     ] {
         let error = broker.run(args).fails(5);
         assert!(error.contains("hint: did you mean `orders`?"), "{error}");
