@@ -126,6 +126,12 @@ pub(super) async fn run(args: &RestoreArgs, connect_args: &ConnectArgs, json: bo
         groups::collect(&mut offsets, target.entry, &target.name, &ends);
     }
     let offsets = groups::missing(&restore.admin, offsets).await?;
+    if let Some(name) = args.name.as_ref().filter(|_| !offsets.is_empty()) {
+        output::note(format_args!(
+            "committing offsets in {name} for {} of the original topic; --no-groups leaves them out",
+            output::count(offsets.len() as u64, "group")
+        ));
+    }
 
     let mut interrupt = Interrupt::listen()?;
     let written = tokio::select! {
@@ -294,6 +300,13 @@ impl<'a> Restore<'a> {
                     ));
                 }
                 target.partitions.push(scanned);
+            }
+            let is_cut = target.partitions.iter().any(|one| one.is_cut);
+            if is_cut && target.partitions.iter().all(|one| one.records() == 0) {
+                warnings.push(format!(
+                    "topic {} is empty: the point in time is before its first record",
+                    target.name
+                ));
             }
         }
         Ok(())

@@ -267,6 +267,9 @@ fn a_point_in_time_is_the_same_at_create_and_at_restore() {
         "{group}"
     );
     sh.run("backup create future --until 1h").fails(64);
+    let early = sh.run("backup restore all.tar --topic events --as early --until -1h");
+    assert_eq!(early.status, 2, "{early:?}");
+    assert!(early.stdout.contains("topic early is empty"), "{early:?}");
 }
 
 #[test]
