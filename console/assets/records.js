@@ -102,6 +102,8 @@
           startFollower();
         }
         own.waiting = line.waiting;
+        // An error of the whole topic: trying again does not help.
+        if (line.error && !("partition" in line)) own.refused = true;
         noteLine(line);
       });
     } catch (error) {
@@ -266,6 +268,7 @@
 
   function searchText() {
     const { of, read, hits, abort, end } = search;
+    if (search.refused && !rows.length) return "";
     if (of === undefined) return abort ? "Looking up the range…" : "";
     if (search.dropped) return `The list keeps the newest ${count(ROWS_MAX, "record")}`;
     const parts = [];
@@ -291,7 +294,7 @@
     set("followed", following && follower.next ? `Following · ${totals}` : follower.hits ? `Paused · ${totals}` : "");
     Object.assign(byId("progress"), { hidden: !search.abort || !asked.where, value: search.of ? search.read / search.of : 0 });
     byId("stop").hidden = !search.abort;
-    byId("continue").hidden = search.abort || !search.next;
+    byId("continue").hidden = search.abort || search.refused || !search.next;
     byId("follow").ariaPressed = following;
 
     for (const [key, { until }] of notes) if (until < Date.now()) notes.delete(key);

@@ -57,8 +57,10 @@ pub struct TransactionDescription {
 pub struct OpenTransactions {
     /// The transactions, by partition.
     pub transactions: Vec<OpenTransaction>,
-    /// Partitions whose leader did not respond. Their transactions are missing.
+    /// Partitions whose leader did not respond, or refused. Their transactions are missing.
     pub unavailable: Vec<PartitionName>,
+    /// Whether a leader refused because the client lacks the right Read on a topic.
+    pub lacks_right: bool,
 }
 
 /// An open transaction of a partition. It holds back all readers of committed records.
@@ -292,6 +294,7 @@ impl Admin {
         let mut open = OpenTransactions {
             transactions: Vec::new(),
             unavailable: Vec::new(),
+            lacks_right: false,
         };
         let mut leaders: BTreeMap<NodeId, Vec<Led>> = BTreeMap::new();
         for topic in metadata.topics {
@@ -340,6 +343,10 @@ impl Admin {
         if let Ok(answer) = self.core.ask(leader, &request).await {
             for topic in answer.topics {
                 let topic_id = topic.topic_id;
+                open.lacks_right |= topic
+                    .partitions
+                    .iter()
+                    .any(|p| p.error == ErrorCode::NotAuthorized);
                 let partitions = topic.partitions.into_iter();
                 let sound = partitions.filter(|partition| partition.error == ErrorCode::None);
                 found.extend(sound.map(|p| ((topic_id, p.partition), p.transactions)));

@@ -78,7 +78,8 @@ pub(super) async fn page(visit: Visit) -> Answer {
             @match &*held {
                 Err(reason) => (look::missing("the partitions of transactions", reason)),
                 Ok(held) if held.unavailable.is_empty() => {},
-                Ok(held) => (look::missing(&format!("the transactions in {}", look::count(held.unavailable.len(), "partition")), "no leader has told them")),
+                Ok(held) if held.lacks_right => (look::notice(Tone::Quiet, "The transactions in a topic need the right Read on it, which you do not have for every topic.")),
+                Ok(held) => (look::missing(&format!("the transactions in {}", look::count(held.unavailable.len(), "partition")), "their leaders do not respond")),
             }
             @if !hanging.is_empty() {
                 (look::notice(Tone::Bad, "No coordinator knows these transactions, so they stay open until they are aborted."))
@@ -88,7 +89,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
         @if !shown.is_empty() {
             (look::table(&["Transactional id", "State", "#Open for", "#Producer", "Holds up readers of", ""], rows))
             (pager)
-        } @else if survey.transactions.is_ok() {
+        } @else if survey.transactions.is_ok() && held.iter().any(|held| held.unavailable.is_empty()) {
             section.empty {
                 h2 { "No transaction is open" }
                 p { "Readers of committed records wait for every open transaction in their partition. Open ones appear here, the oldest first." }

@@ -311,10 +311,11 @@ impl Follower {
     }
 
     fn note_error(&mut self, error: &ReadError) {
-        self.output.note(&Note::Error {
+        let note = Note::refused(error).unwrap_or_else(|| Note::Error {
             error: error.to_string(),
             partition: None,
         });
+        self.output.note(&note);
     }
 
     async fn report(&mut self) {

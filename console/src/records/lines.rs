@@ -1,7 +1,7 @@
 //! The lines of a response: records and notes, one JSON object each.
 
 use bytes::Bytes;
-use highwater_client::{PartitionId, RecordRef, RecordView};
+use highwater_client::{ErrorCode, PartitionId, ReadError, RecordRef, RecordView};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
@@ -31,6 +31,15 @@ pub(super) enum Note {
 }
 
 impl Note {
+    /// The error of the whole topic if its cause is a missing right.
+    pub(super) fn refused(error: &ReadError) -> Option<Self> {
+        (error.broker_code() == Some(ErrorCode::NotAuthorized)).then(|| Self::Error {
+            error: "The records need the right Read on this topic, which you do not have."
+                .to_owned(),
+            partition: None,
+        })
+    }
+
     /// An error of one partition.
     pub(super) fn failed(partition: PartitionId, error: impl std::fmt::Display) -> Self {
         Self::Error {

@@ -320,6 +320,11 @@ impl Search {
         }
         lane.has_failed = true;
         self.is_incomplete = true;
+        if let Failure::Read(error) = &failure
+            && let Some(note) = Note::refused(error)
+        {
+            return self.output.note(&note);
+        }
         self.output.note(&Note::failed(lane.partition, &failure));
         if matches!(&failure, Failure::Read(error) if error.is_retriable()) {
             self.report().await;

@@ -173,6 +173,18 @@ async fn a_viewer_has_the_rights_of_its_user_and_no_others() {
         )
         .await
         .says(403, "User:alice");
+    // Describe without Read.
+    admin.does("/create-topic?name=ledger", "ledger", &[]).await;
+    let record = [("value", "x")];
+    admin
+        .post("/topics/ledger/records", &record)
+        .await
+        .says(200, "offset");
+    let rule = "/access/rules/add?principal=alice&operation=describe&name=ledger";
+    admin.does(rule, "ledger", &[]).await;
+    alice.sees("/topics/ledger/records", "the right Read").await;
+    let page = alice.sees("/transactions", "the right Read").await.words();
+    assert!(!page.contains("No transaction is open"), "{page}");
     for page in [
         "/groups",
         "/brokers",
