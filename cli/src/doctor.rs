@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use clap::Args;
+use highwater_diagnosis::text::with_broker;
 use highwater_diagnosis::{Finding, Report, Scope, Survey, Surveyor, checks};
 use serde_json::json;
 
@@ -60,7 +61,8 @@ pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
     }
     let session = Session::open(&args.connect, &args.output).await?;
     let survey = survey(&session, Scope::EVERYTHING, args.connect.timeout).await;
-    let report = Report::without(&survey, &args.skip);
+    let mut report = Report::without(&survey, &args.skip);
+    add_address(&mut report.findings, &args.connect);
     if session.json {
         output::print_json(&report)?;
     } else {
@@ -73,6 +75,15 @@ pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
     } else {
         Exit::Insufficient
     })
+}
+
+/// Makes the commands of findings go to the same cluster.
+pub(crate) fn add_address(findings: &mut [Finding], connect: &ConnectArgs) {
+    if !connect.bootstrap.is_empty() {
+        for command in findings.iter_mut().flat_map(|one| &mut one.command) {
+            *command = with_broker(command, &connect.bootstrap.join(","));
+        }
+    }
 }
 
 /// Takes one survey, with more patience than a page that refreshes itself.
@@ -118,7 +129,9 @@ fn to_text(report: &Report) -> String {
     for finding in &report.findings {
         let _ = write!(text, "\n{}", describe(finding));
     }
-    for same in report.unchecked.chunk_by(|a, b| a.reason == b.reason) {
+    let mut unchecked: Vec<_> = report.unchecked.iter().collect();
+    unchecked.sort_by_key(|one| &one.reason);
+    for same in unchecked.chunk_by(|a, b| a.reason == b.reason) {
         let codes: Vec<&str> = same.iter().map(|one| one.code).collect();
         text.push('\n');
         text += &wrap("", &format!("not checked: {}", same[0].reason));
@@ -165,6 +178,7 @@ mod tests {
     #[test]
     fn every_command_that_a_check_recommends_is_understood() {
         for command in checks().filter_map(|check| check.command) {
+            let command = with_broker(command, "h:1");
             let parsed = crate::args::Cli::try_parse_from(command.split(' '));
             assert!(parsed.is_ok(), "{command}");
         }

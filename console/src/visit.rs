@@ -9,7 +9,7 @@ use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
 use highwater_client::{Admin, Client};
-use highwater_diagnosis::text::quote;
+use highwater_diagnosis::text::{quote, with_broker};
 use highwater_diagnosis::{Scope, Survey};
 use parking_lot::Mutex;
 
@@ -111,10 +111,23 @@ impl Visit {
         *self.refresh.lock()
     }
 
+    /// The address that commands need after `-b`.
+    fn broker_address(&self) -> Option<&str> {
+        let address = self.cluster().map(|cluster| &*cluster.shown_address);
+        address.filter(|address| *address != DEFAULT_BROKER)
+    }
+
+    /// The command of a finding, for this cluster.
+    pub(crate) fn with_broker(&self, command: &str) -> String {
+        self.broker_address().map_or_else(
+            || command.to_owned(),
+            |address| with_broker(command, address),
+        )
+    }
+
     /// The command line with these arguments, for a shell.
     pub(crate) fn command(&self, arguments: &[&str]) -> String {
-        let address = self.cluster().map(|cluster| &*cluster.shown_address);
-        let address = address.filter(|address| *address != DEFAULT_BROKER);
+        let address = self.broker_address();
         let words = arguments.iter().copied();
         let words = words.chain(address.into_iter().flat_map(|address| ["-b", address]));
         words.fold("highwater".to_owned(), |line, word| {

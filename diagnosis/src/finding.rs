@@ -130,7 +130,7 @@ pub fn unchecked(survey: &Survey) -> Vec<(&'static Check, String)> {
         .collect();
     let without_loads = silent.first().map(|(_, gap)| {
         let brokers = listed(silent.iter().map(|(node, _)| Subject::Broker(**node)));
-        format!("no figures of {brokers}: {gap}")
+        format!("no data from {brokers}: {gap}")
     });
     let reasons = checks().filter_map(|check| {
         let reason = match (apply(check, survey), &check.judge) {

@@ -25,14 +25,15 @@ pub struct Lag {
     pub time: Duration,
     /// The time of the latest commit.
     pub last_commit: Option<Timestamp>,
-    /// Whether the leaders of all partitions have responded. Otherwise `records` and `time` are lower bounds.
+    /// Whether the group has committed in all partitions, and their leaders have responded. Otherwise `records` and `time`
+    /// are lower bounds.
     pub is_complete: bool,
 }
 
 impl Lag {
-    /// Sums up positions.
+    /// Sums up the positions in topics that have so many partitions.
     #[must_use]
-    pub fn of(positions: &[GroupPosition]) -> Self {
+    pub fn of(positions: &[GroupPosition], partitions: usize) -> Self {
         let all = || positions.iter();
         Self {
             records: all()
@@ -40,7 +41,7 @@ impl Lag {
                 .fold(0, u64::saturating_add),
             time: all().filter_map(|p| p.waiting).max().unwrap_or_default(),
             last_commit: all().filter_map(|p| p.committed_at).max(),
-            is_complete: all().all(|p| p.committed.is_none() || p.waiting.is_some()),
+            is_complete: positions.len() >= partitions && all().all(|p| p.waiting.is_some()),
         }
     }
 }

@@ -59,6 +59,13 @@ impl Reading {
         Duration::try_from_secs_f64(room as f64 / bytes_per_second).ok()
     }
 
+    /// Whether the broker's lease has expired, so that it serves no clients.
+    #[must_use]
+    pub fn is_cut_off(&self) -> bool {
+        self.gauge("lease_remaining_seconds")
+            .is_some_and(|seconds| seconds <= 0.0)
+    }
+
     /// The series of a selector such as `isr_shrinks` or `coordinators{state="loading"}`.
     fn series<'a>(&'a self, selector: &'a str) -> impl Iterator<Item = &'a MetricValue> {
         let (name, label) = selector.split_once('{').unwrap_or((selector, ""));

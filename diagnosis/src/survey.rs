@@ -63,6 +63,9 @@ impl From<AdminError> for Gap {
     fn from(error: AdminError) -> Self {
         match error.broker_code() {
             Some(ErrorCode::NotAuthorized) => Self::Refused(error.to_string()),
+            Some(ErrorCode::NotCoordinator) => {
+                Self::Failed("their coordinator is unavailable".to_owned())
+            }
             None if error.is_retriable() => Self::Unreachable(error.to_string()),
             _ => Self::Failed(error.to_string()),
         }
@@ -222,6 +225,35 @@ impl Survey {
             }
         }
         counts
+    }
+
+    /// If some replicas of a broker have nowhere to go, says so in a sentence without its end.
+    #[must_use]
+    pub fn lack_of_successors(&self, node: NodeId) -> Option<String> {
+        let mut others = self.brokers().ok()?;
+        others.retain(|broker| !broker.fenced && !broker.draining);
+        let all = self.topics.iter().flatten().flat_map(|t| &t.partitions);
+        let own = all.filter(|partition| partition.replicas.contains(&node));
+        let stays = |partition: &&PartitionDescription| {
+            let is_full = others
+                .iter()
+                .all(|b| partition.replicas.contains(&b.node_id));
+            is_full && !partition.removing.contains(&node)
+        };
+        match own.clone().filter(stays).count() {
+            0 => None,
+            some if some < own.count() => {
+                Some(format!("No other broker can take {some} of its replicas"))
+            }
+            _ => Some("No other broker can take its replicas".to_owned()),
+        }
+    }
+
+    /// Without a controller nobody notices failures, so the states of brokers and partitions may be outdated.
+    pub(crate) fn lacks_controller(&self) -> bool {
+        self.cluster
+            .as_ref()
+            .is_ok_and(|cluster| cluster.controller_id.is_none())
     }
 
     /// The brokers that have ever started. Nodes that never registered may not exist, so they are not missing.

@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use highwater_client::range::Reset;
+
 /// Number of names that a sentence lists.
 pub(crate) const NAMED_MAX: usize = 3;
 
@@ -41,6 +43,32 @@ pub fn short_duration(duration: Duration) -> String {
         seconds @ 3600..86_400 => format!("{}h{}m", seconds / 3600, seconds % 3600 / 60),
         seconds => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3600),
     }
+}
+
+/// What a reset skips in partitions without a committed offset, if anything.
+#[must_use]
+pub fn maybe_skipped<'a>(resets: impl Iterator<Item = &'a Reset>) -> Option<String> {
+    let skipped: Vec<u64> = resets
+        .map(|reset| reset.maybe_skipped)
+        .filter(|n| *n > 0)
+        .collect();
+    let records = count(
+        skipped.iter().copied().fold(0, u64::saturating_add),
+        "record",
+    );
+    let partitions = count(skipped.len() as u64, "partition");
+    (!skipped.is_empty())
+        .then(|| format!("This skips up to {records} in {partitions} without a committed offset."))
+}
+
+/// A command of a finding, for the cluster at this address. The option goes before anything that may end the options.
+#[must_use]
+pub fn with_broker(command: &str, address: &str) -> String {
+    let ends = [" -", " '"]
+        .into_iter()
+        .filter_map(|mark| command.find(mark));
+    let (verb, rest) = command.split_at(ends.min().unwrap_or(command.len()));
+    format!("{verb} -b {}{rest}", quote(address))
 }
 
 /// `a`, `a and b`, `a, b, c and 9 more`.
@@ -122,6 +150,24 @@ mod tests {
             (90_000_000, "1d1h"),
         ] {
             assert_eq!(short_duration(Duration::from_millis(millis)), expected);
+        }
+    }
+
+    #[test]
+    fn the_address_does_not_become_a_name() {
+        assert_eq!(
+            with_broker("highwater node describe 3", "h:1"),
+            "highwater node describe 3 -b h:1"
+        );
+        for name in ["-y", "a -- b"] {
+            let command = with_broker(
+                &format!("highwater group describe {}", argument(name)),
+                "h:1",
+            );
+            assert!(
+                command.ends_with(&format!("describe -b h:1 {}", argument(name))),
+                "{command}"
+            );
         }
     }
 }

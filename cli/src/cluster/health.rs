@@ -106,8 +106,8 @@ moving            {}
 /// Does it.
 pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &OutputArgs) -> Outcome {
     let Some(wanted) = args.wait else {
-        let health = look(&Session::open(connect, output).await?, connect.timeout).await?;
-        print(&health, output.json())?;
+        let mut health = look(&Session::open(connect, output).await?, connect.timeout).await?;
+        print(&mut health, connect, output.json())?;
         return Ok(if health.is(Wanted::Healthy) {
             Exit::Ok
         } else {
@@ -122,8 +122,8 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
             Err(failure) => Err(failure),
         };
         match last {
-            Ok(health) => {
-                print(&health, output.json())?;
+            Ok(mut health) => {
+                print(&mut health, connect, output.json())?;
                 return Ok(if health.is(wanted) {
                     Exit::Ok
                 } else {
@@ -182,7 +182,8 @@ fn failure(gap: &Gap) -> Failure {
     }
 }
 
-fn print(health: &Health, json: bool) -> Result<(), Failure> {
+fn print(health: &mut Health, connect: &ConnectArgs, json: bool) -> Result<(), Failure> {
+    doctor::add_address(&mut health.findings, connect);
     if json {
         output::print_json(&health.to_json())
     } else {

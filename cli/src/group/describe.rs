@@ -5,7 +5,9 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
-use highwater_client::{GroupDescription, GroupPosition, PartitionName, Timestamp};
+use highwater_client::{
+    Admin, GroupDescription, GroupPosition, OffsetSpec, PartitionName, Timestamp,
+};
 use highwater_diagnosis::Lag;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -74,10 +76,42 @@ struct View {
 
 async fn look(args: &DescribeArgs, session: &Session) -> Result<View, Failure> {
     let admin = session.admin();
-    Ok(View {
-        group: admin.describe_group(&args.name).await?,
-        positions: admin.group_positions(&args.name).await?,
-    })
+    let group = admin.describe_group(&args.name).await?;
+    let mut positions = admin.group_positions(&args.name).await?;
+    // The JSON is that of the admin endpoint.
+    if !session.json {
+        add_other_partitions(&admin, &mut positions).await;
+    }
+    Ok(View { group, positions })
+}
+
+/// Adds the partitions of the group's topics that have neither a committed offset nor an owner.
+async fn add_other_partitions(admin: &Admin, positions: &mut Vec<GroupPosition>) {
+    let mut others = Vec::new();
+    for known in positions.chunk_by(|a, b| a.partition.topic == b.partition.topic) {
+        let Ok(topic) = admin.describe_topic(&known[0].partition.topic).await else {
+            continue;
+        };
+        let all = topic.partitions.iter().map(|one| one.partition);
+        let missing = all.filter(|id| {
+            known
+                .binary_search_by_key(id, |p| p.partition.partition)
+                .is_err()
+        });
+        let wanted: Vec<_> = missing.map(|id| (id, OffsetSpec::Latest)).collect();
+        if wanted.is_empty() {
+            continue;
+        }
+        let ends = admin.list_partition_offsets(&topic.name, &wanted).await;
+        let ends = ends.unwrap_or_default();
+        others.extend(wanted.iter().enumerate().map(|(at, (id, _))| {
+            let mut position = GroupPosition::new(PartitionName::new(&topic.name, *id), None);
+            position.end = ends.get(at).and_then(|end| end.offset);
+            position
+        }));
+    }
+    positions.extend(others);
+    positions.sort_by(|a, b| a.partition.cmp(&b.partition));
 }
 
 impl View {
@@ -93,7 +127,7 @@ impl View {
 
     fn to_json(&self) -> Value {
         let group = &self.group;
-        let lag = Lag::of(&self.positions);
+        let lag = Lag::of(&self.positions, self.positions.len());
         let owners = self.owners();
         let positions = self.positions.iter().map(|position| {
             json!({
@@ -143,7 +177,6 @@ impl View {
 
     fn to_text(&self, shows_members: bool) -> String {
         let group = &self.group;
-        let lag = Lag::of(&self.positions);
         let coordinator = group.coordinator;
         let coordinator = coordinator.map_or_else(|| "unknown".to_owned(), |node| node.to_string());
         let mut text = format!(
@@ -152,13 +185,12 @@ group        {}
 state        {}
 members      {}
 coordinator  {coordinator}
-lag          {}, {}
+lag          {}
 ",
             group.name,
             state_name(group.state),
             group.members.len(),
-            output::count(lag.records, "record"),
-            short_duration(lag.time),
+            self.lag(),
         );
         if let Some(note) = &group.note {
             text.push_str(&format!("note         {note}\n"));
@@ -172,6 +204,30 @@ lag          {}, {}
             text.push_str(&self.position_rows().to_string());
         }
         text
+    }
+
+    fn lag(&self) -> String {
+        let all = self.positions.len();
+        let lag = Lag::of(&self.positions, all);
+        let at_least = if lag.is_complete { "" } else { "≥ " };
+        let (records, time) = (
+            output::count(lag.records, "record"),
+            short_duration(lag.time),
+        );
+        let text = format!("{at_least}{records}, {time}");
+        match self
+            .positions
+            .iter()
+            .filter(|p| p.committed.is_none())
+            .count()
+        {
+            uncommitted if uncommitted == all => "-".to_owned(),
+            0 => text,
+            uncommitted => format!(
+                "{text}; no committed offset in {}",
+                output::count(uncommitted as u64, "partition")
+            ),
+        }
     }
 
     fn position_rows(&self) -> Rows {

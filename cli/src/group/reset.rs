@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use highwater_client::range::Reset;
+use highwater_diagnosis::text::maybe_skipped;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::OffsetSpec;
@@ -81,6 +82,9 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Outcome {
     let admin = session.admin();
     if !session.json {
         output::print(to_rows(&moves))?;
+        if let Some(warning) = maybe_skipped(moves.iter()) {
+            output::print(format_args!("\n{warning}\n"))?;
+        }
     }
     if !args.dry_run {
         check_members(args, session).await?;

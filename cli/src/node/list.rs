@@ -13,6 +13,9 @@ pub(super) async fn run(session: &Session) -> Outcome {
         output::print_json(&cluster.brokers)?;
     } else {
         output::print(to_text(&cluster))?;
+        if cluster.controller_id.is_none() {
+            output::note("there is no controller, so these states may be outdated");
+        }
     }
     Ok(Exit::Ok)
 }
@@ -44,7 +47,10 @@ fn to_text(cluster: &ClusterDescription) -> String {
             broker.rack.clone().unwrap_or_else(|| "-".to_owned()),
             broker.replicas.to_string(),
             broker.leaders.to_string(),
-            output::bytes(broker.log_bytes),
+            // A broker reports both sizes with its heartbeats.
+            broker
+                .disk_free_bytes
+                .map_or_else(|| "-".to_owned(), |_| output::bytes(broker.log_bytes)),
             broker
                 .disk_free_bytes
                 .map_or_else(|| "?".to_owned(), output::bytes),
@@ -84,6 +90,7 @@ mod tests {
         assert_eq!(lines[1][..4], ["1", "b1:7171", "online", "voter"]);
         assert_eq!(lines[2][..4], ["2", "b2:7171", "online", "controller"]);
         assert_eq!(lines[3][..4], ["3", "b3:7171", "fenced", "learner"]);
+        assert_eq!(lines[3][7..], ["-", "?", "?"]);
         assert!(
             text.contains("120ms ago") && text.contains("50.0 GiB"),
             "{text}"

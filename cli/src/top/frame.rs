@@ -1,6 +1,7 @@
 //! The figures that `highwater top` shows for one moment.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use clap::ValueEnum;
 use highwater_client::{
@@ -64,6 +65,7 @@ pub(super) struct BrokerRow {
 #[derive(Debug, Serialize)]
 pub(super) struct TopicRow {
     pub(super) name: String,
+    pub(super) partitions: u32,
     /// The partitions whose leaders have responded; only they count in `records` and `size_bytes`.
     pub(super) partitions_led: u32,
     pub(super) records: u64,
@@ -80,6 +82,8 @@ pub(super) struct GroupRow {
     pub(super) topics: Vec<String>,
     pub(super) lag_records: Option<u64>,
     pub(super) lag_ms: Option<u64>,
+    /// False if the lag is a lower bound.
+    pub(super) is_lag_complete: bool,
 }
 
 impl Frame {
@@ -87,10 +91,15 @@ impl Frame {
         let findings = findings(survey);
         let verdict = verdict(survey, &findings);
         let loads = || survey.readings().map(|(_, reading)| &reading.load);
+        let described = survey.topics.iter().flatten();
+        let sizes: HashMap<&str, u32> = described
+            .map(|t| (&*t.name, t.partitions.len() as u32))
+            .collect();
         let topics = sum_topics(loads()).into_iter();
         let topics = topics.filter(|(name, _)| !is_internal(name));
         let topics = topics.map(|(name, sum)| TopicRow {
             name: name.to_owned(),
+            partitions: sizes.get(name).copied().unwrap_or(sum.leaders),
             partitions_led: sum.leaders,
             records: sum.records,
             size_bytes: sum.led_bytes,
@@ -186,6 +195,7 @@ impl BrokerRow {
             node_id: broker.node_id,
             state: match reading {
                 None if !broker.fenced => "silent",
+                Some(reading) if !broker.fenced && reading.is_cut_off() => "no lease",
                 _ => crate::node::state(broker),
             },
             is_controller: controller == Some(broker.node_id),
@@ -205,6 +215,7 @@ impl GroupRow {
             state: format!("{:?}", group.state).to_lowercase(),
             members: group.members,
             topics: group.topics().into_iter().map(str::to_owned).collect(),
+            is_lag_complete: lag.is_some_and(|lag| lag.is_complete),
             lag_records: lag.as_ref().map(|lag| lag.records),
             lag_ms: lag.map(|lag| lag.time.as_millis() as u64),
         }

@@ -305,12 +305,16 @@ fn topics(frame: &Frame, width: usize, rows: usize) -> Vec<Line> {
         Number("RECORDS"),
     ];
     let topics = frame.topics.iter().take(rows).map(|topic| {
+        let sum = |text: String| match topic.partitions_led {
+            0 => "-".to_owned(),
+            led => at_least(led < topic.partitions, text),
+        };
         vec![
             name(&topic.name, width),
             byte_rate(topic.produced_bytes_per_second),
             topic.produced_records_per_second.to_string(),
-            bytes(topic.size_bytes),
-            topic.records.to_string(),
+            sum(bytes(topic.size_bytes)),
+            sum(topic.records.to_string()),
         ]
     });
     table(&columns, topics)
@@ -331,7 +335,11 @@ fn groups(frame: &Frame, width: usize, rows: usize) -> Vec<Line> {
             name(&group.name, width),
             group.state.clone(),
             group.members.to_string(),
-            or_dash(group.lag_records.map(|records| records.to_string())),
+            or_dash(
+                group
+                    .lag_records
+                    .map(|records| at_least(!group.is_lag_complete, records.to_string())),
+            ),
             or_dash(group.lag_ms.map(Duration::from_millis).map(short_duration)),
             name(&group.topics.join(","), width),
         ]
@@ -409,6 +417,10 @@ fn shortened(text: &str, chars_max: usize) -> String {
     kept.chain(['…']).collect()
 }
 
+fn at_least(is_partial: bool, sum: String) -> String {
+    if is_partial { format!("≥{sum}") } else { sum }
+}
+
 fn byte_rate(bytes_per_second: u64) -> String {
     format!("{}/s", bytes(bytes_per_second))
 }
@@ -442,6 +454,7 @@ mod tests {
         });
         let topics = (0..5000).map(|number| TopicRow {
             name: format!("topic-{number}"),
+            partitions: 2,
             partitions_led: 1,
             records: 0,
             size_bytes: 5000 - number,
@@ -455,6 +468,7 @@ mod tests {
             topics: Vec::new(),
             lag_records: Some(u64::MAX),
             lag_ms: Some(61_000),
+            is_lag_complete: false,
         };
         Frame {
             at: Timestamp::from_millis(0),
@@ -504,7 +518,15 @@ mod tests {
             frame.sort(view.order);
             let lines = view.screen(&frame, (80, 24)).into_iter();
             let text: String = lines.map(|line| line.text + "\n").collect();
-            for part in [first, "fenced", "(3 of 5000)", "1m1s", "no data"] {
+            for part in [
+                first,
+                "fenced",
+                "(3 of 5000)",
+                "1m1s",
+                "no data",
+                "≥0",
+                "≥18",
+            ] {
                 assert!(text.contains(part), "no {part} in\n{text}");
             }
             view.press(b's');

@@ -409,3 +409,21 @@ fn the_log_of_the_coordinators_can_be_read() {
     let found = found.unwrap_or_else(|| panic!("{dump}"));
     assert_eq!(found["group"], "billing");
 }
+
+/// Regression: the lag was 0, and a reset to the end skipped nothing.
+#[test]
+fn partitions_without_a_commit_are_not_forgotten() {
+    let broker = broker();
+    let reset = ["group", "reset", "g", "--topic", "orders", "--to", "end"];
+    broker.run(&[&reset[..], &["-p", "1", "-y"]].concat()).ok();
+    let text = broker.run(&["group", "describe", "g"]).ok();
+    for part in [
+        "≥ 0 records",
+        "no committed offset in 1 partition",
+        "orders/0",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+    let plan = broker.run(&[&reset[..], &["--dry-run"]].concat()).ok();
+    assert!(plan.contains("up to 3 records in 1 partition"), "{plan}");
+}

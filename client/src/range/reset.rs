@@ -19,6 +19,8 @@ pub struct Reset {
     pub again: u64,
     /// Records that will never be handled.
     pub skipped: u64,
+    /// Without a committed offset: the records before the new one. A consumer that begins at the start would have handled them.
+    pub maybe_skipped: u64,
 }
 
 /// A group cannot continue at an offset that its partition does not have.
@@ -56,6 +58,7 @@ impl Reset {
             to,
             again: from.records_since(to),
             skipped: to.records_since(from),
+            maybe_skipped: before.map_or(to.records_since(bounds.start), |_| 0),
         })
     }
 }

@@ -163,7 +163,7 @@ fn partitions(visit: &Visit, survey: &Survey, node: NodeId) -> Markup {
             tr data-key={ (name) "/" (one.partition) } {
                 td.name { a href={ (address::topic(name)) "/partitions" } { (name) "/" (one.partition) } }
                 td { @if one.leader == Some(node) { "leader" } @else { span.muted { "follower" } } }
-                td { (topic::partitions::chips(one, None)) }
+                td { (topic::partitions::chips(survey, one, None)) }
                 td { (topic::condition(*condition)) }
             }
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_client::BrokerDescription;
-use highwater_diagnosis::{LoadScope, Scope, Survey};
+use highwater_diagnosis::{LoadScope, Reading, Scope, Survey};
 use maud::{Markup, html};
 
 use super::load;
@@ -51,7 +51,7 @@ pub(super) fn table(survey: &Survey) -> Markup {
                 td.n { (look::number(broker.replicas.into())) }
                 (load::rate_cell(now.map(|now| now.per_second(now.produced_bytes))))
                 (load::rate_cell(now.map(|now| now.per_second(now.fetched_bytes))))
-                td.n { (look::bytes(now.map_or(broker.log_bytes, |now| now.log_bytes))) }
+                (look::cell(now.map(|now| look::bytes(now.log_bytes))))
                 (look::cell(disk(broker)))
             }
         }
@@ -82,7 +82,9 @@ pub(super) fn disk(broker: &BrokerDescription) -> Option<Markup> {
 }
 
 pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Markup {
-    let has_responded = survey.loads.get(&broker.node_id).map(Result::is_ok);
+    let load = survey.loads.get(&broker.node_id);
+    let has_responded = load.map(Result::is_ok);
+    let is_cut_off = load.is_some_and(|load| load.as_ref().is_ok_and(Reading::is_cut_off));
     match broker.silent_ms.map(Duration::from_millis) {
         _ if broker.fenced && has_responded == Some(true) => look::state(Tone::Warning, "fenced"),
         Some(silent) if broker.fenced => {
@@ -91,6 +93,7 @@ pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Markup {
         None if broker.fenced => look::state(Tone::Bad, "down"),
         _ if broker.shutting_down => look::state(Tone::Warning, "stopping"),
         _ if has_responded == Some(false) => look::state(Tone::Bad, "no response"),
+        _ if is_cut_off => look::state(Tone::Bad, "no lease"),
         _ if broker.draining && broker.replicas == 0 => look::state(Tone::Quiet, "drained"),
         _ if broker.draining => look::state(Tone::Warning, "draining"),
         _ => look::state(Tone::Good, "serving"),

@@ -5,7 +5,7 @@ pub(super) mod actions;
 use std::time::Duration;
 
 use highwater_client::{BalanceStatus, MoveReason, PlannedMove, QuorumDescription};
-use highwater_diagnosis::Scope;
+use highwater_diagnosis::{Scope, Survey};
 use maud::{Markup, html};
 
 use super::brokers;
@@ -38,7 +38,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
             h2 { "Moves of replicas" }
             @match &survey.moves { Ok(status) => (moves(&visit, status)), Err(gap) => (look::missing("the moves", gap)) }
         }
-        section { @if let Ok(status) = &survey.moves { (absent(&visit, status)) } }
+        section { @if let Ok(status) = &survey.moves { (absent(&visit, &survey, status)) } }
         section {
             h2 { "Metadata quorum" }
             @match &survey.quorum { Ok(one) => (quorum(one)), Err(gap) => (look::missing("the quorum", gap)) }
@@ -57,6 +57,10 @@ fn route(one: &PlannedMove) -> Markup {
 
 fn moves(visit: &Visit, status: &BalanceStatus) -> Markup {
     let (shown, pager) = Listing::new(visit).page(&status.moves);
+    // Every new controller begins in safe mode.
+    let has_work = !shown.is_empty()
+        || status.waiting > 0
+        || status.absent.iter().any(|node| node.replicas > 0);
     let rows = html! {
         @for one in shown {
             @let progress = one.progress.as_ref();
@@ -79,7 +83,7 @@ fn moves(visit: &Visit, status: &BalanceStatus) -> Markup {
         }
     };
     html! {
-        div { @if let Some(reason) = &status.paused { (look::notice(Tone::Warning, look::sentence(&format!("Moves are paused: {reason}")))) } }
+        div { @if let Some(reason) = status.paused.as_ref().filter(|_| has_work) { (look::notice(Tone::Warning, look::sentence(&format!("Moves are paused: {reason}")))) } }
         @if shown.is_empty() {
             p.muted { "No replica is being moved." }
         } @else {
@@ -90,20 +94,22 @@ fn moves(visit: &Visit, status: &BalanceStatus) -> Markup {
     }
 }
 
-fn absent(visit: &Visit, status: &BalanceStatus) -> Markup {
+fn absent(visit: &Visit, survey: &Survey, status: &BalanceStatus) -> Markup {
     let rows = html! {
         @for node in &status.absent {
+            @let lack = survey.lack_of_successors(node.node_id);
             tr data-key=(node.node_id) {
                 td.name { a href=(address::broker(node.node_id)) { "Broker " (node.node_id) } }
                 td.n { (look::number(node.replicas.into())) }
                 td {
                     @match node.heals_in_ms {
+                        _ if lack.is_some() => { (lack.as_deref().unwrap_or_default()) ": bring it back, or add one." },
                         None => "They are not rebuilt automatically.",
                         Some(0) => "They are rebuilt as soon as other brokers can take them.",
                         Some(left) => { "They are rebuilt elsewhere in " (look::span(Duration::from_millis(left))) ", unless it comes back." },
                     }
                 }
-                td.acts { (look::link(visit, &(address::broker(node.node_id) + "/drain"), "Rebuild now")) }
+                td.acts { @if lack.is_none() { (look::link(visit, &(address::broker(node.node_id) + "/drain"), "Rebuild now")) } }
             }
         }
     };

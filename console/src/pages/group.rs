@@ -32,8 +32,19 @@ pub(super) async fn page(visit: Visit) -> Answer {
         .find(|one| one.name == name);
     let lag = listed.and_then(highwater_diagnosis::Group::lag);
     let pace = listed.and_then(|listed| listed.pace.as_ref());
-    // A member may own partitions in which nothing is committed yet.
+    // Partitions in which nothing is committed yet are listed, too.
+    let read = listed
+        .map(highwater_diagnosis::Group::topics)
+        .unwrap_or_default();
+    let topics = survey.topics.iter().flatten();
+    let topics = topics.filter(|topic| read.contains(&topic.name.as_str()));
+    let all = topics.flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|one| PartitionName::new(&topic.name, one.partition))
+    });
+    let all: Vec<_> = all.collect();
     let mut partitions = BTreeMap::<_, (Option<&GroupMember>, Option<&GroupPosition>)>::new();
+    partitions.extend(all.iter().map(|at| (at, (None, None))));
     for member in &group.members {
         partitions.extend(
             member
@@ -48,6 +59,10 @@ pub(super) async fn page(visit: Visit) -> Answer {
     {
         partitions.entry(&position.partition).or_default().1 = Some(position);
     }
+    let uncommitted = partitions
+        .values()
+        .filter(|(_, position)| lag.is_some() && position.is_none())
+        .count();
     let partitions: Vec<_> = partitions.into_iter().collect();
     let (shown, pager) = Listing::new(&visit).page(&partitions);
     let rows = html! { @for (at, (member, position)) in shown { (row(&visit, at, *member, *position, survey.at)) } };
@@ -75,6 +90,8 @@ pub(super) async fn page(visit: Visit) -> Answer {
                 (look::figure("Records behind", groups::records_behind(lag)))
                 (look::figure("Time behind", look::span(lag.time)))
                 @if let Some(time) = groups::caught_up_in(lag, pace) { (look::figure("Caught up in", time)) }
+            } @else {
+                (look::figure("Records behind", look::NONE))
             }
             @if let Some(pace) = pace {
                 (look::figure("Read", format!("{}/s", look::number(pace.read_per_second as u64))))
@@ -85,6 +102,9 @@ pub(super) async fn page(visit: Visit) -> Answer {
             @if let Some(note) = &group.note { (look::notice(Tone::Warning, look::sentence(note))) }
             @if let Some(Err(gap)) = listed.map(|listed| &listed.positions) { (look::missing("the offsets", gap)) }
             @if listed.is_none() { (groups::gaps(&survey)) }
+            @if uncommitted > 0 {
+                (look::notice(Tone::Quiet, format!("The lag leaves out {} without a committed offset.", look::count(uncommitted, "partition"))))
+            }
         }
         div { @if !shown.is_empty() { (look::table(&columns, rows)) (pager) } }
         (members(&group))

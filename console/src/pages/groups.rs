@@ -54,7 +54,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
         (listing.toolbar("Filter by name", html! {}))
         div { (gaps(&survey)) }
         @if !shown.is_empty() {
-            (look::table_with(heads, html! { @for group in shown { (row(group, survey.at)) } }))
+            div.groups { (look::table_with(heads, html! { @for group in shown { (row(group, survey.at)) } })) }
             (pager)
         } @else if visit.fields.has("q") {
             p.empty { "No group matches." }
@@ -123,7 +123,7 @@ pub(super) fn state(state: GroupState) -> Markup {
     }
 }
 
-/// If a leader did not respond, the lag is a lower bound.
+/// If a partition has no commit, or its leader did not respond, the lag is a lower bound.
 pub(super) fn records_behind(lag: &Lag) -> String {
     format!(
         "{}{}",

@@ -42,11 +42,11 @@ pub(super) async fn page(visit: Visit) -> Answer {
             }
             (totals(&survey))
         }
-        @if !faults.is_empty() { (list("faults", &faults)) }
+        @if !faults.is_empty() { (list(&visit, "faults", &faults)) }
         @if is_empty { (first_record::help(&visit, &survey)) }
         div.charts data-key="charts" { (load::charts(&loads)) (stored(&survey, &loads)) }
         section data-key="brokers" { h2 { "Brokers" } (brokers::table(&survey)) }
-        @if !advice.is_empty() { section data-key="advice" { h2 { "Advice" } (list("notes", &advice)) } }
+        @if !advice.is_empty() { section data-key="advice" { h2 { "Advice" } (list(&visit, "notes", &advice)) } }
         details #more data-key="more" {
             summary { "Check and measure this cluster" }
             @for (check, reason) in unchecked(&survey) { p.muted { "Not checked here: " (check.title) " (" (reason) ")." } }
@@ -83,12 +83,9 @@ fn totals(survey: &Survey) -> Markup {
     let number = |count: usize| look::number(count as u64);
     let brokers = survey.cluster.as_ref().ok().map(|cluster| {
         let all = cluster.brokers.len();
-        match cluster
-            .brokers
-            .iter()
-            .filter(|broker| !broker.fenced)
-            .count()
-        {
+        let responds = |node| survey.loads.get(&node).is_some_and(Result::is_ok);
+        let brokers = cluster.brokers.iter();
+        match brokers.filter(|b| !b.fenced && responds(b.node_id)).count() {
             serving if serving < all => format!("{serving} of {all}"),
             _ => number(all),
         }
@@ -143,6 +140,10 @@ fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Markup {
         }
         (None, free) => format!("{} free", look::bytes(free.unwrap_or(0))),
     };
+    let detail = match (loads.len(), survey.loads.len()) {
+        (some, all) if some < all => format!("on {some} of {}", look::count(all, "broker")),
+        _ => detail,
+    };
     look::chart(&Series {
         name: "Stored",
         points,
@@ -151,7 +152,7 @@ fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Markup {
     })
 }
 
-fn list(key: &str, findings: &[&Finding]) -> Markup {
+fn list(visit: &Visit, key: &str, findings: &[&Finding]) -> Markup {
     html! {
         ul.findings data-key=(key) {
             @for finding in findings {
@@ -165,7 +166,7 @@ fn list(key: &str, findings: &[&Finding]) -> Markup {
                     div {
                         p { span.sr { (finding.severity.name()) ": " } b { (look::prose(&finding.evidence)) } }
                         p.muted { (look::prose(&finding.remedy)) }
-                        @if let Some(command) = &finding.command { p { code { (command) } } }
+                        @if let Some(command) = &finding.command { p { code { (visit.with_broker(command)) } } }
                     }
                     div.aside {
                         @if let Some((address, text)) = finding.subjects.first().and_then(|first| place(first, finding.count)) {

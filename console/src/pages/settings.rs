@@ -38,7 +38,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
             html! {
                 div { @for (node, error) in &all.failed { (look::missing(&format!("the settings of broker {node}"), error)) } }
                 @if !rows.is_empty() {
-                    (look::table(&["Setting", "Value", "Meaning"], html! { @for one in rows { (row(one)) } }))
+                    div.settings { (look::table(&["Setting", "Value", "Meaning"], html! { @for one in rows { (row(one)) } })) }
                 } @else if !all.settings.is_empty() {
                     p.empty { "No setting matches." }
                 }

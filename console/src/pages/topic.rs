@@ -89,16 +89,16 @@ pub(super) fn condition(condition: Condition) -> Markup {
 }
 
 /// The groups with committed offsets in a topic, each with its lag there.
-fn readers<'a>(survey: &'a Survey, topic: &str) -> Vec<(&'a Group, Lag)> {
+fn readers<'a>(survey: &'a Survey, topic: &TopicDescription) -> Vec<(&'a Group, Lag)> {
     let all = survey.groups.iter().flat_map(|all| &all.groups);
     let readers = all.filter_map(|group| {
         let own = group
             .positions
             .iter()
             .flatten()
-            .filter(|at| at.partition.topic == topic);
+            .filter(|at| at.partition.topic == topic.name);
         let own: Vec<GroupPosition> = own.cloned().collect();
-        (!own.is_empty()).then(|| (group, Lag::of(&own)))
+        (!own.is_empty()).then(|| (group, Lag::of(&own, topic.partitions.len())))
     });
     readers.collect()
 }
@@ -111,7 +111,7 @@ pub(super) async fn groups(visit: Visit) -> Answer {
         })
         .await;
     let topic = find(&visit, &survey).await?;
-    let readers = readers(&survey, &topic.name);
+    let readers = readers(&survey, &topic);
     let rows = html! {
         @for (group, lag) in &readers {
             tr data-key=(group.name) {

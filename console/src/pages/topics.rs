@@ -145,12 +145,16 @@ async fn list(
                 }
                 td {
                     (topic::condition(condition))
-                    @if condition != Condition::Healthy { small { " " (count) " of " (topic.partitions.len()) } }
+                    @if condition != Condition::Healthy { small { " in " (look::count(count, "partition")) } }
                 }
             }
         }
     };
-    html! { (look::table_with(heads, rows)) (pager) }
+    html! {
+        div.topics { (look::table_with(heads, rows)) }
+        (pager)
+        p { small { "Records are counted by offsets, including those of transaction markers, aborted records and compacted records." } }
+    }
 }
 
 /// The groups that have committed offsets, by topic.

@@ -136,7 +136,7 @@ async fn topics_groups_and_transactions_are_shown_and_changed() {
     commit(&client, "billing", 96).await;
     commit(&client, HOSTILE, 0).await;
     browser.sees("/topics", "orders311,300").await;
-    browser.sees("/groups", "1,204").await;
+    browser.sees("/groups", "≥ 1,204").await;
     browser
         .sees(&address::group(HOSTILE), "1,300")
         .await
@@ -316,6 +316,11 @@ async fn a_cluster_is_managed_and_shown_while_a_broker_is_dead() {
     browser.sees("/", "Degraded").await;
     browser.sees("/brokers", "down").await;
     browser.sees("/changes", "Absent brokers").await;
+    browser.sees("/changes", "No other broker can take").await;
+    browser.sees("/", "on 2 of 3 brokers").await;
+    browser
+        .sees("/topics/orders/partitions", &format!("{dead} down"))
+        .await;
     browser.sees("/topics?troubled=1", "orders").await;
     browser.crawls().await;
 

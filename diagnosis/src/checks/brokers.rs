@@ -67,8 +67,9 @@ pub(super) const CHECKS: &[Check] = &[
             2,
         ),
         judge: Judge::Broker(|reading| {
-            let is_over = reading.gauge("lease_remaining_seconds")? <= 0.0;
-            is_over.then(|| "is running, but its lease has expired".to_owned())
+            reading
+                .is_cut_off()
+                .then(|| "is running, but its lease has expired".to_owned())
         }),
     },
     Check {
@@ -111,7 +112,7 @@ pub(super) const CHECKS: &[Check] = &[
         effect: State::Healthy,
         title: "No replicas are moved",
         meaning: "The controller heals and moves nothing: it is in safe mode, many brokers are gone at once, or the disks are full.",
-        remedy: "Safe mode ends when no broker has come or gone for one session. If it lasts, find the broker that keeps restarting.",
+        remedy: "Bring back missing brokers, or add brokers or disk space. Safe mode ends when no broker has come or gone for one session; if it lasts, look for a broker that keeps restarting.",
         command: Some("highwater balance status"),
         see: Some("OPERATIONS.md#safe-mode"),
         alert: alert("highwater_safe_mode == 1", 15),
@@ -153,7 +154,11 @@ fn down(survey: &Survey) -> Part<Option<Seen>> {
         let mut predicate = format!("{}serves no clients", rack.unwrap_or_default());
         let mut absent = survey.moves.iter().flat_map(|moves| &moves.absent);
         let absent = absent.find(|absent| absent.node_id == node && absent.replicas > 0);
-        if let Some((replicas, millis)) = absent.and_then(|a| Some((a.replicas, a.heals_in_ms?))) {
+        if let Some(lack) = survey.lack_of_successors(node) {
+            predicate += &format!(". {lack}: bring it back, or add one");
+        } else if let Some((replicas, millis)) =
+            absent.and_then(|a| Some((a.replicas, a.heals_in_ms?)))
+        {
             let replicas = count(replicas.into(), "replica");
             predicate += &match millis {
                 0 => format!("; the rebuilding of its {replicas} on other brokers is due"),
@@ -195,6 +200,10 @@ fn addresses(survey: &Survey) -> Part<Option<Seen>> {
     let failed = alike.filter(|alike| alike.iter().all(|probe| probe.outcome.is_err()));
     Ok(Seen::fold(failed.filter_map(|alike| {
         let probe = alike.first()?;
+        // Only a controller can tell a broker with a wrong address from one that is dead.
+        if survey.lacks_controller() && survey.loads.get(&probe.node).is_some_and(Result::is_err) {
+            return None;
+        }
         let clients = if probe.is_kafka {
             "Kafka's clients"
         } else {

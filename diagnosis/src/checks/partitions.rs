@@ -9,7 +9,7 @@ use crate::check::{Check, Judge, Seen, Severity, alert, grown};
 use crate::condition::Condition;
 use crate::finding::Subject;
 use crate::report::State;
-use crate::survey::{Part, Survey};
+use crate::survey::{Gap, Part, Survey};
 use crate::text::count;
 
 /// Smaller differences between the numbers of partitions that brokers lead do not matter.
@@ -176,6 +176,10 @@ fn partitions(
             .iter()
             .filter(|p| is_affected(&topic.name, p));
         affected.extend(partitions.map(|p| PartitionName::new(&topic.name, p.partition)));
+    }
+    if affected.is_empty() && survey.lacks_controller() {
+        let reason = "without a controller, the state of partitions may be outdated";
+        return Err(Gap::Failed(reason.to_owned()));
     }
     // Users know their own topics, so these come first.
     affected.sort_by_key(|name| is_internal(&name.topic));

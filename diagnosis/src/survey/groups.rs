@@ -48,6 +48,8 @@ pub struct Group {
     pub coordinator: NodeId,
     /// Its committed offsets, by partition.
     pub positions: Part<Vec<GroupPosition>>,
+    /// All partitions of the topics in `positions`, also those without a committed offset.
+    pub partitions: usize,
     /// Known from the second survey on.
     pub pace: Option<Pace>,
 }
@@ -57,7 +59,8 @@ impl Group {
     #[must_use]
     pub fn lag(&self) -> Option<Lag> {
         let positions = self.positions.as_deref().ok();
-        positions.filter(|all| !all.is_empty()).map(Lag::of)
+        let positions = positions.filter(|all| !all.is_empty())?;
+        Some(Lag::of(positions, self.partitions))
     }
 
     /// The topics in which the group has committed offsets, by name.
@@ -94,6 +97,7 @@ pub(super) async fn list(admin: &Admin, nodes: &[NodeId], scope: &Scope) -> Part
                 members: group.members,
                 coordinator,
                 positions: Err(Gap::NotAsked),
+                partitions: 0,
                 pace: None,
             }));
     }
@@ -173,12 +177,21 @@ async fn find_committed(
         }
     }
     let names: HashMap<TopicId, &str> = topics.iter().map(|t| (t.topic_id, &*t.name)).collect();
+    let sizes: HashMap<&str, usize> = topics
+        .iter()
+        .map(|t| (&*t.name, t.partitions.len()))
+        .collect();
     for group in groups {
         group.positions = match (results.remove(&group.name), gaps.get(&group.coordinator)) {
             (Some(result), _) => positions(result, &names),
             (None, Some(gap)) => Err(gap.into()),
             (None, None) => Err(Gap::Failed("the response lacks the group".to_owned())),
         };
+        group.partitions = group
+            .topics()
+            .iter()
+            .filter_map(|name| sizes.get(name))
+            .sum();
     }
 }
 

@@ -51,6 +51,10 @@ async fn brokers_fail_one_after_the_other() {
         .await;
     assert_eq!(down.subjects, [Subject::Broker(NodeId::new(3))]);
     assert_eq!(down.command.as_deref(), Some("highwater node describe 3"));
+    assert!(
+        down.evidence.contains("No other broker can take"),
+        "{down:?}"
+    );
     let evidence =
         "5 partitions have a replica out of sync: orders/0, orders/1, orders/2 and 2 more.";
     assert_eq!(patient.has("under-replicated", evidence).await.count, 5);
@@ -80,6 +84,11 @@ async fn brokers_fail_one_after_the_other() {
     cluster.kill(1).await.unwrap();
     patient.has("no-controller", "reaches no controller").await;
     patient.has("broker-cut-off", "Broker 1 is running").await;
+    let survey = patient
+        .until("no controller", Survey::lacks_controller)
+        .await;
+    assert!(!Report::of(&survey).passed.contains(&"partition-offline"));
+    assert!(find(&survey, "address-unreachable").is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -90,7 +90,7 @@ async fn a_new_cluster_is_well_and_many_groups_take_few_requests() {
         .map(|lag| lag.records)
         .collect();
     assert_eq!(records, (0..GROUPS).rev().collect::<Vec<_>>());
-    let one_by_one = Lag::of(&admin.group_positions("g07").await.unwrap());
+    let one_by_one = Lag::of(&admin.group_positions("g07").await.unwrap(), 1);
     assert_eq!(one_by_one.records, records[6]);
     assert_eq!(
         one_by_one.last_commit,
@@ -149,4 +149,28 @@ async fn the_lag_of_a_group_that_has_never_committed_is_unknown() {
     };
     let survey = patient.until("measured", is_measured).await;
     assert_eq!(survey.groups.unwrap().groups[0].lag(), None);
+}
+
+/// Regression: the other partitions did not count, and the lag looked exact.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lag_is_a_lower_bound_while_a_partition_has_no_commit() {
+    let broker = EmbeddedBroker::start_with(|config| config.coordinators.group_partitions = 1);
+    let broker = broker.await.unwrap();
+    let patient = Patient::at(broker.address()).await;
+    patient.create(NewTopic::new("orders").partitions(2)).await;
+    for (partition, is_complete) in [(0, false), (1, true)] {
+        let at = PartitionName::new("orders", PartitionId::new(partition));
+        let (admin, offsets) = (
+            patient.client.admin(),
+            BTreeMap::from([(at, Offset::new(0))]),
+        );
+        admin.set_group_offsets("g", &offsets).await.unwrap();
+        let is_measured = |survey: &Survey| {
+            let groups = survey.groups.iter().flat_map(|all| &all.groups);
+            let positions = groups.flat_map(|group| group.positions.iter().flatten());
+            positions.filter(|one| one.waiting.is_some()).count() > partition as usize
+        };
+        let survey = patient.until("measured", is_measured).await;
+        assert_eq!(lags(&survey)[0].unwrap().is_complete, is_complete);
+    }
 }

@@ -1,5 +1,6 @@
 //! Draining and removing a broker.
 
+use highwater_diagnosis::Scope;
 use maud::html;
 
 use super::find;
@@ -12,12 +13,18 @@ pub(crate) async fn drain(visit: Visit) -> Answer {
     let cluster = visit.admin().describe_cluster().await?;
     let broker = find(&visit, &cluster)?;
     let node = broker.node_id;
+    let lack = visit.survey(Scope::BASIC).await.lack_of_successors(node);
     let effect = html! {
-        p {
-            b { (look::count(broker.leaders, "leadership")) } " move at once, and "
-            b { (look::count(broker.replicas, "replica")) } " (" (look::bytes(broker.log_bytes)) ") as fast as they can be copied. "
-            "The broker gets no new replicas. Clients can read and write all the time."
+        @if let Some(lack) = lack {
+            @let remedy = if broker.fenced { "bring it back, or add one" } else { "add one" };
+            (look::notice(Tone::Warning, format!("{lack}: {remedy}. Until then the drain cannot finish.")))
+        } @else {
+            p {
+                b { (look::count(broker.leaders, "leadership")) } " move at once, and "
+                b { (look::count(broker.replicas, "replica")) } " (" (look::bytes(broker.log_bytes)) ") as fast as they can be copied."
+            }
         }
+        p { "The broker gets no new replicas. Clients can read and write all the time." }
     };
     let plan = Plan::new(
         effect,

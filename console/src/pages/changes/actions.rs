@@ -75,9 +75,13 @@ pub(crate) async fn elect(visit: Visit) -> Answer {
         .filter(would_change)
         .count();
     let effect = html! {
-        p {
-            "In " b { (look::count(count, "partition")) } " the preferred replica is in sync but does not lead. It takes over there. "
-            "No record is lost, and clients follow by themselves."
+        @if count == 0 {
+            p { "Every preferred replica that is in sync already leads." }
+        } @else {
+            p {
+                "In " b { (look::count(count, "partition")) } " the preferred replica is in sync but does not lead. It takes over there. "
+                "No record is lost, and clients follow by themselves."
+            }
         }
     };
     let plan = Plan::new(effect, visit.command(&["partition", "elect"]), async {

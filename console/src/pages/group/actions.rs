@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_client::range::Reset;
 use highwater_client::{Offset, PartitionId, PartitionName};
+use highwater_diagnosis::text::maybe_skipped;
 use maud::{Markup, html};
 
 use crate::action::{self, Action, Plan};
@@ -73,9 +74,7 @@ pub(crate) async fn reset(visit: Visit) -> Answer {
 }
 
 async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a>, Problem> {
-    let to = visit
-        .fields
-        .needed("to", "Enter where the group shall continue.")?;
+    let to = visit.fields.needed("to", "Enter the new position.")?;
     let mut topics: BTreeSet<String> = visit.fields.list("topics")?.into_iter().collect();
     if visit.fields.all("topics").next().is_none() {
         topics.extend(group.topics().into_iter().map(str::to_owned));
@@ -118,6 +117,7 @@ async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a
     let effect = html! {
         (group.members_notice())
         p { b { (look::count(again, "record")) } " will be read again, and " b { (look::number(skipped)) } " will never be read." }
+        @if let Some(warning) = maybe_skipped(moves.iter().map(|(reset, _)| reset)) { (look::notice(Tone::Warning, warning)) }
         (look::table(&["Partition", "#Committed", "#New", "Change", "First record then"], rows))
         (places::more(moves.len()))
     };
@@ -175,7 +175,7 @@ pub(crate) async fn forget(visit: Visit) -> Answer {
     let effect = html! {
         p {
             "The offsets in " (look::count(partitions.len(), "partition")) " of " b { (topic) } " are deleted; the records stay. "
-            "No member may subscribe to the topic."
+            "Stop its consumers of this topic first."
         }
     };
     let command = visit.command_with_name(&["group", "forget", group.name, "--topic", topic]);

@@ -63,7 +63,7 @@ async fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
     };
     Ok(Plan::new(effect, visit.command(&words), async move {
         visit.admin().create_topic(topic).await?;
-        Ok(visit.done(&address::topic(name), format!("Topic {name} is created.")))
+        Ok(visit.done(&address::topic(name), format!("Topic {name} created.")))
     }))
 }
 
@@ -78,7 +78,7 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
         .await;
     let query = LoadQuery::new().replicas().only([name]);
     let loads = load::ask(&visit, &survey, format!("replicas {name}"), query).await;
-    let readers = readers(&survey, name);
+    let readers = readers(&survey, &topic);
     let totals = sum_topics(loads.iter());
     let total = totals.get(name);
     let effect = html! {
@@ -128,7 +128,7 @@ pub(crate) async fn add_partitions(visit: Visit) -> Answer {
             Ok(visit.done(back, format!("{name} has {to} partitions.")))
         }))
     });
-    let inputs = action::input(&visit, "to", "Partitions in all", &now.to_string(), "");
+    let inputs = action::input(&visit, "to", "New total", &now.to_string(), "");
     let action = Action::new(
         Section::Topics,
         format!("Add partitions to {name}"),

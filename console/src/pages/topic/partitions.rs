@@ -4,7 +4,7 @@ use highwater_client::{
     BrokerLoad, Election, LoadQuery, NodeId, OffsetSpec, PartitionDescription, PartitionId,
     PartitionName, ReplicaLoad, ReplicaMove, sum_topics,
 };
-use highwater_diagnosis::Scope;
+use highwater_diagnosis::{Scope, Survey};
 use maud::{Markup, html};
 use tokio::time::timeout;
 
@@ -35,7 +35,7 @@ pub(crate) async fn page(visit: Visit) -> Answer {
             tr data-key=(partition.partition) {
                 td.n.narrow { (partition.partition) }
                 td { @match partition.leader { Some(node) => a href=(address::broker(node)) { "Broker " (node) }, None => (look::NONE) } }
-                td { (chips(partition, leader)) }
+                td { (chips(&survey, partition, leader)) }
                 (look::cell(bounds.map(|(start, _)| look::number(start))))
                 (look::cell(bounds.map(|(_, end)| look::number(end))))
                 (look::cell(leader.map(|one| look::bytes(one.size_bytes))))
@@ -108,17 +108,27 @@ async fn offsets(
 }
 
 /// The replicas. Those that are not simply in sync say in words what they are.
-pub(crate) fn chips(partition: &PartitionDescription, leader: Option<&ReplicaLoad>) -> Markup {
+pub(crate) fn chips(
+    survey: &Survey,
+    partition: &PartitionDescription,
+    leader: Option<&ReplicaLoad>,
+) -> Markup {
+    let brokers = || survey.cluster.iter().flat_map(|cluster| &cluster.brokers);
+    // A follower that has not fetched from this leader is reported to lack the whole log.
+    let whole = leader.map_or(0, |one| one.high_watermark.records_since(one.log_start));
     html! {
         @for node in &partition.replicas {
             @let in_sync = partition.isr.contains(node);
             @let mut followers = leader.iter().flat_map(|leader| &leader.followers);
             @let lag = followers.find(|one| one.node_id == *node).map_or(0, |one| one.lag_records);
+            @let is_down = brokers().any(|broker| broker.node_id == *node && broker.fenced);
+            @let lag = if is_down || lag >= whole { 0 } else { lag };
             a.chip.leads[partition.leader == Some(*node)].warning[!in_sync] href=(address::broker(*node)) {
                 (node)
                 @if partition.adding.contains(node) { " joins" }
                 @else if partition.removing.contains(node) { " leaves" }
                 @else if partition.elr.contains(node) { " eligible" }
+                @else if is_down { " down" }
                 @else if !in_sync && lag == 0 { " out of sync" }
                 @if !in_sync && lag > 0 { " · " (look::number(lag)) " behind" }
             }
@@ -179,7 +189,7 @@ pub(crate) async fn move_replicas(visit: Visit) -> Answer {
     }
     let plan = visit.fields.list::<NodeId>("replicas").and_then(|to| {
         if to.is_empty() || to == partition.replicas {
-            return Err(Problem::incomplete(&format!("Name other brokers than {now}, or another order.")));
+            return Err(Problem::incomplete("Enter different brokers, or a different order."));
         }
         let only = |these: &[NodeId], not: &[NodeId]| look::joined(these.iter().filter(|node| !not.contains(node)), ", ");
         let (added, removed) = (only(&to, &partition.replicas), only(&partition.replicas, &to));
