@@ -10,7 +10,7 @@ use highwater_rig::{BrokerProcess, Cleanup, Launch};
 use serde_json::json;
 
 use crate::audit;
-use crate::site::{PROGRAM, Site, console_in};
+use crate::site::{Site, console_in, program};
 use crate::webdriver::{Browser, ENTER};
 
 const STATUS: &str = "performance.getEntriesByType('navigation')[0].responseStatus";
@@ -74,7 +74,7 @@ pub(crate) fn other_sites_are_refused(browser: &Browser, site: &Site) {
 
 pub(crate) fn a_closed_cluster_needs_a_login(browser: &Browser) {
     let dir = tempfile::tempdir().unwrap();
-    let launch = Launch::new(Path::new(PROGRAM), "127.0.0.1:0", dir.path())
+    let launch = Launch::new(&program(), "127.0.0.1:0", dir.path())
         .arguments(["--secure", "--console", "127.0.0.1:0"])
         .settings([
             "log.level=error",
@@ -91,7 +91,7 @@ pub(crate) fn a_closed_cluster_needs_a_login(browser: &Browser) {
         &format!("user create guest --generate {}", guest.display()),
         "acl allow guest read --topic menu",
     ] {
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(program());
         command
             .args(line.split(' '))
             .env_clear()

@@ -1,6 +1,6 @@
 //! Broker processes with a console, and a client that prepares and checks their data.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 
 use highwater_broker::free_loopback_addresses;
@@ -11,7 +11,11 @@ use tokio::runtime::Runtime;
 use crate::DEADLINE;
 use crate::process::Process;
 
-pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_highwater");
+/// The binary of this build, or the one in `TESTED_BINARY`.
+pub(crate) fn program() -> PathBuf {
+    let built = || env!("CARGO_BIN_EXE_highwater").into();
+    std::env::var_os("TESTED_BINARY").map_or_else(built, PathBuf::from)
+}
 const SETTINGS: [&str; 3] = [
     "console.listen=127.0.0.1:0",
     "groups.partitions=1",
@@ -40,7 +44,7 @@ impl Site {
             .map(ToString::to_string)
             .collect();
         let plan = ClusterPlan {
-            program: Path::new(PROGRAM),
+            program: &program(),
             dir: dir.path(),
             seeds: &seeds,
             settings: &settings,
@@ -98,7 +102,7 @@ impl Site {
 
     /// Runs `highwater console` for this cluster. Returns `HOST:PORT`.
     pub(crate) fn console_apart(&self, arguments: &[&str]) -> (Process, String) {
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(program());
         command.args([
             "console",
             "--listen",
