@@ -52,6 +52,8 @@ pub(crate) struct FailoverArgs {
 pub(crate) enum Fault {
     /// SIGKILL.
     Kill,
+    /// SIGKILL, and the broker is started again at once, as by a supervisor.
+    Restart,
     /// SIGTERM: the broker moves its leaderships before it ends.
     Stop,
 }
@@ -92,7 +94,7 @@ pub(crate) fn measure_failover(args: &FailoverArgs, cleanup: &Cleanup) -> Result
     cluster.create(TOPIC, args.partitions, &[])?;
     let probes = Probes::start(&cluster);
     let mut faults = Vec::new();
-    for fault in [Fault::Kill, Fault::Stop] {
+    for fault in [Fault::Kill, Fault::Restart, Fault::Stop] {
         for is_controller in [false, true] {
             let (mut records, mut commits) = (Vec::new(), Vec::new());
             let errors_before = probes.errors();
@@ -178,12 +180,18 @@ impl Probes {
         let _before = both.map(Probe::take_gap);
         match fault {
             Fault::Kill => cluster.kill(victim)?,
+            Fault::Restart => {
+                cluster.kill(victim)?;
+                cluster.restart(victim)?;
+            }
             Fault::Stop => cluster.stop_one(victim)?,
         }
         self.wait_for_more()?;
         thread::sleep(UNDISTURBED);
         let gaps = both.map(Probe::take_gap);
-        cluster.restart(victim)?;
+        if fault != Fault::Restart {
+            cluster.restart(victim)?;
+        }
         Ok(gaps)
     }
 

@@ -25,6 +25,7 @@ pub(crate) fn print_failover(report: &FailoverReport, json: bool) -> Result<()> 
     for fault in &report.faults {
         let name = match fault.fault {
             Fault::Kill => "killed",
+            Fault::Restart => "killed, started at once",
             Fault::Stop => "stopped",
         };
         rows.push([
