@@ -393,10 +393,11 @@ async fn a_kafka_fetch_without_memory_is_throttled_and_keeps_its_connection() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let (shared, address) = (world.shared(), world.broker.kafka_address());
     let budget = &shared.budgets.clients;
-    let half = shared.limits.in_flight_bytes_max as usize / 2;
+    let all = shared.limits.in_flight_bytes_max as usize;
+    // Each address gets half.
     let mut held = [(); 2].map(|()| Reservation::empty(&budget.share()));
     for reservation in &mut held {
-        budget.reserve(reservation, half).await;
+        budget.reserve(reservation, all).await;
     }
     // The errors of unknown partitions need more than the free allowance.
     let partitions = (0..PARTITIONS as i32).map(|partition| k::FetchPartition {

@@ -22,7 +22,6 @@ impl Shell<'_> {
     /// Lets that command end, and returns its exit status.
     #[track_caller]
     fn finish(self, mut child: Child) -> Option<i32> {
-        assert!(child.try_wait().unwrap().is_none(), "it ended too early");
         until("the quota is gone", || {
             matches!(
                 self.run("quota delete --for-client highwater-cli").status,
@@ -37,6 +36,11 @@ impl Shell<'_> {
         let listed = self.run(&format!("partition list {topic} -o json")).json();
         listed[0]["leader"].as_u64().unwrap() as usize - 1
     }
+}
+
+#[track_caller]
+fn assert_runs(child: &mut Child) {
+    assert!(child.try_wait().unwrap().is_none(), "it ended too early");
 }
 
 /// The bytes that a broker has sent to consumers.
@@ -81,9 +85,10 @@ fn failovers_and_interruptions_lose_and_double_nothing() {
 
     let leader = sh.leader("t");
     let admin = cluster.process(leader).unwrap().admin_address().to_string();
-    let creating = sh.start_slowly("fetch-bytes", "backup create b");
+    let mut creating = sh.start_slowly("fetch-bytes", "backup create b");
     until("records are read", || fetched_bytes(&admin) > 0);
     cluster.kill(leader).unwrap();
+    assert_runs(&mut creating);
     assert_eq!(sh.finish(creating), Some(0));
     cluster.restart(leader).unwrap();
     healthy();
@@ -104,11 +109,12 @@ fn failovers_and_interruptions_lose_and_double_nothing() {
     let mut consumer = sh.command("consume copy -g billing -n 2 -f %o, --timeout 2m");
     let mut consumer = consumer.stdout(Stdio::piped()).spawn().unwrap();
     let (leader, reached) = (sh.leader("copy"), sh.offset("copy", "latest"));
-    let restoring = sh.start_slowly("produce-bytes", restore);
+    let mut restoring = sh.start_slowly("produce-bytes", restore);
     until("the restore continues", || {
         sh.offset("copy", "latest") > reached
     });
     cluster.kill(leader).unwrap();
+    assert_runs(&mut restoring);
     assert_eq!(sh.finish(restoring), Some(0));
     assert!(wait(&mut consumer).success());
     let consumed = std::io::read_to_string(consumer.stdout.take().unwrap());
@@ -119,8 +125,9 @@ fn failovers_and_interruptions_lose_and_double_nothing() {
     healthy();
     sh.run(&format!("partition elect copy/0 --to {}", leader + 1))
         .ok();
-    let restored = sh.records("copy");
-    assert!(restored.len() == 3997 && restored == sh.records("t"));
+    let (restored, original) = (sh.records("copy"), sh.records("t"));
+    assert_eq!((restored.len(), original.len()), (3997, 3997));
+    assert!(restored == original);
 }
 
 #[test]
@@ -145,7 +152,7 @@ fn a_backup_that_compaction_overtakes_has_every_key() {
     let compacts = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0";
     sh.run(&format!("topic create t {SMALL} {compacts}")).ok();
     sh.feed("produce t -K :", lines(0..4000, 4000)).ok();
-    let creating = sh.start_slowly("fetch-bytes", "backup create b");
+    let mut creating = sh.start_slowly("fetch-bytes", "backup create b");
     until("records are read", || fetched_bytes(&broker.admin) > 0);
     // New values for the keys that the backup reads last, and enough behind them to finish their segment.
     sh.feed(
@@ -159,6 +166,7 @@ fn a_backup_that_compaction_overtakes_has_every_key() {
             .starts_with("39")
     };
     until("the old values are removed", is_compacted);
+    assert_runs(&mut creating);
     assert_eq!(sh.finish(creating), Some(0));
     sh.run("backup restore b --as copy").ok();
     let table = |topic| -> BTreeMap<_, _> {
