@@ -71,4 +71,6 @@ highwater_protocol::mutants! {
     JoinRelayedAsNode,
     /// A request that waits for the controller is decided although its rule was removed meanwhile.
     QueuedRequestKeepsRight,
+    /// A deletion of records is acknowledged before the followers know of it.
+    TrimmedByLeaderAlone,
 }

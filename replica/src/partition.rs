@@ -13,6 +13,7 @@
 //! - `traffic` counts of its appends
 //! - `transactions` what it does for transactions, and how far they let readers of committed records read
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -49,6 +50,7 @@ mod lead;
 mod tests;
 mod traffic;
 mod transactions;
+mod trim;
 
 pub use follow::Followed;
 pub use lead::{
@@ -90,6 +92,8 @@ struct State {
     unwritten_epoch: Option<Arc<str>>,
     /// Where a follower announces that its durable end has moved.
     reports: Option<Arc<DirtyKeys>>,
+    /// The log starts that followers have reported to this leader in its epoch. Zeros are left out.
+    follower_starts: BTreeMap<NodeId, Offset>,
     volume: Volume,
     traffic: Traffic,
 }
@@ -145,6 +149,7 @@ impl Partition {
                 epoch: LeaderEpoch::ZERO,
                 unwritten_epoch: None,
                 reports: None,
+                follower_starts: BTreeMap::new(),
                 volume: Volume::default(),
                 traffic: Traffic::default(),
             }),

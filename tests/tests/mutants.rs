@@ -290,6 +290,9 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::QueuedRequestKeepsRight => {
             &["access::tests::behaviour::a_queued_request_loses_a_right_that_is_withdrawn"]
         }
+        BrokerMutant::TrimmedByLeaderAlone => &[
+            "api::delete_records::tests::records_are_deleted_on_all_in_sync_replicas_before_the_response",
+        ],
         BrokerMutant::QuotaOnlyAnnounced => {
             &["connection::throttle::tests::a_client_that_ignores_its_quota_is_slowed_down"]
         }

@@ -1,6 +1,7 @@
-//! DeleteRecords: deletes the records at the start of partitions.
+//! DeleteRecords: deletes the records at the start of partitions, on all in-sync replicas.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
@@ -13,10 +14,19 @@ use highwater_replica::partitions::not_leader;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::storage_error;
 use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
 
 use super::coordinated::check_not_internal;
 use super::{Answer, Call, Handle, disk_turns};
+use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
+
+/// Time limit for the followers. It is longer than the default session, after which a dead follower is no longer in sync, and
+/// shorter than the time for which clients wait.
+const FOLLOWERS_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Interval at which their log starts are checked.
+const FOLLOWERS_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A partition and its new log start; `None` means the high watermark.
 type Trim = (Key, Option<Offset>);
@@ -39,7 +49,15 @@ async fn delete(
         };
         topic.partitions.iter().map(of_topic)
     });
-    let results = disk_turns::run_all(&shared, &own, trims, one).await?;
+    let mut results = disk_turns::run_all(&shared, &own, trims.clone(), one).await?;
+    let deadline = Instant::now() + FOLLOWERS_TIMEOUT;
+    for ((key, _), result) in trims.zip(&mut results) {
+        if let Some(start) = result.log_start
+            && let Err(refusal) = followed(&shared, key, start, deadline).await
+        {
+            *result = refused(key, refusal);
+        }
+    }
     let mut results = results.into_iter();
     let topics = request.topics.iter().map(|topic| DeleteRecordsTopicResult {
         topic_id: topic.topic_id,
@@ -58,12 +76,41 @@ fn one(shared: &Shared, (key, before): &Trim) -> DeleteRecordsPartitionResult {
             message: None,
             log_start: Some(log_start),
         },
-        Err(refusal) => DeleteRecordsPartitionResult {
-            partition: key.1,
-            error: refusal.code,
-            message: Some(refusal.message),
-            log_start: None,
-        },
+        Err(refusal) => refused(*key, refusal),
+    }
+}
+
+fn refused(key: Key, refusal: Refusal) -> DeleteRecordsPartitionResult {
+    DeleteRecordsPartitionResult {
+        partition: key.1,
+        error: refusal.code,
+        message: Some(refusal.message),
+        log_start: None,
+    }
+}
+
+/// Waits until the in-sync followers have the new log start.
+async fn followed(
+    shared: &Shared,
+    key: Key,
+    start: Offset,
+    deadline: Instant,
+) -> Result<(), Refusal> {
+    let partition = shared.leader(key, None)?;
+    loop {
+        match partition.followers_start_at(start) {
+            Some(true) => return Ok(()),
+            Some(false) if is_on(Mutant::TrimmedByLeaderAlone) => return Ok(()),
+            Some(false) if Instant::now() < deadline => sleep(FOLLOWERS_INTERVAL).await,
+            Some(false) => {
+                let message = "the leader has deleted the records, but an in-sync replica has not yet; try again";
+                return Err(Refusal {
+                    code: ErrorCode::RequestTimedOut,
+                    message: message.to_owned(),
+                });
+            }
+            None => return Err(not_leader(&partition)),
+        }
     }
 }
 
@@ -105,8 +152,68 @@ fn trim(shared: &Shared, key: Key, before: Option<Offset>) -> Result<Offset, Ref
             ),
         });
     }
-    partition
-        .log()
-        .trim_prefix(before)
-        .map_err(|error| storage_error::storage_refusal(&partition, &error))
+    let trimmed = partition.log().trim_prefix(before);
+    let start = trimmed.map_err(|error| storage_error::storage_refusal(&partition, &error))?;
+    if !is_on(Mutant::TrimmedByLeaderAlone) {
+        partition.announce_log_start();
+    }
+    Ok(start)
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::batch_builder::BatchBuilder;
+    use highwater_protocol::compression::Compression;
+    use highwater_protocol::ids::PartitionId;
+    use highwater_protocol::messages::{Acks, DeleteRecordsTopic};
+
+    use super::super::compacted_topic_tests::until;
+    use super::super::test_peer::call;
+    use super::*;
+    use crate::EmbeddedCluster;
+    use crate::access::tests::new_topics;
+
+    #[tokio::test]
+    async fn records_are_deleted_on_all_in_sync_replicas_before_the_response() {
+        let cluster = EmbeddedCluster::start(3).await.unwrap();
+        let brokers = [0, 1, 2].map(|index| cluster.broker(index).running().shared());
+        let mut create = new_topics(&["orders"]);
+        (create.topics[0].partitions, create.topics[0].replicas) = (Some(1), Some(3));
+        let topic_id = call(brokers[0], &create).await.topics[0].topic_id.unwrap();
+        let key = (topic_id, PartitionId::ZERO);
+        let find_leader = || {
+            let mut brokers = brokers.into_iter();
+            brokers.find_map(|shared| Some((shared, shared.leader(key, None).ok()?)))
+        };
+        until("there is a leader", || find_leader().is_some()).await;
+        let (shared, leader) = find_leader().unwrap();
+        let now = shared.clock.now();
+        let mut batch = BatchBuilder::new(Compression::None, None);
+        for _ in 0..10 {
+            let _ = batch.push(now, None, Some(b"secret"), &[]);
+        }
+        let appended = leader.append_as_leader(&batch.build(), Acks::All, now);
+        appended.unwrap();
+        until("the records are committed on three replicas", || {
+            let in_sync = leader.with_leader(|leader| leader.unwrap().isr().len());
+            in_sync == 3 && leader.high_watermark() == Offset::new(10)
+        })
+        .await;
+
+        for before in (1..=10).map(Offset::new) {
+            let partitions = vec![DeleteRecordsPartition {
+                partition: key.1,
+                before: Some(before),
+            }];
+            let topics = vec![DeleteRecordsTopic {
+                topic_id,
+                partitions,
+            }];
+            let response = call(shared, &DeleteRecordsRequest { topics }).await;
+            assert_eq!(response.topics[0].partitions[0].log_start, Some(before));
+            let replicas = brokers.map(|shared| shared.partitions.online_one(key).unwrap());
+            assert_eq!(replicas.map(|one| one.log().log_start()), [before; 3]);
+        }
+        cluster.shutdown().await.unwrap();
+    }
 }

@@ -311,6 +311,13 @@ impl Found {
                 self.is_final = true;
             }
             FetchAnswer::Records => {
+                if let Some(start) = asked.log_start {
+                    if fetch.seen.is_some() {
+                        partition.on_follower_start(reported.follower, start);
+                    }
+                    // A client may be waiting until this follower has deleted the records, too.
+                    self.is_final |= start < result.log_start.min(result.high_watermark);
+                }
                 if let Some(left) = fetch.left {
                     let bounds = Bounds {
                         offset: asked.offset,

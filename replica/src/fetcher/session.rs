@@ -23,8 +23,8 @@ pub(super) struct Session {
     id: u64,
     round: u32,
     asked: BTreeMap<Key, Asked>,
-    /// Partitions with records or errors since the last request that included them. The next request must
-    /// include them again.
+    /// Partitions with records, errors or a later log start since the last request that included them. The next request
+    /// must include them again.
     changed: BTreeSet<Key>,
     /// Version of the set of followed partitions when the session began.
     revision: Revision,
@@ -92,7 +92,8 @@ impl Session {
                 let asked = self.asked.get(&key)?.clone();
                 let is_error = result.error != ErrorCode::None;
                 let has_records = !result.records.is_empty() && !is_on(Mutant::ProgressNotFetched);
-                if is_error || result.diverging.is_some() || has_records {
+                let is_trimmed = result.log_start > asked.ask.position.log_start;
+                if is_error || result.diverging.is_some() || has_records || is_trimmed {
                     self.changed.insert(key);
                 }
                 paired.push(Received { asked, result });

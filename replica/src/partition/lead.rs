@@ -180,6 +180,7 @@ impl Partition {
             state.epoch = lead.epoch;
             state.role = Role::Idle;
             state.reports = None;
+            state.follower_starts.clear();
         }
         // Write the epoch before the first append in it: the log's epochs reveal a follower that has records
         // of another leader whose epoch is over.
