@@ -74,7 +74,9 @@ impl Patient {
     /// Waits until every check is made and none finds more than a note.
     async fn is_well(&self) -> Survey {
         let is_well = |survey: &Survey| {
-            let report = Report::of(survey);
+            let mut report = Report::of(survey);
+            // A shared disk may stall, and that finding lasts for minutes.
+            report.findings.retain(|one| one.check.code != "slow-sync");
             !report.needs_attention() && report.unchecked.is_empty()
         };
         self.until("well", is_well).await

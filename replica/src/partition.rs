@@ -92,7 +92,7 @@ struct State {
     unwritten_epoch: Option<Arc<str>>,
     /// Where a follower announces that its durable end has moved.
     reports: Option<Arc<DirtyKeys>>,
-    /// The log starts that followers have reported to this leader in its epoch. Zeros are left out.
+    /// The log starts that followers have reported to this leader in its epoch.
     follower_starts: BTreeMap<NodeId, Offset>,
     volume: Volume,
     traffic: Traffic,

@@ -87,18 +87,21 @@ impl Cut {
 pub(super) async fn run(args: &TrimArgs, context: &Context) -> Outcome {
     let cuts = plan(args, context).await?;
     let records: u64 = cuts.iter().map(Cut::records).sum();
-    if args.dry_run || records == 0 {
+    if args.dry_run {
         show(&cuts, false, context)?;
         return Ok(Exit::Ok);
     }
-    let counted = output::count(records, "record");
-    confirm(
-        &format!("Delete {counted} of {} permanently?", args.name),
-        args.yes,
-    )?;
+    if records > 0 {
+        let counted = output::count(records, "record");
+        confirm(
+            &format!("Delete {counted} of {} permanently?", args.name),
+            args.yes,
+        )?;
+    }
+    // Also where the leader has nothing left to delete: an earlier attempt may not have reached its followers.
     let wanted: Vec<_> = cuts
         .iter()
-        .filter(|cut| cut.records() > 0)
+        .filter(|cut| cut.to > Offset::ZERO)
         .map(|cut| (cut.partition, Some(cut.to)))
         .collect();
     context
@@ -106,7 +109,7 @@ pub(super) async fn run(args: &TrimArgs, context: &Context) -> Outcome {
         .admin()
         .delete_records(&args.name, &wanted)
         .await?;
-    show(&cuts, true, context)?;
+    show(&cuts, records > 0, context)?;
     Ok(Exit::Ok)
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicName};
 use highwater_protocol::messages as m;
@@ -14,6 +15,9 @@ use super::{Admin, PartitionOffset, TrimmedPartition};
 use crate::client::ClientCore;
 use crate::error::{AdminError, RequestError};
 use crate::metadata::{LookupError, Topic};
+
+/// Partitions that are trimmed at the same time.
+const TRIMS_AT_ONCE: usize = 64;
 
 impl Admin {
     /// One offset of every partition of a topic.
@@ -50,11 +54,10 @@ impl Admin {
     }
 
     /// Deletes the records at the start of partitions: all records before the offset, or with
-    /// `None` all committed records. Partitions are handled one by one, in the requested order.
+    /// `None` all committed records. The results have the requested order. Each waits for the in-sync replicas.
     ///
     /// # Errors
-    /// [`AdminError`] of the first partition that fails. The records of earlier partitions are
-    /// deleted.
+    /// [`AdminError`] of the first partition that fails. The others are tried nevertheless.
     ///
     /// # Cancel safety
     /// Dropping the future discards the responses; records may be deleted nevertheless.
@@ -65,10 +68,14 @@ impl Admin {
     ) -> Result<Vec<TrimmedPartition>, AdminError> {
         let name = topic_name(topic)?;
         let mut trimmed = Vec::with_capacity(before.len());
-        for (partition, before) in before {
-            trimmed.push(self.core.trim(&name, *partition, *before).await?);
+        for some in before.chunks(TRIMS_AT_ONCE) {
+            let mut trims = Vec::with_capacity(some.len());
+            for (partition, before) in some {
+                trims.push(self.core.trim(&name, *partition, *before));
+            }
+            trimmed.extend(join_all(trims).await);
         }
-        Ok(trimmed)
+        trimmed.into_iter().collect()
     }
 }
 

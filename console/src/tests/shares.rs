@@ -72,8 +72,15 @@ async fn unread_downloads_take_one_share_and_end_with_the_session() {
     let large = "/topics/t/0/0/value";
     assert_eq!(admin.get(large).await.body, "a".repeat(3 << 19));
 
-    gets_room(&pools.batch_bytes, "admin", 128 << 20).await;
-    let all = pools.batch_bytes.share(None).try_take(256 << 20).unwrap();
+    let all = timeout(DEADLINE, async {
+        loop {
+            match pools.batch_bytes.share(None).try_take(256 << 20) {
+                Ok(all) => break all,
+                Err(_) => sleep(Duration::from_millis(10)).await,
+            }
+        }
+    });
+    let all = all.await.unwrap();
     admin.get(large).await.says(503, "large records");
     admin.get("/topics/t/0/1/value").await.says(200, "small");
     drop(all);

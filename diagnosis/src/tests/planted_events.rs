@@ -89,8 +89,14 @@ async fn an_operator_elects_a_replica_that_is_behind() {
 
     let orders = [PartitionName::new("orders", PartitionId::new(0))];
     let admin = patient.client.admin();
-    let elected = admin.elect_leaders(Election::Unclean, Some(&orders)).await;
-    assert_eq!(elected.unwrap()[0].error, ErrorCode::None);
+    // The replica may not report its log in time at first.
+    let elect = async || admin.elect_leaders(Election::Unclean, Some(&orders)).await;
+    let elected = tokio::time::timeout(WITHIN, async {
+        while elect().await.unwrap()[0].error != ErrorCode::None {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+    elected.await.unwrap();
     let evidence = format!("Broker {follower} has seen 1 unclean election");
     patient.has("unclean-election", &evidence).await;
 }
