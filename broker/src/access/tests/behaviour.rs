@@ -270,6 +270,10 @@ async fn a_forwarded_request_has_the_rights_of_its_client() {
     // A broker in the mode `off` forwards a stranger's request as it is.
     let bare = decoded::<m::CreateAclsRequest>(from_broker(frame(&change)).await);
     assert_eq!(bare.err().map(|(code, _)| code), refused);
+    // The node itself may describe, but the stranger may not.
+    let look = frame(&m::DescribeQuotasRequest { reserved: false });
+    let bare = decoded::<m::DescribeQuotasRequest>(from_broker(look).await);
+    assert_eq!(bare.err().map(|(code, _)| code), refused);
     assert_eq!(
         forward("User:mallory", &["guests"], false, frame(&change)).await,
         refused
