@@ -164,6 +164,8 @@ pub struct Faults {
 pub enum Focus {
     /// Coordinators, which are often cut off while their clients still reach them.
     Counters,
+    /// Consumer groups, with late and repeated messages.
+    Groups,
     /// Transactions in compacted topics, with late messages, and new replicas all the time.
     Transactions,
     /// Many transactions with the first protocol, with late messages, while their coordinators are cut off now and then.
@@ -271,6 +273,12 @@ impl Plan {
                 plan.coordinated = Coordinated::Counters;
                 plan.coordinated_clients = 6;
                 plan.faults.cut_every = 200;
+            }
+            Focus::Groups => {
+                plan.coordinated = Coordinated::Groups;
+                plan.coordinated_clients = 6;
+                plan.faults.stale = 40;
+                plan.faults.duplicates = 100;
             }
             Focus::Transactions => {
                 plan.coordinated = Coordinated::Transactions;

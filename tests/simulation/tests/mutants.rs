@@ -106,7 +106,7 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
         unnoticed.extend(survivor(mutant, storage::switch_on, focus));
     }
     for mutant in OF_GROUPS {
-        unnoticed.extend(survivor(mutant, groups::switch_on, None));
+        unnoticed.extend(survivor(mutant, groups::switch_on, Some(Focus::Groups)));
     }
     for mutant in OF_TRANSACTIONS {
         let focus = match mutant {
