@@ -77,7 +77,9 @@ pub(super) fn heartbeat(
         ));
     }
     if let Some(session) = live.sessions.get_mut(request.member_id.as_str()) {
-        let is_late = request.number < session.heartbeat && request.number != 0;
+        // A second copy of a join would free the partitions that the first one has assigned.
+        let is_copy = request.number == session.heartbeat && request.intent == GroupIntent::Join;
+        let is_late = (request.number < session.heartbeat || is_copy) && request.number != 0;
         if is_late && !mutant::is_on(Mutant::LateHeartbeatCounts) {
             return Err(overtaken());
         }

@@ -204,6 +204,18 @@ fn a_late_heartbeat_changes_nothing() {
     assert_eq!(host.state(GROUP), GroupState::Stable);
 }
 
+/// Regression: the copy freed partitions that the member was reading, and another member got them.
+#[test]
+fn a_second_copy_of_a_join_changes_nothing() {
+    let mut host = two_members();
+    let numbered = || GroupHeartbeatRequest {
+        number: 1,
+        ..join("x")
+    };
+    host.beat(numbered());
+    assert_eq!(host.refused(numbered()), ErrorCode::RequestTimedOut);
+}
+
 /// Regression: a member that was closed while it joined came back, and held partitions until its session ended.
 #[test]
 fn a_late_heartbeat_does_not_bring_a_member_back() {
