@@ -271,8 +271,8 @@ async fn a_forwarded_request_has_the_rights_of_its_client() {
     let bare = decoded::<m::CreateAclsRequest>(from_broker(frame(&change)).await);
     assert_eq!(bare.err().map(|(code, _)| code), refused);
     // The node itself may describe, but the stranger may not.
-    let look = frame(&m::DescribeQuotasRequest { reserved: false });
-    let bare = decoded::<m::DescribeQuotasRequest>(from_broker(look).await);
+    let look = frame(&m::DescribeQuorumRequest { reserved: false });
+    let bare = decoded::<m::DescribeQuorumRequest>(from_broker(look).await);
     assert_eq!(bare.err().map(|(code, _)| code), refused);
     assert_eq!(
         forward("User:mallory", &["guests"], false, frame(&change)).await,
