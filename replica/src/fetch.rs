@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use highwater_coordination::moment::Moment;
 use highwater_protocol::messages::{FetchRequest, FetchTopicResult};
+use highwater_storage::FileRange;
 
 use crate::dirty_keys::DirtyKeys;
 use crate::leaders::Leaders;
@@ -65,6 +66,9 @@ pub struct Answer {
     pub topics: Vec<FetchTopicResult>,
     /// Record bytes in all results.
     pub bytes: usize,
+    /// Where the records of large results are in their files, in the order of the results. May include records that were
+    /// left out of the results.
+    pub files: Vec<FileRange>,
 }
 
 impl Fetches<'_> {
@@ -156,6 +160,7 @@ impl Fetch {
         Answer {
             topics: self.found.topics,
             bytes: self.found.bytes,
+            files: self.found.files,
         }
     }
 }

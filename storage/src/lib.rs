@@ -31,6 +31,7 @@ pub mod durable_file;
 mod engine;
 mod epoch_checkpoint;
 mod error;
+mod file_range;
 mod flush;
 pub mod fuzzing;
 mod guards;
@@ -78,6 +79,7 @@ pub use error::{
     AppendError, Damage, DamageKind, IoError, OfflineReason, OpenError, ReadError, StorageError,
     is_transient,
 };
+pub use file_range::FileRange;
 pub use guards::Guard;
 pub use log::{Log, LogHealth, Position};
 pub use options::{Background, CompactionOptions, Durability, EngineOptions, LogOptions};

@@ -26,6 +26,7 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -39,6 +40,8 @@ pub struct Map {
     published: AtomicUsize,
     writable: AtomicUsize,
     has_writer: AtomicBool,
+    /// The numbers of the file system and of the file. No other file gets them while the map lives.
+    file: Option<(u64, u64)>,
 }
 
 impl Map {
@@ -49,7 +52,7 @@ impl Map {
     /// The error of the system call.
     pub fn of_file(file: &File, length: usize, published: usize) -> io::Result<Arc<Self>> {
         let raw = MmapOptions::new().len(length).map_raw(file)?;
-        Ok(Self::over(raw, length, published))
+        Ok(Self::over(raw, Some(file), length, published))
     }
 
     /// Maps the first `length` bytes of a file that no longer changes.
@@ -58,7 +61,7 @@ impl Map {
     /// The error of the system call.
     pub fn of_finished_file(file: &File, length: usize) -> io::Result<Arc<Self>> {
         let raw = MmapOptions::new().len(length).map_raw_read_only(file)?;
-        let map = Self::over(raw, length, length);
+        let map = Self::over(raw, Some(file), length, length);
         map.has_writer.store(true, Ordering::Relaxed);
         Ok(map)
     }
@@ -73,7 +76,7 @@ impl Map {
             .len(length.max(1))
             .no_reserve_swap()
             .map_anon()?;
-        let map = Self::over(MmapRaw::from(raw), length, 0);
+        let map = Self::over(MmapRaw::from(raw), None, length, 0);
         map.set_writable(content.len());
         let mut writer = MapWriter::claim(&map).expect("a new map has no writer");
         writer.tail(content.len()).copy_from_slice(content);
@@ -82,7 +85,7 @@ impl Map {
         Ok(map)
     }
 
-    fn over(raw: MmapRaw, length: usize, published: usize) -> Arc<Self> {
+    fn over(raw: MmapRaw, file: Option<&File>, length: usize, published: usize) -> Arc<Self> {
         assert!(published <= length, "M2: published within the map");
         Arc::new(Self {
             raw,
@@ -90,7 +93,14 @@ impl Map {
             published: AtomicUsize::new(published),
             writable: AtomicUsize::new(published),
             has_writer: AtomicBool::new(false),
+            file: file.and_then(numbers_of),
         })
+    }
+
+    /// Whether this is a map of that file.
+    #[must_use]
+    pub fn is_of(&self, file: &File) -> bool {
+        self.file.is_some() && self.file == numbers_of(file)
     }
 
     /// End of the readable bytes.
@@ -227,6 +237,11 @@ impl Map {
         }
         self.raw.flush_range(range.start, range.end - range.start)
     }
+}
+
+fn numbers_of(file: &File) -> Option<(u64, u64)> {
+    let metadata = file.metadata().ok()?;
+    Some((metadata.dev(), metadata.ino()))
 }
 
 /// Loads the pages of bytes that may be part of a map, immediately before this process reads them. A page that the kernel

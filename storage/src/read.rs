@@ -5,7 +5,6 @@
 //! that may block.
 
 use std::ops::ControlFlow;
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use highwater_protocol::record::{BatchRecords, RecordLimits};
 use highwater_protocol::record_batch::BatchHeader;
 
 use crate::error::{IoError, ReadError};
+use crate::file_range::FileRange;
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
 use crate::map::Map;
@@ -43,7 +43,8 @@ pub struct ReadSlice {
     pub empty_until: Option<Offset>,
     /// Whether all bytes are in memory, so that accessing them does not wait for the disk.
     pub resident: bool,
-    source: Option<(Arc<Map>, Range<usize>, Arc<Segment>)>,
+    /// The place of the records in their file; `None` without records.
+    pub source: Option<FileRange>,
 }
 
 impl Log {
@@ -173,7 +174,11 @@ impl Log {
             next: last.header.next_offset(),
             empty_until,
             resident,
-            source: (!resident).then(|| (Arc::clone(&map), range, Arc::clone(segment))),
+            source: Some(FileRange {
+                segment: Arc::clone(segment),
+                map,
+                range,
+            }),
         })
     }
 
@@ -183,7 +188,12 @@ impl Log {
     /// # Errors
     /// The error of the disk; the bytes must not be accessed then.
     pub fn bring_in(&self, slice: &ReadSlice) -> Result<(), ReadError> {
-        let Some((map, range, segment)) = &slice.source else {
+        let Some(FileRange {
+            segment,
+            map,
+            range,
+        }) = slice.source.as_ref().filter(|_| !slice.resident)
+        else {
             return Ok(());
         };
         map.will_need(
@@ -206,10 +216,8 @@ impl Log {
     /// Whether all bytes of a slice are in memory right now.
     #[must_use]
     pub fn is_resident(&self, slice: &ReadSlice) -> bool {
-        slice
-            .source
-            .as_ref()
-            .is_none_or(|(map, range, _)| map.is_resident(range.clone()))
+        let source = slice.source.as_ref();
+        slice.resident || source.is_none_or(|source| source.map.is_resident(source.range.clone()))
     }
 
     /// The first record at or after a time, among those before `bound`: its offset and timestamp.

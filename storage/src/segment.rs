@@ -106,6 +106,8 @@ pub(crate) struct Segment {
     pub(crate) touched: AtomicBool,
     /// The segment is no longer part of its log: its files are being removed, or their names have other content.
     is_gone: AtomicBool,
+    /// Sockets may refer to pages of the file: see [`crate::FileRange::open`].
+    has_lent_pages: AtomicBool,
 }
 
 impl fmt::Debug for Segment {
@@ -164,6 +166,7 @@ impl Segment {
             aborted: RwLock::new(None),
             touched: AtomicBool::new(false),
             is_gone: AtomicBool::new(false),
+            has_lent_pages: AtomicBool::new(false),
         })
     }
 
@@ -393,8 +396,13 @@ impl Segment {
         }
     }
 
-    /// Drops the map if there are no other users. Returns whether it is gone; a map that is created later covers only
-    /// the present length.
+    /// Notes that sockets may refer to pages of the file. The caller holds the map.
+    pub(crate) fn lend_pages(&self) {
+        self.has_lent_pages.store(true, Ordering::SeqCst);
+    }
+
+    /// Drops the map if there are no other users. Returns whether the file has no readers any more; a map that is created
+    /// later covers only the present length.
     pub(crate) fn release_map(&self) -> bool {
         let mut content = self.content.write();
         if content
@@ -404,7 +412,7 @@ impl Segment {
             return false;
         }
         *content = None;
-        true
+        !self.has_lent_pages.load(Ordering::SeqCst)
     }
 
     /// Whether this process wrote the range recently, so that it is still in memory.

@@ -4,10 +4,13 @@
 
 mod support;
 
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use highwater_storage::{Background, Engine, EngineOptions, Log, LogOptions, OpenError, ReadError};
+use highwater_storage::{
+    Background, Engine, EngineOptions, Log, LogOptions, OpenError, ReadError, ReadSlice,
+};
 use support::{at, batch, epoch, meta, ms, ranges};
 
 fn small_segments() -> LogOptions {
@@ -450,4 +453,44 @@ fn a_follower_takes_what_fits_behind_its_end_and_nothing_else() {
     assert_eq!(log.end_offset_for(epoch(3)).unwrap().end_offset, at(2));
     let bytes = log.read(at(0), log.end(), 1 << 20).unwrap().records;
     assert_eq!(bytes, two, "stored exactly as received");
+}
+
+/// Reads the bytes of a slice as `sendfile` would.
+fn from_file(slice: &ReadSlice) -> Option<Vec<u8>> {
+    let source = slice.source.as_ref()?;
+    let mut bytes = vec![0; slice.records.len()];
+    let start = source.end() - bytes.len() as u64;
+    source.open()?.read_exact_at(&mut bytes, start).unwrap();
+    Some(bytes)
+}
+
+#[test]
+fn a_slice_is_never_sent_from_another_file_of_the_same_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    let log = engine.create_log(meta(0), small_segments()).unwrap();
+    fill(&log, 100);
+    let slice = log.read(at(6), log.end(), 1 << 20).unwrap();
+    assert_eq!(from_file(&slice).unwrap(), slice.records);
+    engine.delete_log(&meta(0)).unwrap();
+    assert_eq!(from_file(&slice), None);
+    let log = engine.create_log(meta(0), small_segments()).unwrap();
+    fill(&log, 100);
+    assert_eq!(from_file(&slice), None);
+}
+
+#[test]
+fn a_truncation_leaves_the_pages_that_sockets_may_refer_to() {
+    for is_sent in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = open(dir.path());
+        let log = engine.create_log(meta(0), small_segments()).unwrap();
+        fill(&log, 100);
+        let source = log.read(at(0), log.end(), 1 << 20).unwrap().source.unwrap();
+        let (end, _) = (source.end(), is_sent.then(|| source.open().unwrap()));
+        drop(source);
+        log.truncate_suffix(at(6)).unwrap();
+        let path = log.dir().join(format!("{:020}.log", 0));
+        assert_eq!(std::fs::metadata(path).unwrap().len() >= end, is_sent);
+    }
 }

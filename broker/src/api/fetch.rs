@@ -311,7 +311,13 @@ fn respond(
         .map(|partition| &partition.records);
     let mapped = records.filter(|records| is_shared(records)).map(Bytes::len);
     let mapped = mapped.sum();
-    reply.ok(shared, response).with_mapped(mapped)
+    let response = reply.ok(shared, response).with_mapped(mapped);
+    static X: std::sync::LazyLock<u64> =
+        std::sync::LazyLock::new(|| crate::network_thread::spin::knob("X_SENDFILE", 1));
+    match *X > u64::from(is_for_follower) {
+        true => response.with_files(answer.files),
+        false => response,
+    }
 }
 
 /// Replaces the results by errors: another broker may lead these partitions by now, and have committed more.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_error_response;
 use highwater_protocol::ids::CorrelationId;
+use highwater_storage::FileRange;
 
 use crate::kafka::Recipient;
 
@@ -16,6 +17,8 @@ const SLICE_BYTES: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Response {
     slices: Vec<Bytes>,
+    /// The places of some of the slices in their files, in the same order.
+    files: Vec<FileRange>,
     held: usize,
     /// Set if the request may be repeated, so that "try again later" can replace the response.
     repeatable: Option<Repeatable>,
@@ -36,6 +39,7 @@ impl Response {
         let held = slices.iter().map(|slice| slice.len() + SLICE_BYTES).sum();
         Self {
             slices,
+            files: Vec::new(),
             held,
             repeatable: None,
             closes: false,
@@ -46,6 +50,7 @@ impl Response {
     pub(crate) const fn none() -> Self {
         Self {
             slices: Vec::new(),
+            files: Vec::new(),
             held: 0,
             repeatable: None,
             closes: false,
@@ -56,6 +61,7 @@ impl Response {
     pub(crate) const fn closing() -> Self {
         Self {
             slices: Vec::new(),
+            files: Vec::new(),
             held: 0,
             repeatable: None,
             closes: true,
@@ -86,6 +92,13 @@ impl Response {
         self
     }
 
+    /// Names the places of mapped slices in their files, in the order of the slices. A place without a slice is ignored, and
+    /// so are all later ones.
+    pub(super) fn with_files(mut self, files: Vec<FileRange>) -> Self {
+        self.files = files;
+        self
+    }
+
     /// Bytes of memory that the response holds until it is sent.
     pub(crate) fn held(&self) -> usize {
         self.held
@@ -105,5 +118,16 @@ impl Response {
     /// The bytes to send, in order.
     pub(crate) fn into_slices(self) -> Vec<Bytes> {
         self.slices
+    }
+
+    /// The bytes to send, in order, each slice with its place in a file if that is known.
+    pub(crate) fn into_pieces(self) -> impl Iterator<Item = (Bytes, Option<FileRange>)> {
+        let mut files = self.files.into_iter().peekable();
+        self.slices.into_iter().map(move |slice| {
+            // The same address and length: the encoder shares records, and does not copy them.
+            let is_same = |file: &FileRange| std::ptr::eq(file.mapped(), &slice[..]);
+            let file = files.next_if(is_same);
+            (slice, file)
+        })
     }
 }

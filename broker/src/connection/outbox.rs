@@ -1,10 +1,14 @@
 //! The responses of a connection that the socket has not accepted yet.
+//!
+//! Large slices of segments are sent with `sendfile`, which neither copies them nor maps their pages.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use highwater_storage::FileRange;
 
 use super::wire::Writer;
 use crate::api::Response;
@@ -16,13 +20,20 @@ const WRITE_SLICES_MAX: usize = 64;
 /// Responses that are being sent.
 #[derive(Default)]
 pub(super) struct Outbox {
-    slices: VecDeque<Bytes>,
+    slices: VecDeque<Slice>,
     pub(super) bytes: usize,
     /// Bytes that the socket has accepted so far.
     pub(super) taken: u64,
     /// Memory held by the responses. A partly sent response still holds all of its memory.
     pub(super) held: usize,
     responses: VecDeque<Queued>,
+}
+
+/// The part of a slice that is not sent yet.
+struct Slice {
+    bytes: Bytes,
+    /// The place of the whole slice in a file, from which it can be sent.
+    file: Option<FileRange>,
 }
 
 /// A response that is not sent completely.
@@ -41,9 +52,9 @@ impl Outbox {
             // A request without a response.
             return;
         }
-        for slice in response.into_slices() {
-            self.bytes += slice.len();
-            self.slices.push_back(slice);
+        for (bytes, file) in response.into_pieces() {
+            self.bytes += bytes.len();
+            self.slices.push_back(Slice { bytes, file });
         }
         self.held += held;
         self.responses.push_back(Queued {
@@ -67,13 +78,13 @@ impl Outbox {
     /// Writes as much as the socket accepts now.
     pub(super) fn write(&mut self, writer: &Writer<'_>, shared: &Shared) -> io::Result<()> {
         while !self.slices.is_empty() {
-            let mut vector = [io::IoSlice::new(&[]); WRITE_SLICES_MAX];
-            let mut count = 0;
-            for (place, slice) in vector.iter_mut().zip(&self.slices) {
-                *place = io::IoSlice::new(slice);
-                count += 1;
-            }
-            match writer.try_write_vectored(&vector[..count]) {
+            let written = match self.open_first(writer) {
+                Some((file, position)) => {
+                    writer.try_send_file(&file, position, self.slices[0].bytes.len())
+                }
+                None => self.write_from_memory(writer),
+            };
+            match written {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     shared.metrics.bytes_out(written);
@@ -87,6 +98,30 @@ impl Outbox {
         Ok(())
     }
 
+    /// The file of the first slice, and the position of its next byte. A slice whose file cannot be opened is sent from the
+    /// map.
+    fn open_first(&mut self, writer: &Writer<'_>) -> Option<(File, u64)> {
+        let first = self.slices.front_mut().filter(|_| writer.sends_files())?;
+        let range = first.file.take()?;
+        let opened = (range.open()?, range.end() - first.bytes.len() as u64);
+        first.file = Some(range);
+        Some(opened)
+    }
+
+    /// Writes the slices up to the next one that is sent from its file.
+    fn write_from_memory(&self, writer: &Writer<'_>) -> io::Result<usize> {
+        let mut vector = [io::IoSlice::new(&[]); WRITE_SLICES_MAX];
+        let mut count = 0;
+        for (place, slice) in vector.iter_mut().zip(&self.slices) {
+            if slice.file.is_some() && writer.sends_files() {
+                return writer.try_write_before_file(&vector[..count]);
+            }
+            *place = io::IoSlice::new(&slice.bytes);
+            count += 1;
+        }
+        writer.try_write_vectored(&vector[..count])
+    }
+
     fn advance(&mut self, mut written: usize) {
         self.bytes -= written;
         self.taken += written as u64;
@@ -96,7 +131,7 @@ impl Outbox {
             self.held -= oldest.held;
             self.responses.pop_front();
         }
-        while let Some(first) = self.slices.front_mut() {
+        while let Some(Slice { bytes: first, .. }) = self.slices.front_mut() {
             if written < first.len() {
                 bytes::Buf::advance(first, written);
                 return;

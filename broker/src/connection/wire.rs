@@ -4,6 +4,7 @@
 //! be read again fails the write. With TLS this process reads them, and would get `SIGBUS`. So the pages of each piece are
 //! loaded immediately before it is encrypted, which fails in the same way as the write.
 
+use std::fs::File;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -12,7 +13,8 @@ use std::task::{Context, Poll};
 use highwater_protocol::principal::Principal;
 use highwater_storage::map::load_pages;
 use highwater_transport::{CIPHERTEXT_BYTES_MAX, Encryption};
-use tokio::io::{AsyncRead, ReadBuf};
+use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
+use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
@@ -173,6 +175,43 @@ impl Writer<'_> {
             None => self.socket.try_write_vectored(slices),
             Some(encryption) => encryption.try_write(self.socket.as_ref(), slices, || load(slices)),
         }
+    }
+
+    /// Whether bytes can go from a file to the socket without passing through this process.
+    pub(super) const fn sends_files(&self) -> bool {
+        self.encryption.is_none()
+    }
+
+    /// Writes plain text that shares its packet with the bytes of a file, which must follow.
+    pub(super) fn try_write_before_file(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        let socket = self.socket.as_ref();
+        let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
+        socket.try_io(Interest::WRITABLE, || {
+            Ok(sendmsg(
+                socket,
+                slices,
+                &mut SendAncillaryBuffer::default(),
+                flags,
+            )?)
+        })
+    }
+
+    /// Sends up to so many bytes of a file in plain text, without waiting for the socket.
+    pub(super) fn try_send_file(
+        &self,
+        file: &File,
+        mut position: u64,
+        bytes: usize,
+    ) -> io::Result<usize> {
+        let socket = self.socket.as_ref();
+        socket.try_io(Interest::WRITABLE, || {
+            Ok(rustix::fs::sendfile(
+                socket,
+                file,
+                Some(&mut position),
+                bytes,
+            )?)
+        })
     }
 
     /// Memory for ciphertext that waits for room in the socket, in bytes.

@@ -14,7 +14,7 @@ use highwater_protocol::messages::{
     AbortedBatches, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
     FetchTopicResult, Isolation,
 };
-use highwater_storage::ReadSlice;
+use highwater_storage::{FileRange, ReadSlice};
 
 use super::Fetches;
 use crate::key::Key;
@@ -27,6 +27,9 @@ use crate::storage_error::read_refusal;
 /// Most reads of one partition that only skip batches without records.
 const SKIPS_MAX: u32 = 16;
 
+/// Shorter slices are sent from the map: a copy costs less than opening the file and a system call of their own.
+const FROM_FILE_BYTES_MIN: usize = 64 << 10;
+
 /// The results so far.
 #[derive(Debug, Default)]
 pub(super) struct Found {
@@ -34,6 +37,8 @@ pub(super) struct Found {
     /// The readable partitions, which the request can wait for.
     pub(super) partitions: Vec<Arc<Partition>>,
     pub(super) cold: Vec<Cold>,
+    /// See [`super::Answer::files`].
+    pub(super) files: Vec<FileRange>,
     /// Bytes of records and lists of aborted transactions, including records that are not in memory yet.
     pub(super) bytes: usize,
     /// The answer must not wait: it has an error, a diverging log or a slice that cannot grow, or no partition will bring
@@ -213,6 +218,9 @@ impl Found {
         result.aborted = aborted.collect();
         // The end of a segment or a limit cut the slice off: waiting would not add to it.
         self.is_final |= slice.next < bounds.end;
+        if slice.records.len() >= FROM_FILE_BYTES_MIN {
+            self.files.extend(slice.source.clone());
+        }
         if slice.resident {
             result.records = slice.records;
         } else {
