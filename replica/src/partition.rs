@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use arc_swap::{ArcSwap, Guard};
 use highwater_config::TopicConfig;
 use highwater_coordination::partition_follower::PartitionFollower;
-use highwater_coordination::partition_leader::{PartitionLeader, WrittenMeans};
+use highwater_coordination::partition_leader::{AckWhen, PartitionLeader, WrittenMeans};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicName,
@@ -36,7 +36,7 @@ use tokio::sync::Notify;
 
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
-use crate::progress::{Progress, Watch};
+use crate::progress::{Progress, Reached, Watch};
 use crate::refusal::Refusal;
 use crate::volume::Volume;
 
@@ -432,6 +432,11 @@ impl Partition {
         self.progress.watch(notify)
     }
 
+    /// Registers a waiter for an acknowledgement, or for a reason why it fails.
+    pub fn watch_acknowledgement(&self, notify: &Arc<Notify>, when: AckWhen) -> Watch {
+        self.progress.watch_acknowledgement(notify, when)
+    }
+
     /// Marks the partition in `marks` whenever its high watermark, its durable end or its role changes.
     pub fn mark_progress(&self, marks: &Arc<DirtyKeys>) -> Watch {
         self.progress.mark(marks, self.key())
@@ -450,7 +455,16 @@ impl Partition {
     /// More records may be readable: wakes the waiters for which they may be enough.
     fn grown(&self) {
         let appended = self.state.lock().volume.appended();
-        self.progress.grown(appended);
+        self.grown_to(appended);
+    }
+
+    /// Like [`Self::grown`], with the total of appended bytes.
+    fn grown_to(&self, appended_bytes: u64) {
+        self.progress.grown(Reached {
+            appended_bytes,
+            high_watermark: self.high_watermark(),
+            durable_end: self.log.durable_end(),
+        });
     }
 
     /// Lower bound of the readable bytes, in the count that [`Watch::sleep_until`] uses.

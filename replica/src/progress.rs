@@ -6,12 +6,15 @@
 //! many partitions has them marked instead, and need not look at all of them.
 //!
 //! A long poll that waits for many bytes is not woken by each append: it sleeps until the partition has grown
-//! by the missing bytes. Otherwise thousands of long polls would cost each append thousands of wake-ups.
+//! by the missing bytes. Otherwise thousands of long polls would cost each append thousands of wake-ups. Likewise an
+//! acknowledgement sleeps until the high watermark or the durable end covers its records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use highwater_coordination::partition_leader::AckWhen;
+use highwater_protocol::ids::Offset;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -27,9 +30,28 @@ pub struct Progress {
 #[derive(Debug, Default)]
 struct Watchers {
     next_id: u64,
-    /// Ordered by the number of appended bytes from which each is woken, so that an append does not visit waiters for
-    /// which it is not enough. The second number is the waiter's id.
-    waiting: BTreeMap<(u64, u64), Waiter>,
+    /// Ordered by the value from which each is woken, so that progress does not visit waiters for which it is not
+    /// enough. The last number is the waiter's id.
+    waiting: BTreeMap<(Measure, u64, u64), Waiter>,
+}
+
+/// A value that grows with the progress of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Measure {
+    AppendedBytes,
+    HighWatermark,
+    DurableEnd,
+}
+
+/// How far a partition is.
+#[derive(Debug, Clone, Copy)]
+pub struct Reached {
+    /// The total of appended bytes.
+    pub appended_bytes: u64,
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// The durable end of the leader's log.
+    pub durable_end: Offset,
 }
 
 #[derive(Debug)]
@@ -41,40 +63,68 @@ enum Waiter {
 impl Progress {
     /// Registers a waiter until the returned guard is dropped.
     pub fn watch(&self, notify: &Arc<Notify>) -> Watch {
-        self.register(Waiter::Notify(Arc::clone(notify)))
+        self.watch_acknowledgement(notify, AckWhen::Now)
+    }
+
+    /// Like [`Self::watch`], but growth wakes the waiter only once the acknowledgement may be due.
+    pub fn watch_acknowledgement(&self, notify: &Arc<Notify>, when: AckWhen) -> Watch {
+        let (measure, from) = match when {
+            AckWhen::Now => (Measure::AppendedBytes, 0),
+            AckWhen::Durable(end) => (Measure::DurableEnd, end.get()),
+            AckWhen::Committed(end) => (Measure::HighWatermark, end.get()),
+        };
+        self.register(measure, from, Waiter::Notify(Arc::clone(notify)))
     }
 
     /// Marks `key` in `marks` at every progress of the partition, until the returned guard is dropped.
     pub fn mark(&self, marks: &Arc<DirtyKeys>, key: Key) -> Watch {
-        self.register(Waiter::Mark(Arc::clone(marks), key))
+        self.register(
+            Measure::AppendedBytes,
+            0,
+            Waiter::Mark(Arc::clone(marks), key),
+        )
     }
 
-    fn register(&self, waiter: Waiter) -> Watch {
+    fn register(&self, measure: Measure, from: u64, waiter: Waiter) -> Watch {
         let mut watchers = self.watchers.lock();
         let id = watchers.next_id;
         watchers.next_id += 1;
-        watchers.waiting.insert((0, id), waiter);
+        watchers.waiting.insert((measure, from, id), waiter);
         drop(watchers);
         Watch {
             watchers: Arc::clone(&self.watchers),
             id,
-            from: AtomicU64::new(0),
+            measure,
+            from: AtomicU64::new(from),
         }
     }
 
     /// Wakes all waiters. Each checks for itself whether the progress is enough.
     pub fn moved(&self) {
-        self.grown(u64::MAX);
+        self.watchers.lock().waiting.values().for_each(Waiter::wake);
     }
 
-    /// Wakes the waiters for which a total of `to` appended bytes may be enough.
-    pub fn grown(&self, to: u64) {
+    /// Wakes the waiters for which this may be enough.
+    pub fn grown(&self, to: Reached) {
         let watchers = self.watchers.lock();
-        for (_, waiter) in watchers.waiting.range(..=(to, u64::MAX)) {
-            match waiter {
-                Waiter::Notify(notify) => notify.notify_one(),
-                Waiter::Mark(marks, key) => marks.mark(*key),
-            }
+        for (measure, value) in [
+            (Measure::AppendedBytes, to.appended_bytes),
+            (Measure::HighWatermark, to.high_watermark.get()),
+            (Measure::DurableEnd, to.durable_end.get()),
+        ] {
+            let covered = watchers
+                .waiting
+                .range((measure, 0, 0)..=(measure, value, u64::MAX));
+            covered.for_each(|(_, waiter)| waiter.wake());
+        }
+    }
+}
+
+impl Waiter {
+    fn wake(&self) {
+        match self {
+            Self::Notify(notify) => notify.notify_one(),
+            Self::Mark(marks, key) => marks.mark(*key),
         }
     }
 }
@@ -84,17 +134,21 @@ impl Progress {
 pub struct Watch {
     watchers: Arc<Mutex<Watchers>>,
     id: u64,
+    measure: Measure,
     /// Changed under the lock of the watchers.
     from: AtomicU64,
 }
 
 impl Watch {
     /// From now on, growth wakes this waiter only once a total of `bytes` bytes has been appended; 0: at any growth.
+    /// Not for the watch of an acknowledgement.
     pub fn sleep_until(&self, bytes: u64) {
         let mut watchers = self.watchers.lock();
         let before = self.from.swap(bytes, Ordering::Relaxed);
-        if let Some(waiter) = watchers.waiting.remove(&(before, self.id)) {
-            watchers.waiting.insert((bytes, self.id), waiter);
+        if let Some(waiter) = watchers.waiting.remove(&(self.measure, before, self.id)) {
+            watchers
+                .waiting
+                .insert((self.measure, bytes, self.id), waiter);
         }
     }
 }
@@ -103,7 +157,7 @@ impl Drop for Watch {
     fn drop(&mut self) {
         let mut watchers = self.watchers.lock();
         let from = self.from.load(Ordering::Relaxed);
-        watchers.waiting.remove(&(from, self.id));
+        watchers.waiting.remove(&(self.measure, from, self.id));
     }
 }
 
@@ -120,6 +174,32 @@ mod tests {
         }
     }
 
+    fn reached(appended_bytes: u64, high_watermark: u64, durable_end: u64) -> Reached {
+        Reached {
+            appended_bytes,
+            high_watermark: Offset::new(high_watermark),
+            durable_end: Offset::new(durable_end),
+        }
+    }
+
+    #[tokio::test]
+    async fn an_acknowledgement_sleeps_until_its_records_are_covered() {
+        let progress = Progress::default();
+        let (synced, committed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let _synced = progress.watch_acknowledgement(&synced, AckWhen::Durable(Offset::new(5)));
+        let _committed =
+            progress.watch_acknowledgement(&committed, AckWhen::Committed(Offset::new(7)));
+        let woken = async || (was_woken(&synced).await, was_woken(&committed).await);
+        progress.grown(reached(u64::MAX, 6, 4));
+        assert_eq!(woken().await, (false, false));
+        progress.grown(reached(0, 6, 5));
+        assert_eq!(woken().await, (true, false));
+        progress.grown(reached(0, 7, 4));
+        assert_eq!(woken().await, (false, true));
+        progress.moved();
+        assert_eq!(woken().await, (true, true));
+    }
+
     #[tokio::test]
     async fn growth_wakes_only_those_for_whom_it_may_be_enough() {
         let progress = Progress::default();
@@ -127,16 +207,16 @@ mod tests {
         let _modest = progress.watch(&modest);
         let watch = progress.watch(&greedy);
         watch.sleep_until(1000);
-        progress.grown(999);
+        progress.grown(reached(999, 0, 0));
         assert!(was_woken(&modest).await && !was_woken(&greedy).await);
-        progress.grown(1000);
+        progress.grown(reached(1000, 0, 0));
         assert!(was_woken(&modest).await && was_woken(&greedy).await);
         watch.sleep_until(5000);
         // A change of role wakes all waiters.
         progress.moved();
         assert!(was_woken(&greedy).await);
         watch.sleep_until(0);
-        progress.grown(1);
+        progress.grown(reached(1, 0, 0));
         assert!(was_woken(&greedy).await);
         drop(watch);
         progress.moved();

@@ -35,21 +35,18 @@ pub(super) struct Wait<P> {
 /// leader, so its clients should not wait until the deadline. Returns what has failed.
 pub(super) async fn acknowledged<P: Copy>(
     shared: &Shared,
-    mut waits: Vec<Wait<P>>,
+    waits: Vec<Wait<P>>,
     deadline: Instant,
 ) -> Vec<(P, Refusal)> {
     let mut failed = Vec::new();
     let notify = Arc::new(Notify::new());
-    // Watch every partition only once.
-    let mut partitions: Vec<_> = waits.iter().map(|wait| &wait.partition).collect();
-    partitions.sort_unstable_by_key(|partition| Arc::as_ptr(partition));
-    partitions.dedup_by(|a, b| Arc::ptr_eq(a, b));
-    let watches: Vec<_> = partitions
-        .into_iter()
-        .map(|partition| partition.watch(&notify))
-        .collect();
+    let watch = |wait: Wait<P>| {
+        let watch = wait.partition.watch_acknowledgement(&notify, wait.when);
+        (wait, watch)
+    };
+    let mut waits: Vec<_> = waits.into_iter().map(watch).collect();
     loop {
-        waits.retain(|wait| {
+        waits.retain(|(wait, _)| {
             let failure = match wait.outcome() {
                 None => return true,
                 Some(Ok(())) => return false,
@@ -78,13 +75,12 @@ pub(super) async fn acknowledged<P: Copy>(
         } else {
             (ErrorCode::NotLeader, OVER_AFTER_APPEND)
         };
-        failed.extend(waits.iter().map(|wait| {
+        failed.extend(waits.iter().map(|(wait, _)| {
             let message = message.to_owned();
             (wait.place, Refusal { code, message })
         }));
         break;
     }
-    drop(watches);
     failed
 }
 

@@ -354,7 +354,7 @@ impl Partition {
         let grown = state_now.volume.appended();
         drop(state);
         if moved {
-            self.progress.grown(grown);
+            self.grown_to(grown);
         }
         if has_followers {
             self.appended.moved();
