@@ -133,6 +133,11 @@ impl Limits {
     }
 }
 
+/// The cores that this process may use.
+pub(crate) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
 /// The memory of the machine, or the lowest limit of this process's control group and its
 /// ancestors. `root` contains `/proc` and `/sys`.
 fn memory_bytes(root: &Path) -> u64 {

@@ -3,6 +3,10 @@
 //! A connection stays on one thread, so reading, appending and responding need no hand-over between
 //! cores: a wake-up across cores costs more than an append.
 
+mod doorbell;
+pub(crate) mod spin;
+
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -10,13 +14,17 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use highwater_config::Switch;
 use highwater_transport::Pending;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
+use self::doorbell::Doorbell;
+use self::spin::Activity;
 use crate::connection::{self, Dialect};
+use crate::machine::cores;
 use crate::shared::Shared;
 use crate::slots::Slot;
 
@@ -55,6 +63,11 @@ impl NetworkThread {
             .name(format!("hw-net-{index}"))
             .spawn(move || {
                 runtime.block_on(async {
+                    let (doorbell, activity) = (Doorbell::new(), Arc::<Activity>::default());
+                    tokio::spawn(Arc::clone(&doorbell).answer());
+                    if shared.config.network.spin == Switch::On && cores() > 1 {
+                        tokio::spawn(Arc::clone(&activity).spin());
+                    }
                     loop {
                         let handover = tokio::select! {
                             biased;
@@ -67,7 +80,17 @@ impl NetworkThread {
                         match TcpStream::from_std(stream) {
                             Ok(stream) => {
                                 let shared = Arc::clone(&shared);
-                                tokio::spawn(serve(shared, stream, address, dialect, slot));
+                                let (doorbell, activity) =
+                                    (Arc::clone(&doorbell), Arc::clone(&activity));
+                                tokio::spawn(async move {
+                                    let mut served =
+                                        pin!(serve(shared, stream, address, dialect, slot));
+                                    let noted = pin!(poll_fn(|context| {
+                                        activity.note();
+                                        served.as_mut().poll(context)
+                                    }));
+                                    doorbell.relay(noted).await;
+                                });
                             }
                             Err(error) => debug!(%address, %error, "connection lost"),
                         }

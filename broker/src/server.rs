@@ -55,6 +55,7 @@ use crate::life::Wish;
 use crate::listener;
 use crate::load;
 use crate::login;
+use crate::machine::cores;
 use crate::metrics::Metrics;
 use crate::network_thread::NetworkThread;
 use crate::opening::{advertised, advertised_to_brokers};
@@ -760,8 +761,4 @@ fn listen_error<'a>(
         address: address.to_owned(),
         source,
     }
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }

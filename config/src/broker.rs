@@ -132,6 +132,8 @@ pub enum LogFormat {
 pub struct NetworkConfig {
     /// `network.threads`; `None`: one per core.
     pub threads: Option<usize>,
+    /// `network.spin`
+    pub spin: Switch,
     /// `network.accept.backlog`
     pub accept_backlog: u32,
     /// `network.frame.bytes.max`
@@ -323,6 +325,7 @@ impl Default for BrokerConfig {
             },
             network: NetworkConfig {
                 threads: None,
+                spin: Switch::On,
                 accept_backlog: 0,
                 frame_bytes_max: 0,
                 in_flight_bytes_max: None,

@@ -28,7 +28,7 @@ fn calls_per_round(broker: &BrokerProcess, mut round: impl FnMut()) -> f64 {
     strace.args([
         "--summary-only",
         "--summary-columns=calls,name",
-        "--trace=!/^epoll_p?wait|^clock_gettime",
+        "--trace=!/^epoll_p?wait|^clock_gettime|^sched_yield",
     ]);
     strace.arg("-p").arg(thread.unwrap().file_name());
     let mut strace = strace.stderr(Stdio::piped()).spawn().unwrap();
