@@ -84,7 +84,7 @@ pub(crate) fn measure_catch_up(args: &CatchUpArgs, cleanup: &Cleanup) -> Result<
     let mut runs = Vec::new();
     warm_memory();
     for _ in 0..args.repeat {
-        let limit = pipelines::sink(cluster.scratch(), args.size)?;
+        let limit = pipelines::sink(cluster.scratch(), args.size)?.bytes_per_s;
         runs.push(run(&mut cluster, args, limit)?);
     }
     cluster.close()?;

@@ -16,12 +16,13 @@ use crate::bench::warm::warm_memory;
 use crate::output::{Column, Rows, count, note, print, print_json};
 
 /// The name of each figure, its place in the JSON of a workload, its unit there, and the digits that are shown.
-const FIGURES: [(&str, &str, f64, usize); 8] = [
+const FIGURES: [(&str, &str, f64, usize); 9] = [
     ("records/s", "/records_per_s", 1.0, 0),
     ("MB/s", "/bytes_per_s", 1e6, 0),
     ("p50 µs", "/latency_us/p50", 1.0, 1),
     ("p99 µs", "/latency_us/p99", 1.0, 1),
     ("brokers CPU s/GB", "/broker_cpu_s_per_gb", 1.0, 2),
+    ("brokers faults/MB", "/broker_faults_per_mb", 1.0, 1),
     ("client CPU s/GB", "/client_cpu_s_per_gb", 1.0, 2),
     ("limit MB/s", "/limit_bytes_per_s", 1e6, 0),
     ("of the limit", "/ratio", 1.0, 2),

@@ -1,4 +1,4 @@
-//! CPU time and private memory of a process, from `/proc`.
+//! CPU time, page faults and private memory of a process, from `/proc`.
 
 use std::fs;
 use std::time::Duration;
@@ -12,6 +12,11 @@ pub(crate) fn cpu_time(pid: u32) -> Option<Duration> {
     parse_cpu_time(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
+/// Page faults of all threads that needed no disk: mostly first touches of new memory or of a map.
+pub(crate) fn minor_faults(pid: u32) -> Option<u64> {
+    parse_minor_faults(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+}
+
 /// CPU time of this process.
 pub(crate) fn own_cpu_time() -> Option<Duration> {
     cpu_time(std::process::id())
@@ -22,10 +27,17 @@ pub(crate) fn resident_anonymous(pid: u32) -> Option<u64> {
     parse_resident_anonymous(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?)
 }
 
+/// The fields after the name in parentheses, which may itself hold spaces and parentheses.
+fn fields_after_name(stat: &str) -> Option<impl Iterator<Item = &str>> {
+    Some(stat.rsplit_once(')')?.1.split_ascii_whitespace())
+}
+
+fn parse_minor_faults(stat: &str) -> Option<u64> {
+    fields_after_name(stat)?.nth(7)?.parse().ok()
+}
+
 fn parse_cpu_time(stat: &str) -> Option<Duration> {
-    // The name in parentheses may hold spaces and parentheses: count fields behind the last one.
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace().skip(11);
+    let mut fields = fields_after_name(stat)?.skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
     let ticks = user.checked_add(system)?;
@@ -46,13 +58,14 @@ fn parse_resident_anonymous(status: &str) -> Option<u64> {
 mod tests {
     use std::time::Duration;
 
-    use super::{own_cpu_time, parse_cpu_time, parse_resident_anonymous};
+    use super::{own_cpu_time, parse_cpu_time, parse_minor_faults, parse_resident_anonymous};
 
     #[test]
-    fn cpu_time_is_found_behind_any_process_name() {
+    fn cpu_time_and_faults_are_found_behind_any_process_name() {
         let stat = "12 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 1 0 99 1 1";
         assert_eq!(parse_cpu_time(stat), Some(Duration::from_secs(2)));
         assert_eq!(parse_cpu_time("12 (a) S 1 2"), None);
+        assert_eq!(parse_minor_faults(stat), Some(7));
         assert!(own_cpu_time().is_some());
     }
 

@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::bench::args::{DurabilityArg, WorkloadArgs};
 use crate::bench::latency::{Latencies, Percentiles};
 use crate::bench::limits::PIPELINE_BYTES;
+use crate::bench::pipelines::{Method, Pipeline};
 use crate::bench::scratch::Scratch;
 use crate::bench::{disk, echo, pipelines, produce};
 
@@ -38,6 +39,8 @@ pub(crate) enum Limit {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MeasuredLimit {
     pub(crate) bytes_per_s: f64,
+    /// The faster method of `sink` or `source`.
+    pub(crate) method: Option<Method>,
     pub(crate) latency: Option<Percentiles>,
     /// The rate at which a plain file was written right afterwards. It shows whether the memory is warm.
     pub(crate) plain_write_bytes_per_s: f64,
@@ -66,9 +69,14 @@ impl Limit {
     ) -> Result<MeasuredLimit> {
         let record_bytes = usize::try_from(args.size)?;
         let bytes = comparable_bytes(args);
+        let mut method = None;
+        let mut pipeline = |fastest: Pipeline| {
+            method = Some(fastest.method);
+            throughput(fastest.bytes_per_s)
+        };
         let (bytes_per_s, latency) = match self {
-            Limit::Sink => throughput(pipelines::sink(scratch, bytes)?),
-            Limit::Source => throughput(pipelines::source(scratch, bytes)?),
+            Limit::Sink => pipeline(pipelines::sink(scratch, bytes)?),
+            Limit::Source => pipeline(pipelines::source(scratch, bytes)?),
             Limit::SeqWriteSync => throughput(disk::sequential_write_synced(
                 scratch,
                 PIPELINE_BYTES,
@@ -85,6 +93,7 @@ impl Limit {
         };
         Ok(MeasuredLimit {
             bytes_per_s,
+            method,
             latency,
             plain_write_bytes_per_s: disk::sequential_write(scratch, PIPELINE_BYTES_MIN)?,
         })

@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::bench::args::WorkloadArgs;
 use crate::bench::latency::Percentiles;
 use crate::bench::median::median;
+use crate::bench::pipelines::Method;
 use crate::bench::scratch::Scratch;
 use crate::bench::{disk, echo, pipelines};
 
@@ -29,7 +30,9 @@ pub(crate) struct LimitsReport {
     pub(crate) seq_write: f64,
     pub(crate) seq_write_sync: f64,
     pub(crate) sink: f64,
+    pub(crate) sink_method: Method,
     pub(crate) source: f64,
+    pub(crate) source_method: Method,
     pub(crate) echo_us: Percentiles,
     pub(crate) fdatasync_us: Percentiles,
 }
@@ -41,6 +44,7 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
     let record_bytes = usize::try_from(args.size)?;
     let mut rates: [Vec<f64>; 7] = Default::default();
     let (mut echoes, mut syncs) = (Vec::new(), Vec::new());
+    let (mut sinks, mut sources) = (Vec::new(), Vec::new());
     for _ in 0..args.repeat {
         rates[0].push(pipelines::loopback(&scratch, 1, PIPELINE_BYTES)?);
         rates[1].push(pipelines::loopback(&scratch, 2, PIPELINE_BYTES)?);
@@ -51,8 +55,12 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
             PIPELINE_BYTES,
             duration,
         )?);
-        rates[5].push(pipelines::sink(&scratch, PIPELINE_BYTES)?);
-        rates[6].push(pipelines::source(&scratch, PIPELINE_BYTES)?);
+        let sink = pipelines::sink(&scratch, PIPELINE_BYTES)?;
+        rates[5].push(sink.bytes_per_s);
+        sinks.push(sink.method);
+        let source = pipelines::source(&scratch, PIPELINE_BYTES)?;
+        rates[6].push(source.bytes_per_s);
+        sources.push(source.method);
         echoes.push(echo::echo(&scratch, record_bytes, duration)?.percentiles());
         syncs.push(disk::fdatasync(&scratch, record_bytes, duration)?.percentiles());
     }
@@ -69,7 +77,9 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
         seq_write: middle(3)?,
         seq_write_sync: middle(4)?,
         sink: middle(5)?,
+        sink_method: Method::most_frequent(&sinks).context("no sink was measured")?,
         source: middle(6)?,
+        source_method: Method::most_frequent(&sources).context("no source was measured")?,
         echo_us: Percentiles::median_of(&echoes).context("no echo was measured")?,
         fdatasync_us: Percentiles::median_of(&syncs).context("no fdatasync was measured")?,
     })

@@ -4,7 +4,7 @@
 //! and only the kernel is shared.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -46,6 +46,8 @@ pub(crate) enum Role {
     /// Sends the same buffer over and over.
     Send,
     /// Sends a file that is mapped into memory.
+    SendMap,
+    /// Sends a file with `sendfile`; not with TLS.
     SendFile,
     /// Returns every message of `bytes` bytes.
     Echo,
@@ -56,29 +58,34 @@ pub(crate) fn run_peer(args: &PeerArgs) -> Result<()> {
     let socket = TcpStream::connect(args.connect).context("the bench is gone")?;
     socket.set_nodelay(true)?;
     let mut stream = match &args.tls {
-        Some(certificates) => tls::connect(certificates, socket)?,
-        None => Box::new(socket),
+        Some(certificates) => tls::connect(certificates, socket.try_clone()?)?,
+        None => Box::new(socket.try_clone()?),
     };
-    let map = match &args.file {
-        Some(path) => {
-            let context = || format!("mapping {}", path.display());
-            Some(mapped(path, args.bytes).with_context(context)?)
+    let open = || {
+        let path = args.file.as_ref().context("this role needs --file")?;
+        File::open(path).with_context(|| format!("opening {}", path.display()))
+    };
+    let outcome = match args.role {
+        Role::Send => wait_for_go(&mut stream).and_then(|()| send(&mut stream, args.bytes)),
+        Role::SendMap => {
+            let map = mapped(&open()?, args.bytes).context("mapping the file")?;
+            wait_for_go(&mut stream).and_then(|()| send_map(&mut stream, &map))
         }
-        None => None,
+        Role::SendFile => {
+            let file = open()?;
+            wait_for_go(&mut stream).and_then(|()| send_file(&socket, &file, args.bytes))
+        }
+        Role::Echo => wait_for_go(&mut stream).and_then(|()| echo(&mut stream, args.bytes)),
     };
-    let mut go = [0];
-    let outcome = stream.read_exact(&mut go).and_then(|()| match args.role {
-        Role::Send => send(&mut stream, args.bytes),
-        Role::SendFile => map
-            .as_deref()
-            .map_or(Ok(()), |map| send_file(&mut stream, map)),
-        Role::Echo => echo(&mut stream, args.bytes),
-    });
     match outcome.and_then(|()| stream.flush()) {
         Ok(()) => Ok(()),
         Err(error) if parent_is_done(error.kind()) => Ok(()),
         Err(error) => Err(error).context("peer of the bench"),
     }
+}
+
+fn wait_for_go(stream: &mut dyn Stream) -> io::Result<()> {
+    stream.read_exact(&mut [0])
 }
 
 fn parent_is_done(kind: ErrorKind) -> bool {
@@ -101,16 +108,26 @@ fn send(stream: &mut dyn Stream, bytes: u64) -> io::Result<()> {
 
 /// The file mapped into memory: in the page cache and in the page tables, like data that a broker
 /// has just written.
-fn mapped(path: &Path, bytes: u64) -> Result<Arc<Map>> {
+fn mapped(file: &File, bytes: u64) -> Result<Arc<Map>> {
     let length = usize::try_from(bytes)?;
-    let map = Map::of_finished_file(&File::open(path)?, length)?;
+    let map = Map::of_finished_file(file, length)?;
     map.populate_read(0..length)?;
     Ok(map)
 }
 
-fn send_file(stream: &mut dyn Stream, map: &Map) -> io::Result<()> {
+fn send_map(stream: &mut dyn Stream, map: &Map) -> io::Result<()> {
     for start in (0..map.length()).step_by(CHUNK_BYTES) {
         stream.write_all(map.bytes(start..map.length().min(start + CHUNK_BYTES)))?;
+    }
+    Ok(())
+}
+
+fn send_file(socket: &TcpStream, file: &File, bytes: u64) -> io::Result<()> {
+    let mut position = 0;
+    while position < bytes {
+        if rustix::fs::sendfile(socket, file, Some(&mut position), CHUNK_BYTES)? == 0 {
+            return Err(io::Error::other("the file is too short"));
+        }
     }
     Ok(())
 }
@@ -140,6 +157,7 @@ pub(crate) fn patterned_bytes(length: usize) -> Vec<u8> {
 /// The child and the connection to it. The child is killed when this is dropped.
 pub(crate) struct Peer {
     child: Child,
+    socket: TcpStream,
     stream: Box<dyn Stream>,
 }
 
@@ -168,12 +186,19 @@ impl Peer {
             .stdin(Stdio::null())
             .spawn()
             .context("starting the peer process")?;
-        let accepted = accept_from(&listener, &mut child).and_then(|socket| match scratch.tls() {
-            Some(certificates) => tls::accept(certificates, socket),
-            None => Ok(Box::new(socket) as Box<dyn Stream>),
+        let accepted = accept_from(&listener, &mut child).and_then(|socket| {
+            let stream = match scratch.tls() {
+                Some(certificates) => tls::accept(certificates, socket.try_clone()?)?,
+                None => Box::new(socket.try_clone()?),
+            };
+            Ok((socket, stream))
         });
         match accepted {
-            Ok(stream) => Ok(Peer { child, stream }),
+            Ok((socket, stream)) => Ok(Peer {
+                child,
+                socket,
+                stream,
+            }),
             Err(error) => {
                 // The child is useless without a connection; it may have ended already.
                 let _ = child.kill();
@@ -186,6 +211,11 @@ impl Peer {
     /// Starts the transfer.
     pub(crate) fn go(&mut self) -> io::Result<()> {
         self.stream.write_all(&[1])
+    }
+
+    /// The socket of the connection, below TLS if there is any.
+    pub(crate) fn socket(&self) -> &TcpStream {
+        &self.socket
     }
 
     /// The connection to the child.

@@ -14,14 +14,16 @@ pub(crate) fn print_limits(report: &LimitsReport, json: bool) -> Result<()> {
         return Ok(print_json(report)?);
     }
     let mut rates = Rows::new(&[Column::Text("LIMIT"), Column::Number("GB/s")]);
+    let sink = format!("sink: loopback to a fresh file ({})", report.sink_method);
+    let source = format!("source: cached file to loopback ({})", report.source_method);
     for (name, rate) in [
         ("loopback, 1 stream", report.loopback_1),
         ("loopback, 2 streams", report.loopback_2),
         ("memcpy", report.memcpy),
         ("sequential write", report.seq_write),
         ("sequential write, fdatasync per MiB", report.seq_write_sync),
-        ("sink: loopback to a fresh file", report.sink),
-        ("source: cached file to loopback", report.source),
+        (sink.as_str(), report.sink),
+        (source.as_str(), report.source),
     ] {
         rates.push([name.to_owned(), gigabytes(rate)]);
     }
@@ -85,18 +87,25 @@ pub(crate) fn print_workload(report: &WorkloadReport, json: bool) -> Result<()> 
         Column::Number("LIMIT MB/s"),
         Column::Number("RATIO"),
         Column::Number("BROKERS CPU s/GB"),
+        Column::Number("FAULTS/MB"),
         Column::Number("CLIENT CPU s/GB"),
     ]);
     rates.push([
         report.workload.to_owned(),
         format!("{:.0}", report.records_per_s),
         megabytes(report.bytes_per_s),
-        limit_name(report.limit).to_owned(),
+        match report.limit_method {
+            Some(method) => format!("{} ({method})", limit_name(report.limit)),
+            None => limit_name(report.limit).to_owned(),
+        },
         megabytes(report.limit_bytes_per_s),
         format!("{:.2}", report.ratio),
         report
             .broker_cpu_s_per_gb
             .map_or_else(|| "?".to_owned(), |cpu| format!("{cpu:.2}")),
+        report
+            .broker_faults_per_mb
+            .map_or_else(|| "?".to_owned(), |faults| format!("{faults:.1}")),
         format!("{:.2}", report.client_cpu_s_per_gb),
     ]);
     let mut latencies = latency_rows();

@@ -8,7 +8,7 @@ use crate::bench::latency::Percentiles;
 use crate::bench::limit::{Limit, MeasuredLimit};
 use crate::bench::load::LoadOutcome;
 use crate::bench::median::median;
-use crate::bench::pipelines::rate;
+use crate::bench::pipelines::{Method, rate};
 
 /// One run and the limit that was measured right before it.
 #[derive(Debug)]
@@ -20,6 +20,7 @@ pub(crate) struct Run {
     bytes_per_s: f64,
     latency: Percentiles,
     broker_cpu_s_per_gb: Option<f64>,
+    broker_faults_per_mb: Option<f64>,
     client_cpu_s_per_gb: f64,
     broker_memory: Option<u64>,
 }
@@ -31,6 +32,7 @@ impl Run {
         let gigabytes = (outcome.records * record_bytes) as f64 / 1e9;
         let per_gigabyte =
             |cpu: std::time::Duration| cpu.as_secs_f64() / gigabytes.max(f64::MIN_POSITIVE);
+        let per_megabyte = |count: u64| count as f64 / (gigabytes * 1e3).max(f64::MIN_POSITIVE);
         Run {
             limit,
             records: outcome.records,
@@ -39,6 +41,7 @@ impl Run {
             bytes_per_s: rate(outcome.records * record_bytes, outcome.elapsed),
             latency: outcome.latencies.percentiles(),
             broker_cpu_s_per_gb: outcome.usage.broker_cpu.map(per_gigabyte),
+            broker_faults_per_mb: outcome.usage.broker_faults.map(per_megabyte),
             client_cpu_s_per_gb: per_gigabyte(outcome.usage.client_cpu),
             broker_memory: outcome.usage.broker_memory,
         }
@@ -71,6 +74,8 @@ pub(crate) struct WorkloadReport {
     pub(crate) bytes_per_s: f64,
     /// The limit to which the workload is compared.
     pub(crate) limit: Limit,
+    /// With `sink` and `source`: the method that was the faster one in most runs.
+    pub(crate) limit_method: Option<Method>,
     pub(crate) limit_bytes_per_s: f64,
     pub(crate) ratio: f64,
     /// The rate at which a plain file was written before the runs: several times lower on cold memory.
@@ -81,6 +86,9 @@ pub(crate) struct WorkloadReport {
     pub(crate) latency_ratio: Option<LatencyRatio>,
     /// CPU time of all brokers together.
     pub(crate) broker_cpu_s_per_gb: Option<f64>,
+    /// Minor page faults of all brokers together. A buffer that is allocated anew for every request
+    /// costs up to 244 per MB.
+    pub(crate) broker_faults_per_mb: Option<f64>,
     pub(crate) client_cpu_s_per_gb: f64,
     /// Resident memory of a broker besides its mapped files.
     pub(crate) broker_memory_bytes: Option<u64>,
@@ -109,6 +117,7 @@ impl WorkloadReport {
         };
         let latencies: Vec<_> = runs.iter().map(|run| run.latency).collect();
         let limit_latencies: Vec<_> = runs.iter().filter_map(|run| run.limit.latency).collect();
+        let methods: Vec<_> = runs.iter().filter_map(|run| run.limit.method).collect();
         let latency_us = Percentiles::median_of(&latencies).context("no latency was measured")?;
         let limit_latency_us = Percentiles::median_of(&limit_latencies);
         let bytes_per_s = middle(|run| run.bytes_per_s)?;
@@ -132,6 +141,7 @@ impl WorkloadReport {
             records_per_s: middle(|run| run.records_per_s)?,
             bytes_per_s,
             limit,
+            limit_method: Method::most_frequent(&methods),
             limit_bytes_per_s,
             ratio: bytes_per_s / limit_bytes_per_s,
             plain_write_bytes_per_s: middle(|run| run.limit.plain_write_bytes_per_s)?,
@@ -142,6 +152,7 @@ impl WorkloadReport {
                 p99: latency_us.p99 / limit.p99,
             }),
             broker_cpu_s_per_gb: median(runs.iter().filter_map(|run| run.broker_cpu_s_per_gb)),
+            broker_faults_per_mb: median(runs.iter().filter_map(|run| run.broker_faults_per_mb)),
             client_cpu_s_per_gb: middle(|run| run.client_cpu_s_per_gb)?,
             broker_memory_bytes: runs.iter().filter_map(|run| run.broker_memory).max(),
             bytes_per_s_of_runs: runs.iter().map(|run| run.bytes_per_s).collect(),

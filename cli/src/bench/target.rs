@@ -117,21 +117,15 @@ pub(crate) struct Topic<'a> {
 }
 
 impl Topic<'_> {
-    /// Records in all partitions, counted by their offsets.
-    pub(crate) fn records(&self) -> Result<u64> {
-        let offsets = |spec| -> Result<u64> {
-            let admin = &self.target.admin;
-            let partitions = self
-                .target
-                .runtime
-                .block_on(admin.list_offsets(&self.name, spec))?;
-            Ok(partitions
-                .iter()
-                .filter_map(|p| p.offset)
-                .map(Offset::get)
-                .sum())
-        };
-        Ok(offsets(OffsetSpec::Latest)?.saturating_sub(offsets(OffsetSpec::Earliest)?))
+    /// Records that were written to all partitions, counted by their offsets. Retention may have
+    /// deleted some of them since.
+    fn records(&self) -> Result<u64> {
+        let ends = self
+            .target
+            .admin
+            .list_offsets(&self.name, OffsetSpec::Latest);
+        let ends = self.target.runtime.block_on(ends)?;
+        Ok(ends.iter().filter_map(|p| p.offset).map(Offset::get).sum())
     }
 
     /// Waits until all records that were sent without acknowledgements can be read.

@@ -38,7 +38,7 @@ fn has_numbers(report: &Value, fields: &[&str]) {
     }
 }
 
-const WORKLOAD_FIELDS: [&str; 11] = [
+const WORKLOAD_FIELDS: [&str; 12] = [
     "/plain_write_bytes_per_s",
     "/records_per_s",
     "/bytes_per_s",
@@ -49,6 +49,7 @@ const WORKLOAD_FIELDS: [&str; 11] = [
     "/latency_us/p999",
     "/latency_us/max",
     "/broker_cpu_s_per_gb",
+    "/broker_faults_per_mb",
     "/client_cpu_s_per_gb",
 ];
 
@@ -57,6 +58,7 @@ fn with_tls_the_brokers_and_the_limit_are_encrypted() {
     let report = bench(&["consume", "--tls", "--records", "2000"]);
     has_numbers(&report, &WORKLOAD_FIELDS);
     assert_eq!(report["tls"], true);
+    assert_eq!(report["limit_method"], "map", "sendfile cannot encrypt");
 }
 
 #[test]
@@ -87,8 +89,18 @@ fn produce_reports_what_was_acknowledged() {
     ]);
     assert_eq!(report["workload"], "produce");
     assert_eq!(report["limit"], "sink");
+    let method = report["limit_method"].as_str();
+    assert!(matches!(method, Some("write" | "splice")), "{report}");
     assert_eq!(report["records"], 20_000);
     has_numbers(&report, &WORKLOAD_FIELDS);
+}
+
+#[test]
+fn records_that_retention_deletes_during_the_run_count() {
+    let line = "produce --records 2000 --rate 2000 --batch 16KiB --set segment.bytes=64KiB --set max.message.bytes=64KiB \
+                --set retention.bytes=0 --set storage.retention.check.interval=100ms";
+    let report = bench(&line.split(' ').collect::<Vec<_>>());
+    assert_eq!(report["records"], 2000);
 }
 
 #[test]
@@ -144,6 +156,8 @@ fn consume_reads_everything_back() {
     let report = bench(&["consume", "--records", "20000", "--partitions", "2"]);
     assert_eq!(report["workload"], "consume");
     assert_eq!(report["limit"], "source");
+    let method = report["limit_method"].as_str();
+    assert!(matches!(method, Some("map" | "sendfile")), "{report}");
     // One more record per producer, which opens the connection before the measurement starts.
     assert_eq!(report["records"], 20_001);
     has_numbers(&report, &WORKLOAD_FIELDS);
