@@ -250,7 +250,7 @@ impl Log {
             self.request_flush();
         }
         if !self.timer_armed.load(Ordering::Relaxed) {
-            self.arm_timer(writer.options.flush_interval_ms);
+            self.arm_timer(writer.options.timer_ms());
         }
         self.check();
     }

@@ -347,7 +347,7 @@ pub(crate) fn run_maintenance(shared: &Shared, job: Maintenance) {
             }
         }
         Maintenance::RemoveDir(path) => {
-            if let Err(error) = crate::engine::remove_dir(shared.disk(), &path) {
+            if let Err(error) = crate::deletion::remove_dir(shared.disk(), &path) {
                 tracing::warn!(path = %path.display(), %error, "cannot remove a deleted log; the next start tries again");
             }
         }

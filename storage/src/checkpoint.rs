@@ -161,7 +161,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Checkpoint, SmallFileError> {
 
 /// Reads a checkpoint file. An unreadable file counts as missing, which is always safe: recovery scans more.
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Checkpoint>, IoError> {
-    let Some(bytes) = small_file::read_all(disk, path)? else {
+    // The file has its name before its content.
+    let Some(bytes) = small_file::read_all(disk, path)?.filter(|bytes| !bytes.is_empty()) else {
         return Ok(None);
     };
     match parse(&bytes) {
@@ -173,7 +174,8 @@ pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Checkpoint>, I
     }
 }
 
-fn open(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
+/// Opens the file, and creates it empty if it is missing.
+pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
     match disk.open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path),
         answer => answer,

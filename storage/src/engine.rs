@@ -1,4 +1,4 @@
-//! The logs of one data directory: opening, creating, deleting and closing them.
+//! The logs of one data directory: opening and closing them. See also `creation` and `deletion`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,19 +9,15 @@ use highwater_protocol::ids::{PartitionId, ProducerId, StartNumber, TopicId};
 use parking_lot::Mutex;
 
 use crate::background::{DurableCallback, FlushReason, Shared, Threads, run_maintenance};
-use crate::checkpoint::Checkpoint;
-use crate::compaction::Cleaned;
 use crate::disk::Disk;
-use crate::epoch_checkpoint::EpochCache;
 use crate::error::{IoError, OfflineReason, OpenError, StorageError};
-use crate::identity::{self, ClosedLog, ClosedLogs, DirId, Identity};
+use crate::identity::{self, ClosedLog, ClosedLogs, Identity};
 use crate::known_logs::KnownLogs;
 use crate::layout;
-use crate::log::{IndexWritten, Log, LogParts};
+use crate::log::Log;
 use crate::options::{Durability, EngineOptions, LogOptions};
 use crate::parallel;
 use crate::partition_meta::{self, PartitionMeta};
-use crate::producer_tracking::Rebuilt;
 use crate::recovery::{Recovery, RecoveryReport};
 use crate::session::LastLife;
 use crate::small_file;
@@ -207,103 +203,6 @@ impl Engine {
         self.logs.lock().values().map(Arc::clone).collect()
     }
 
-    /// Creates an empty log. Its directory is durable when this returns.
-    ///
-    /// # Errors
-    /// The log exists already; the disk is full or failing.
-    pub fn create_log(
-        &self,
-        meta: PartitionMeta,
-        options: LogOptions,
-    ) -> Result<Arc<Log>, StorageError> {
-        let mut logs = self.create_logs(vec![(meta, options)])?;
-        Ok(logs.pop().expect("one log for one partition"))
-    }
-
-    /// Creates many empty logs, at little more than the cost of one. If one cannot be created, none is.
-    ///
-    /// # Errors
-    /// As [`Engine::create_log`].
-    pub fn create_logs(
-        &self,
-        partitions: Vec<(PartitionMeta, LogOptions)>,
-    ) -> Result<Vec<Arc<Log>>, StorageError> {
-        let disk = self.shared.disk();
-        let made = Mutex::new(Vec::with_capacity(partitions.len()));
-        let first_error = Mutex::new(None);
-        parallel::for_each(self.shared.log_threads(), &partitions, |(meta, _)| {
-            if first_error.lock().is_none()
-                && let Err(error) = self.make_dir(meta, &made)
-            {
-                first_error.lock().get_or_insert(error);
-            }
-        });
-        let mut error = first_error.into_inner();
-        if error.is_none() {
-            let synced = disk.sync_dir(&self.dir);
-            error = synced
-                .err()
-                .map(|error| IoError::on("sync", &self.dir)(error).into());
-        }
-        if error.is_none() {
-            let created = partitions.iter().map(|(meta, _)| key(meta));
-            error = self.know_logs(created).err().map(StorageError::Io);
-        }
-        if let Some(error) = error {
-            for path in made.into_inner() {
-                // A leftover directory has no records and is later found as an unknown log.
-                let _ = remove_dir(disk, &path);
-            }
-            return Err(error);
-        }
-        let mut logs = self.logs.lock();
-        Ok(partitions
-            .into_iter()
-            .map(|(meta, options)| {
-                let parts = LogParts {
-                    dir: Arc::from(self.dir.join(meta.dir_name())),
-                    meta,
-                    options,
-                    segments: Vec::new(),
-                    epochs: EpochCache::default(),
-                    checkpoint: Checkpoint::default(),
-                    end: highwater_protocol::ids::Offset::ZERO,
-                    index_written: IndexWritten::default(),
-                    dirty: false,
-                    producers: Rebuilt::default(),
-                    cleaned: Cleaned::default(),
-                };
-                let log = Log::new(&self.shared, parts);
-                logs.insert(key(log.meta()), Arc::clone(&log));
-                log
-            })
-            .collect())
-    }
-
-    /// Creates the directory of a log, which must not exist yet, and records that it did.
-    fn make_dir(
-        &self,
-        meta: &PartitionMeta,
-        made: &Mutex<Vec<PathBuf>>,
-    ) -> Result<(), StorageError> {
-        let disk = self.shared.disk();
-        let path = self.dir.join(meta.dir_name());
-        let exists = disk.list(&path).is_ok_and(|entries| {
-            // A crash before the first sync leaves an empty directory.
-            entries
-                .iter()
-                .any(|entry| !layout::is_leftover(&entry.name))
-        });
-        if exists || self.logs.lock().contains_key(&key(meta)) {
-            return Err(StorageError::AlreadyExists { path });
-        }
-        disk.create_dir_all(&path)
-            .map_err(IoError::on("create", &path))?;
-        made.lock().push(path.clone());
-        partition_meta::write(disk, &path, meta)?;
-        Ok(())
-    }
-
     /// Opens all logs of the directory, several at a time. If one cannot be opened, the others still are: each has its
     /// own result. `options_for` returns the options of a partition; if it returns none, the directory is reported and
     /// left as it is.
@@ -433,43 +332,6 @@ impl Engine {
         (Some(meta), result)
     }
 
-    /// Deletes a log permanently: it goes offline at once, and its files are removed in the background. Readers keep
-    /// what they have.
-    ///
-    /// # Errors
-    /// The log does not exist, or its directory cannot be renamed.
-    pub fn delete_log(&self, meta: &PartitionMeta) -> Result<(), StorageError> {
-        let path = self.dir.join(meta.dir_name());
-        let disk = self.shared.disk();
-        let log = self.logs.lock().remove(&key(meta));
-        if let Some(log) = &log {
-            // Waits for a sync in progress.
-            let _sync = log.sync.lock();
-            log.go_offline(OfflineReason::Deleted);
-            log.writer.lock().active = None;
-        }
-        let unique = DirId::random();
-        let deleted = self.dir.join(format!(
-            "{}.{unique}{}",
-            meta.dir_name(),
-            layout::DELETED_SUFFIX
-        ));
-        disk.rename(&path, &deleted).map_err(|error| {
-            if error.kind() == std::io::ErrorKind::NotFound {
-                StorageError::NotFound { path: path.clone() }
-            } else {
-                IoError::on("rename", &path)(error).into()
-            }
-        })?;
-        disk.sync_dir(&self.dir)
-            .map_err(IoError::on("sync", &self.dir))?;
-        self.on_deleted(&key(meta));
-        self.shared
-            .maintain
-            .push(crate::background::Maintenance::RemoveDir(deleted));
-        Ok(())
-    }
-
     /// Runs all queued background tasks on this thread. For [`crate::options::Background::Manual`].
     pub fn run_pending(&self) {
         loop {
@@ -547,7 +409,12 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
         return Ok(());
     }
     if synced || report.was_poisoned {
-        let done = log.sync_now(FlushReason::Timer);
+        // The mark of a failed sync is removed only after a new checkpoint. Otherwise that can follow later.
+        let done = if report.was_poisoned {
+            log.flush()
+        } else {
+            log.sync()
+        };
         if let Err(StorageError::Io(error)) = &done
             && error.is_transient()
             && log.durable_end() >= log.end()
@@ -610,14 +477,4 @@ impl Log {
             last_segment_bytes,
         }))
     }
-}
-
-/// Removes a directory and its files.
-pub(crate) fn remove_dir(disk: &dyn Disk, path: &Path) -> Result<(), IoError> {
-    for entry in disk.list(path).map_err(IoError::on("list", path))? {
-        let file = path.join(&entry.name);
-        disk.remove_file(&file)
-            .map_err(IoError::on("remove", &file))?;
-    }
-    disk.remove_dir(path).map_err(IoError::on("remove", path))
 }

@@ -4,8 +4,11 @@
 //! data becomes durable:
 //!
 //! 1. file names in the directory, 2. the bytes, oldest segment first, 3. the durable end advances and waiters are
-//!    notified, 4. leader epochs, 5. producer snapshots, 6. index entries (written, not synced: they are verified
+//!    notified, 4. producer snapshots, 5. leader epochs, 6. index entries (written, not synced: they are verified
 //!    when read), 7. the checkpoint with the new recovery point.
+//!
+//! Steps 5 to 7 only shorten the next recovery. A sync that somebody waits for usually leaves them to the timer, because
+//! other logs wait for the thread.
 //!
 //! **A failed sync is never retried.** The kernel has marked the pages clean, so a second sync would succeed and prove
 //! nothing. The log goes offline, and a note tells the next startup not to trust the page cache.
@@ -35,8 +38,8 @@ use crate::tail::to_usize;
 use crate::time_index::IndexBuilder;
 use crate::{offset_index, time_index};
 
-/// A requested sync writes the checkpoint if the last one is older than this,
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// A requested sync writes the checkpoint if it has been out of date for this long,
+pub(crate) const CHECKPOINT_INTERVAL_MS: u64 = 1000;
 /// or if recovery would have to scan this many bytes.
 const CHECKPOINT_BYTES: u64 = 64 << 20;
 /// Delay before retrying a sync that could not start for lack of file descriptors or memory.
@@ -120,16 +123,23 @@ impl Log {
             sync.checkpoint_dirty = true;
         }
         self.check_between_appends();
-        if dirty.epochs {
-            self.write_epochs(sync)?;
-        }
         self.write_producer_snapshots(sync, dirty.producers)?;
-        if sync.checkpoint_dirty && self.checkpoint_is_due(sync, &point, reason) {
-            self.write_checkpoint(sync, point)?;
-        } else if sync.checkpoint_dirty {
-            // The last sync of a burst may skip the checkpoint; the timer writes it.
-            self.arm_timer(u64::try_from(CHECKPOINT_INTERVAL.as_millis()).unwrap_or(1000));
+        if !sync.checkpoint_dirty && !dirty.epochs {
+            return Ok(point.offset);
         }
+        if !self.checkpoint_is_due(sync, &point, reason) {
+            sync.deferred_since.get_or_insert_with(Instant::now);
+            let timer_ms = self.writer.lock().options.timer_ms();
+            self.arm_timer(timer_ms.min(CHECKPOINT_INTERVAL_MS));
+            return Ok(point.offset);
+        }
+        if dirty.epochs && !is_on(Mutant::CheckpointBeforeEpochs) {
+            self.write_epochs_before_checkpoint(sync)?;
+        }
+        if sync.checkpoint_dirty {
+            self.write_checkpoint(sync, point)?;
+        }
+        sync.deferred_since = None;
         Ok(point.offset)
     }
 
@@ -212,12 +222,26 @@ impl Log {
     ) -> bool {
         let last = &sync.checkpoint.recovery_point;
         reason == FlushReason::Timer
-            || !self.shared.has_threads()
+            || sync.is_checkpoint_urgent
             || point.segment != last.segment
             || point.position.saturating_sub(last.position) >= CHECKPOINT_BYTES
-            || sync
-                .last_checkpoint
-                .is_none_or(|at| at.elapsed() >= CHECKPOINT_INTERVAL)
+            || sync.deferred_since.is_some_and(|since| {
+                // A run that can be replayed has no clock, and defers every other checkpoint.
+                !self.shared.has_threads()
+                    || since.elapsed() >= Duration::from_millis(CHECKPOINT_INTERVAL_MS)
+            })
+    }
+
+    /// Writes the epochs. Their sync of the directory also covers the name of a checkpoint that is about to be written.
+    fn write_epochs_before_checkpoint(&self, sync: &mut SyncState) -> Result<(), StorageError> {
+        let shares_sync = sync.checkpoint_dirty && !sync.is_checkpoint_named;
+        if shares_sync {
+            checkpoint::open(self.shared.disk(), &self.dir.join(layout::CHECKPOINT))
+                .map_err(|error| self.failed(error))?;
+        }
+        self.write_epochs(sync)?;
+        sync.is_checkpoint_named |= shares_sync;
+        Ok(())
     }
 
     /// Makes the epochs durable. Must happen before the recovery point passes the start of an epoch.
@@ -276,16 +300,16 @@ impl Log {
         sync.checkpoint.sequence += 1;
         sync.checkpoint.log_start = self.log_start();
         sync.checkpoint.high_watermark = self.high_watermark_checkpoint();
-        let first = sync.last_checkpoint.is_none();
         checkpoint::write(self.shared.disk(), &path, &sync.checkpoint)?;
-        if first {
+        if !sync.is_checkpoint_named {
             self.shared
                 .disk()
                 .sync_dir(&self.dir)
                 .map_err(IoError::on("sync", &self.dir))?;
         }
         sync.checkpoint_dirty = false;
-        sync.last_checkpoint = Some(Instant::now());
+        sync.is_checkpoint_named = true;
+        sync.is_checkpoint_urgent = false;
         Ok(())
     }
 

@@ -138,22 +138,22 @@ impl Engine {
     /// Adds logs whose directories are durable.
     pub(crate) fn know_logs(&self, created: impl Iterator<Item = LogKey>) -> Result<(), IoError> {
         let mut known = self.known_logs.lock();
-        let Some(before) = &*known else {
+        let Some(known) = &mut *known else {
             return Ok(());
         };
-        let new: Vec<_> = created.filter(|key| !before.logs.contains(key)).collect();
+        let new: Vec<_> = created.filter(|key| known.logs.insert(*key)).collect();
         if new.is_empty() {
             return Ok(());
         }
-        let mut now = before.clone();
-        now.logs.extend(new);
-        now.write(self.disk(), self.dir())?;
-        *known = Some(now);
-        Ok(())
+        known.write(self.disk(), self.dir()).inspect_err(|_| {
+            for key in &new {
+                known.logs.remove(key);
+            }
+        })
     }
 
     /// Adds logs that were found: a crash may have happened after their directories were created and before they were
-    /// named.
+    /// synced and named.
     pub(crate) fn know_found(&self, opened: &[OpenedLog]) {
         let found = opened.iter().filter_map(|log| {
             if matches!(log.result, Err(OpenError::PartitionMeta { .. }))
@@ -161,9 +161,16 @@ impl Engine {
             {
                 return None;
             }
-            layout::parse_partition_dir_name(log.path.file_name()?.to_str()?)
+            let key = layout::parse_partition_dir_name(log.path.file_name()?.to_str()?)?;
+            self.never_had_log(key.0, key.1).then_some((key, &log.path))
         });
-        if let Err(error) = self.know_logs(found) {
+        let found: Vec<_> = found.collect();
+        let known = self
+            .try_each(&found, |(_, dir)| {
+                self.disk().sync_dir(dir).map_err(IoError::on("sync", dir))
+            })
+            .and_then(|()| self.know_logs(found.iter().map(|(key, _)| *key)));
+        if let Err(error) = known {
             tracing::warn!(%error, "it cannot be noted which logs exist here");
             self.forget_or_warn(&mut self.known_logs.lock());
         }

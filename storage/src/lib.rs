@@ -6,7 +6,7 @@
 //!
 //! - `engine`: a data directory with its logs; `background`: its threads; `identity`: its ids and the clean-shutdown
 //!   marker; `session`: how its last incarnation ended; `known_logs`: which logs have existed in it; `set_aside`:
-//!   damaged logs that are kept and not used
+//!   damaged logs that are kept and not used; `creation` and `deletion`: of many logs at once
 //! - `log`: one partition; `append`, `room`, `read`, `flush`, `trim` and `restart`: its operations; `retention`: what
 //!   to delete, as a pure function
 //! - `compaction`: key compaction: its passes, and the files that they leave
@@ -26,6 +26,8 @@ mod append;
 mod background;
 pub mod checkpoint;
 mod compaction;
+mod creation;
+mod deletion;
 pub mod disk;
 pub mod durable_file;
 mod engine;

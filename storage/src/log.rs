@@ -71,6 +71,8 @@ pub(crate) struct Writer {
     pub(crate) prepared: Option<Prepared>,
     /// Names in the directory have changed since its last sync.
     pub(crate) names_dirty: bool,
+    /// The empty file of the first segment is unused, and its name is durable.
+    pub(crate) has_first_file: bool,
     pub(crate) epochs_dirty: bool,
     pub(crate) latest_epoch: Option<LeaderEpoch>,
     pub(crate) unrequested_bytes: u64,
@@ -109,7 +111,12 @@ pub(crate) struct SyncState {
     pub(crate) checkpoint: Checkpoint,
     /// The checkpoint in memory differs from its file.
     pub(crate) checkpoint_dirty: bool,
-    pub(crate) last_checkpoint: Option<std::time::Instant>,
+    /// When a sync first left the checkpoint or the epochs to a later one.
+    pub(crate) deferred_since: Option<std::time::Instant>,
+    /// The name of the checkpoint file is known to be durable.
+    pub(crate) is_checkpoint_named: bool,
+    /// The files would mislead the next recovery, so the next sync must write the epochs and the checkpoint.
+    pub(crate) is_checkpoint_urgent: bool,
     pub(crate) index_written: IndexWritten,
     /// Offset of the newest producer snapshot.
     pub(crate) producer_snapshot: Option<Offset>,
@@ -196,8 +203,14 @@ pub(crate) struct LogParts {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) end: Offset,
     pub(crate) index_written: IndexWritten,
-    /// The epoch file or the checkpoint file differs from the state in memory.
+    /// The checkpoint file differs from the state in memory, or file names may not be durable.
     pub(crate) dirty: bool,
+    /// The epoch file differs from the state in memory.
+    pub(crate) epochs_dirty: bool,
+    /// See [`SyncState::is_checkpoint_urgent`].
+    pub(crate) is_checkpoint_urgent: bool,
+    /// See [`Writer::has_first_file`].
+    pub(crate) has_first_file: bool,
     pub(crate) producers: Rebuilt,
     pub(crate) cleaned: Cleaned,
 }
@@ -221,7 +234,8 @@ impl Log {
                 active: None,
                 prepared: None,
                 names_dirty: parts.dirty,
-                epochs_dirty: parts.dirty,
+                has_first_file: parts.has_first_file,
+                epochs_dirty: parts.epochs_dirty,
                 latest_epoch: parts.epochs.latest(),
                 unrequested_bytes: 0,
                 places: Vec::new(),
@@ -237,7 +251,9 @@ impl Log {
             sync: Mutex::new(SyncState {
                 checkpoint: parts.checkpoint,
                 checkpoint_dirty: parts.dirty,
-                last_checkpoint: None,
+                deferred_since: None,
+                is_checkpoint_named: false,
+                is_checkpoint_urgent: parts.is_checkpoint_urgent,
                 index_written: parts.index_written,
                 producer_snapshot: parts.producers.snapshot,
                 last_producer_snapshot: None,
@@ -468,16 +484,15 @@ impl Log {
         epochs.end_offset_for(epoch, self.end())
     }
 
-    /// Begins the epoch of a new leader at the log end. Durable when this returns, except in a log without records,
-    /// where it becomes durable with the first record: until then there is nothing about which two replicas could
-    /// disagree.
+    /// Begins the epoch of a new leader at the log end. The epoch is durable with its first record, whose batch names it,
+    /// or else with the next checkpoint. Only a compacted log that was still being filled has something to write now.
     ///
     /// # Errors
     /// The epoch is older than the latest; the log is offline; the disk is full or failing.
     pub fn assign_epoch(&self, epoch: LeaderEpoch) -> Result<(), StorageError> {
-        let mut sync = self.sync.lock();
+        let _sync = self.sync.lock();
         self.check_online().map_err(StorageError::Offline)?;
-        let is_written = {
+        {
             let mut writer = self.writer.lock();
             let latest = writer.latest_epoch;
             if let Some(latest) = latest.filter(|latest| epoch < *latest) {
@@ -492,15 +507,12 @@ impl Log {
             writer.latest_epoch = Some(epoch);
             // Another leader may have ended transactions in the meantime.
             writer.producers.guards.clear();
-            // Unchanged epochs are not written: after an orderly restart, ten thousand partitions must not cost ten
-            // thousand syncs.
-            !writer.epochs_dirty || self.segments.read().is_empty()
-        };
-        self.settle_within_log()?;
-        if !is_written {
-            self.write_epochs(&mut sync)?;
+            // In a log without records there is nothing about which two replicas could disagree.
+            if writer.epochs_dirty && !self.segments.read().is_empty() {
+                self.arm_timer(writer.options.timer_ms());
+            }
         }
-        Ok(())
+        self.settle_within_log()
     }
 
     /// The recovery point that a sync of everything up to now establishes. The segment publishes offset and position

@@ -17,9 +17,11 @@ mod compaction;
 mod crash_points;
 mod cuts;
 mod damage;
+mod deferred;
 mod failures;
 mod passes;
 mod producers;
+mod sync_counts;
 mod transactions;
 mod wide_batches;
 
@@ -256,6 +258,15 @@ impl Harness {
 
     fn flush(&mut self) -> Result<(), StorageError> {
         let answer = self.log().flush();
+        self.on_synced(answer)
+    }
+
+    fn sync(&mut self) -> Result<(), StorageError> {
+        let answer = self.log().sync();
+        self.on_synced(answer)
+    }
+
+    fn on_synced(&mut self, answer: Result<Offset, StorageError>) -> Result<(), StorageError> {
         // Holds after a failure too: the durable end is true.
         self.model.durable = self.model.durable.max(self.log().durable_end().get());
         let end = answer?;

@@ -4,6 +4,14 @@ highwater_protocol::mutants! {
     /// A sync covers the bytes of a segment but not its name: a power loss may remove the file after its records
     /// counted as durable.
     DirectoryNotSynced,
+    /// The recovery point passes the start of an epoch that is not in the epoch file: after a crash its records are taken
+    /// for records of the epoch before.
+    CheckpointBeforeEpochs,
+    /// The log start passes the start of an epoch that is not in the epoch file: after a crash a log without records names
+    /// an earlier epoch than that of its last record.
+    TrimBeforeEpochs,
+    /// The directory of a new log is not synced: its first record counts as durable in a file that a power loss removes.
+    NewLogNotSynced,
     /// A failed sync is retried. The kernel has marked the pages clean, so the second one succeeds, and records count
     /// as durable that never reached the disk.
     FailedSyncRepeated,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::disk::{Disk, FsDisk};
+use crate::flush::CHECKPOINT_INTERVAL_MS;
 
 /// When a byte counts as written on this replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -59,6 +60,15 @@ impl LogOptions {
     pub const SEGMENT_BYTES_MIN: u64 = 4096;
     /// Largest segment: file positions have 32 bits, and half of that range is reserved for one large append.
     pub const SEGMENT_BYTES_MAX: u64 = 1 << 31;
+
+    /// How long a change may wait for the log's timer. The records of a `synced` log do not wait for it, but the
+    /// checkpoint does.
+    pub(crate) fn timer_ms(&self) -> u64 {
+        match self.durability {
+            Durability::Synced => self.flush_interval_ms.min(CHECKPOINT_INTERVAL_MS),
+            Durability::Replicated => self.flush_interval_ms,
+        }
+    }
 
     /// The segment size, clamped to its bounds.
     pub(crate) fn segment_bytes_bounded(&self) -> u64 {

@@ -89,9 +89,9 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<PartitionMeta, OpenErr
     Ok(meta)
 }
 
-/// Writes the file into a partition directory, durably.
+/// Writes the file into a partition directory. The caller makes its name durable.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, meta: &PartitionMeta) -> Result<(), IoError> {
-    small_file::replace(
+    small_file::replace_unsynced_name(
         disk,
         &dir.join(layout::PARTITION_META),
         encode(meta).as_bytes(),

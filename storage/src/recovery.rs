@@ -93,6 +93,13 @@ struct Found {
     seal: Option<Seal>,
 }
 
+impl Found {
+    /// Whether this is the empty file that a log is created with.
+    fn is_unused(&self) -> bool {
+        self.name == Offset::ZERO.into() && self.file_bytes == 0 && self.seal.is_none()
+    }
+}
+
 /// The contents of a log's directory.
 struct Listed {
     /// In offset order.
@@ -183,6 +190,10 @@ impl Recovery<'_> {
             ..Checkpoint::default()
         });
         let point = self.durable_point(&checkpoint, &found);
+        if point.offset == Offset::ZERO && matches!(&found[..], [only] if only.is_unused()) {
+            // The first append replaces the file. Removing it would cost every idle log a sync.
+            found.clear();
+        }
         self.remove_trimmed(&mut found, log_start)?;
         if let Some(first) = found.first().filter(|first| first.name.base > log_start) {
             return Err(self
@@ -447,11 +458,16 @@ impl Recovery<'_> {
             });
         // A log start that was read only from the page cache must not move back later. And records found after the
         // recovery point must not count as durable before the file names are.
-        let dirty = epochs != known_epochs
+        let epochs_dirty = epochs != known_epochs;
+        let dirty = epochs_dirty
             || end > point.offset
             || report.cut_bytes > 0
             || report.removed_segments > 0
             || (!report.clean && checkpoint.log_start > Offset::ZERO);
+        // Files that only lag behind can wait. An epoch whose records were lost must not return behind other records.
+        let has_lost_epochs = !epochs.entries().starts_with(known_epochs.entries());
+        let is_checkpoint_urgent =
+            has_lost_epochs || (dirty && checkpoint.log_start > Offset::ZERO);
         let log = Log::new(
             self.shared,
             LogParts {
@@ -464,6 +480,9 @@ impl Recovery<'_> {
                 end,
                 index_written,
                 dirty,
+                epochs_dirty,
+                is_checkpoint_urgent,
+                has_first_file: false,
                 producers,
                 cleaned,
             },

@@ -165,7 +165,7 @@ impl Log {
             }
         }
         sync.checkpoint_dirty = false;
-        sync.last_checkpoint = Some(std::time::Instant::now());
+        sync.is_checkpoint_named = true;
         sync.index_written = IndexWritten::default();
         sync.producer_snapshot = None;
         self.shared
@@ -185,6 +185,7 @@ impl Log {
         let mut writer = self.writer.lock();
         writer.active = None;
         writer.names_dirty = false;
+        writer.has_first_file = false;
         writer.epochs_dirty = false;
         writer.latest_epoch = None;
         writer.unrequested_bytes = 0;

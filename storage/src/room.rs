@@ -148,6 +148,17 @@ impl Log {
         let segment = Segment::empty(Arc::clone(&self.dir), base);
         let path = segment.path(SegmentFileKind::Log);
         let disk = self.shared.disk();
+        if std::mem::take(&mut writer.has_first_file) {
+            // After a failure the next attempt takes the usual way, and replaces the file.
+            let capacity = writer.options.segment_bytes_bounded().max(bytes);
+            let tail = Tail::resume(disk, &path, capacity, 0, self.shared.sizes())
+                .and_then(|tail| tail.make_room(&path, bytes).map(|()| tail))
+                .map_err(|error| self.refused(error, bytes))?;
+            count(&self.shared.counters.segments_created_inline);
+            *self.segments.write() = Arc::new(vec![Arc::clone(&segment)]);
+            self.activate(writer, segment, tail, 0);
+            return Ok(());
+        }
         let prepared = writer.prepared.take().filter(|prepared| {
             if prepared.tail.capacity() >= bytes {
                 return true;

@@ -173,18 +173,28 @@ fn one_batch_at(file: &dyn DiskFile, position: u64) -> io::Result<u64> {
     }))
 }
 
+/// Position of the last byte that is not zero. Usually all are zero, and whole blocks are compared many times faster.
+fn last_not_zero(bytes: &[u8]) -> Option<usize> {
+    static ZEROS: [u8; 4096] = [0; 4096];
+    let mut blocks = bytes.chunks(ZEROS.len());
+    let block = blocks.rposition(|block| block != &ZEROS[..block.len()])?;
+    let end = bytes.len().min((block + 1) * ZEROS.len());
+    bytes[..end].iter().rposition(|byte| *byte != 0)
+}
+
 /// Examines what is about to be truncated. It was never durable, so the result changes nothing. But many valid batches
 /// after an invalid one indicate a disk that loses writes, which is worth a log message.
 pub(crate) fn look_behind(file: &dyn DiskFile, position: u64, end: u64) -> io::Result<Leftover> {
     let mut leftover = Leftover::default();
     let mut at = position;
-    let mut buffer = vec![0; BUFFER_BYTES];
+    let step = |at: u64| {
+        usize::try_from(end.saturating_sub(at)).map_or(BUFFER_BYTES, |left| left.min(BUFFER_BYTES))
+    };
+    let mut buffer = vec![0; step(at)];
     while at < end {
-        let left = usize::try_from(end - at)
-            .unwrap_or(usize::MAX)
-            .min(BUFFER_BYTES);
+        let left = step(at);
         let filled = file.read_at(&mut buffer[..left], at)?;
-        let Some(last) = buffer[..filled].iter().rposition(|byte| *byte != 0) else {
+        let Some(last) = last_not_zero(&buffer[..filled]) else {
             break;
         };
         leftover.bytes = at + last as u64 + 1 - position;

@@ -530,7 +530,7 @@ impl Engine {
             .filter(|log| log.durable_end() < log.end())
             .collect();
         let synced = parallel::for_each(self.shared.log_threads(), &unsynced, |log| {
-            log.flush().is_ok()
+            log.sync().is_ok()
         });
         if synced.contains(&false) || self.has_failed() {
             return Err(Doubt::NotSynced);

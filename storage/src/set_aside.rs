@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::background::{Maintenance, Shared};
-use crate::engine::{Engine, key, remove_dir};
+use crate::deletion::remove_dir;
+use crate::engine::{Engine, key};
 use crate::error::{IoError, OfflineReason, StorageError};
 use crate::layout::{self, SegmentFileKind};
 use crate::partition_meta::PartitionMeta;

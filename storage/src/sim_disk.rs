@@ -46,6 +46,7 @@ struct Sim {
     generation: u64,
     power_losses: u64,
     operations: u64,
+    syncs: u64,
     read_bytes: u64,
     power_off_at: Option<u64>,
     capacity_bytes: Option<u64>,
@@ -56,6 +57,8 @@ struct Sim {
     refused: Option<String>,
     before_removal: Option<Interruption>,
     is_out_of_descriptors: bool,
+    /// The sync of a directory makes no names of other directories durable.
+    has_no_journal: bool,
 }
 
 /// Runs in the middle of an operation.
@@ -134,6 +137,7 @@ impl Sim {
     }
 
     fn sync(&mut self, id: InodeId, range: Range<usize>) -> io::Result<()> {
+        self.syncs += 1;
         if let Some(left) = &mut self.failing_syncs {
             if *left == 0 {
                 if !self.is_dying {
@@ -240,6 +244,12 @@ impl SimDisk {
         self.0.lock().operations
     }
 
+    /// The number of syncs so far, of files and of directories.
+    #[must_use]
+    pub fn syncs(&self) -> u64 {
+        self.0.lock().syncs
+    }
+
     /// Bytes that were read from files so far, except through maps.
     #[must_use]
     pub fn read_bytes(&self) -> u64 {
@@ -276,6 +286,11 @@ impl SimDisk {
     /// Sets whether the process has run out of file descriptors: then it can open neither files nor directories.
     pub fn set_out_of_descriptors(&self, is_out: bool) {
         self.0.lock().is_out_of_descriptors = is_out;
+    }
+
+    /// From now on, the sync of a directory makes only its own names durable, which is all that POSIX promises.
+    pub fn sync_directories_separately(&self) {
+        self.0.lock().has_no_journal = true;
     }
 
     /// Sets the size of the disk; `None`: unlimited.
@@ -485,15 +500,18 @@ impl Disk for SimDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut sim = self.0.lock();
         sim.step_to_open()?;
+        sim.syncs += 1;
         if sim.is_dying {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
-        let through = sim
-            .journal
-            .iter()
-            .rposition(|op| op.touches(path))
-            .map_or(0, |last| last + 1);
-        let synced: Vec<_> = sim.journal.drain(..through).collect();
+        let synced: Vec<_> = if sim.has_no_journal {
+            sim.journal.extract_if(.., |op| op.touches(path)).collect()
+        } else {
+            let last = sim.journal.iter().rposition(|op| op.touches(path));
+            sim.journal
+                .drain(..last.map_or(0, |last| last + 1))
+                .collect()
+        };
         for op in synced {
             op.apply(&mut sim.durable_names);
         }

@@ -71,6 +71,7 @@ impl Log {
                 answer => drop(answer?),
             }
         }
+        self.save_epochs_before_trim(sync)?;
         self.save_producers_before_trim(sync, to)?;
         let old_start = self.start.fetch_max(to.get(), Ordering::AcqRel);
         let point = sync.checkpoint.recovery_point;
@@ -113,6 +114,26 @@ impl Log {
         }
         self.check_between_appends();
         Ok(())
+    }
+
+    /// The epochs of deleted batches are known only from their file, so an outdated one must not outlive them. Trimming
+    /// must work on a full disk; the file is removed then, which is always safe.
+    fn save_epochs_before_trim(&self, sync: &mut SyncState) -> Result<(), StorageError> {
+        if !self.writer.lock().epochs_dirty || is_on(Mutant::TrimBeforeEpochs) {
+            return Ok(());
+        }
+        match self.write_epochs(sync) {
+            Err(StorageError::Io(error)) if error.is_disk_full() => {
+                let disk = self.shared.disk();
+                remove_if_there(disk, &self.dir.join(layout::LEADER_EPOCHS))
+                    .and_then(|()| {
+                        disk.sync_dir(&self.dir)
+                            .map_err(IoError::on("sync", &self.dir))
+                    })
+                    .map_err(|error| self.failed(error))
+            }
+            written => written,
+        }
     }
 
     fn move_recovery_point(&self, sync: &mut SyncState) -> Result<(), StorageError> {

@@ -320,8 +320,9 @@ fn many_idle_logs_take_no_space_and_open_quickly() {
         opened.iter().all(|log| log.result.as_ref().unwrap().1.clean
             || log.result.as_ref().unwrap().1.segments == 0)
     );
-    let files = std::fs::read_dir(&opened[0].path).unwrap().count();
-    assert_eq!(files, 1, "only the file that names the partition");
+    let files = std::fs::read_dir(&opened[0].path).unwrap();
+    let with_content = files.filter(|file| file.as_ref().unwrap().metadata().unwrap().len() > 0);
+    assert_eq!(with_content.count(), 1, "the file that names the partition");
 }
 
 #[test]

@@ -27,6 +27,15 @@ fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         StorageMutant::DirectoryNotSynced => {
             &["model_tests::crash_points::a_crash_at_every_operation_of_a_run_is_recovered_from"]
         }
+        StorageMutant::CheckpointBeforeEpochs => {
+            &["model_tests::deferred::epochs_are_durable_before_the_recovery_point_passes_them"]
+        }
+        StorageMutant::TrimBeforeEpochs => {
+            &["model_tests::deferred::trimming_leaves_no_outdated_epochs"]
+        }
+        StorageMutant::NewLogNotSynced => &[
+            "model_tests::deferred::a_first_record_survives_a_crash_at_any_step_from_the_creation_on",
+        ],
         StorageMutant::FailedSyncRepeated => {
             &["model_tests::failures::a_failed_sync_poisons_the_log_for_good"]
         }

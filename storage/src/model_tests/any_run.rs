@@ -14,6 +14,8 @@ enum Op {
     Roll,
     Epoch,
     AssignEpoch,
+    /// A sync that may leave the epochs and the checkpoint to a later one.
+    Sync,
     Truncate(u64),
     Trim(u64),
     RestartAt(u64),
@@ -33,7 +35,8 @@ fn op() -> impl Strategy<Value = Op> {
         2 => (1usize..4, 1usize..5, 1usize..5000)
             .prop_map(|(batches, records, bytes)| Op::Append { batches, records, bytes }),
         8 => any::<u64>().prop_map(Op::Transact),
-        4 => Just(Op::Flush),
+        3 => Just(Op::Flush),
+        4 => Just(Op::Sync),
         2 => Just(Op::Roll),
         1 => Just(Op::Epoch),
         1 => Just(Op::AssignEpoch),
@@ -80,6 +83,7 @@ fn run(ops: &[Op]) {
             }
             Op::Transact(choice) => online = or_offline(harness.transact(*choice), &log),
             Op::Flush => online = or_offline(harness.flush(), &log),
+            Op::Sync => online = or_offline(harness.sync(), &log),
             Op::Roll => online = or_offline(log.roll(), &log),
             Op::Epoch => harness.model.epoch += 1,
             Op::AssignEpoch => {

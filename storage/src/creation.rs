@@ -1,0 +1,142 @@
+//! Creates logs. All logs of a call take each step together, so that they share the commits of the file system's journal,
+//! the sync of the data directory and the write of `known-logs`. `docs/STORAGE.md` has the state after a crash at each step.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use highwater_protocol::ids::Offset;
+use parking_lot::Mutex;
+
+use crate::checkpoint::Checkpoint;
+use crate::compaction::Cleaned;
+use crate::deletion::remove_dir;
+use crate::disk::Disk;
+use crate::engine::{Engine, key};
+use crate::epoch_checkpoint::EpochCache;
+use crate::error::{IoError, StorageError};
+use crate::layout::{self, SegmentFileKind};
+use crate::log::{IndexWritten, Log, LogParts};
+use crate::mutant::{Mutant, is_on};
+use crate::options::LogOptions;
+use crate::parallel;
+use crate::partition_meta::{self, PartitionMeta};
+use crate::producer_tracking::Rebuilt;
+
+impl Engine {
+    /// Creates an empty log. Its directory is durable when this returns.
+    ///
+    /// # Errors
+    /// The log exists already; the disk is full or failing.
+    pub fn create_log(
+        &self,
+        meta: PartitionMeta,
+        options: LogOptions,
+    ) -> Result<Arc<Log>, StorageError> {
+        let mut logs = self.create_logs(vec![(meta, options)])?;
+        Ok(logs.pop().expect("one log for one partition"))
+    }
+
+    /// Creates many empty logs, much faster than one by one. If one cannot be created, none is.
+    ///
+    /// # Errors
+    /// As [`Engine::create_log`].
+    pub fn create_logs(
+        &self,
+        partitions: Vec<(PartitionMeta, LogOptions)>,
+    ) -> Result<Vec<Arc<Log>>, StorageError> {
+        let mut made = Vec::with_capacity(partitions.len());
+        // On one thread: the file system locks the data directory for each new name.
+        let created = partitions
+            .iter()
+            .try_for_each(|(meta, _)| self.make_dir(meta).map(|dir| made.push((meta, dir))))
+            .and_then(|()| Ok(self.fill_dirs(&made)?));
+        if let Err(error) = created {
+            for (_, dir) in made {
+                // A leftover directory has no records and is later found as an unknown log.
+                let _ = remove_dir(self.disk(), &dir);
+            }
+            return Err(error);
+        }
+        let mut logs = self.logs.lock();
+        let created = partitions.into_iter().map(|(meta, options)| {
+            let parts = LogParts {
+                dir: Arc::from(self.dir().join(meta.dir_name())),
+                meta,
+                options,
+                segments: Vec::new(),
+                epochs: EpochCache::default(),
+                checkpoint: Checkpoint::default(),
+                end: Offset::ZERO,
+                index_written: IndexWritten::default(),
+                dirty: false,
+                epochs_dirty: false,
+                is_checkpoint_urgent: false,
+                has_first_file: true,
+                producers: Rebuilt::default(),
+                cleaned: Cleaned::default(),
+            };
+            let log = Log::new(&self.shared, parts);
+            logs.insert(key(log.meta()), Arc::clone(&log));
+            log
+        });
+        Ok(created.collect())
+    }
+
+    /// Creates the directory of a log, which must not exist yet.
+    fn make_dir(&self, meta: &PartitionMeta) -> Result<PathBuf, StorageError> {
+        let disk = self.disk();
+        let path = self.dir().join(meta.dir_name());
+        let exists = disk.list(&path).is_ok_and(|entries| {
+            // A crash before the first sync leaves an empty directory.
+            entries
+                .iter()
+                .any(|entry| !layout::is_leftover(&entry.name))
+        });
+        if exists || self.logs.lock().contains_key(&key(meta)) {
+            return Err(StorageError::AlreadyExists { path });
+        }
+        disk.create_dir_all(&path)
+            .map_err(IoError::on("create", &path))?;
+        Ok(path)
+    }
+
+    /// Turns empty directories into durable logs.
+    fn fill_dirs(&self, dirs: &[(&PartitionMeta, PathBuf)]) -> Result<(), IoError> {
+        let disk = self.disk();
+        self.try_each(dirs, |(meta, dir)| write_files(disk, meta, dir))?;
+        if !is_on(Mutant::NewLogNotSynced) {
+            self.try_each(dirs, |(_, dir)| {
+                disk.sync_dir(dir).map_err(IoError::on("sync", dir))
+            })?;
+        }
+        disk.sync_dir(self.dir())
+            .map_err(IoError::on("sync", self.dir()))?;
+        self.know_logs(dirs.iter().map(|(meta, _)| key(meta)))
+    }
+
+    /// Runs a step for all items, several at a time, until it fails for one.
+    pub(crate) fn try_each<T: Sync>(
+        &self,
+        items: &[T],
+        step: impl Fn(&T) -> Result<(), IoError> + Sync,
+    ) -> Result<(), IoError> {
+        let first_error = Mutex::new(None);
+        parallel::for_each(self.shared.log_threads(), items, |item| {
+            if first_error.lock().is_none()
+                && let Err(error) = step(item)
+            {
+                first_error.lock().get_or_insert(error);
+            }
+        });
+        first_error.into_inner().map_or(Ok(()), Err)
+    }
+}
+
+/// Writes the files of an empty log, whose names are durable once the directory is synced. The file of the first segment
+/// is among them, so that the first record need not sync the directory again.
+fn write_files(disk: &dyn Disk, meta: &PartitionMeta, dir: &Path) -> Result<(), IoError> {
+    partition_meta::write(disk, dir, meta)?;
+    let first = layout::segment_path(dir, Offset::ZERO, SegmentFileKind::Log);
+    disk.create(&first).map_err(IoError::on("create", &first))?;
+    Ok(())
+}

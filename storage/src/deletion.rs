@@ -1,0 +1,83 @@
+//! Deletes logs. Their directories are renamed, and the files are removed in the background once that is durable: a crash
+//! leaves each log whole or gone.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use crate::background::Maintenance;
+use crate::disk::Disk;
+use crate::engine::{Engine, key};
+use crate::error::{IoError, OfflineReason, StorageError};
+use crate::identity::DirId;
+use crate::layout;
+use crate::partition_meta::PartitionMeta;
+
+impl Engine {
+    /// Deletes a log permanently: it goes offline at once, and its files are removed in the background. Readers keep
+    /// what they have.
+    ///
+    /// # Errors
+    /// The log does not exist, or its directory cannot be renamed.
+    pub fn delete_log(&self, meta: &PartitionMeta) -> Result<(), StorageError> {
+        let mut deleted = self.delete_logs(std::slice::from_ref(meta))?;
+        deleted.pop().expect("one result for one log")
+    }
+
+    /// Deletes many logs with one sync. Returns the result of each, as of [`Engine::delete_log`].
+    ///
+    /// # Errors
+    /// The sync failed: the logs are offline, and the next start may find any of them.
+    pub fn delete_logs(
+        &self,
+        partitions: &[PartitionMeta],
+    ) -> Result<Vec<Result<(), StorageError>>, StorageError> {
+        let unique = DirId::random();
+        let renamed = partitions.iter().map(|meta| self.rename_log(meta, unique));
+        let renamed: Vec<_> = renamed.collect();
+        if renamed.iter().any(Result::is_ok) {
+            self.disk()
+                .sync_dir(self.dir())
+                .map_err(IoError::on("sync", self.dir()))?;
+        }
+        let deleted = partitions.iter().zip(renamed).map(|(meta, renamed)| {
+            let dir = renamed?;
+            self.on_deleted(&key(meta));
+            self.shared.maintain.push(Maintenance::RemoveDir(dir));
+            Ok(())
+        });
+        Ok(deleted.collect())
+    }
+
+    /// Takes a log offline and gives its directory the name of a deleted one, which is returned.
+    fn rename_log(&self, meta: &PartitionMeta, unique: DirId) -> Result<PathBuf, StorageError> {
+        let log = self.logs.lock().remove(&key(meta));
+        if let Some(log) = &log {
+            // Waits for a sync in progress.
+            let _sync = log.sync.lock();
+            log.go_offline(OfflineReason::Deleted);
+            log.writer.lock().active = None;
+        }
+        let name = meta.dir_name();
+        let path = self.dir().join(&name);
+        let deleted = self
+            .dir()
+            .join(format!("{name}.{unique}{}", layout::DELETED_SUFFIX));
+        match self.disk().rename(&path, &deleted) {
+            Ok(()) => Ok(deleted),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(StorageError::NotFound { path })
+            }
+            Err(error) => Err(IoError::on("rename", &path)(error).into()),
+        }
+    }
+}
+
+/// Removes a directory and its files.
+pub(crate) fn remove_dir(disk: &dyn Disk, path: &Path) -> Result<(), IoError> {
+    for entry in disk.list(path).map_err(IoError::on("list", path))? {
+        let file = path.join(&entry.name);
+        disk.remove_file(&file)
+            .map_err(IoError::on("remove", &file))?;
+    }
+    disk.remove_dir(path).map_err(IoError::on("remove", path))
+}

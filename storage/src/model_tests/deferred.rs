@@ -1,0 +1,280 @@
+//! Crashes around the steps that share their syncs with other logs, or leave them to a later sync.
+
+use super::*;
+
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+/// Loses power at each operation of `run`, and after it, and checks the recovered log against the model.
+fn crash_at_every_operation(run: impl Fn(&mut Harness) -> Outcome) {
+    for step in 0.. {
+        let mut is_whole = false;
+        for seed in 0..8 {
+            let mut harness = Harness::new();
+            harness.disk.sync_directories_separately();
+            harness.disk.lose_power_at(harness.disk.operations() + step);
+            is_whole = run(&mut harness).is_ok();
+            harness.crash(&mut Dice::new(seed * 1009 + step));
+            let context = format!("crash at step {step}, seed {seed}");
+            harness.open().expect(&context);
+            harness.check_recovered(&context);
+        }
+        if is_whole {
+            return;
+        }
+    }
+}
+
+fn append_in_new_epoch(harness: &mut Harness) -> Outcome {
+    harness.model.epoch += 1;
+    let epoch = LeaderEpoch::new(harness.model.epoch);
+    harness.log().assign_epoch(epoch)?;
+    harness.append(1, 2, 100)?;
+    Ok(harness.sync()?)
+}
+
+#[test]
+fn epochs_are_durable_before_the_recovery_point_passes_them() {
+    crash_at_every_operation(|harness| {
+        harness.append(1, 2, 100)?;
+        harness.flush()?;
+        // The file of the epochs exists, and lacks the later ones now and then.
+        harness.log().write_epochs(&mut harness.log().sync.lock())?;
+        for _ in 0..5 {
+            append_in_new_epoch(harness)?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn trimming_leaves_no_outdated_epochs() {
+    for is_full in [false, true] {
+        for step in 0.. {
+            let mut harness = Harness::new();
+            harness.append(1, 2, 100).unwrap();
+            harness.flush().unwrap();
+            // The second slot of the checkpoint has its space.
+            harness.trim(1).unwrap();
+            harness.flush().unwrap();
+            append_in_new_epoch(&mut harness).unwrap();
+            let disk = harness.disk.clone();
+            if is_full {
+                disk.refuse_files("leader-epochs");
+            }
+            disk.lose_power_at(disk.operations() + step);
+            let is_whole = harness.trim(4).is_ok();
+            harness.crash(&mut Dice::new(step));
+            harness.open().unwrap();
+            let found = harness.log().position();
+            assert_eq!(found.end.get(), 4);
+            let may_be_unknown = is_full && found.start == found.end;
+            assert!(
+                found.latest_epoch == Some(LeaderEpoch::new(2))
+                    || (may_be_unknown && found.latest_epoch.is_none()),
+                "step {step}: {found:?}"
+            );
+            if is_whole {
+                assert_eq!(found.start, found.end);
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn an_epoch_without_records_is_written_in_the_background() {
+    let disk = SimDisk::new();
+    let engine_options = EngineOptions {
+        disk: Arc::new(disk.clone()),
+        ..EngineOptions::default()
+    };
+    let engine = Engine::open(Path::new("/data"), engine_options).unwrap();
+    let options = LogOptions {
+        flush_interval_ms: 1,
+        ..options()
+    };
+    let log = engine.create_log(meta(), options).unwrap();
+    let until_written = |epoch: u32| {
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        let path = dir().join(crate::layout::LEADER_EPOCHS);
+        let written = || EpochCache::read(&disk, &path).unwrap()?.latest();
+        while written() != Some(LeaderEpoch::new(epoch)) {
+            assert!(std::time::Instant::now() < deadline, "epoch {epoch}");
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
+    };
+    let now = Timestamp::from_millis(1);
+    log.append(&batch(1, 1, 1, 1), LeaderEpoch::new(1), now)
+        .unwrap();
+    until_written(1);
+    log.assign_epoch(LeaderEpoch::new(2)).unwrap();
+    until_written(2);
+}
+
+#[test]
+fn a_start_does_not_defer_files_that_would_mislead_the_next_one() {
+    let mut harness = Harness::new();
+    harness.append(1, 2, 100).unwrap();
+    harness.flush().unwrap();
+    let epochs = harness.log().epochs.read().clone();
+    harness.crash(&mut Dice::new(1));
+    let mut with_lost = epochs.clone();
+    with_lost.assign(LeaderEpoch::new(5), Offset::new(9));
+    let path = dir().join(crate::layout::LEADER_EPOCHS);
+    harness.disk.plant(&path, &with_lost.encode());
+    harness.open().unwrap();
+    let written = EpochCache::read(&harness.disk, &path).unwrap();
+    assert_eq!(written, Some(epochs));
+
+    // After a kill, a log start may be in the page cache alone.
+    harness.trim(1).unwrap();
+    harness.flush().unwrap();
+    let sequence = harness.log().sync.lock().checkpoint.sequence;
+    harness.stop();
+    harness.disk.restart();
+    harness.open().unwrap();
+    assert!(harness.log().sync.lock().checkpoint.sequence > sequence);
+}
+
+pub(super) fn numbered(count: u32) -> Vec<PartitionMeta> {
+    let one = |n| PartitionMeta {
+        partition: PartitionId::new(n),
+        ..meta()
+    };
+    (0..count).map(one).collect()
+}
+
+/// Starts an engine whose logs must all open, unless their creation was cut off.
+pub(super) fn start(disk: &SimDisk) -> Arc<Engine> {
+    let engine_options = EngineOptions {
+        disk: Arc::new(disk.clone()),
+        background: Background::Manual,
+        ..EngineOptions::default()
+    };
+    let engine = Engine::open(Path::new("/data"), engine_options).unwrap();
+    for opened in engine.open_logs(&|_| Some(options()), &|_| {}) {
+        let is_unborn = crate::session::is_unborn(disk, &opened.path);
+        assert!(opened.result.is_ok() || is_unborn, "{opened:?}");
+    }
+    engine.begin_known_logs([]);
+    engine
+}
+
+pub(super) fn create(engine: &Engine, metas: &[PartitionMeta]) -> Result<(), StorageError> {
+    let wanted = metas.iter().map(|meta| (meta.clone(), options()));
+    engine.create_logs(wanted.collect()).map(drop)
+}
+
+pub(super) fn write_one(log: &Log) -> Outcome {
+    let epoch = log.latest_epoch().unwrap_or_default();
+    log.append(&batch(1, 1, 1, 1), epoch, Timestamp::from_millis(1))?;
+    log.sync()?;
+    Ok(())
+}
+
+fn never_had(engine: &Engine, meta: &PartitionMeta) -> bool {
+    engine.never_had_log(meta.topic_id, meta.partition)
+}
+
+/// Also if the process is killed at that step, and the power fails only after the next start.
+#[test]
+fn a_first_record_survives_a_crash_at_any_step_from_the_creation_on() {
+    let metas = numbered(3);
+    for step in 0.. {
+        let mut is_whole = false;
+        for seed in 0..12 {
+            let disk = SimDisk::new();
+            let mut engine = start(&disk);
+            disk.sync_directories_separately();
+            disk.lose_power_at(disk.operations() + step);
+            let is_created = create(&engine, &metas).is_ok();
+            let write = |engine: &Engine, n: usize| {
+                let log = engine.log(&metas[n]);
+                log.is_some_and(|log| write_one(&log).is_ok())
+            };
+            let mut written = [write(&engine, 0), false, false];
+            is_whole = written[0];
+            if seed % 2 == 0 {
+                drop(engine);
+                disk.restart();
+                engine = start(&disk);
+                written[1] = write(&engine, 1);
+            }
+            drop(engine);
+            disk.crash(&mut Dice::new(seed * 1009 + step));
+            let engine = start(&disk);
+            for (meta, is_written) in metas.iter().zip(written) {
+                let context = format!("step {step}, seed {seed}, {meta:?}");
+                let log = engine.log(meta);
+                assert_eq!(log.is_none(), never_had(&engine, meta), "{context}");
+                assert!(log.is_some() || !(is_created || is_written), "{context}");
+                let log =
+                    log.unwrap_or_else(|| engine.create_log(meta.clone(), options()).unwrap());
+                assert!(log.end().get() >= u64::from(is_written), "{context}");
+                write_one(&log).unwrap();
+            }
+        }
+        if is_whole {
+            return;
+        }
+    }
+}
+
+#[test]
+fn an_emptied_first_segment_is_damage() {
+    let mut harness = Harness::new();
+    harness.append(1, 2, 100).unwrap();
+    harness.flush().unwrap();
+    harness.crash(&mut Dice::new(1));
+    harness
+        .disk
+        .plant(&dir().join(format!("{:020}.log", 0)), &[]);
+    assert!(matches!(harness.open(), Err(OpenError::Damaged(_))));
+}
+
+/// The restart removes the file that the log was created with.
+#[test]
+fn a_new_log_that_restarts_takes_records() {
+    for at in [0, 7] {
+        crash_at_every_operation(|harness| {
+            harness.restart_at(at)?;
+            append_in_new_epoch(harness)
+        });
+    }
+}
+
+#[test]
+fn deleted_logs_are_whole_or_gone_after_a_crash_at_any_step() {
+    let metas = numbered(3);
+    for step in 0.. {
+        let mut is_whole = false;
+        for seed in 0..8 {
+            let disk = SimDisk::new();
+            let engine = start(&disk);
+            create(&engine, &metas).unwrap();
+            for log in engine.logs() {
+                write_one(&log).unwrap();
+            }
+            let last = disk.operations() + step;
+            disk.lose_power_at(last);
+            let deleted = engine.delete_logs(&metas).unwrap_or_default();
+            engine.run_pending();
+            is_whole = disk.operations() < last;
+            drop(engine);
+            disk.crash(&mut Dice::new(seed * 1009 + step));
+            let engine = start(&disk);
+            for (n, meta) in metas.iter().enumerate() {
+                if let Some(log) = engine.log(meta) {
+                    assert!(!matches!(deleted.get(n), Some(Ok(()))), "step {step}");
+                    assert_eq!(log.end().get(), 1, "step {step}");
+                }
+            }
+            engine.run_pending();
+            let is_left = |path: &PathBuf| path.to_string_lossy().contains(".deleted");
+            assert!(!disk.files().iter().any(is_left), "step {step}");
+        }
+        if is_whole {
+            return;
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The number of syncs of each step that thousands of logs take at the same moment.
+
+use super::deferred::{create, numbered, start, write_one};
+use super::*;
+
+fn syncs_of<T>(disk: &SimDisk, step: impl FnOnce() -> T) -> u64 {
+    let before = disk.syncs();
+    step();
+    disk.syncs() - before
+}
+
+#[test]
+fn logs_are_created_with_two_syncs_each_and_deleted_with_one_for_all() {
+    let disk = SimDisk::new();
+    let (engine, metas) = (start(&disk), numbered(50));
+    let created = syncs_of(&disk, || create(&engine, &metas).unwrap());
+    assert_eq!(created, 2 * 50 + 3);
+    let deleted = syncs_of(&disk, || {
+        let deleted = engine.delete_logs(&metas).unwrap();
+        assert!(deleted.iter().all(Result::is_ok));
+        engine.run_pending();
+    });
+    assert_eq!(deleted, 1);
+}
+
+#[test]
+fn a_first_record_waits_for_one_sync_and_a_new_epoch_for_none() {
+    let disk = SimDisk::new();
+    let engine = start(&disk);
+    let log = engine.create_log(meta(), options()).unwrap();
+    for epoch in [1, 2] {
+        let assign = || log.assign_epoch(LeaderEpoch::new(epoch)).unwrap();
+        assert_eq!(syncs_of(&disk, assign), 0);
+        assert_eq!(syncs_of(&disk, || write_one(&log).unwrap()), 1);
+        // The work of the timer: the epochs, the directory, the checkpoint.
+        assert_eq!(syncs_of(&disk, || log.flush().unwrap()), 3);
+    }
+}
+
+#[test]
+fn a_start_after_a_kill_syncs_only_logs_with_new_records() {
+    let start_after = |use_log: &dyn Fn(&Log)| {
+        let disk = SimDisk::new();
+        let engine = start(&disk);
+        create(&engine, &numbered(10)).unwrap();
+        engine.logs().iter().for_each(|log| use_log(log));
+        drop(engine);
+        disk.restart();
+        syncs_of(&disk, || start(&disk))
+    };
+    let without_logs = {
+        let disk = SimDisk::new();
+        drop(start(&disk));
+        syncs_of(&disk, || start(&disk))
+    };
+    assert_eq!(start_after(&|_| {}), without_logs);
+    let written = |log: &Log| write_one(log).unwrap();
+    assert_eq!(start_after(&written), without_logs + 2 * 10);
+    let with_checkpoint = |log: &Log| {
+        written(log);
+        log.flush().unwrap();
+    };
+    assert_eq!(start_after(&with_checkpoint), without_logs);
+}
