@@ -29,7 +29,7 @@ use highwater_coordination::partition_leader::PartitionView;
 use highwater_protocol::ids::{IncarnationId, NodeId, PartitionId};
 use highwater_protocol::messages::PartitionsOfTopic;
 use highwater_protocol::metadata_version;
-use highwater_storage::{Engine, Log, PartitionMeta, StorageError, parallel};
+use highwater_storage::{Engine, Log, LogOptions, PartitionMeta, StorageError, parallel};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
@@ -133,14 +133,29 @@ impl Reconcile {
             .collect();
         self.allow_formats(image);
         let mut in_force = InForce::new(&self.deps.settings);
-        let mut held = Vec::new();
-        for change in local_changes(&ClusterImage::default(), image, self.deps.node) {
-            let LocalChange::Hold {
+        let changes = local_changes(&ClusterImage::default(), image, self.deps.node);
+        let wanted = changes.into_iter().filter_map(|change| match change {
+            LocalChange::Hold {
                 topic, partition, ..
-            } = change
-            else {
-                continue;
-            };
+            } => Some((topic, partition)),
+            LocalChange::Delete { .. } | LocalChange::Release { .. } => None,
+        });
+        let wanted: Vec<_> = wanted.collect();
+        let missing = wanted.iter().filter(|(topic, partition)| {
+            !opened.contains_key(&(topic.id, *partition))
+                && self.may_begin_empty(image, topic, *partition)
+        });
+        let missing = missing.map(|(topic, partition)| {
+            let options = in_force.of(topic).log_options.clone();
+            (partition_meta(topic, *partition), options)
+        });
+        for log in self.create_together(missing.collect()) {
+            let meta = log.meta().clone();
+            let key = (meta.topic_id, meta.partition);
+            opened.insert(key, OpenedPartition { meta, log: Ok(log) });
+        }
+        let mut held = Vec::new();
+        for (topic, partition) in wanted {
             let key = (topic.id, partition);
             held.push(key);
             let settings = in_force.of(&topic);
@@ -196,10 +211,7 @@ impl Reconcile {
         }
         let changes = local_changes(before, after, self.deps.node);
         let mut in_force = InForce::new(&self.deps.settings);
-        if let Err(error) = self.create_new(before, &changes, &mut in_force) {
-            // Each log is tried again below; a failure there gives the reason why the partition is offline.
-            warn!(%error, "logs of new partitions could not be made together");
-        }
+        self.create_new(before, &changes, &mut in_force);
         let (mut held, mut gone) = (Vec::new(), Vec::new());
         for change in changes {
             match change {
@@ -209,11 +221,13 @@ impl Reconcile {
                     is_new,
                 } => held.push((in_force.of(&topic), topic, partition, is_new)),
                 LocalChange::Delete { topic, partition }
-                | LocalChange::Release { topic, partition } => gone.push((topic, partition)),
+                | LocalChange::Release { topic, partition } => {
+                    gone.push(partition_meta(&topic, partition))
+                }
             }
         }
-        // A new leader epoch must be on disk before this broker leads in it. One after the other, thousands
-        // of partitions would wait for each other after the loss of a broker.
+        // A change of roles waits for a sync or a truncation of its log that is in progress. The other partitions
+        // must not wait for that too.
         parallel::for_each(
             self.deps.threads,
             &held,
@@ -222,9 +236,7 @@ impl Reconcile {
             },
         );
         publish();
-        for (topic, partition) in gone {
-            self.remove(&topic, partition);
-        }
+        self.remove(&gone);
         self.remove_strays(after);
     }
 
@@ -500,8 +512,22 @@ impl Reconcile {
         }
     }
 
-    /// For a partition whose log was not found at the start. A replica whose log has never existed has reported
+    /// Whether a log that was not found at the start may be created. A replica whose log has never existed has reported
     /// and acknowledged nothing, so an empty log is complete as far as this replica is required.
+    fn may_begin_empty(
+        &self,
+        image: &ClusterImage,
+        topic: &TopicImage,
+        partition: PartitionId,
+    ) -> bool {
+        let is_required = partition_of(topic, partition)
+            .is_none_or(|partition| is_required(partition, self.deps.node));
+        let is_new =
+            self.deps.engine.never_had_log(topic.id, partition) || is_on(Mutant::MissingLogIsNew);
+        self.has_own_registration(image) && (is_new || !is_required)
+    }
+
+    /// For a partition whose log was not found at the start.
     fn host_without_log(
         &self,
         image: &ClusterImage,
@@ -509,11 +535,7 @@ impl Reconcile {
         settings: &Settings,
         partition: PartitionId,
     ) -> Hosted {
-        let is_required = partition_of(topic, partition)
-            .is_none_or(|partition| is_required(partition, self.deps.node));
-        let is_new =
-            self.deps.engine.never_had_log(topic.id, partition) || is_on(Mutant::MissingLogIsNew);
-        if self.has_own_registration(image) && (is_new || !is_required) {
+        if self.may_begin_empty(image, topic, partition) {
             return self.host_new(topic, settings, partition);
         }
         error!(topic = %topic.name, %partition, "partition is offline: {MISSING}");
@@ -530,7 +552,7 @@ impl Reconcile {
         before: &ClusterImage,
         changes: &[LocalChange],
         in_force: &mut InForce<'_>,
-    ) -> Result<(), StorageError> {
+    ) {
         let mut wanted = Vec::new();
         for change in changes {
             let LocalChange::Hold {
@@ -563,32 +585,51 @@ impl Reconcile {
             }
             wanted.push((meta, in_force.of(topic).log_options.clone()));
         }
+        self.create_together(wanted);
+    }
+
+    /// Creates all of these logs, or none. Then each is tried again by itself, and a failure there gives the reason why
+    /// the partition is offline.
+    fn create_together(&self, wanted: Vec<(PartitionMeta, LogOptions)>) -> Vec<Arc<Log>> {
         if wanted.is_empty() {
-            return Ok(());
+            return Vec::new();
         }
-        self.deps.engine.create_logs(wanted)?;
-        Ok(())
+        self.deps
+            .engine
+            .create_logs(wanted)
+            .unwrap_or_else(|error| {
+                warn!(%error, "logs of new partitions could not be made together");
+                Vec::new()
+            })
     }
 
     // ---- letting go ----
 
-    /// Removes a partition and its data. An offline partition has only data.
-    fn remove(&self, topic: &TopicImage, partition: PartitionId) {
-        let key = (topic.id, partition);
-        self.deps.following.unfollow(key);
-        if let Some(Hosted::Online(gone)) = self.deps.partitions.remove(key) {
-            gone.retire();
+    /// Removes partitions and their data. An offline partition has only data.
+    fn remove(&self, gone: &[PartitionMeta]) {
+        for meta in gone {
+            let key = (meta.topic_id, meta.partition);
+            self.deps.following.unfollow(key);
+            if let Some(Hosted::Online(gone)) = self.deps.partitions.remove(key) {
+                gone.retire();
+            }
         }
-        match self
-            .deps
-            .engine
-            .delete_log(&partition_meta(topic, partition))
-        {
-            Ok(()) | Err(StorageError::NotFound { .. }) => {}
-            Err(error) => warn!(
-                topic = %topic.name, %partition, %error,
-                "data of a deleted partition stays on disk; the next start removes it"
-            ),
+        self.delete_logs(gone);
+    }
+
+    fn delete_logs(&self, gone: &[PartitionMeta]) {
+        let deleted = self.deps.engine.delete_logs(gone).unwrap_or_else(|error| {
+            warn!(partitions = gone.len(), %error, "data of deleted partitions stays on disk; the next start removes it");
+            Vec::new()
+        });
+        for (meta, deleted) in gone.iter().zip(deleted) {
+            match deleted {
+                Ok(()) | Err(StorageError::NotFound { .. }) => {}
+                Err(error) => warn!(
+                    topic = %meta.topic, partition = %meta.partition, %error,
+                    "data of a deleted partition stays on disk; the next start removes it"
+                ),
+            }
         }
     }
 
@@ -598,19 +639,16 @@ impl Reconcile {
         if !self.has_own_registration(image) {
             return;
         }
-        for stray in std::mem::take(&mut *self.strays.lock()) {
-            if self
-                .deps
-                .partitions
-                .get((stray.topic_id, stray.partition))
-                .is_none()
-            {
-                self.remove_stray(image, &stray);
-            }
-        }
+        let mut strays = std::mem::take(&mut *self.strays.lock());
+        strays.retain(|stray| {
+            let held = self.deps.partitions.get((stray.topic_id, stray.partition));
+            held.is_none() && self.give_up_stray(image, stray)
+        });
+        self.delete_logs(&strays);
     }
 
-    fn remove_stray(&self, image: &ClusterImage, meta: &PartitionMeta) {
+    /// Returns whether the directory is to be deleted. Otherwise it stays, or was set aside.
+    fn give_up_stray(&self, image: &ClusterImage, meta: &PartitionMeta) -> bool {
         let moved_away = image
             .topic_by_id(meta.topic_id)
             .and_then(|topic| partition_of(topic, meta.partition))
@@ -628,17 +666,15 @@ impl Reconcile {
                 topic = %meta.topic, id = %meta.topic_id, partition = %meta.partition,
                 "partition on disk belongs to no topic; it is kept and not served"
             );
-            return;
+            return false;
         };
         if self.deps.is_newcomer {
             let kept = self.deps.engine.set_aside_log(meta);
             warn!(topic = %meta.topic, id = %meta.topic_id, partition = %meta.partition, reason, ?kept, "leftover directory is kept and not used: the metadata may be older than it");
-            return;
+            return false;
         }
         info!(topic = %meta.topic, id = %meta.topic_id, partition = %meta.partition, reason, "leftover directory removed");
-        if let Err(error) = self.deps.engine.delete_log(meta) {
-            warn!(topic = %meta.topic, partition = %meta.partition, %error, "cannot remove a leftover directory; the next start tries again");
-        }
+        true
     }
 }
 
@@ -668,14 +704,15 @@ fn partition_meta(topic: &TopicImage, partition: PartitionId) -> PartitionMeta {
     }
 }
 
-/// Whether a partition directory has no segments. A directory that cannot be read may have some.
+/// Whether a partition directory has no segments but empty files. A directory that cannot be read may have some.
 fn has_no_records(dir: &Path) -> bool {
-    std::fs::read_dir(dir).is_ok_and(|entries| {
-        entries
-            .map(|entry| entry.map(|entry| entry.file_name()))
-            .all(|name| {
-                name.is_ok_and(|name| Path::new(&name).extension().is_none_or(|ext| ext != "log"))
+    std::fs::read_dir(dir).is_ok_and(|mut entries| {
+        entries.all(|entry| {
+            entry.is_ok_and(|entry| {
+                entry.path().extension().is_none_or(|ext| ext != "log")
+                    || entry.metadata().is_ok_and(|file| file.len() == 0)
             })
+        })
     })
 }
 

@@ -481,14 +481,16 @@ fn a_replica_that_cannot_be_used_is_set_aside_once_nobody_counts_on_it() {
     drop(broker.engine);
 }
 
-/// All disks fill up together, and the leader dies. Its successor lacks nothing except the space for the
-/// leader epoch. It leads, so that all records can be read, and accepts appends again once there is space.
+/// All disks fill up together, and the leader dies. Its successor was being filled from a compacted log, and lacks the
+/// space to lower its settled end. It leads, so that all records can be read, and accepts appends again once there is space.
 #[test]
 fn a_full_disk_at_a_change_of_leaders_costs_no_replica() {
     let disk = SimDisk::new();
     let mut broker = Broker::on(&disk);
     broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
     broker.append();
+    let log = Arc::clone(broker.held().unwrap().log());
+    log.settle_at(Offset::new(5)).unwrap();
     let fill = || disk.set_capacity(Some(disk.used_bytes()));
     fill();
     broker.change(&[partition(2, ME, &[ME, OTHER], &[ME])]);
@@ -513,6 +515,24 @@ fn a_full_disk_at_a_change_of_leaders_costs_no_replica() {
     broker.reconcile.finish(&broker.image, &now);
     assert!(!broker.reconcile.has_unfinished());
     assert_eq!(append().unwrap().base_offset, Some(Offset::new(1)));
+}
+
+/// Thousands of partitions change their roles or go away at the same moment.
+#[test]
+fn a_change_of_roles_costs_no_sync_and_a_deleted_topic_one() {
+    let disk = SimDisk::new();
+    let mut broker = Broker::on(&disk);
+    broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
+    broker.append();
+    let before = disk.syncs();
+    broker.change(&[partition(2, OTHER, &[ME, OTHER], &[ME, OTHER])]);
+    broker.change(&[partition(3, ME, &[ME, OTHER], &[ME])]);
+    assert_eq!(broker.held().unwrap().leads_in(), Some(LeaderEpoch::new(3)));
+    assert_eq!(disk.syncs(), before);
+    let id = broker.held().unwrap().topic_id();
+    broker.change(&[MetadataRecord::TopicDeleted { id }]);
+    assert!(broker.held().is_none());
+    assert_eq!(disk.syncs(), before + 1);
 }
 
 /// A topic is created while the disk is full. Its replica does not count as damaged, and is created once
@@ -646,6 +666,8 @@ fn a_topic_that_became_synced_is_on_the_disk_before_that_is_reported() {
     let at = Timestamp::from_millis(1);
     held.append_as_leader(&batch(1, "x"), Acks::Leader, at)
         .unwrap();
+    // The name of a new segment must be synced too, which needs a file descriptor.
+    held.log().roll().unwrap();
     assert_eq!(held.log().durable_end(), Offset::ZERO);
     let unsettled = MetadataRecord::TopicSettled {
         id: TOPIC,

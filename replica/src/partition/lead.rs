@@ -150,9 +150,9 @@ impl Partition {
             .collect()
     }
 
-    /// Leads the partition in this epoch, or applies newer metadata of the same epoch. An older epoch is ignored. The
-    /// epoch is durable when this returns, unless the disk has no room for it: then the partition is led without
-    /// appends until [`Self::write_epoch`] succeeds.
+    /// Leads the partition in this epoch, or applies newer metadata of the same epoch. An older epoch is ignored. Only
+    /// a compacted log that was still being filled writes anything for it. If the disk has no room for that, the partition
+    /// is led without appends until [`Self::write_epoch`] succeeds.
     ///
     /// # Errors
     /// The log cannot store the epoch. The partition has no role then.
@@ -182,7 +182,7 @@ impl Partition {
             state.reports = None;
             state.follower_starts.clear();
         }
-        // Write the epoch before the first append in it: the log's epochs reveal a follower that has records
+        // Begin the epoch before the first append in it: the log's epochs reveal a follower that has records
         // of another leader whose epoch is over.
         let unwritten_epoch = match self.log.assign_epoch(lead.epoch) {
             Ok(()) => None,
@@ -250,6 +250,10 @@ impl Partition {
     /// Another broker leads in this epoch, or nobody: ends a leadership of an earlier one. A role that was taken for
     /// this epoch stays as it is.
     pub fn stop_leading(&self, epoch: LeaderEpoch) {
+        // The lease waits for this call, which therefore must not wait for the truncation of a follower's log.
+        if matches!(self.state.lock().role, Role::Follower(_)) {
+            return;
+        }
         self.end_role(epoch, |role| matches!(role, Role::Leader(_)));
     }
 
