@@ -225,7 +225,15 @@ impl Audit {
             .detail
             .map(|detail| detail[..detail.floor_char_boundary(DETAIL_BYTES_MAX)].to_owned());
         let now_ms = self.clock.now().millis();
-        if self.writer.is_some() && !self.mailbox.backlog.lock().count(event, now_ms) {
+        if self.writer.is_none() {
+            return;
+        }
+        let mut backlog = self.mailbox.backlog.lock();
+        // The writer has a timer only while something is counted.
+        if backlog.counted.is_empty() {
+            self.mailbox.wake.notify_one();
+        }
+        if !backlog.count(event, now_ms) {
             self.metrics.access().audit_dropped();
         }
     }
@@ -334,8 +342,13 @@ fn write_until_closed(mailbox: &Mailbox, file: Option<&PathBuf>) {
         if is_closed {
             return;
         }
-        if !backlog.is_closed && (backlog.is_failing || backlog.changes.is_empty()) {
+        if backlog.is_closed || !(backlog.is_failing || backlog.changes.is_empty()) {
+            continue;
+        }
+        if backlog.is_failing || !backlog.counted.is_empty() {
             mailbox.wake.wait_for(&mut backlog, TICK);
+        } else {
+            mailbox.wake.wait(&mut backlog);
         }
     }
 }

@@ -30,6 +30,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause is at least this many times as long as the processor time of the look, which is long if there are very many
 /// logs.
 const LOOK_INTERVAL_FACTOR: u32 = 100;
+/// How often the compacted logs are listed while the metadata stays the same. A log that had to wait for disk space appears
+/// without a change of the metadata.
+const LIST_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for which a log is skipped after its compaction failed.
 const FAILED_PAUSE: Duration = Duration::from_secs(600);
 /// Time for which a log is skipped after the disk lacked the space for its compaction.
@@ -56,6 +59,8 @@ impl Compactor {
             clock: ClockWatch::new(lease::now(), shared.clock.now()),
             shared: Arc::clone(shared),
             stopped,
+            compacted: Vec::new(),
+            listed: None,
             skipped: HashMap::new(),
             last_was_overdue: false,
             waits_until: Instant::now(),
@@ -80,6 +85,10 @@ struct Worker {
     /// Closed when the thread must end.
     stopped: mpsc::Receiver<Infallible>,
     clock: ClockWatch,
+    /// The partitions of compacted topics, so that a look does not touch all the others.
+    compacted: Vec<Key>,
+    /// When they were listed, and the index of the metadata then.
+    listed: Option<(Instant, u64)>,
     /// Logs that cannot be compacted for now, each with the end of its pause.
     skipped: HashMap<Key, Instant>,
     /// The last pass was over a log with records that had waited for `max.compaction.lag.ms`.
@@ -143,10 +152,12 @@ impl Worker {
         }
         self.skipped.retain(|_, until| *until > at);
         let mut due = Vec::new();
-        for partition in shared.partitions.online() {
-            if self.skipped.contains_key(&partition.key()) {
+        self.list_compacted();
+        for key in self.compacted.clone() {
+            let found = shared.partitions.online_one(key);
+            let Some(partition) = found.filter(|_| !self.skipped.contains_key(&key)) else {
                 continue;
-            }
+            };
             match measure(&partition, now) {
                 Ok(Some(dirt)) if dirt.is_due => due.push((dirt, partition)),
                 Ok(_) => {}
@@ -155,6 +166,18 @@ impl Worker {
         }
         put_in_order(&mut due, self.last_was_overdue);
         due
+    }
+
+    fn list_compacted(&mut self) {
+        // Read first: partitions have the settings of an image before it is published.
+        let index = self.shared.metadata.index();
+        let is_current = |(at, of): (Instant, u64)| of == index && at.elapsed() < LIST_INTERVAL;
+        if !self.listed.is_some_and(is_current) {
+            let online = self.shared.partitions.online().into_iter();
+            let compacted = online.filter(|one| one.config().cleanup_policy.compacts());
+            self.compacted = compacted.map(|one| one.key()).collect();
+            self.listed = Some((Instant::now(), index));
+        }
     }
 
     /// Compacts a log. Returns whether a pass was completed.

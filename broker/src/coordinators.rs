@@ -35,6 +35,8 @@ use crate::shared::Shared;
 
 /// Interval at which coordinators check sessions and timeouts, and compute assignments.
 const TICK: Duration = Duration::from_millis(100);
+/// Without shards nothing is due. New ones come with new metadata, unless their logs had to wait for disk space.
+const TICK_WITHOUT_SHARDS: Duration = Duration::from_secs(5);
 
 /// Bytes of the log that a load reads at a time, so that all loads make progress and ticks go on between them.
 const LOAD_STEP_BYTES: usize = 1 << 20;
@@ -241,6 +243,7 @@ where
     M: Machine<Settings: Send + Sync, Request: Send, Reply: Send, Record: Send> + Send + 'static,
 {
     let mut published = shared.metadata.watch();
+    let mut is_resting = false;
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -257,6 +260,12 @@ where
             tokio::spawn(load(Arc::clone(&shared), shard, on_loaded));
         }
         let all = shards.all();
+        if all.is_empty() {
+            ticks.reset_after(TICK_WITHOUT_SHARDS);
+            is_resting = true;
+        } else if std::mem::take(&mut is_resting) {
+            ticks.reset();
+        }
         if is_tick && !all.is_empty() {
             let shared = Arc::clone(&shared);
             let ticked = tokio::task::spawn_blocking(move || tick(&shared, &all));

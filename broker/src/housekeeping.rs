@@ -1,11 +1,9 @@
 //! Periodic work on this broker's own data: free disk space, checkpoints, retention.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::clock_watch::ClockWatch;
-use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 use tracing::{error, info, warn};
 
@@ -26,21 +24,15 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     for timer in [&mut space, &mut checkpoint, &mut retention] {
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     }
-    let mut written = Checkpoints::default();
     let mut clock = ClockWatch::new(lease::now(), shared.clock.now());
     loop {
         tokio::select! {
             _ = space.tick() => check_space(&shared),
             _ = checkpoint.tick() => {
                 let shared = Arc::clone(&shared);
-                let mut known = std::mem::take(&mut written);
-                let work = tokio::task::spawn_blocking(move || {
-                    checkpoint_high_watermarks(&shared, &mut known);
-                    known
-                });
-                match work.await {
-                    Ok(known) => written = known,
-                    Err(error) => error!(%error, "checkpointing failed"),
+                let work = tokio::task::spawn_blocking(move || checkpoint_high_watermarks(&shared));
+                if let Err(error) = work.await {
+                    error!(%error, "checkpointing failed");
                 }
             }
             _ = retention.tick() => {
@@ -63,25 +55,14 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// The high watermarks of the last checkpoint.
-#[derive(Debug, Default)]
-pub(crate) struct Checkpoints {
-    written: HashMap<(TopicId, PartitionId), Offset>,
-}
-
 /// Checkpoints every high watermark that has changed, as a lower bound for the next start.
-pub(crate) fn checkpoint_high_watermarks(shared: &Shared, known: &mut Checkpoints) {
-    let partitions = shared.partitions.online();
-    let mut now = HashMap::with_capacity(partitions.len());
-    for partition in partitions {
-        let key = (partition.topic_id(), partition.partition());
-        let high_watermark = partition.high_watermark();
-        if known.written.get(&key) != Some(&high_watermark) {
-            partition.log().checkpoint_high_watermark(high_watermark);
+pub(crate) fn checkpoint_high_watermarks(shared: &Shared) {
+    for partition in shared.partitions.online() {
+        let (log, high_watermark) = (partition.log(), partition.high_watermark());
+        if log.high_watermark_checkpoint() != high_watermark {
+            log.checkpoint_high_watermark(high_watermark);
         }
-        now.insert(key, high_watermark);
     }
-    known.written = now;
 }
 
 /// Deletes records that are past their retention. Not without a lease: a broker without contact to

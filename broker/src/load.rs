@@ -33,6 +33,11 @@ const STEPS_PER_MINUTE: u64 = 60_000 / LOAD_STEP_MS as u64;
 /// The timer and the wall clock drift apart, so a step may end this much before its multiple of 10 s, in ms.
 const EARLY_MS: i64 = 1000;
 
+/// For how long the sum of the log sizes stands, for each log: all heartbeats report it, and must not each touch thousands
+/// of logs.
+const SIZE_AGE_PER_LOG: Duration = Duration::from_millis(3);
+const SIZE_AGE_MAX: Duration = Duration::from_secs(10);
+
 /// The readings that a broker keeps.
 #[derive(Debug)]
 pub(crate) struct Load {
@@ -40,6 +45,8 @@ pub(crate) struct Load {
     is_loopback: bool,
     start: Reading,
     past: Mutex<Past>,
+    /// The bytes of all logs, and until when that counts as current.
+    log_bytes: Mutex<(u64, Instant)>,
 }
 
 #[derive(Debug)]
@@ -81,7 +88,21 @@ impl Load {
             is_loopback,
             start,
             past: Mutex::new(past),
+            log_bytes: Mutex::new((0, Instant::now())),
         }
+    }
+
+    /// The bytes of all logs; with many logs, as of some seconds ago.
+    pub(crate) fn log_bytes(&self) -> u64 {
+        let mut known = self.log_bytes.lock();
+        let now = Instant::now();
+        if now >= known.1 {
+            let online = self.partitions.online();
+            let bytes = online.iter().map(|one| one.log().size_bytes()).sum();
+            let logs = u32::try_from(online.len()).unwrap_or(u32::MAX);
+            *known = (bytes, now + (SIZE_AGE_PER_LOG * logs).min(SIZE_AGE_MAX));
+        }
+        known.0
     }
 
     /// The topics with a replica here, by name; with `only`, those among them.

@@ -47,7 +47,7 @@ use crate::connection::Dialect;
 use crate::controller::quotas::watch_storage;
 use crate::coordinators::CoordinatorTasks;
 use crate::formation::{Asked, FormationError};
-use crate::housekeeping::{self, Checkpoints, checkpoint_high_watermarks};
+use crate::housekeeping::{self, checkpoint_high_watermarks};
 use crate::identity::IdentityError;
 use crate::joining;
 use crate::kafka;
@@ -611,7 +611,7 @@ impl Control {
         let closing = Arc::clone(&shared);
         let outcome = tokio::task::spawn_blocking(move || match ending {
             Ending::Orderly => {
-                checkpoint_high_watermarks(&closing, &mut Checkpoints::default());
+                checkpoint_high_watermarks(&closing);
                 closing.engine.close().map_err(ShutdownError::Storage)
             }
             // Dropping the last reference ends the engine like a killed process.

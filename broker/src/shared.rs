@@ -196,10 +196,6 @@ impl Shared {
 
     /// Bytes of all logs.
     pub(crate) fn log_bytes(&self) -> u64 {
-        self.partitions
-            .online()
-            .iter()
-            .map(|p| p.log().size_bytes())
-            .sum()
+        self.load.log_bytes()
     }
 }

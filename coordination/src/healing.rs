@@ -227,6 +227,12 @@ impl<'a> Need<'a> {
         partition: PartitionId,
         now: &'a PartitionImage,
     ) -> Option<Self> {
+        // Every tick asks this of every partition, so the usual answer allocates nothing.
+        let stays = |node: &NodeId| must_leave(image, lost, *node).is_none();
+        let is_complete = now.removing.is_empty() && now.replicas.len() >= topic.replicas.into();
+        if is_complete && now.replicas.iter().all(stays) {
+            return None;
+        }
         let target = now.target();
         let missing = usize::from(topic.replicas).saturating_sub(target.len());
         let mut reason = if missing > 0 {

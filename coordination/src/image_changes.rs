@@ -75,7 +75,7 @@ pub fn local_changes(
     node: NodeId,
 ) -> Vec<LocalChange> {
     let mut changes = Vec::new();
-    for old in before.topics() {
+    for old in changed_topics(after, before) {
         if after.topic_by_id(old.id).is_some() {
             continue;
         }
@@ -87,11 +87,13 @@ pub fn local_changes(
         }
     }
     let brokers = changed_brokers(before, after);
-    for new in after.topics() {
+    let topics: Vec<_> = if brokers.is_empty() {
+        changed_topics(before, after).collect()
+    } else {
+        after.topics().collect()
+    };
+    for new in topics {
         let old = before.topic_by_id(new.id);
-        if old.is_some_and(|old| Arc::ptr_eq(old, new)) && brokers.is_empty() {
-            continue;
-        }
         let is_reconfigured =
             old.is_some_and(|old| old.configs != new.configs || old.isr_min != new.isr_min);
         for (partition, index) in new.partitions.iter().zip(0u32..) {
@@ -131,11 +133,7 @@ pub fn led_elsewhere(
     after: &ClusterImage,
     node: NodeId,
 ) -> Vec<(TopicId, PartitionId, LeaderEpoch)> {
-    let changed = after.topics().filter(|new| {
-        let old = before.topic_by_id(new.id);
-        !old.is_some_and(|old| Arc::ptr_eq(old, new))
-    });
-    changed
+    changed_topics(before, after)
         .flat_map(|topic| {
             let numbered = topic.partitions.iter().zip(0u32..);
             numbered
@@ -145,6 +143,23 @@ pub fn led_elsewhere(
                 })
         })
         .collect()
+}
+
+/// The topics of `after` that are new or may have changed since `before`. Images share the topics that have not changed and
+/// have them in the same order, so each of those costs one comparison of pointers.
+pub(crate) fn changed_topics<'a>(
+    before: &'a ClusterImage,
+    after: &'a ClusterImage,
+) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+    let mut olds = before.topics().peekable();
+    after.topics().filter(move |new| {
+        while let Some(old) = olds.next_if(|old| Arc::ptr_eq(old, new) || old.name <= new.name) {
+            if Arc::ptr_eq(old, new) {
+                return false;
+            }
+        }
+        true
+    })
 }
 
 /// The partitions of a topic that have a replica on a node.
@@ -172,4 +187,45 @@ fn changed_brokers(before: &ClusterImage, after: &ClusterImage) -> BTreeSet<Node
     nodes
         .filter(|node| state(before, *node) != state(after, *node))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::TopicName;
+    use highwater_protocol::metadata_record::MetadataRecord;
+
+    use super::*;
+
+    fn created(name: &str, id: u8) -> MetadataRecord {
+        MetadataRecord::TopicCreated {
+            id: TopicId::from_bytes([id; 16]),
+            name: TopicName::new(name).unwrap(),
+            partitions: 1,
+            replicas: 1,
+            isr_min: 1,
+            configs: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_topics_that_two_images_do_not_share_count_as_changed() {
+        let mut before = ClusterImage::default();
+        for (name, id) in [("b", 1), ("d", 2), ("f", 3), ("h", 4), ("j", 5)] {
+            before.apply(&created(name, id)).unwrap();
+        }
+        let mut after = before.clone();
+        let deleted = |id| MetadataRecord::TopicDeleted {
+            id: TopicId::from_bytes([id; 16]),
+        };
+        let changes = [created("a", 6), deleted(2), deleted(4), created("h", 7)];
+        for record in &changes {
+            after.apply(record).unwrap();
+        }
+        let names = |from, to| -> Vec<&str> {
+            let changed = changed_topics(from, to);
+            changed.map(|topic| topic.name.as_str()).collect()
+        };
+        assert_eq!(names(&before, &after), ["a", "h"]);
+        assert_eq!(names(&after, &before), ["d", "h"]);
+    }
 }

@@ -3,6 +3,7 @@
 use highwater_protocol::ids::NodeId;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use crate::image_changes::changed_topics;
 
 /// Number of partitions in each state. A partition can be in several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -72,13 +73,10 @@ impl LeaderEvents {
     #[must_use]
     pub fn between(before: &ClusterImage, after: &ClusterImage, node: NodeId) -> Self {
         let mut events = Self::default();
-        for topic in after.topics() {
+        for topic in changed_topics(before, after) {
             let Some(old) = before.topic_by_id(topic.id) else {
                 continue;
             };
-            if std::sync::Arc::ptr_eq(old, topic) {
-                continue;
-            }
             for (was, is) in old.partitions.iter().zip(&topic.partitions) {
                 if is.leader == Some(node) {
                     events.add(was, is);

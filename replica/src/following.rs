@@ -151,6 +151,11 @@ impl Source {
             .collect()
     }
 
+    /// The number of partitions that are followed at this leader.
+    pub fn partition_count(&self) -> usize {
+        self.partitions.lock().len()
+    }
+
     /// The partition, if it is followed at this leader.
     pub fn partition(&self, key: Key) -> Option<Arc<Partition>> {
         let partitions = self.partitions.lock();

@@ -42,6 +42,12 @@ impl LeaderContact {
         *self.last.lock() = Some((Instant::now(), leader));
     }
 
+    /// Time since the last contact.
+    fn age(&self) -> Duration {
+        let last = *self.last.lock();
+        last.map_or(Duration::MAX, |(at, _)| at.elapsed())
+    }
+
     /// The leader, if there was contact within this time.
     pub(super) fn within(&self, time: Duration) -> Option<NodeId> {
         let last = *self.last.lock();
@@ -64,11 +70,13 @@ pub(super) struct Elections {
 impl Elections {
     pub(super) async fn run(self) {
         let pause = (self.timeout / 20).max(Duration::from_millis(1));
+        // A time in which no election can become due.
+        let mut rest = Duration::ZERO;
         let mut stand_at = self.arm();
         let mut vote = self.raft.metrics().borrow().vote;
         loop {
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(pause.max(std::mem::take(&mut rest))) => {}
                 () = self.stop.cancelled() => return,
             }
             let metrics = self.raft.metrics().borrow().clone();
@@ -83,12 +91,16 @@ impl Elections {
                 .iter()
                 .any(|voters| voters.contains(&raft_id(self.me)));
             if metrics.state == ServerState::Leader || !is_voter {
+                if is_voter || self.leader_contact.within(self.timeout).is_some() {
+                    rest = self.timeout / 2;
+                }
                 stand_at = self.arm();
                 continue;
             }
             let is_alone = is_alone(&metrics, self.me);
             if !is_alone && self.leader_contact.within(self.timeout).is_some() {
-                stand_at = Instant::now() + jitter(self.timeout / 2);
+                rest = self.timeout.saturating_sub(self.leader_contact.age());
+                stand_at = Instant::now() + rest + jitter(self.timeout / 2);
                 continue;
             }
             if Instant::now() < stand_at {

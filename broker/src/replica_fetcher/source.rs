@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation};
 use highwater_replica::following::Source;
+use highwater_storage::parallel;
 use tokio::time::Instant;
 use tracing::{debug, error};
 
@@ -23,8 +24,14 @@ const EMPTY_ROUND_MIN: Duration = Duration::from_millis(5);
 const REPORT_PAUSE: Duration = Duration::from_millis(20);
 /// Assignment changes arrive in bursts; wait this long to batch them.
 const GATHER: Duration = Duration::from_millis(2);
+/// How long a request stands at least before it is given up for one with other partitions. The next one names all
+/// partitions, so a stream of changes must not cause a request each. An answer ends the wait.
+const KEPT_PER_PARTITION: Duration = Duration::from_micros(50);
+const KEPT_MAX: Duration = Duration::from_millis(200);
 /// Pause between two fetches while the disk has no room for records.
 const DISK_FULL: Duration = Duration::from_millis(200);
+/// Threads for answers that wait for the disk: after a change of leaders, thousands of logs may have to be truncated.
+const SLOW_THREADS: usize = 16;
 /// Pause while this broker is not registered.
 const UNREGISTERED: Duration = Duration::from_millis(50);
 
@@ -81,10 +88,16 @@ impl Task<'_> {
         let began = Instant::now();
         let within = deps.replication.fetch_wait_max + ANSWER_GRACE;
         let call = (self.shared.call)(self.source.leader(), request, within);
+        let outdated = async {
+            self.source.changed(seen).await;
+            let followed = u32::try_from(self.source.partition_count()).unwrap_or(u32::MAX);
+            let kept = (KEPT_PER_PARTITION * followed).min(KEPT_MAX);
+            tokio::time::sleep(kept.saturating_sub(began.elapsed())).await;
+        };
         let answer = tokio::select! {
             answer = call => answer,
             // The followed partitions have changed: send a request that reflects it.
-            () = self.source.changed(seen) => return Some(GATHER),
+            () = outdated => return Some(GATHER),
         };
         let received = match answer {
             Ok(response) => self.fetcher.on_answer(sent, response),
@@ -126,8 +139,7 @@ impl Task<'_> {
         }
         if !slow.is_empty() {
             let work = tokio::task::spawn_blocking(move || {
-                let done = slow.into_iter().map(|one| one.apply(now));
-                done.collect::<Vec<_>>()
+                parallel::for_each(SLOW_THREADS, &slow, |one| one.apply(now))
             });
             match work.await {
                 Ok(done) => applied.extend(done),

@@ -13,9 +13,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use super::{ActiveController, Event, Situation};
 use crate::balance::{BalancePlan, next_wave, plan_balance, preferred_leaders};
 use crate::cluster_image::ClusterImage;
-use crate::controller::{
-    ControllerError, Decision, cancel_move, elect_nodes, replicas_on, set_replicas,
-};
+use crate::controller::{ControllerError, Decision, cancel_move, elect_nodes, set_replicas};
 use crate::healing::{HealingPlan, plan_healing};
 use crate::reassignment::{LeaderTarget, ReplicaTarget, under_way};
 
@@ -151,12 +149,14 @@ impl ActiveController {
             return;
         }
         self.memory.empty_looked_at_ms = now.now_ms;
+        let has_replicas = |node: &NodeId| {
+            let mut partitions = now.image.topics().flat_map(|topic| &topic.partitions);
+            partitions.any(|partition| partition.replicas.contains(node))
+        };
         let added: Vec<NodeId> = now
             .image
             .brokers()
-            .filter(|(node, broker)| {
-                broker.is_active() && !broker.draining && replicas_on(now.image, *node) == 0
-            })
+            .filter(|(node, broker)| broker.is_active() && !broker.draining && !has_replicas(node))
             .map(|(node, _)| node)
             .collect();
         if added.is_empty() {

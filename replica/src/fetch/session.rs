@@ -29,6 +29,8 @@ use crate::refusal::Refusal;
 /// All partitions of a session are examined at least this often, and several times within the time in which a
 /// follower must fetch to stay in sync.
 const LOOK_AT_ALL_MS: u64 = 1000;
+/// The same while nothing has happened since the last time: then only the proof of life is needed.
+const LOOK_AT_ALL_IDLE_MS: u64 = 5000;
 const LOOKS_PER_LAG_TIME: u64 = 4;
 
 /// Most partitions per session: more than a follower requests.
@@ -62,6 +64,8 @@ pub(super) struct Session {
     /// Partitions that did not fit into the last answer.
     left_out: Vec<Key>,
     looked_at_all: Moment,
+    /// No request has named a partition and no answer has had news since then.
+    is_idle: bool,
     examined: Examined,
 }
 
@@ -130,6 +134,7 @@ impl FetchSessions {
             marks: Arc::default(),
             left_out: Vec::new(),
             looked_at_all: now,
+            is_idle: false,
             examined: Examined::default(),
         }))
     }
@@ -174,9 +179,13 @@ impl Session {
                 message: "no follower has that many partitions".to_owned(),
             });
         }
-        let every = u64::try_from(fetches.lag_time_max.as_millis()).map_or(LOOK_AT_ALL_MS, |lag| {
-            (lag / LOOKS_PER_LAG_TIME).min(LOOK_AT_ALL_MS)
-        });
+        self.is_idle &= requested.is_empty();
+        let longest = match self.is_idle {
+            true => LOOK_AT_ALL_IDLE_MS,
+            false => LOOK_AT_ALL_MS,
+        };
+        let every = u64::try_from(fetches.lag_time_max.as_millis())
+            .map_or(longest, |lag| (lag / LOOKS_PER_LAG_TIME).min(longest));
         self.examined = Examined::default();
         self.examined.add(std::mem::take(&mut self.left_out));
         self.examined.add(requested.iter().copied());
@@ -184,6 +193,7 @@ impl Session {
         let looks_at_all = now.millis_since(self.looked_at_all) >= every;
         if looks_at_all {
             self.looked_at_all = now;
+            self.is_idle = true;
             self.examined.add(self.entries.keys().copied());
         }
         // Progress is only recorded for partitions that the request has, and for all when all are examined: an
@@ -314,6 +324,7 @@ impl Session {
             });
         }
         topics.retain(|topic| !topic.partitions.is_empty());
+        self.is_idle &= topics.is_empty();
     }
 }
 

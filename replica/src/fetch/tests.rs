@@ -138,6 +138,30 @@ fn in_a_session_records_arrive_and_progress_is_reported() {
     assert_eq!(pair.fetch(), (0, 0));
 }
 
+/// Examining thousands of partitions is most of what an idle broker does.
+#[test]
+fn an_idle_session_is_examined_only_as_often_as_staying_in_sync_needs() {
+    let mut pair = Pair::new(Durability::Replicated);
+    pair.fetch();
+    let mut examined_at = Vec::new();
+    for millis in (501..7000).step_by(500) {
+        let (request, sent) = pair.plan();
+        let fetches = pair.leader.fetches();
+        let fetch = fetches
+            .answer(request, Moment::from_millis(millis))
+            .unwrap();
+        if !fetch.found.topics.is_empty() {
+            examined_at.push(millis);
+        }
+        let response = FetchResponse {
+            throttle_ms: 0,
+            topics: fetch.finish(fetches.sessions).topics,
+        };
+        pair.fetcher.on_answer(sent, response).unwrap();
+    }
+    assert_eq!(examined_at, [1001, 3501, 6001]);
+}
+
 /// Otherwise an acknowledgement would wait for the next record, or until the follower leaves the ISR.
 #[test]
 fn the_next_fetch_of_a_session_makes_up_for_a_lost_report() {
