@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use highwater_client::{Admin, Client, NewTopic, NodeId, Producer, TopicDescription};
 use highwater_rig::{BrokerProcess, Cleanup, Observer, number_of};
@@ -16,6 +16,9 @@ use crate::bench::scratch::Scratch;
 const BROKERS: u16 = 3;
 /// Longest wait for any state of the cluster.
 const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Pause between two looks for files that are being removed.
+const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// Options of the benchmarks that start a cluster.
 #[derive(Debug, Clone, Args)]
@@ -118,6 +121,28 @@ impl Cluster {
         let created = began.elapsed();
         self.until_whole(topic)?;
         Ok((created, began.elapsed()))
+    }
+
+    /// Deletes a topic. Returns the time until it was deleted, and until no broker had its files.
+    pub(crate) fn delete(&self, topic: &str) -> Result<(Duration, Duration)> {
+        let id = self.until_whole(topic)?.topic_id.to_string();
+        let began = Instant::now();
+        self.runtime.block_on(self.admin.delete_topic(topic))?;
+        let deleted = began.elapsed();
+        for node in self.nodes() {
+            let data_dir = self.brokers.launch(number_of(node)).data_dir();
+            while std::fs::read_dir(data_dir)?
+                .flatten()
+                .any(|entry| entry.file_name().to_string_lossy().starts_with(&id))
+            {
+                ensure!(
+                    began.elapsed() < PATIENCE,
+                    "broker {node} keeps files of the deleted topic"
+                );
+                std::thread::sleep(REMOVAL_PAUSE);
+            }
+        }
+        Ok((deleted, began.elapsed()))
     }
 
     /// Waits until all replicas are in sync.

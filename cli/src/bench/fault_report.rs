@@ -108,6 +108,26 @@ pub(crate) fn print_partitions(report: &PartitionsReport, json: bool) -> Result<
         time(format!("{who} restarted: ready"), loss.served_s);
         time(format!("{who} restarted: all in sync"), loss.whole_s);
     }
+    for (step, seconds) in [
+        ("killed and restarted at once: ready", report.revived_s),
+        (
+            "killed and restarted at once: all partitions written",
+            report.rewritten_s,
+        ),
+        ("stopped in order", report.stopped_s),
+        ("started again: ready", report.opened_s),
+        ("topic deleted", report.deleted_s),
+        ("topic deleted: all files removed", report.removed_s),
+    ] {
+        time(step.to_owned(), seconds);
+    }
+    if report.topics > 0 {
+        let topics = count(report.topics.into(), "topic");
+        time(
+            format!("{topics} of one partition created"),
+            report.topics_s,
+        );
+    }
     let mut idle = Rows::new(&[
         Column::Number("IDLE BROKER"),
         Column::Text("CONTROLLER"),
@@ -120,7 +140,7 @@ pub(crate) fn print_partitions(report: &PartitionsReport, json: bool) -> Result<
             broker.node_id.to_string(),
             if broker.is_controller { "yes" } else { "no" }.to_owned(),
             format!("{:.2}", broker.cpu_s),
-            format!("{:.1}", broker.cpu_s / report.idle_s * 100.0),
+            format!("{:.2}", broker.cpu_s / report.idle_s * 100.0),
             bytes(broker.memory_bytes),
         ]);
     }

@@ -1,11 +1,13 @@
-//! `bench partitions`: a cluster with very many partitions starts, idles, and loses leaders.
+//! `bench partitions`: a cluster with very many partitions starts, idles, loses leaders, and deletes them all.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use highwater_client::{NodeId, Offset, OffsetSpec, PartitionId, Producer, ProducerRecord};
+use highwater_client::{
+    NewTopic, NodeId, Offset, OffsetSpec, PartitionId, Producer, ProducerRecord,
+};
 use highwater_rig::Cleanup;
 use serde::Serialize;
 
@@ -26,6 +28,10 @@ pub(crate) struct PartitionsArgs {
     /// Duration of the measurement of the idle cluster
     #[arg(long, default_value = "20s", value_name = "TIME", value_parser = highwater_config::units::parse_duration)]
     pub(crate) idle: Duration,
+    /// Number of topics with one partition that are created at the end, one after the other
+    #[arg(long, default_value_t = 0, value_name = "N",
+          value_parser = clap::value_parser!(u32).range(..=10_000))]
+    pub(crate) topics: u32,
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 }
@@ -68,6 +74,19 @@ pub(crate) struct PartitionsReport {
     pub(crate) idle_s: f64,
     pub(crate) idle: Vec<IdleBroker>,
     pub(crate) losses: Vec<LossReport>,
+    /// Time from the kill of a broker that is started again at once until it was ready, and until
+    /// every partition had then acknowledged a record.
+    pub(crate) revived_s: f64,
+    pub(crate) rewritten_s: f64,
+    /// Time that a broker took to shut down in order, and then to be ready again.
+    pub(crate) stopped_s: f64,
+    pub(crate) opened_s: f64,
+    /// Time until the topic was deleted, and until no broker had its files.
+    pub(crate) deleted_s: f64,
+    pub(crate) removed_s: f64,
+    /// Number of topics with one partition, and the time in which they were created.
+    pub(crate) topics: u32,
+    pub(crate) topics_s: f64,
 }
 
 /// Starts the cluster, measures it idle, kills a leader and then the controller.
@@ -93,7 +112,9 @@ pub(crate) fn measure_partitions(
             is_controller,
         )?);
     }
-    let sent = u64::from(args.partitions) * (1 + losses.len() as u64);
+    let (revived, rewritten) = kill_and_restart(&mut cluster, &producer, args.partitions)?;
+    let (stopped, opened) = stop_and_restart(&mut cluster)?;
+    let sent = u64::from(args.partitions) * (2 + losses.len() as u64);
     let ends = cluster.admin().list_offsets(TOPIC, OffsetSpec::Latest);
     let ends = cluster.runtime().block_on(ends)?;
     let found: u64 = ends
@@ -106,6 +127,8 @@ pub(crate) fn measure_partitions(
         "{sent} records were acknowledged, and the topic has {found}"
     );
     drop(producer);
+    let (deleted, removed) = cluster.delete(TOPIC)?;
+    let topics = create_topics(&cluster, args.topics)?;
     cluster.close()?;
     Ok(PartitionsReport {
         partitions: args.partitions,
@@ -116,6 +139,14 @@ pub(crate) fn measure_partitions(
         idle_s: args.idle.as_secs_f64(),
         idle,
         losses,
+        revived_s: revived.as_secs_f64(),
+        rewritten_s: rewritten.as_secs_f64(),
+        stopped_s: stopped.as_secs_f64(),
+        opened_s: opened.as_secs_f64(),
+        deleted_s: deleted.as_secs_f64(),
+        removed_s: removed.as_secs_f64(),
+        topics: args.topics,
+        topics_s: topics.as_secs_f64(),
     })
 }
 
@@ -183,4 +214,57 @@ fn lose(
         served_s: served.as_secs_f64(),
         whole_s: restarted.elapsed().as_secs_f64(),
     })
+}
+
+/// The broker that leads the most partitions, among those that are not the controller.
+fn busiest(cluster: &Cluster) -> Result<NodeId> {
+    let controller = cluster.controller()?;
+    let topic = cluster.until_whole(TOPIC)?;
+    let led = |node: &NodeId| {
+        let partitions = topic.partitions.iter();
+        partitions.filter(|one| one.leader == Some(*node)).count()
+    };
+    let others = cluster.nodes().filter(|node| *node != controller);
+    others
+        .max_by_key(led)
+        .context("there are brokers besides the controller")
+}
+
+/// Does what a supervisor does when a broker dies. Returns the times until the broker was ready,
+/// and until every partition had then acknowledged a record.
+fn kill_and_restart(
+    cluster: &mut Cluster,
+    producer: &Producer,
+    partitions: u32,
+) -> Result<(Duration, Duration)> {
+    let victim = busiest(cluster)?;
+    let began = Instant::now();
+    cluster.kill(victim)?;
+    cluster.restart(victim)?;
+    let revived = began.elapsed();
+    send_to_all(cluster, producer, partitions)?;
+    Ok((revived, began.elapsed()))
+}
+
+/// Returns the times that a broker took to shut down, and to be ready again.
+fn stop_and_restart(cluster: &mut Cluster) -> Result<(Duration, Duration)> {
+    let node = busiest(cluster)?;
+    let began = Instant::now();
+    cluster.stop_one(node)?;
+    let stopped = began.elapsed();
+    let began = Instant::now();
+    cluster.restart(node)?;
+    let opened = began.elapsed();
+    cluster.until_whole(TOPIC)?;
+    Ok((stopped, opened))
+}
+
+fn create_topics(cluster: &Cluster, count: u32) -> Result<Duration> {
+    let began = Instant::now();
+    for number in 0..count {
+        let topic = NewTopic::new(format!("{TOPIC}-{number}")).partitions(1);
+        let created = cluster.admin().create_topic(topic.replicas(3));
+        cluster.runtime().block_on(created)?;
+    }
+    Ok(began.elapsed())
 }
