@@ -74,8 +74,8 @@ pub(crate) enum Maintenance {
     Seal(Arc<Log>),
     /// Verify what recovery did not read after a crash.
     Verify(Arc<Log>),
-    /// Remove a directory that was renamed for deletion.
-    RemoveDir(PathBuf),
+    /// Remove directories that were renamed for deletion.
+    RemoveDirs(Vec<PathBuf>),
     /// Remove the surplus damaged logs of the partition with this directory.
     ReviewSetAside(PathBuf),
 }
@@ -346,11 +346,7 @@ pub(crate) fn run_maintenance(shared: &Shared, job: Maintenance) {
                 log.verify_last_segment();
             }
         }
-        Maintenance::RemoveDir(path) => {
-            if let Err(error) = crate::deletion::remove_dir(shared.disk(), &path) {
-                tracing::warn!(path = %path.display(), %error, "cannot remove a deleted log; the next start tries again");
-            }
-        }
+        Maintenance::RemoveDirs(dirs) => crate::deletion::remove_dirs(shared, &dirs),
         Maintenance::ReviewSetAside(path) => {
             if let Err(error) = crate::set_aside::review(shared, &path) {
                 tracing::warn!(path = %path.display(), %error, "cannot remove older damaged logs; the next start tries again");

@@ -4,13 +4,19 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::background::Maintenance;
+use crate::background::{Maintenance, Shared};
 use crate::disk::Disk;
 use crate::engine::{Engine, key};
 use crate::error::{IoError, OfflineReason, StorageError};
 use crate::identity::DirId;
 use crate::layout;
+use crate::parallel;
 use crate::partition_meta::PartitionMeta;
+
+/// Directories per task of the maintenance thread, and the threads that remove them. Freeing the blocks of a file may wait
+/// for the device.
+const REMOVED_TOGETHER: usize = 256;
+const REMOVAL_THREADS: usize = 8;
 
 impl Engine {
     /// Deletes a log permanently: it goes offline at once, and its files are removed in the background. Readers keep
@@ -39,13 +45,23 @@ impl Engine {
                 .sync_dir(self.dir())
                 .map_err(IoError::on("sync", self.dir()))?;
         }
+        let mut dirs = Vec::new();
         let deleted = partitions.iter().zip(renamed).map(|(meta, renamed)| {
-            let dir = renamed?;
+            dirs.push(renamed?);
             self.on_deleted(&key(meta));
-            self.shared.maintain.push(Maintenance::RemoveDir(dir));
             Ok(())
         });
-        Ok(deleted.collect())
+        let deleted = deleted.collect();
+        self.remove_later(&dirs);
+        Ok(deleted)
+    }
+
+    /// Queues the removal of directories that have the names of deleted ones.
+    pub(crate) fn remove_later(&self, dirs: &[PathBuf]) {
+        for some in dirs.chunks(REMOVED_TOGETHER) {
+            let job = Maintenance::RemoveDirs(some.to_vec());
+            self.shared.maintain.push(job);
+        }
     }
 
     /// Takes a log offline and gives its directory the name of a deleted one, which is returned.
@@ -70,6 +86,15 @@ impl Engine {
             Err(error) => Err(IoError::on("rename", &path)(error).into()),
         }
     }
+}
+
+/// Background task: removes the directories of deleted logs.
+pub(crate) fn remove_dirs(shared: &Shared, dirs: &[PathBuf]) {
+    parallel::for_each(shared.log_threads().min(REMOVAL_THREADS), dirs, |dir| {
+        if let Err(error) = remove_dir(shared.disk(), dir) {
+            tracing::warn!(path = %dir.display(), %error, "cannot remove a deleted log; the next start tries again");
+        }
+    });
 }
 
 /// Removes a directory and its files.

@@ -224,19 +224,18 @@ impl Engine {
                 }];
             }
         };
-        let (mut dirs, mut set_aside) = (Vec::new(), Vec::new());
+        let (mut dirs, mut set_aside, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let path = self.dir.join(&entry.name);
             if entry.name.ends_with(layout::DELETED_SUFFIX) {
-                self.shared
-                    .maintain
-                    .push(crate::background::Maintenance::RemoveDir(path));
+                deleted.push(path);
             } else if layout::parse_partition_dir_name(&entry.name).is_some() {
                 dirs.push(path);
             } else if layout::parse_set_aside_name(&entry.name).is_some() {
                 set_aside.push(entry.name);
             }
         }
+        self.remove_later(&deleted);
         self.review_set_aside(&set_aside);
         dirs.sort();
         let opened = self.open_dirs(&dirs, options_for, progress);

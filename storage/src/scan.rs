@@ -11,8 +11,8 @@ use crate::disk::DiskFile;
 use crate::error::DamageKind;
 use crate::mutant::{Mutant, is_on};
 
-/// Bytes per read.
-const BUFFER_BYTES: usize = 1 << 20;
+/// Bytes per read. [`look_behind`] examines at least so many.
+pub(crate) const BUFFER_BYTES: usize = 1 << 20;
 
 /// Where a scan begins, and what must follow.
 #[derive(Debug, Clone, Copy)]

@@ -136,6 +136,23 @@ fn a_start_does_not_defer_files_that_would_mislead_the_next_one() {
     assert!(harness.log().sync.lock().checkpoint.sequence > sequence);
 }
 
+#[test]
+fn a_start_keeps_a_little_allocated_space() {
+    let mut harness = Harness::new();
+    harness.append(1, 2, 100).unwrap();
+    harness.flush().unwrap();
+    let path = dir().join(format!("{:020}.log", 0));
+    let allocated = harness.disk.content(&path).unwrap().len();
+    harness.crash(&mut Dice::new(1));
+    harness.open().unwrap();
+    assert!(harness.log().size_bytes() < allocated as u64);
+    assert_eq!(harness.disk.content(&path).unwrap().len(), allocated);
+    append_in_new_epoch(&mut harness).unwrap();
+    harness.crash(&mut Dice::new(2));
+    harness.open().unwrap();
+    harness.check_recovered("after an append to the space that was kept");
+}
+
 pub(super) fn numbered(count: u32) -> Vec<PartitionMeta> {
     let one = |n| PartitionMeta {
         partition: PartitionId::new(n),

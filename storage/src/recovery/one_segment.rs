@@ -14,7 +14,7 @@ use crate::layout::SegmentFileKind;
 use crate::log::IndexWritten;
 use crate::mutant::{Mutant, is_on};
 use crate::offset_index::IndexEntry;
-use crate::scan::{ScanStart, look_behind, scan};
+use crate::scan::{BUFFER_BYTES, ScanStart, look_behind, scan};
 use crate::seal::Seal;
 use crate::segment::{Segment, SegmentIndex, SegmentState, newest_ms};
 use crate::small_file;
@@ -249,7 +249,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Truncates a file after its last valid batch, and reports what followed.
+    /// Truncates a file after its last valid batch, and reports what followed. A few zeros stay.
     fn cut(
         &self,
         file: &dyn DiskFile,
@@ -262,7 +262,14 @@ impl Recovery<'_> {
         if found.file_bytes <= position {
             return Ok(());
         }
-        let leftover = look_behind(file, position, found.file_bytes).unwrap_or_default();
+        let leftover = look_behind(file, position, found.file_bytes);
+        // The next append would allocate this space again, and freeing it is the slowest step of opening a small log.
+        let kept_max = self.shared.sizes().allocation_min.saturating_mul(2);
+        let is_small = found.file_bytes - position <= kept_max.min(BUFFER_BYTES as u64);
+        if is_small && leftover.as_ref().is_ok_and(|leftover| leftover.bytes == 0) {
+            return Ok(());
+        }
+        let leftover = leftover.unwrap_or_default();
         progress.report.cut_bytes += leftover.bytes;
         progress.report.cut_valid_batches += leftover.valid_batches;
         progress.report.cut_beyond_one_batch |= leftover.beyond_one_batch;
