@@ -333,9 +333,15 @@ apis! {
     /// Between brokers: whether partitions are part of a transaction.
     VerifyTransaction = 52, versions 1..=1, VerifyTransactionRequest => VerifyTransactionResponse,
         asked by Brokers(_), answered by Coordinator, repeat Harmless, needs Hello;
+    /// Between brokers: a restarted broker reports the end of its last incarnation.
+    ReportDeath = 53, versions 1..=1, ReportDeathRequest => ReportDeathResponse,
+        asked by Brokers(node_id), answered by Controller, repeat Harmless, needs Hello;
     /// Between brokers: create the topic of coordinators.
     CreateInternalTopic = 54, versions 1..=1, CreateInternalTopicRequest => CreateInternalTopicResponse,
         asked by Brokers(_), answered by Controller, repeat Harmless, needs Hello;
+    /// Between brokers: a restarted node no longer leads the metadata quorum.
+    RaftResign = 55, versions 1..=1, RaftResignRequest => RaftResignResponse,
+        asked by Brokers(from), answered by AnyBroker, repeat Harmless, needs Hello;
 
     /// The metadata quorum: voters, learners and their progress.
     DescribeQuorum = 60, versions 1..=1, DescribeQuorumRequest => DescribeQuorumResponse,

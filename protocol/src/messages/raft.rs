@@ -217,3 +217,23 @@ wire_struct! {
         pub last: Option<RaftLogId>;
     }
 }
+
+wire_struct! {
+    /// The sender led the quorum until it was started again.
+    pub struct RaftResignRequest {
+        /// The node that the message is meant for.
+        pub target: NodeId;
+        /// The sender.
+        pub from: NodeId;
+        /// The term in which it led.
+        pub term: u64;
+    }
+}
+
+wire_struct! {
+    /// The voter has taken note.
+    pub struct RaftResignResponse {
+        /// Whether it still followed the sender in that term.
+        pub was_following: bool;
+    }
+}

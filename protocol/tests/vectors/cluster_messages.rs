@@ -259,6 +259,32 @@ fn allocate_producer_ids() {
     check(66, &request, &response);
 }
 
+#[test]
+fn report_death() {
+    let request = ReportDeathRequest {
+        node_id: node(3),
+        directory: directory(),
+        broker_epoch: BrokerEpoch::new(230),
+    };
+    let response = ReportDeathResponse {
+        is_registered: true,
+    };
+    check(150, &request, &response);
+}
+
+#[test]
+fn raft_resign() {
+    let request = RaftResignRequest {
+        target: node(2),
+        from: node(1),
+        term: 7,
+    };
+    let response = RaftResignResponse {
+        was_following: true,
+    };
+    check(151, &request, &response);
+}
+
 fn log_id(term: u64, leader: u32, index: u64) -> RaftLogId {
     RaftLogId {
         term,
