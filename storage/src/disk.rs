@@ -33,6 +33,14 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
+/// The locks of a directory, held until the value is dropped.
+#[derive(Debug)]
+pub struct Lock {
+    pub(crate) _held: Box<dyn fmt::Debug + Send + Sync>,
+    /// No earlier holder can still be running. Otherwise one may hold the lock of a file that was removed since.
+    pub(crate) is_conclusive: bool,
+}
+
 /// Operations on file names.
 pub trait Disk: fmt::Debug + Send + Sync {
     /// Creates an empty file for reading and writing; an existing one is truncated to zero.
@@ -55,9 +63,9 @@ pub trait Disk: fmt::Debug + Send + Sync {
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     /// Makes the names in a directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Takes the exclusive lock on a file, which is created if missing; held until the value is dropped.
-    /// [`io::ErrorKind::WouldBlock`] if another process holds it.
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn fmt::Debug + Send + Sync>>;
+    /// Takes the exclusive locks on a file, which is created if missing, and on its directory.
+    /// [`io::ErrorKind::WouldBlock`] if another process holds one of them.
+    fn lock(&self, path: &Path) -> io::Result<Lock>;
     /// Id of the current boot of the operating system; the page cache lasts as long. `None` if unknown.
     fn boot(&self) -> Option<[u8; 16]> {
         None
@@ -167,7 +175,16 @@ impl Disk for FsDisk {
         File::open(path)?.sync_all()
     }
 
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn fmt::Debug + Send + Sync>> {
+    fn lock(&self, path: &Path) -> io::Result<Lock> {
+        // The file can be removed while it is locked; the directory cannot be replaced without changing its place.
+        // Some file systems cannot lock directories, and older builds lock only the file.
+        let dir = File::open(crate::small_file::parent(path)).map_err(TryLockError::Error);
+        let dir = match dir.and_then(|dir| dir.try_lock().map(|()| dir)) {
+            Ok(dir) => Some(dir),
+            Err(TryLockError::WouldBlock) => return Err(io::ErrorKind::WouldBlock.into()),
+            Err(TryLockError::Error(_)) => None,
+        };
+        let existed = path.exists();
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -175,7 +192,10 @@ impl Disk for FsDisk {
             .truncate(false)
             .open(path)?;
         match file.try_lock() {
-            Ok(()) => Ok(Box::new(file)),
+            Ok(()) => Ok(Lock {
+                is_conclusive: existed && dir.is_some(),
+                _held: Box::new((file, dir)),
+            }),
             Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
             Err(TryLockError::Error(error)) => Err(error),
         }

@@ -88,7 +88,7 @@ pub(crate) fn key(meta: &PartitionMeta) -> LogKey {
 /// Exclusive use of a data directory, until it is dropped.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    _file: Box<dyn std::fmt::Debug + Send + Sync>,
+    lock: crate::disk::Lock,
 }
 
 impl DirectoryLock {
@@ -103,7 +103,7 @@ impl DirectoryLock {
     fn take_on(disk: &dyn crate::disk::Disk, dir: &Path) -> Result<Self, OpenError> {
         let path = dir.join(layout::LOCK);
         match disk.lock(&path) {
-            Ok(file) => Ok(Self { _file: file }),
+            Ok(lock) => Ok(Self { lock }),
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
                 Err(OpenError::Locked { path })
             }
@@ -123,7 +123,7 @@ impl Engine {
         disk.create_dir_all(dir)
             .map_err(IoError::on("create", dir))?;
         let lock = DirectoryLock::take_on(disk, dir)?;
-        let mut last_life = LastLife::find(disk, dir)?;
+        let mut last_life = LastLife::find(disk, dir, &lock.lock)?;
         let mut known_logs = None;
         let begun = identity::begin_session(disk, dir, |begun| {
             known_logs = KnownLogs::take_over(disk, dir, begun);
@@ -352,6 +352,22 @@ impl Engine {
             logs.insert(key(log.0.meta()), Arc::clone(&log.0));
         }
         opened
+    }
+
+    /// Opens one log like [`Engine::open_logs`], without reading the directories of the others. `None` if there is no
+    /// directory that names this partition.
+    pub fn open_log(&self, meta: &PartitionMeta, options: &LogOptions) -> Option<OpenedLog> {
+        let (disk, dir) = (self.shared.disk(), self.dir.join(meta.dir_name()));
+        if partition_meta::read(disk, &dir).ok()? != *meta {
+            return None;
+        }
+        let mut opened = self.open_dirs(&[dir], &|_| Some(options.clone()), &|_| {});
+        self.last_life.on_opened(disk, &opened, None);
+        let opened = opened.pop()?;
+        if let Ok((log, _)) = &opened.result {
+            self.logs.lock().insert(key(meta), Arc::clone(log));
+        }
+        Some(opened)
     }
 
     fn open_dirs(

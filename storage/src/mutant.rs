@@ -24,6 +24,8 @@ highwater_protocol::mutants! {
     /// A start stores its own boot id in the record of the last incarnation: at the second attempt a power loss passes
     /// for a process crash, and a replica that lost its tail counts as complete.
     BootOfTheStart,
+    /// A copy of a data directory proves that the last incarnation has ended: a running broker is fenced within its lease.
+    CopyProvesDeath,
     /// Recovery does not record evidence against a clean end of the last incarnation before it removes that evidence.
     DoubtForgotten,
     /// A clean-shutdown marker is accepted because it exists, whichever session wrote it.

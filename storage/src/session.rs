@@ -49,7 +49,7 @@ use highwater_protocol::messages::SessionEnd;
 use parking_lot::Mutex;
 use thiserror::Error;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Lock};
 use crate::engine::{Engine, OpenedLog};
 use crate::error::{IoError, OpenError, StorageError};
 use crate::identity::{Begun, ClosedLogs, DirId, Identity};
@@ -264,6 +264,8 @@ pub(crate) struct LastLife {
     session: Option<[u8; 16]>,
     /// The content of `dir-died`.
     note: Option<String>,
+    /// See [`Engine::ended_incarnation`].
+    ended: Option<BrokerEpoch>,
     findings: Mutex<Findings>,
 }
 
@@ -278,10 +280,19 @@ struct Findings {
 
 impl LastLife {
     /// Reads what the last incarnation left, before anything is changed.
-    pub(crate) fn find(disk: &dyn Disk, dir: &Path) -> Result<Self, IoError> {
+    pub(crate) fn find(disk: &dyn Disk, dir: &Path, lock: &Lock) -> Result<Self, IoError> {
         let note = small_file::read_all(disk, &dir.join(layout::DIR_DIED))?;
+        let record = LifeRecord::read(disk, dir)?;
+        let here = Surroundings::of(disk, dir);
+        // The lock says something only about processes of this boot that used this very directory.
+        let held_this_lock = |record: &&LifeRecord| {
+            (here.is_known() && record.life_in == here) || is_on(Mutant::CopyProvesDeath)
+        };
+        let ended = record.as_ref().filter(held_this_lock);
+        let ended = ended.filter(|_| lock.is_conclusive);
         Ok(Self {
-            record: LifeRecord::read(disk, dir)?,
+            ended: ended.map(|record| BrokerEpoch::new(record.broker_epoch)),
+            record,
             session: None,
             note: note.map(|text| {
                 let text = String::from_utf8_lossy(&text);
@@ -421,6 +432,15 @@ fn withdraw_proof(disk: &dyn Disk, dir: &Path) -> Result<(), IoError> {
 }
 
 impl Engine {
+    /// The broker epoch of the last incarnation, if its process has certainly ended: it held the lock that this engine
+    /// holds now. Known before any log is opened, and says nothing about what the incarnation has lost.
+    ///
+    /// `None` in a copy of the directory and in another boot: the disk may have been cloned from a running broker.
+    #[must_use]
+    pub const fn ended_incarnation(&self) -> Option<BrokerEpoch> {
+        self.last_life.ended
+    }
+
     /// How the last incarnation before this start ended. Call this after the last [`Engine::open_logs`] of the start:
     /// the first answer is final. A log that was not opened is taken to be unused.
     ///
@@ -581,3 +601,7 @@ impl Engine {
 #[cfg(test)]
 #[path = "session_tests.rs"]
 mod tests;
+
+#[cfg(test)]
+#[path = "session_death_tests.rs"]
+mod death_tests;

@@ -45,6 +45,8 @@ struct Sim {
     locks: HashSet<PathBuf>,
     generation: u64,
     power_losses: u64,
+    /// Tells a copy that is mounted beside its original from the original.
+    file_system: u64,
     operations: u64,
     read_bytes: u64,
     power_off_at: Option<u64>,
@@ -203,8 +205,8 @@ impl SimDisk {
     }
 
     /// Another disk with the same content, durable or not. No process uses it yet.
-    #[cfg(test)]
-    pub(crate) fn copy(&self) -> Self {
+    #[must_use]
+    pub fn copy(&self) -> Self {
         let mut sim = self.0.lock();
         Self(Arc::new(Mutex::new(Sim {
             inodes: sim.inodes.iter_mut().map(Inode::copy).collect(),
@@ -212,10 +214,16 @@ impl SimDisk {
             durable_names: sim.durable_names.clone(),
             journal: sim.journal.clone(),
             power_losses: sim.power_losses,
+            file_system: sim.file_system,
             operations: sim.operations,
             capacity_bytes: sim.capacity_bytes,
             ..Sim::default()
         })))
+    }
+
+    /// Mounts the disk as another file system, in the same boot.
+    pub fn mount_elsewhere(&self) {
+        self.0.lock().file_system += 1;
     }
 
     /// Simulates the kernel writing back some pages.
@@ -500,14 +508,17 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn fmt::Debug + Send + Sync>> {
+    fn lock(&self, path: &Path) -> io::Result<crate::disk::Lock> {
         let mut sim = self.0.lock();
         sim.step()?;
         if !sim.locks.insert(path.to_owned()) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let generation = sim.generation;
-        Ok(Box::new(SimLock(self.clone(), path.to_owned(), generation)))
+        Ok(crate::disk::Lock {
+            _held: Box::new(SimLock(self.clone(), path.to_owned(), generation)),
+            is_conclusive: true,
+        })
     }
 
     fn boot(&self) -> Option<[u8; 16]> {
@@ -516,7 +527,7 @@ impl Disk for SimDisk {
     }
 
     fn place(&self, _dir: &Path) -> Option<(u64, u64)> {
-        Some((1, 1))
+        Some((1 + self.0.lock().file_system, 1))
     }
 }
 

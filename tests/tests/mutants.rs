@@ -49,6 +49,9 @@ fn of_storage(mutant: StorageMutant) -> &'static [&'static str] {
         StorageMutant::BootOfTheStart => &[
             "session::tests::starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash",
         ],
+        StorageMutant::CopyProvesDeath => {
+            &["session::death_tests::a_copy_or_another_boot_proves_no_death"]
+        }
         StorageMutant::DoubtForgotten => {
             &["session::tests::what_recovery_cut_is_remembered_when_it_is_killed"]
         }

@@ -37,7 +37,6 @@ impl Inode {
     }
 
     /// The same file without its maps.
-    #[cfg(test)]
     pub(super) fn copy(&mut self) -> Self {
         self.refresh();
         Self {

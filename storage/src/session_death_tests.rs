@@ -1,0 +1,122 @@
+//! When a start proves that the process of the last incarnation has ended.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use highwater_protocol::ids::TopicName;
+
+use super::*;
+use crate::sim_disk::{Dice, SimDisk};
+use crate::{Background, EngineOptions, LogOptions, PartitionMeta};
+
+const EPOCH: BrokerEpoch = BrokerEpoch::new(7);
+
+fn start(disk: &SimDisk) -> Arc<Engine> {
+    let options = EngineOptions {
+        disk: Arc::new(disk.clone()),
+        background: Background::Manual,
+        ..EngineOptions::default()
+    };
+    Engine::open(Path::new("/data"), options).unwrap()
+}
+
+fn start_in(dir: &Path) -> Result<Arc<Engine>, OpenError> {
+    Engine::open(dir, EngineOptions::default())
+}
+
+fn live(engine: Arc<Engine>) -> Arc<Engine> {
+    engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
+    engine.begin_life(EPOCH).unwrap();
+    engine
+}
+
+#[test]
+fn every_start_in_the_same_boot_and_directory_proves_the_death() {
+    let disk = SimDisk::new();
+    let first = start(&disk);
+    assert_eq!(first.ended_incarnation(), None);
+    assert_eq!(live(first).ended_incarnation(), None, "never its own");
+    for _ in 0..3 {
+        disk.restart();
+        assert_eq!(start(&disk).ended_incarnation(), Some(EPOCH));
+    }
+}
+
+#[test]
+fn a_copy_or_another_boot_proves_no_death() {
+    let disk = SimDisk::new();
+    let _running = live(start(&disk));
+    let (beside, cloned) = (disk.copy(), disk.copy());
+    beside.mount_elsewhere();
+    cloned.crash(&mut Dice::new(1));
+    for copy in [beside, cloned] {
+        // A start passes the record on, and must not make it its own.
+        for _ in 0..2 {
+            let engine = start(&copy);
+            assert_eq!(engine.ended_incarnation(), None);
+            engine.open_logs(&|_| None, &|_| {});
+            engine.session_evidence();
+        }
+    }
+}
+
+#[test]
+fn a_real_directory_proves_the_death_and_its_copy_does_not() {
+    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let running = live(start_in(dir.path()).unwrap());
+    for name in [layout::LOCK, layout::IDENTITY, layout::BROKER_EPOCH] {
+        std::fs::copy(dir.path().join(name), copy.path().join(name)).unwrap();
+    }
+    assert_eq!(start_in(copy.path()).unwrap().ended_incarnation(), None);
+    drop(running);
+    let again = start_in(dir.path()).unwrap();
+    assert_eq!(again.ended_incarnation(), Some(EPOCH));
+}
+
+#[test]
+fn removing_the_lock_file_lets_no_second_process_in() {
+    let dir = tempfile::tempdir().unwrap();
+    let _running = live(start_in(dir.path()).unwrap());
+    std::fs::remove_file(dir.path().join(layout::LOCK)).unwrap();
+    let error = start_in(dir.path()).unwrap_err();
+    assert!(matches!(error, OpenError::Locked { .. }), "{error}");
+}
+
+#[test]
+fn an_older_build_whose_lock_file_was_removed_is_not_taken_for_dead() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(live(start_in(dir.path()).unwrap()));
+    let lock = dir.path().join(layout::LOCK);
+    let of_older_build = File::open(&lock).unwrap();
+    of_older_build.try_lock().unwrap();
+    let error = start_in(dir.path()).unwrap_err();
+    assert!(matches!(error, OpenError::Locked { .. }), "{error}");
+    std::fs::remove_file(&lock).unwrap();
+    assert_eq!(start_in(dir.path()).unwrap().ended_incarnation(), None);
+}
+
+/// The metadata log is opened like this, so the report does not wait for the directories of the partitions.
+#[test]
+fn opening_one_log_costs_the_same_beside_any_number_of_others() {
+    let meta = |partition| PartitionMeta {
+        topic_id: TopicId::from_bytes([9; 16]),
+        topic: TopicName::new("lives").unwrap(),
+        partition: PartitionId::new(partition),
+    };
+    let options = LogOptions::default();
+    let operations_with = |logs| {
+        let disk = SimDisk::new();
+        let engine = live(start(&disk));
+        let all = (0..logs).map(|partition| (meta(partition), options.clone()));
+        engine.create_logs(all.collect()).unwrap();
+        drop(engine);
+        let before = disk.operations();
+        let engine = start(&disk);
+        engine.open_log(&meta(0), &options).unwrap().result.unwrap();
+        let operations = disk.operations() - before;
+        assert!(engine.log(&meta(0)).is_some());
+        assert!(engine.open_log(&meta(logs), &options).is_none());
+        operations
+    };
+    assert_eq!(operations_with(2), operations_with(50));
+}
