@@ -10,11 +10,13 @@
 //! functions called `decide_...` need one. Only [`on_heartbeat`] does not: heartbeats must not wait for slow
 //! changes.
 //!
-//! The state here is never written to the metadata log. It starts empty in each term.
+//! The state here is never written to the metadata log. It starts empty in each term, except for the incarnations that
+//! are known to be dead.
 //!
 //! [`on_tick`]: ActiveController::on_tick
 //! [`on_heartbeat`]: ActiveController::on_heartbeat
 
+mod deaths;
 mod heartbeats;
 mod moves;
 mod newcomers;
@@ -28,7 +30,7 @@ use highwater_protocol::ids::{BrokerEpoch, IncarnationId, NodeId, TopicId};
 use crate::balance::BalancePlan;
 use crate::broker_registry::BrokerRegistry;
 use crate::cluster_image::ClusterImage;
-use crate::controller::ControllerError;
+use crate::controller::{ControllerError, registered_broker};
 use crate::healing::HealingSettings;
 use crate::node_loads::{NodeLoad, NodeLoads};
 use crate::quorum_members::{Members, MembersPlan, plan_members};
@@ -85,6 +87,8 @@ pub struct ActiveController {
     /// The term that `memory` belongs to; 0: none yet.
     term: u64,
     memory: Memory,
+    /// Per node: the last registered incarnation whose death was reported here.
+    dead: BTreeMap<NodeId, BrokerEpoch>,
 }
 
 /// What the controller knows and remembers in one term.
@@ -143,6 +147,7 @@ impl ActiveController {
             settings,
             term: 0,
             memory: Memory::new(BrokerRegistry::default(), 0, settings.session_ms),
+            dead: BTreeMap::new(),
         }
     }
 
@@ -169,6 +174,11 @@ impl ActiveController {
     fn activate(&mut self, term: u64, now: &Situation<'_>) {
         let mut registry = BrokerRegistry::default();
         registry.activate(now.image, self.me, self.incarnation, now.now_ms);
+        for (node, epoch) in &self.dead {
+            if registered_broker(now.image, *node, *epoch).is_ok() {
+                registry.ended(*node);
+            }
+        }
         self.term = term;
         self.memory = Memory::new(registry, now.now_ms, self.settings.session_ms);
     }

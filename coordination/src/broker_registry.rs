@@ -95,7 +95,7 @@ impl BrokerRegistry {
         self.being_fenced.remove(&node);
     }
 
-    /// A broker is about to be fenced for its silence; the decision is not durable yet. Its session is over,
+    /// A broker is about to be fenced for its silence or death; the decision is not durable yet. Its session is over,
     /// unless it sends another heartbeat.
     pub fn fencing(&mut self, node: NodeId) {
         self.ended(node);

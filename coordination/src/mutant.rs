@@ -38,4 +38,8 @@ highwater_protocol::mutants! {
     RestoredStaysEligible,
     /// The controller renews the lease of a broker while it makes the fencing of that broker durable.
     AnsweredWhileFencing,
+    /// A late report of a death fences the incarnation that has registered since.
+    DeathOfAnyIncarnation,
+    /// A late heartbeat unfences an incarnation whose death was reported.
+    DeadUnfenced,
 }

@@ -48,8 +48,10 @@ impl ActiveController {
     ) -> Result<Option<BrokerHeartbeatResponse>, ControllerError> {
         self.enter(now)?;
         let decision = self.judge(now, request)?;
-        let registry = &mut self.memory.registry;
-        registry.touch(request, now.now_ms);
+        if !self.is_dead(request.node_id, request.broker_epoch) {
+            self.memory.registry.touch(request, now.now_ms);
+        }
+        let registry = &self.memory.registry;
         let must_wait = registry.is_being_fenced(request.node_id)
             && !mutant::is_on(Mutant::AnsweredWhileFencing);
         if decision.reply.has_changes || must_wait {
@@ -80,8 +82,9 @@ impl ActiveController {
     ) -> Result<Decision<Judged>, ControllerError> {
         let node = request.node_id;
         let is_fenced = registered_broker(now.image, node, request.broker_epoch)?.fenced;
-        let registry = &mut self.memory.registry;
         let mut request = request.clone();
+        request.wants_fence |= self.is_dead(node, request.broker_epoch);
+        let registry = &mut self.memory.registry;
         if is_fenced {
             request.wants_fence |=
                 !registry.has_applied_fence(node, request.metadata_index, now.index);
@@ -177,5 +180,6 @@ impl ActiveController {
     /// A node was removed from the cluster.
     pub fn removed(&mut self, node: NodeId) {
         self.memory.registry.removed(node);
+        self.dead.remove(&node);
     }
 }

@@ -10,6 +10,8 @@ use super::*;
 use crate::controller::Decision;
 use crate::controller::test_cluster::{TestCluster, directory, is_synced, node, nodes};
 
+mod deaths;
+
 const SESSION: u64 = 1000;
 const TICK: u64 = 100;
 

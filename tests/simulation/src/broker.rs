@@ -106,7 +106,14 @@ impl Cluster {
         process.opened = Some(opened);
         process.registering = Some((0, request));
         self.nodes[node].process = Some(process);
-        self.plan_timer(node, 1, Timer::Register);
+        self.report_death(node);
+        // The report is sent while the logs are recovered, which may take long.
+        let is_slow = self.is_faulty && self.dice.one_in(3);
+        let recovery_ms = match is_slow {
+            true => self.dice.below(self.plan.session_ms),
+            false => 0,
+        };
+        self.plan_timer(node, 1 + recovery_ms, Timer::Register);
         self.plan_timer(node, 1, Timer::Metadata);
     }
 

@@ -308,10 +308,14 @@ impl Cluster {
         match &envelope.body {
             Message::Fetch(_) => self.on_fetch(envelope),
             Message::Fetched(_) => self.on_fetched(envelope),
-            Message::Register(_) | Message::Heartbeat(_) | Message::Alter(_) => {
+            Message::Register(_)
+            | Message::Death(_)
+            | Message::Heartbeat(_)
+            | Message::Alter(_) => {
                 self.on_controller_request(envelope);
             }
             Message::Registered(_) => self.on_registered(envelope),
+            Message::DeathNoted(_) => self.on_death_noted(&envelope),
             Message::Heard(_) => self.on_heard(envelope),
             Message::Altered(_) => self.on_altered(envelope),
             Message::Produce { .. } => self.on_produce(envelope),
@@ -366,6 +370,7 @@ impl Cluster {
             Timer::Overdue(call) => self.on_overdue(node, call),
             Timer::Propose => self.propose(node),
             Timer::Register => self.register(node),
+            Timer::ReportDeath => self.report_death(node),
             Timer::Upkeep => self.keep_up(node),
             Timer::StopAnyway => self.stop_now(node),
             Timer::Clean => self.clean(node),

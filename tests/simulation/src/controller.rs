@@ -178,6 +178,12 @@ impl Cluster {
                 call,
                 request: *request,
             },
+            Message::Death(request) => Turn::Death {
+                from,
+                life,
+                call,
+                request,
+            },
             Message::Alter(request) => Turn::Alter {
                 from,
                 life,
@@ -289,6 +295,14 @@ impl Cluster {
                         start,
                     })
                 })
+            }
+            Turn::Death { request, .. } => {
+                let decision =
+                    self.ask_policy(node, |policy, now| policy.decide_death(now, request))?;
+                if decision.reply.is_registered {
+                    self.check_dead(image, request);
+                }
+                split(decision, Reply::DeathNoted)
             }
             Turn::Heartbeat { request, .. } => {
                 let decide = |policy: &mut ActiveController, now: &Situation<'_>| {
@@ -482,6 +496,14 @@ impl Cluster {
             ) => {
                 self.answer(node, from, life, call, Message::Altered(Ok(response)));
             }
+            (
+                Turn::Death {
+                    from, life, call, ..
+                },
+                Reply::DeathNoted(response),
+            ) => {
+                self.answer(node, from, life, call, Message::DeathNoted(Ok(response)));
+            }
             (Turn::Upkeep(_), Reply::Ticked(ticked)) => {
                 for event in &ticked.events {
                     self.trace
@@ -506,6 +528,9 @@ impl Cluster {
             Turn::Register {
                 from, life, call, ..
             } => (from, life, call, Message::Registered(Err(code))),
+            Turn::Death {
+                from, life, call, ..
+            } => (from, life, call, Message::DeathNoted(Err(code))),
             Turn::Heartbeat {
                 from, life, call, ..
             } => (from, life, call, Message::Heard(Err(code))),

@@ -14,6 +14,7 @@ impl Cluster {
     pub(crate) fn begin_faults(&mut self) {
         for fault in [
             Fault::Crash,
+            Fault::Copy,
             Fault::Power,
             Fault::Outage,
             Fault::Pause,
@@ -46,6 +47,7 @@ impl Cluster {
         let faults = &self.plan.faults;
         match fault {
             Fault::Crash => faults.crash_every,
+            Fault::Copy => 4 * faults.crash_every,
             Fault::Power => faults.power_every,
             Fault::Outage => faults.outage_every,
             Fault::Pause => faults.pause_every,
@@ -72,6 +74,7 @@ impl Cluster {
         let node = self.dice.below(self.nodes.len() as u64) as usize;
         match fault {
             Fault::Crash => self.crash(node),
+            Fault::Copy => self.start_on_copy(node),
             Fault::Power => self.strike_power(node),
             Fault::Outage => {
                 for node in 0..self.nodes.len() {

@@ -6,7 +6,7 @@
 //! - `members` which replicas are in sync or eligible, and why: R2, R5, R10, R11, R12
 //! - `watermark` when the high watermark moves: R6
 //! - `sessions` the completeness of fetch sessions: R25
-//! - `standing` incarnations, leases and the metadata: R4, R15, R16, Q3, Q4
+//! - `standing` incarnations, leases and the metadata: R4, R15, R16, Q3, Q4; R27 is checked in `deaths`
 //! - `producers` retries: P1 to P6
 //! - `compaction` compacted logs: L1 to L4 (`docs/STORAGE.md`)
 //! - `counters` what clients see of coordinators: G8, G9

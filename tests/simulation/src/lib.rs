@@ -9,7 +9,7 @@
 //! - [`plan`] the cluster and the faults that belong to a seed
 //! - `cluster` the main loop; `schedule` its events; `network` and `message` the traffic; `clock`, `node` the machines
 //! - `quorum` the metadata log; `controller` the decisions
-//! - `broker` the life cycle of brokers; `replicas` their replicas; `fetching` replication between leaders and
+//! - `broker` the life cycle of brokers; `deaths` their reports after a restart; `replicas` their replicas; `fetching` replication between leaders and
 //!   followers; `replication` ISR proposals of leaders to the controller; `client` producers and readers, `serving` their
 //!   requests at the leader
 //! - `transactor` producers with transactions; `verification` the leaders' questions to coordinators; `markers` the ends of
@@ -29,6 +29,7 @@ mod cluster;
 mod controller;
 mod coordinators;
 mod counters;
+mod deaths;
 mod faults;
 mod fetching;
 mod invariants;

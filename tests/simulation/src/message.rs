@@ -8,7 +8,8 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
     Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse, CommitInTransaction, FetchRequest, FetchResponse, Isolation,
-    RegisterBrokerRequest, RegisterBrokerResponse, WriteMarkersRequest, WriteMarkersResponse,
+    RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
+    WriteMarkersRequest, WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::counters::{CounterReply, CounterRequest};
@@ -48,6 +49,8 @@ pub(crate) enum Message {
     Fetched(Result<FetchResponse, ErrorCode>),
     Register(Box<RegisterBrokerRequest>),
     Registered(Result<RegisterBrokerResponse, ErrorCode>),
+    Death(ReportDeathRequest),
+    DeathNoted(Result<ReportDeathResponse, ErrorCode>),
     Heartbeat(BrokerHeartbeatRequest),
     Heard(Result<BrokerHeartbeatResponse, ErrorCode>),
     Alter(AlterPartitionRequest),
@@ -112,6 +115,8 @@ impl Message {
             Self::Fetched(_) => "fetched",
             Self::Register(_) => "register",
             Self::Registered(_) => "registered",
+            Self::Death(_) => "death",
+            Self::DeathNoted(_) => "death noted",
             Self::Heartbeat(_) => "heartbeat",
             Self::Heard(_) => "heard",
             Self::Alter(_) => "alter",

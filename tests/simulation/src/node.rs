@@ -17,7 +17,7 @@ use highwater_protocol::ids::{
 use highwater_protocol::messages::{
     Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse, ConfigChange, CoordinatorKind, IsrProposal, RegisterBrokerRequest,
-    RegisterBrokerResponse,
+    RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
 };
 use highwater_replica::counters::Counters;
 use highwater_replica::key::Key;
@@ -111,6 +111,12 @@ pub(crate) enum Turn {
         call: u64,
         request: RegisterBrokerRequest,
     },
+    Death {
+        from: usize,
+        life: u64,
+        call: u64,
+        request: ReportDeathRequest,
+    },
     Heartbeat {
         from: usize,
         life: u64,
@@ -131,6 +137,7 @@ pub(crate) enum Turn {
 #[derive(Debug)]
 pub(crate) enum Reply {
     Registered(RegisterBrokerResponse),
+    DeathNoted(ReportDeathResponse),
     Heard(Judged),
     Altered(AlterPartitionResponse),
     Ticked(Ticked),
@@ -201,6 +208,7 @@ pub(crate) struct Process {
     pub(crate) opened: Option<Vec<OpenedPartition>>,
     /// All data of earlier incarnations was on disk when this one began.
     pub(crate) has_synced_all: bool,
+    pub(crate) has_reported_death: bool,
     pub(crate) registering: Option<(u64, RegisterBrokerRequest)>,
     /// The registration, and the index from which on the broker follows the metadata.
     pub(crate) registered_at: Option<(BrokerEpoch, usize)>,
@@ -307,6 +315,7 @@ impl Process {
             broker_epoch: None,
             opened: None,
             has_synced_all: false,
+            has_reported_death: false,
             registering: None,
             registered_at: None,
             newest: (index, Arc::clone(&image)),

@@ -55,6 +55,7 @@ pub(crate) enum Timer {
     /// ISR proposals may be sent.
     Propose,
     Register,
+    ReportDeath,
     /// The controller's own work.
     Upkeep,
     /// A clean shutdown has timed out.
@@ -73,6 +74,7 @@ pub(crate) enum Timer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     Crash,
+    Copy,
     Power,
     Outage,
     Pause,

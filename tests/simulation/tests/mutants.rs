@@ -3,6 +3,7 @@
 #![cfg(feature = "mutants")]
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
+use highwater_coordination::active_controller::{ActiveController, Situation};
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller as decide;
 use highwater_coordination::groups::mutant::{self as groups, Mutant as GroupMutant};
@@ -20,7 +21,8 @@ use highwater_protocol::ids::{
     TopicId,
 };
 use highwater_protocol::messages::{
-    ConfigChange, EpochEnd, JoinClusterRequest, Listener, RegisterBrokerRequest, SessionEnd,
+    BrokerHeartbeatRequest, ConfigChange, EpochEnd, JoinClusterRequest, Listener,
+    RegisterBrokerRequest, ReportDeathRequest, SessionEnd,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -39,7 +41,8 @@ const SEEDS: u64 = 200;
 /// - `SettledBeyondEnd`: an operator elects a replica that is still being filled, and new tombstones are compacted there.
 /// - `MarkerNotSettled`: a new replica gets a batch of a transaction, and the marker goes everywhere else before it gets that.
 /// - `LateMarkerAccepted`: a marker arrives late, just when its producer has begun the next transaction in the same partition.
-const OF_STORAGE: [(StorageMutant, Option<Focus>); 12] = [
+const OF_STORAGE: [(StorageMutant, Option<Focus>); 13] = [
+    (StorageMutant::CopyProvesDeath, None),
     (StorageMutant::TombstonesNotSettled, None),
     (StorageMutant::SealBeforeSync, None),
     (StorageMutant::FillerOverEpochs, None),
@@ -149,6 +152,7 @@ fn scenario_notices(mutant: Mutant) -> bool {
         Mutant::SyncedAtOnce => what_was_acknowledged_from_memory_may_be_lost,
         Mutant::RestoredStaysEligible => a_restored_directory_lacks_synced_records,
         Mutant::SettingsBeforeIsr => a_lower_minimum_commits_nothing_by_the_old_in_sync_replicas,
+        Mutant::DeadUnfenced => a_late_heartbeat_does_not_unfence_the_dead,
         _ => return false,
     };
     assert!(goes_well(), "{mutant:?}: the scenario fails without it");
@@ -197,6 +201,62 @@ fn a_late_registration_changes_nothing() -> bool {
         }
     }
     image.broker(node_id).unwrap().epoch() == Some(BrokerEpoch::new(10))
+}
+
+/// A broker has registered, and is killed. Its first heartbeat arrives after the report of its death.
+fn a_late_heartbeat_does_not_unfence_the_dead() -> bool {
+    let (node_id, broker_epoch) = (NodeId::new(1), BrokerEpoch::new(2));
+    let directory = DirectoryId::from_bytes([1; 16]);
+    let listeners = vec![Listener::for_clients("host", 1)];
+    let joined = MetadataRecord::NodeJoined {
+        node_id,
+        directory,
+        listeners: listeners.clone(),
+        metadata_versions: MetadataVersions::KNOWN,
+    };
+    let registered = MetadataRecord::BrokerRegistered {
+        node_id,
+        broker_epoch,
+        directory,
+        incarnation: IncarnationId::from_bytes([1; 16]),
+        start: StartNumber::FIRST,
+        listeners,
+        rack: None,
+        version: String::new(),
+        metadata_versions: MetadataVersions::KNOWN,
+    };
+    let mut image = ClusterImage::default();
+    image.apply(&joined).unwrap();
+    image.apply(&registered).unwrap();
+    let now = Situation {
+        term: Some(1),
+        image: &image,
+        index: 2,
+        now_ms: 0,
+    };
+    let own = IncarnationId::from_bytes([2; 16]);
+    let mut policy = ActiveController::new(NodeId::new(2), own, Plan::of(0).policy);
+    let report = ReportDeathRequest {
+        node_id,
+        directory,
+        broker_epoch,
+    };
+    let decision = policy.decide_death(&now, &report).unwrap();
+    assert!(decision.records.is_empty(), "it is fenced already");
+    let heartbeat = BrokerHeartbeatRequest {
+        node_id,
+        broker_epoch,
+        metadata_index: now.index,
+        wants_fence: false,
+        wants_shutdown: false,
+        offline: Vec::new(),
+        to_rebuild: Vec::new(),
+        log_bytes: 0,
+        disk_free_bytes: 1,
+        disk_total_bytes: 1,
+    };
+    let judged = policy.decide_heartbeat(&now, &heartbeat).unwrap();
+    judged.reply.fenced()
 }
 
 /// A follower has offsets 2 and 3 of an earlier epoch. Its leader's log diverges at offset 3, and has a high watermark

@@ -1,0 +1,83 @@
+//! Reports of deaths.
+
+use highwater_protocol::messages::ReportDeathRequest;
+
+use super::*;
+
+impl Bed {
+    fn death_of(&self, id: u32) -> ReportDeathRequest {
+        ReportDeathRequest {
+            node_id: node(id),
+            directory: directory(id),
+            broker_epoch: self.heartbeat(id).broker_epoch,
+        }
+    }
+
+    fn report(&mut self, report: &ReportDeathRequest) -> bool {
+        let decision = self.ask(|policy, now| policy.decide_death(now, report));
+        self.cluster.apply(decision).is_registered
+    }
+
+    /// Whether a broker is fenced, and whether it has a session.
+    fn standing(&self, id: u32) -> (bool, bool) {
+        let registry = self.policy.registry();
+        (
+            self.cluster.image.broker(node(id)).unwrap().fenced,
+            registry.is_alive(node(id), self.now_ms, SESSION),
+        )
+    }
+}
+
+#[test]
+fn a_reported_death_fences_that_broker_at_once_and_no_other() {
+    let mut bed = Bed::new(3, settings());
+    bed.pass(TICK);
+    let (report, late) = (bed.death_of(2), bed.heartbeat(2));
+    let decision = bed.ask(|policy, now| policy.decide_death(now, &report));
+    assert_eq!(bed.hear(&late), Ok(None), "no lease while it is fenced");
+    assert!(bed.cluster.apply(decision).is_registered);
+    let standings = [1, 2, 3].map(|id| bed.standing(id));
+    assert_eq!(standings, [(false, true), (true, false), (false, true)]);
+    let index = bed.index();
+    assert!(bed.report(&report));
+    assert_eq!(bed.index(), index, "a repetition writes nothing");
+}
+
+#[test]
+fn a_report_about_another_incarnation_or_directory_changes_nothing() {
+    let mut bed = Bed::new(3, settings());
+    bed.pass(TICK);
+    let right = bed.death_of(2);
+    let with_epoch = |epoch| ReportDeathRequest {
+        broker_epoch: BrokerEpoch::new(epoch),
+        ..right.clone()
+    };
+    let before = (bed.index(), bed.state());
+    for wrong in [
+        with_epoch(right.broker_epoch.get() - 1),
+        with_epoch(right.broker_epoch.get() + 1),
+        ReportDeathRequest {
+            directory: directory(3),
+            ..right.clone()
+        },
+        ReportDeathRequest {
+            node_id: node(9),
+            ..right.clone()
+        },
+    ] {
+        assert!(!bed.report(&wrong), "{wrong:?}");
+        assert_eq!((bed.index(), bed.state()), before, "{wrong:?}");
+    }
+}
+
+/// The report about a controller arrives just when its successor begins, maybe before its first tick.
+#[test]
+fn neither_a_late_heartbeat_nor_the_first_tick_revives_the_dead() {
+    let mut bed = Bed::new(3, settings());
+    let report = bed.death_of(2);
+    assert!(bed.report(&report));
+    bed.tick();
+    let late = bed.heartbeat(2);
+    assert!(bed.beat(&late).fenced);
+    assert_eq!(bed.standing(2), (true, false));
+}
