@@ -28,7 +28,7 @@ use crate::successor;
 /// After this time without a response, a request that any broker can answer is sent to another one.
 const ANY_BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A broker that cannot be connected to within this time may have lost its leaderships.
-const CONNECT_DELAY_MAX: Duration = Duration::from_millis(250);
+pub(crate) const CONNECT_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// A connection on which nothing arrives is closed after this time, even if no other broker has become leader.
 const SILENCE_MAX: Duration = Duration::from_secs(6);

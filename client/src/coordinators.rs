@@ -18,11 +18,9 @@ use highwater_transport::Connection;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::client::{ClientCore, address_of};
+use crate::client::{CONNECT_DELAY_MAX, ClientCore, address_of};
 use crate::error::RequestError;
-
-/// While connecting takes longer than this, other brokers are asked whether the coordinator has moved.
-const CONNECT_DELAY_MAX: Duration = Duration::from_millis(250);
+use crate::retry::may_have_moved;
 
 /// Number of attempts without a response that fit into the request timeout.
 const ATTEMPTS_WITHOUT_RESPONSE: u32 = 3;
@@ -139,7 +137,7 @@ impl Coordinators {
 /// Whether a failed request is a reason to ask for the coordinator again.
 fn casts_doubt(error: &RequestError) -> bool {
     match error {
-        RequestError::Refused { code, .. } => code.remedy() == Remedy::RefreshMetadata,
+        RequestError::Refused { .. } => may_have_moved(error),
         error => error.is_retriable(),
     }
 }

@@ -5,6 +5,17 @@ use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use highwater_protocol::error_code::{ErrorCode, Remedy};
+
+use crate::error::RequestError;
+
+/// Whether another broker may be the one to ask after this refusal of a whole request. A broker that was started again
+/// is `Busy` until it has recovered its partitions, while others lead them already.
+pub(crate) fn may_have_moved(error: &RequestError) -> bool {
+    matches!(error, RequestError::Refused { code, .. }
+        if code.remedy() == Remedy::RefreshMetadata || *code == ErrorCode::Busy)
+}
+
 /// Exponential backoff with jitter. The n-th pause is between 50% and 100% of `first * 2^(n-1)`,
 /// but never longer than `max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

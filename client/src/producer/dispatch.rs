@@ -24,6 +24,7 @@ use super::sequences::Numbering;
 use super::topic::Partition;
 use super::upkeep;
 use crate::error::{RequestError, SendError};
+use crate::retry::may_have_moved;
 
 /// Batches of several partitions share a request up to about this size. A larger batch is sent
 /// alone.
@@ -394,9 +395,7 @@ impl ProducerCore {
     fn attempt_of_error(&self, item: &Carried, source: RequestError) -> Attempt {
         let retriable = source.is_retriable();
         // A lost connection does not mean that the leader has changed, so reconnect first.
-        let refused = matches!(&source, RequestError::Refused { code, .. }
-            if code.remedy() == Remedy::RefreshMetadata);
-        let needs_newer = refused.then_some(item.generation);
+        let needs_newer = may_have_moved(&source).then_some(item.generation);
         let error = SendError::Request {
             topic: item.partition.topic.clone(),
             partition: item.partition.id,

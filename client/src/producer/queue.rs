@@ -481,6 +481,16 @@ impl PartitionQueue {
         self.hold_until
     }
 
+    /// Whether a refusal that another leader would cure is followed by a pause that ends after `time`.
+    pub(super) fn waits_for_leader_beyond(&self, time: Instant) -> bool {
+        self.needs_newer.is_some() && self.hold_until.is_some_and(|until| until > time)
+    }
+
+    /// The partition has another leader, which the pause was not meant for.
+    pub(super) fn end_pause(&mut self, now: Instant) {
+        self.hold_until = self.hold_until.map(|until| until.min(now));
+    }
+
     /// Allows batches to be sent again.
     pub(super) fn release(&mut self) {
         self.hold_until = None;

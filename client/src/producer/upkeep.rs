@@ -197,6 +197,9 @@ fn look_at(core: &Arc<ProducerCore>, partition: &Arc<Partition>, now: Instant) -
     if let Some(until) = hold_until
         && until > now
     {
+        if pauses_long(core, partition) {
+            ask(core, partition);
+        }
         return Verdict::Wait(earlier(Some(until), deadline));
     }
     let topic = core.client.metadata.topic(partition.topic.as_str());
@@ -223,6 +226,12 @@ fn look_at(core: &Arc<ProducerCore>, partition: &Arc<Partition>, now: Instant) -
     Verdict::Well
 }
 
+/// Whether a partition pauses for so long that it is worth looking for another leader meanwhile.
+fn pauses_long(core: &ProducerCore, partition: &Partition) -> bool {
+    let soon = Instant::now() + core.options.backoff.first;
+    partition.queue.lock().waits_for_leader_beyond(soon)
+}
+
 /// Requests the metadata of the partition's topic. Only one request runs at a time.
 pub(super) fn ask(core: &Arc<ProducerCore>, partition: &Arc<Partition>) {
     let name = partition.topic.clone();
@@ -240,11 +249,8 @@ pub(super) fn ask(core: &Arc<ProducerCore>, partition: &Arc<Partition>) {
 
 /// Requests the metadata of a topic. If the topic no longer exists, its records fail.
 async fn refresh(core: &Arc<ProducerCore>, name: &TopicName) {
-    let seen = core
-        .client
-        .metadata
-        .topic(name.as_str())
-        .map(|topic| topic.generation);
+    let before = core.client.metadata.topic(name.as_str());
+    let seen = before.as_ref().map(|topic| topic.generation);
     match core.client.refresh(name, seen).await {
         Ok(topic) => {
             core.adopt(name, topic.partition_count());
@@ -261,10 +267,16 @@ async fn refresh(core: &Arc<ProducerCore>, name: &TopicName) {
                         partitions: topic.partition_count(),
                     };
                     fail(core, &partition, &error);
+                } else if let Some(before) = &before
+                    && before.leader(partition.id) != topic.leader(partition.id)
+                {
+                    partition.queue.lock().end_pause(Instant::now());
                 }
             }
-            if troubled_of(core, name).iter().any(leaderless) {
-                // Elections take a moment, so avoid a tight loop.
+            let waits = |p: &Arc<Partition>| leaderless(p) || pauses_long(core, p);
+            if troubled_of(core, name).iter().any(waits) {
+                // The other partitions go on. Elections take a moment, so avoid a tight loop.
+                core.upkeep.wake();
                 tokio::time::sleep(core.options.backoff.wait(2)).await;
             }
         }

@@ -21,6 +21,7 @@ use super::options::{OutOfRange, ReaderOptions};
 use super::state::{Assigned, Key, Next, State};
 use crate::client::ClientCore;
 use crate::error::{ReadError, RequestError};
+use crate::retry::may_have_moved;
 use crate::signal::Signal;
 
 /// Maximum number of fetches in flight to one broker, so that partitions without new records do not
@@ -246,7 +247,9 @@ impl ReaderCore {
                         refused(topic, asked.key, code, Some(message.to_owned()))
                     }
                 };
-                partition.on_failure(error, None, &self.client.backoff, Instant::now());
+                let has_moved = failed.as_ref().is_some_and(may_have_moved);
+                let newer = has_moved.then_some(asked.generation);
+                partition.on_failure(error, newer, &self.client.backoff, Instant::now());
             }
         }
         // Notify first, so that another thread can return the batches while this one sends the next

@@ -177,6 +177,27 @@ async fn a_reader_follows_the_leader_without_gaps_or_repetitions() {
 }
 
 #[tokio::test]
+async fn producers_and_readers_leave_a_leader_that_is_busy_recovering() {
+    let (brokers, client) = cluster(2).await;
+    let producer = client.producer().build();
+    // With its own client, the reader does not learn the leader from the producer.
+    let other = soon(quick(&brokers[1]).connect()).await.unwrap();
+    let reading = other
+        .reader("t")
+        .partitions([PartitionId::new(0)])
+        .start(Start::Beginning)
+        .fetch_wait(Duration::from_millis(20));
+    let mut reader = soon(reading.build()).await.unwrap();
+    all_good(enqueue(&producer, 0, 0..1).await).await;
+    soon(reader.next()).await.unwrap().unwrap();
+    brokers[0].recover();
+    brokers[0].lead("t", 0, Some(2));
+    all_good(enqueue(&producer, 0, 1..2).await).await;
+    let record = soon(reader.next()).await.unwrap().unwrap();
+    assert_eq!(record.record.offset.get(), 1);
+}
+
+#[tokio::test]
 async fn a_lower_end_at_a_new_leader_is_no_truncation() {
     let (brokers, client) = cluster(2).await;
     let producer = client.producer().batch_records(1).build();

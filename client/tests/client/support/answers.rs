@@ -57,6 +57,10 @@ pub(super) fn handle(shared: &Arc<Shared>, mut frame: Decoder, outbox: &Outbox) 
             reply,
             outbox,
         ),
+        _ if *shared.recovering.lock() => {
+            let answer = encode_error_response(ErrorCode::Busy, "recovering", reply.correlation);
+            let _ = outbox.send(answer);
+        }
         ApiKey::Metadata => reply.send(outbox, &metadata(shared, &body(frame, reply))),
         ApiKey::Produce => return produce(shared, body(frame, reply), reply, outbox),
         ApiKey::Fetch => fetch(shared, body(frame, reply), reply, outbox),

@@ -72,6 +72,8 @@ pub(super) struct Shared {
     pub(super) corrupt_fetches: Mutex<bool>,
     /// Requests are neither read nor answered.
     frozen: Mutex<bool>,
+    /// Everything but Hello is refused with `Busy`.
+    pub(super) recovering: Mutex<bool>,
     /// Topics that this broker does not know yet.
     pub(super) unheard: Mutex<HashSet<String>>,
     /// The stale leader and leader epoch in the metadata responses, if they are stale.
@@ -119,6 +121,7 @@ impl FakeBroker {
             hang_up: watch::Sender::new(0),
             corrupt_fetches: Mutex::new(false),
             frozen: Mutex::new(false),
+            recovering: Mutex::new(false),
             unheard: Mutex::default(),
             stale_metadata: Mutex::default(),
         });
@@ -319,6 +322,11 @@ impl FakeBroker {
     /// Keeps all connections open without reading or responding, or resumes.
     pub fn freeze(&self, frozen: bool) {
         *self.shared.frozen.lock() = frozen;
+    }
+
+    /// Refuses every request after Hello, like a broker that recovers its partitions.
+    pub fn recover(&self) {
+        *self.shared.recovering.lock() = true;
     }
 
     /// Rejects the next `times` changes of topics.
