@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use highwater_config::SecurityMode;
 use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse};
@@ -180,16 +182,23 @@ pub(crate) async fn search(shared: &Shared) {
     };
     loop {
         if shared.quorum.leader().is_none() && !seeds.is_empty() {
-            let asked = seeds
-                .iter()
-                .map(|seed| shared.dialing.call_at(seed, &request, DISCOVER_TIMEOUT));
-            let answers = futures_util::future::join_all(asked).await;
-            let answers: Vec<_> = seeds
-                .iter()
-                .zip(answers)
-                .filter_map(|(seed, answer)| Some((seed, answer.ok()?)))
-                .filter(|(_, answer)| answer.cluster_id == Some(shared.cluster_id))
-                .collect();
+            let mut asked = FuturesUnordered::new();
+            for seed in seeds {
+                let answer = shared.dialing.call_at(seed, &request, DISCOVER_TIMEOUT);
+                asked.push(async move { (seed, answer.await) });
+            }
+            let mut answers = Vec::new();
+            while let Some((seed, answer)) = asked.next().await {
+                let answer = answer.ok();
+                let answer = answer.filter(|answer| answer.cluster_id == Some(shared.cluster_id));
+                let Some(answer) = answer else { continue };
+                let names_controller = answer.controller.is_some();
+                answers.push((seed, answer));
+                // A seed that hangs must not delay the news.
+                if names_controller {
+                    shared.addresses.take_answers(&answers, shared.node_id);
+                }
+            }
             shared.addresses.take_answers(&answers, shared.node_id);
         }
         tokio::time::sleep(SEARCH_PAUSE).await;

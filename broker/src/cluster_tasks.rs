@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 use crate::addresses;
+use crate::death_report;
 use crate::identity::{Identity, Stage};
 use crate::life::{self, Wish};
 use crate::opening::open_partitions;
@@ -109,6 +110,8 @@ impl ClusterTasks {
         self.spawn(async move { addresses::search(&searching).await });
         let upkeep = Arc::clone(&shared.controller);
         self.spawn(async move { upkeep.keep_up().await });
+        let reporting = Arc::clone(shared);
+        self.spawn(async move { death_report::run(&reporting).await });
         if shared.identity.stage == Stage::Founding {
             shared.readiness.waits_for("forming its cluster");
             let founding = Arc::clone(shared);

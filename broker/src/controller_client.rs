@@ -43,6 +43,9 @@ pub(crate) trait ControllerRequest: Request + Clone + Send + Sync + 'static
 where
     Self::Response: Send,
 {
+    /// Whether the request is given up if the controller's build lacks the API, instead of waiting for another controller.
+    const IS_OPTIONAL: bool = false;
+
     /// Executes the request on the active controller.
     fn carry_out(
         self,
@@ -187,6 +190,12 @@ impl ControllerClient {
                 } else {
                     Attempt::Done(Err(refusal))
                 }
+            }
+            Err(error @ RequestError::NoCommonVersion { .. }) if R::IS_OPTIONAL => {
+                Attempt::Done(Err(Refusal {
+                    code: ErrorCode::UnsupportedVersion,
+                    message: error.to_string(),
+                }))
             }
             Err(error) if !error.may_have_committed() => Attempt::Again(nobody(&error.to_string())),
             Err(error) => {

@@ -172,15 +172,7 @@ impl Newcomer {
         asked: Asked<'_>,
         own: &Identity,
     ) -> Result<Identity, FormationError> {
-        let me = DiscoverResponse {
-            incarnation: self.incarnation,
-            directory: self.directory,
-            // A node that looks for its cluster must learn that it exists, and not form another.
-            cluster_id: Some(own.cluster_id),
-            node_id: Some(own.node_id),
-            controller: None,
-            quorum: own.quorum,
-        };
+        let me = self.as_member(own);
         let joining = async {
             loop {
                 let newer =
@@ -196,6 +188,32 @@ impl Newcomer {
         tokio::select! {
             identity = joining => identity,
             never = answer_peers(asked, &me) => match never {},
+        }
+    }
+
+    /// Asks the seeds once whether the quorum of a member was replaced. It answers them meanwhile: it is usually a seed
+    /// itself, and would wait for its own response until the time limit.
+    pub(crate) async fn find_successor(
+        &self,
+        asked: Asked<'_>,
+        own: &Identity,
+    ) -> Result<Option<Successor>, FormationError> {
+        let me = self.as_member(own);
+        tokio::select! {
+            newer = look_for_successor(&self.dialing, &self.seeds, own, self.incarnation) => newer,
+            never = answer_peers(asked, &me) => match never {},
+        }
+    }
+
+    fn as_member(&self, own: &Identity) -> DiscoverResponse {
+        DiscoverResponse {
+            incarnation: self.incarnation,
+            directory: self.directory,
+            // A node that looks for its cluster must learn that it exists, and not form another.
+            cluster_id: Some(own.cluster_id),
+            node_id: Some(own.node_id),
+            controller: None,
+            quorum: own.quorum,
         }
     }
 
@@ -444,7 +462,7 @@ fn reply(frame: Bytes, me: &DiscoverResponse) -> Vec<Bytes> {
             encode_response(me, DiscoverRequest::API.versions().1, header.correlation)
         }
         Ok(header) => {
-            let message = "the broker does not belong to a cluster yet; try again";
+            let message = "the broker is still looking for its cluster; try again";
             encode_error_response(ErrorCode::Busy, message, header.correlation)
         }
         Err(_) => Vec::new(),

@@ -45,7 +45,6 @@ use crate::quotas::Accounts;
 use crate::readiness::Readiness;
 use crate::server::StartError;
 use crate::shared::Shared;
-use crate::succession::look_for_successor;
 
 /// Time limit for the controller to allocate producer ids.
 const PRODUCER_IDS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -93,7 +92,7 @@ impl Joining {
         let identity = match directory.identity {
             Some(own) => {
                 let seeds = &self.config.seeds;
-                let newer = look_for_successor(&newcomer.dialing, seeds, &own, incarnation).await?;
+                let newer = newcomer.find_successor(asked, &own).await?;
                 match newer.map(|newer| newer.quorum).or(own.successor) {
                     None => own,
                     Some(newer) => {
@@ -252,6 +251,7 @@ impl Joining {
             clock,
             engine,
             quorum,
+            peers,
             addresses,
             certificates,
             dialing,

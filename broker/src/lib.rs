@@ -44,6 +44,7 @@ mod connection;
 mod controller;
 mod controller_client;
 mod coordinators;
+mod death_report;
 mod disk_space;
 mod embedded;
 mod embedded_cluster;

@@ -60,7 +60,11 @@ impl Directory {
             .map_or(QuorumGeneration::ZERO, |own| own.quorum);
         let raft = raft_partition(generation);
         let only_raft = |meta: &PartitionMeta| (*meta == raft).then(raft_log_options);
-        let found = self.engine.open_logs(&only_raft, &|_| {});
+        // The other brokers wait for this one's quorum node, so the directories of partitions are read only if needed.
+        let found = match self.engine.open_log(&raft, &raft_log_options()) {
+            Some(found) => vec![found],
+            None => self.engine.open_logs(&only_raft, &|_| {}),
+        };
         let is_raft = |opened: &OpenedLog| opened.meta.as_ref() == Some(&raft);
         let partitions = found.iter().filter(|opened| opened.meta.is_some()).count();
         match found.into_iter().find(is_raft).map(|opened| opened.result) {

@@ -196,6 +196,17 @@ impl Peers {
         connection.call(request, left).await
     }
 
+    /// A node has connected to this one, so it runs again: the next call to it does not wait for the end of a pause.
+    pub(crate) fn heard_from(&self, node: NodeId) {
+        let mut links = self.links.lock();
+        for (_, link) in links.iter_mut().filter(|((to, _), _)| *to == node) {
+            link.settle();
+            if let Link::Down { retry_at, .. } = link {
+                *retry_at = Instant::now();
+            }
+        }
+    }
+
     async fn connection(
         &self,
         node: NodeId,

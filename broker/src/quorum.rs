@@ -8,6 +8,7 @@
 //! - `network`: messages to other nodes; `incoming`: validation of their messages
 //! - `followers`: the entries that the other nodes have stored, according to their responses
 //! - `elections`: when this node stands for election; `absence`: when there can be no leader
+//! - `resignation`: a leader that was started again lets the others elect at once
 //! - `recovery`: a new quorum after the old one was lost permanently
 //! - `proposals`: changes; `leadership`: whether this node may decide; `members`: voters and
 //!   learners
@@ -27,6 +28,7 @@ mod network;
 mod patience;
 mod proposals;
 mod recovery;
+mod resignation;
 mod snapshot_file;
 mod snapshot_store;
 mod state_files;
@@ -75,6 +77,7 @@ use network::Network;
 use proposals::Doubts;
 pub(crate) use recovery::raft_dir;
 pub use recovery::{LostQuorum, QuorumRecoveryError};
+use resignation::Resignation;
 pub(crate) use state_machine::Applied;
 use state_machine::StateMachine;
 use types::{Member, Metrics, Raft, TypeConfig, node_id, raft_id};
@@ -131,6 +134,7 @@ pub(crate) struct Quorum {
     is_blocked: Arc<AtomicBool>,
     failure: watch::Receiver<Option<Arc<str>>>,
     leader_contact: Arc<LeaderContact>,
+    resignation: Arc<Resignation>,
     followers: Arc<Followers>,
     peers: Arc<Peers>,
     doubts: Doubts,
@@ -189,6 +193,7 @@ impl Quorum {
             is_blocked: Arc::default(),
             failure: failed,
             leader_contact: Arc::default(),
+            resignation: Arc::new(Resignation::new(options.election_timeout)),
             followers,
             peers: Arc::clone(&options.peers),
             doubts: Doubts::default(),
@@ -221,6 +226,7 @@ impl Quorum {
             log: quorum.log.clone(),
             peers: options.peers,
             leader_contact: Arc::clone(&quorum.leader_contact),
+            resignation: Arc::clone(&quorum.resignation),
             timeout: options.election_timeout,
             stop: quorum.stop.clone(),
         };
@@ -360,6 +366,9 @@ impl Quorum {
                 granted: false,
                 last: None,
             });
+        }
+        if request.last.as_ref().map(wire::log_id_in) >= self.log.last_id() {
+            self.resignation.yield_to(request.ballot.term);
         }
         let answer = self.raft.vote(wire::vote_in(&request)).await;
         Ok(wire::vote_answer_out(&answer.map_err(refusal)?))

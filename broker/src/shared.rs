@@ -67,6 +67,8 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<Clock>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) quorum: Arc<Quorum>,
+    /// The connections of the quorum and the controller.
+    pub(crate) peers: Arc<Peers>,
     pub(crate) addresses: Arc<Addresses>,
     /// `None` if security is off.
     pub(crate) certificates: Option<Arc<Certificates>>,

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::{Child, Stdio};
 
 use highwater_broker::free_loopback_addresses;
 use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, node_of};
@@ -237,6 +238,21 @@ impl ClusterProcess {
     pub fn restart_all(&mut self) {
         let started = self.cluster.restart_all();
         started.unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// Starts a stopped broker without waiting for it. The caller must end the process before the broker is restarted.
+    ///
+    /// # Panics
+    /// When the process cannot be created.
+    #[must_use]
+    pub fn spawn(&self, index: usize) -> Child {
+        assert!(self.cluster.process(index).is_none(), "it runs");
+        let log = std::fs::OpenOptions::new()
+            .append(true)
+            .open(self.log_file(index));
+        let mut command = self.cluster.launch(index).command();
+        command.stdout(Stdio::null()).stderr(log.expect("its log"));
+        command.spawn().expect("it can be started")
     }
 
     /// Starts a stopped broker that must refuse to serve, and returns its log.

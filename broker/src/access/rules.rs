@@ -67,7 +67,8 @@ whole! {
     JoinClusterRequest => |request, rights| rights.check_joining(request.node_id);
     DiscoverRequest, RegisterBrokerRequest, BrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
     RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, WriteMarkersRequest,
-    VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest
+    VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest, ReportDeathRequest,
+    RaftResignRequest
         => |_, rights| rights.check_node(None);
 }
 

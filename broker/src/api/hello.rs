@@ -63,6 +63,9 @@ fn greet(
     if request.node_id.is_none() && !peer.is_encrypted && shared.certificates.is_some() {
         shared.metrics.tls().plain_text_connections.inc();
     }
+    if let Some(node) = request.node_id {
+        shared.peers.heard_from(node);
+    }
     peer.client = Some(Client {
         name: cut(&request.client_name).to_owned(),
         version: cut(&request.client_version).to_owned(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use highwater_protocol::messages::{
-    RaftAppendRequest, RaftProbeRequest, RaftSnapshotRequest, RaftVoteRequest,
+    RaftAppendRequest, RaftProbeRequest, RaftResignRequest, RaftSnapshotRequest, RaftVoteRequest,
 };
 
 use super::{Answer, Call, Handle};
@@ -33,5 +33,12 @@ impl Handle for RaftProbeRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let quorum = Arc::clone(&call.shared.quorum);
         call.later(async move { quorum.on_probe(self).await })
+    }
+}
+
+impl Handle for RaftResignRequest {
+    fn handle(self, call: Call<'_, Self>) -> Answer {
+        let quorum = Arc::clone(&call.shared.quorum);
+        call.later(async move { quorum.on_resign(&self) })
     }
 }

@@ -12,7 +12,7 @@ use highwater_protocol::messages::{
     BrokerHeartbeatResponse, DrainNodeRequest, DrainNodeResponse, JoinClusterRequest,
     JoinClusterResponse, RaiseMetadataVersionRequest, RaiseMetadataVersionResponse,
     RegisterBrokerRequest, RegisterBrokerResponse, RemoveNodeRequest, RemoveNodeResponse,
-    SessionEnd,
+    ReportDeathRequest, ReportDeathResponse, SessionEnd,
 };
 use highwater_replica::refusal::Refusal;
 use tracing::{info, warn};
@@ -146,6 +146,21 @@ fn last_life(registration: Option<BrokerEpoch>, end: SessionEnd) -> &'static str
         (Some(_), SessionEnd::Clean) => "clean",
         (Some(_), SessionEnd::ProcessCrash) => "process crash",
         (Some(_), SessionEnd::Unclean) => "unclean",
+    }
+}
+
+impl ControllerRequest for ReportDeathRequest {
+    const IS_OPTIONAL: bool = true;
+
+    async fn carry_out(self, controller: &Arc<Controller>) -> Result<ReportDeathResponse, Refusal> {
+        let (this, report) = (Arc::clone(controller), self.clone());
+        let (response, _) = controller
+            .change(move |now| Ok(this.policy.lock().decide_death(now, &report)?))
+            .await?;
+        if response.is_registered {
+            info!(node = %self.node_id, epoch = %self.broker_epoch, "broker fenced: it was started again");
+        }
+        Ok(response)
     }
 }
 

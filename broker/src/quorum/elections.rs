@@ -11,6 +11,8 @@
 //!
 //! A voter that has voted gives the candidate time to win before it stands itself, as in Raft.
 //! Otherwise it would depose the new leader before that leader's first message arrives.
+//!
+//! After a `resignation` a voter probes without waiting for the election timeout.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +28,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::log_store::LogStore;
+use super::resignation::Resignation;
 use super::types::{LogId, Metrics, Raft, node_id, raft_id};
 use super::wire::log_id_in;
 use crate::peers::Peers;
@@ -57,6 +60,7 @@ pub(super) struct Elections {
     pub(super) log: LogStore,
     pub(super) peers: Arc<Peers>,
     pub(super) leader_contact: Arc<LeaderContact>,
+    pub(super) resignation: Arc<Resignation>,
     pub(super) timeout: Duration,
     pub(super) stop: CancellationToken,
 }
@@ -68,7 +72,7 @@ impl Elections {
         let mut vote = self.raft.metrics().borrow().vote;
         loop {
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                () = self.resignation.sleep(vote, pause) => {}
                 () = self.stop.cancelled() => return,
             }
             let metrics = self.raft.metrics().borrow().clone();
@@ -87,11 +91,14 @@ impl Elections {
                 continue;
             }
             let is_alone = is_alone(&metrics, self.me);
-            if !is_alone && self.leader_contact.within(self.timeout).is_some() {
+            let is_led = || !is_alone && self.leader_contact.within(self.timeout).is_some();
+            let was_led = is_led();
+            if was_led {
                 stand_at = Instant::now() + jitter(self.timeout / 2);
-                continue;
             }
-            if Instant::now() < stand_at {
+            let is_early = was_led || Instant::now() < stand_at;
+            let resigned = self.resignation.due(vote).filter(|_| is_early);
+            if is_early && resigned.is_none() {
                 continue;
             }
             // Do not stand while openraft waits for the disk: it may be storing the leader's
@@ -99,7 +106,7 @@ impl Elections {
             if self.raft.with_raft_state(|_| ()).await.is_err() {
                 return;
             }
-            if !is_alone && !self.may_stand(configs).await {
+            if !is_alone && !self.may_stand(configs, resigned).await {
                 // A probe disturbs no one, so the next one may follow soon.
                 stand_at = Instant::now() + jitter(self.timeout / 2);
                 continue;
@@ -109,7 +116,11 @@ impl Elections {
             let Ok(now) = self.raft.with_raft_state(|state| *state.vote_ref()).await else {
                 return;
             };
-            if now != vote || (!is_alone && self.leader_contact.within(self.timeout).is_some()) {
+            let is_overtaken = match resigned {
+                Some(_) => self.resignation.due(vote).is_none(),
+                None => is_led(),
+            };
+            if now != vote || is_overtaken {
                 continue;
             }
             tracing::info!(term = metrics.current_term + 1, "standing for election");
@@ -126,10 +137,12 @@ impl Elections {
     }
 
     /// Whether a majority would vote for this node: it has no contact with a leader, and no entry
-    /// that this node lacks.
-    async fn may_stand(&self, configs: &[BTreeSet<u64>]) -> bool {
-        let is_quorum =
-            |nodes: &BTreeSet<u64>| configs.iter().all(|voters| is_majority(nodes, voters));
+    /// that this node lacks. A leader that is said to have `resigned` must be part of that majority.
+    async fn may_stand(&self, configs: &[BTreeSet<u64>], resigned: Option<u64>) -> bool {
+        let is_quorum = |nodes: &BTreeSet<u64>| {
+            resigned.is_none_or(|leader| nodes.contains(&leader))
+                && configs.iter().all(|voters| is_majority(nodes, voters))
+        };
         let last = self.log.last_id();
         let mut supporters = BTreeSet::from([raft_id(self.me)]);
         let mut possible: BTreeSet<u64> = configs.iter().flatten().copied().collect();

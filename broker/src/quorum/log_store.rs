@@ -140,6 +140,7 @@ impl LogStoreError {
 pub(crate) struct LogStore {
     inner: Arc<Inner>,
     writer: LogWriter,
+    led_in: Option<u64>,
 }
 
 impl fmt::Debug for LogStore {
@@ -187,13 +188,16 @@ impl LogStore {
     ) -> Result<Self, LogStoreError> {
         let (files, committed) = StateFiles::open(Arc::clone(engine), dir)?;
         let mut vote = files.vote()?;
+        let mut led_in = None;
         if let Some(vote) = vote
             .as_mut()
             .filter(|vote| vote.leader_id.node_id == raft_id(me))
         {
             // Otherwise openraft would continue as the leader of this term. Entries of the term
             // that are in the log but not applied would then count, although they were decided on
-            // an older image. In a new term they are ignored.
+            // an older image. In a new term they are ignored. It also frees the node from openraft's
+            // leader lease, so that it can vote for a successor at once (`resignation`).
+            led_in = vote.committed.then_some(vote.leader_id.term);
             vote.committed = false;
         }
         let purged = files.purged()?;
@@ -227,7 +231,16 @@ impl LogStore {
         inner.check_found()?;
         let inner = Arc::new(inner);
         let writer = LogWriter::start(Arc::clone(&inner))?;
-        Ok(Self { inner, writer })
+        Ok(Self {
+            inner,
+            writer,
+            led_in,
+        })
+    }
+
+    /// The term in which this node led when its last process ended.
+    pub(super) const fn led_in(&self) -> Option<u64> {
+        self.led_in
     }
 
     /// Bytes of all entries.

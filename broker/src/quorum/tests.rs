@@ -7,4 +7,5 @@ mod full_disk;
 mod invalid_messages;
 mod log;
 mod members;
+mod resignation;
 mod snapshots;

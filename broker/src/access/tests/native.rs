@@ -401,6 +401,8 @@ impl Protocol for Native {
             | ApiKey::RaftVote
             | ApiKey::RaftSnapshot
             | ApiKey::RaftProbe
+            | ApiKey::RaftResign
+            | ApiKey::ReportDeath
             | ApiKey::ReplicaLogs
             | ApiKey::WriteMarkers
             | ApiKey::VerifyTransaction

@@ -46,6 +46,8 @@ pub(super) struct Cluster {
     dirs: BTreeMap<NodeId, TempDir>,
     nodes: BTreeMap<NodeId, Node>,
     pub(super) snapshot_entries: u64,
+    /// For nodes that are started from now on.
+    pub(super) election_timeout: Duration,
 }
 
 struct Node {
@@ -85,6 +87,7 @@ impl Cluster {
             dirs: BTreeMap::new(),
             nodes: BTreeMap::new(),
             snapshot_entries: SNAPSHOT_ENTRIES,
+            election_timeout: ELECTION_TIMEOUT,
         }
     }
 
@@ -141,7 +144,7 @@ impl Cluster {
             engine: Arc::clone(&engine),
             dir: dir.path().join("raft"),
             peers,
-            election_timeout: ELECTION_TIMEOUT,
+            election_timeout: self.election_timeout,
             snapshot_entries: self.snapshot_entries,
             metadata_versions: MetadataVersions::KNOWN,
         })
@@ -318,6 +321,7 @@ async fn serve(quorum: &Quorum, header: RequestHeader, input: Decoder) -> Vec<By
         ApiKey::RaftVote => answer(header, input, |r| quorum.on_vote(r)).await,
         ApiKey::RaftSnapshot => answer(header, input, |r| quorum.on_snapshot(r)).await,
         ApiKey::RaftProbe => answer(header, input, |r| quorum.on_probe(r)).await,
+        ApiKey::RaftResign => answer(header, input, |r| async move { quorum.on_resign(&r) }).await,
         other => panic!("unexpected request {other}"),
     }
 }

@@ -1,0 +1,52 @@
+//! What a broker tells the others at its start, before it recovers its partitions: that its last process has ended. They
+//! then need not wait for an election timeout or for the end of its session, however long the recovery takes.
+
+use std::time::Duration;
+
+use highwater_protocol::messages::ReportDeathRequest;
+use tracing::{debug, info};
+
+use crate::shared::Shared;
+
+/// Time limit for one attempt to find a controller that answers.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Pause after the controller has refused for the moment.
+const REPORT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Tells the voters and the controller.
+pub(crate) async fn run(shared: &Shared) {
+    tokio::join!(shared.quorum.resign(), report(shared));
+}
+
+async fn report(shared: &Shared) {
+    let Some(broker_epoch) = shared.engine.ended_incarnation() else {
+        return;
+    };
+    let request = ReportDeathRequest {
+        node_id: shared.node_id,
+        directory: shared.directory,
+        broker_epoch,
+    };
+    // The registration of this start ends the last incarnation, too.
+    while shared.broker_epoch() <= broker_epoch {
+        let client = &shared.controller_client;
+        match client.call(request.clone(), REPORT_TIMEOUT).await {
+            Ok(answer) => {
+                info!(
+                    epoch = %broker_epoch, fenced = answer.is_registered,
+                    "reported the end of the last incarnation"
+                );
+                return;
+            }
+            Err(refusal) if refusal.code.is_retriable() => tokio::time::sleep(REPORT_PAUSE).await,
+            Err(refusal) => {
+                debug!(
+                    reason = refusal.message,
+                    "the controller takes no report about the last incarnation"
+                );
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,57 @@
+use std::time::Duration;
+
+use highwater_protocol::messages::RaftResignRequest;
+
+use super::cluster::{Cluster, ELECTION_TIMEOUT, node};
+
+/// Three voters. The followers, and nodes that are started later, never reach their election timeout. Returns the
+/// leader and its term.
+async fn patient_cluster() -> (Cluster, u32, u64) {
+    let mut cluster = Cluster::of(3).await;
+    let (leader, _) = cluster.propose(1).await;
+    cluster.all_have(1..=3, 1).await;
+    cluster.election_timeout = Duration::from_secs(3600);
+    for follower in (1..=3).filter(|id| *id != leader) {
+        cluster.stop(follower).await;
+        cluster.start(follower).await;
+    }
+    cluster.propose(2).await;
+    cluster.all_have(1..=3, 2).await;
+    let (leader, term) = cluster.leader().await;
+    (cluster, leader, term)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_started_again_is_replaced_without_an_election_timeout() {
+    let (mut cluster, leader, term) = patient_cluster().await;
+    cluster.stop(leader).await;
+    cluster.start(leader).await;
+    cluster.quorum(leader).resign().await;
+    let (next, next_term) = cluster.leader().await;
+    assert_ne!(next, leader, "it never resumes its term");
+    assert_eq!(next_term, term + 1);
+    cluster.propose(3).await;
+    cluster.all_have(1..=3, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forged_resignation_deposes_nobody() {
+    let (cluster, leader, term) = patient_cluster().await;
+    for follower in (1..=3).filter(|id| *id != leader) {
+        for claimed in [term - 1, u64::MAX, term] {
+            let request = RaftResignRequest {
+                target: node(follower),
+                from: node(leader),
+                term: claimed,
+            };
+            let answer = cluster.quorum(follower).on_resign(&request).unwrap();
+            assert_eq!(answer.was_following, claimed == term);
+        }
+    }
+    tokio::time::sleep(ELECTION_TIMEOUT * 2).await;
+    cluster.propose(3).await;
+    assert_eq!(cluster.leader().await, (leader, term));
+    for id in 1..=3 {
+        assert_eq!(cluster.quorum(id).term(), term);
+    }
+}
