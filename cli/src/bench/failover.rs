@@ -4,12 +4,13 @@
 //! A producer with the settings that applications use (idempotent, acks=all) sends one record after the other to one
 //! partition. Beside it, offsets of a group are committed, whose coordinator is the same broker. The results are the
 //! longest times between two acknowledgements around the fault. They include the detection of the fault, the election, and
-//! the client's search for the new leader. Commits also wait until the new coordinator has loaded its log.
+//! the client's search for the new leader. Commits also wait until the new coordinator has loaded its log. For a leader
+//! that is started again at once they count from that start: the time until then depends on the supervisor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -178,10 +179,12 @@ impl Probes {
         self.wait_for_more()?;
         let both = [&self.records, &self.commits];
         let _before = both.map(Probe::take_gap);
+        let mut since = Instant::now();
         match fault {
             Fault::Kill => cluster.kill(victim)?,
             Fault::Restart => {
                 cluster.kill(victim)?;
+                since = Instant::now();
                 cluster.restart(victim)?;
             }
             Fault::Stop => cluster.stop_one(victim)?,
@@ -189,10 +192,11 @@ impl Probes {
         self.wait_for_more()?;
         thread::sleep(UNDISTURBED);
         let gaps = both.map(Probe::take_gap);
-        if fault != Fault::Restart {
-            cluster.restart(victim)?;
+        if fault == Fault::Restart {
+            return Ok(gaps.map(|gap| gap.after(since)));
         }
-        Ok(gaps)
+        cluster.restart(victim)?;
+        Ok(gaps.map(|gap| gap.length))
     }
 
     fn wait_for_more(&self) -> Result<()> {

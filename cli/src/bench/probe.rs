@@ -30,12 +30,27 @@ pub(super) struct Counts {
     pub(super) in_doubt: u64,
 }
 
+/// The time between two acknowledgements.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Gap {
+    pub(super) length: Duration,
+    end: Option<Instant>,
+}
+
+impl Gap {
+    /// The part of it that lies after `time`.
+    pub(super) fn after(self, time: Instant) -> Duration {
+        let rest = self.end.map(|end| end.saturating_duration_since(time));
+        rest.unwrap_or_default().min(self.length)
+    }
+}
+
 #[derive(Debug)]
 struct State {
     counts: Counts,
     last: Instant,
     /// The longest time between two acknowledgements since the last call of [`Probe::take_gap`].
-    gap: Duration,
+    gap: Gap,
     is_over: bool,
 }
 
@@ -56,7 +71,7 @@ impl Probe {
         let state = Arc::new(Mutex::new(State {
             counts: Counts::default(),
             last: Instant::now(),
-            gap: Duration::ZERO,
+            gap: Gap::default(),
             is_over: false,
         }));
         let shared = Arc::clone(&state);
@@ -76,7 +91,7 @@ impl Probe {
     }
 
     /// The longest time between two acknowledgements since the last call.
-    pub(super) fn take_gap(&self) -> Duration {
+    pub(super) fn take_gap(&self) -> Gap {
         std::mem::take(&mut self.state.lock().gap)
     }
 
@@ -107,7 +122,11 @@ impl State {
         match outcome {
             Ok(()) => {
                 let now = Instant::now();
-                self.gap = self.gap.max(now.duration_since(self.last));
+                let length = now.duration_since(self.last);
+                if length > self.gap.length {
+                    let end = Some(now);
+                    self.gap = Gap { length, end };
+                }
                 self.last = now;
                 self.counts.done += 1;
             }
