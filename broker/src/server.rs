@@ -17,8 +17,8 @@
 //!
 //! A start opens the addresses, the data directory, the cluster (formation.rs, joining.rs) and
 //! Raft, then everything that answers other brokers. After that it reports the end of its last
-//! process (death_report.rs) while it recovers the partitions,
-//! registers, and sends the first heartbeat that says "ready". A shutdown is the reverse: it hands
+//! process (death_report.rs) while it recovers the partitions, registers, and sends the first
+//! heartbeat that says "ready". A shutdown is the reverse: it hands
 //! leaderships over, stops accepting connections, completes the requests in flight, ends the
 //! cluster's tasks and the network threads, writes checkpoints, flushes, marks the directory clean,
 //! and finally releases the lock.
