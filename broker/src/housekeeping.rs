@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::clock_watch::ClockWatch;
+use highwater_replica::partition::Partition;
+use highwater_storage::{RetentionOutcome, StorageError};
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 use tracing::{error, info, warn};
 
@@ -24,10 +26,19 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     for timer in [&mut space, &mut checkpoint, &mut retention] {
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     }
+    let mut sealed = 0;
     let mut clock = ClockWatch::new(lease::now(), shared.clock.now());
     loop {
         tokio::select! {
-            _ = space.tick() => check_space(&shared),
+            _ = space.tick() => {
+                check_space(&shared);
+                // A fast producer would otherwise exceed `retention.bytes` many times over between two checks. And its
+                // appends get the freed pages, before a virtual machine gives them back to its host.
+                let now_sealed = shared.engine.stats().segments_sealed;
+                if std::mem::replace(&mut sealed, now_sealed) != now_sealed {
+                    retain(&shared, Partition::apply_size_retention).await;
+                }
+            }
             _ = checkpoint.tick() => {
                 let shared = Arc::clone(&shared);
                 let work = tokio::task::spawn_blocking(move || checkpoint_high_watermarks(&shared));
@@ -45,11 +56,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                     );
                     continue;
                 }
-                let shared = Arc::clone(&shared);
-                let work = tokio::task::spawn_blocking(move || apply_retention(&shared));
-                if let Err(error) = work.await {
-                    error!(%error, "retention failed");
-                }
+                let now = shared.clock.now();
+                retain(&shared, move |partition| partition.apply_retention(now)).await;
             }
         }
     }
@@ -65,15 +73,29 @@ pub(crate) fn checkpoint_high_watermarks(shared: &Shared) {
     }
 }
 
+/// Applies a retention to all partitions, on a thread that may block.
+async fn retain(
+    shared: &Arc<Shared>,
+    apply: impl Fn(&Partition) -> Result<RetentionOutcome, StorageError> + Send + 'static,
+) {
+    let shared = Arc::clone(shared);
+    let work = tokio::task::spawn_blocking(move || apply_retention(&shared, apply));
+    if let Err(error) = work.await {
+        error!(%error, "retention failed");
+    }
+}
+
 /// Deletes records that are past their retention. Not without a lease: a broker without contact to
 /// the controller may not know that the retention was extended. It appends no new records either.
-fn apply_retention(shared: &Shared) {
+fn apply_retention(
+    shared: &Shared,
+    apply: impl Fn(&Partition) -> Result<RetentionOutcome, StorageError>,
+) {
     if !shared.lease.is_valid() {
         return;
     }
-    let now = shared.clock.now();
     for partition in shared.partitions.online() {
-        match partition.apply_retention(now) {
+        match apply(&partition) {
             Ok(outcome) if outcome.segments > 0 => info!(
                 topic = %partition.topic(), partition = %partition.partition(),
                 segments = outcome.segments, bytes = outcome.bytes,

@@ -408,7 +408,7 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "storage.retention.check.interval" => broker storage.retention_check_interval, time(100, DAY), "1m",
         aliases ["log.retention.check.interval.ms"];
-    "Interval at which segments beyond `retention.ms` or `retention.bytes` are deleted."
+    "Interval at which segments beyond `retention.ms` or `retention.bytes` are deleted. `retention.bytes` is also applied within a second after a segment is sealed."
 
     "storage.scrub.interval" => broker storage.scrub_interval, time(SECOND, 10 * YEAR), "7d", none "off";
     "Interval at which every complete segment is read in the background and compared with its checksum. If a segment is damaged, its replica goes offline and is rebuilt from the others."

@@ -365,6 +365,17 @@ impl Partition {
         self.log.apply_retention(now, self.high_watermark())
     }
 
+    /// Like [`Self::apply_retention`] for `retention.bytes` alone.
+    ///
+    /// # Errors
+    /// [`StorageError`]
+    pub fn apply_size_retention(&self) -> Result<RetentionOutcome, StorageError> {
+        if self.config().retention_bytes.is_none() || matches!(self.state.lock().role, Role::Idle) {
+            return Ok(RetentionOutcome::default());
+        }
+        self.log.apply_size_retention(self.high_watermark())
+    }
+
     /// Syncs everything that the log has at this moment. Returns `false` if that was impossible because the machine
     /// lacks a resource: call it again later. If the sync fails, the log goes offline and the controller is informed.
     #[must_use]

@@ -5,7 +5,9 @@
 
 use std::fs::File;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+
+use rustix::fs::{Mode, OFlags};
 
 use crate::layout::SegmentFileKind;
 use crate::map::Map;
@@ -14,7 +16,8 @@ use crate::segment::Segment;
 /// Published bytes of a segment. Keeps their map alive, so they can always be sent from there instead.
 #[derive(Debug, Clone)]
 pub struct FileRange {
-    pub(crate) segment: Arc<Segment>,
+    /// A response that is not read must not keep the descriptor and the index of a removed segment.
+    pub(crate) segment: Weak<Segment>,
     pub(crate) map: Arc<Map>,
     pub(crate) range: Range<usize>,
 }
@@ -39,8 +42,13 @@ impl FileRange {
     /// file zeroes the rest of its last page, so from now on a truncation of the log leaves the file as long as it is.
     #[must_use]
     pub fn open(&self) -> Option<File> {
-        let file = File::open(self.segment.path(SegmentFileKind::Log)).ok()?;
-        self.segment.lend_pages();
+        let segment = self.segment.upgrade()?;
+        // Updating the time of the last access could wait for the file system's journal.
+        let flags = OFlags::RDONLY | OFlags::NOATIME | OFlags::CLOEXEC;
+        let file = File::from(
+            rustix::fs::open(segment.path(SegmentFileKind::Log), flags, Mode::empty()).ok()?,
+        );
+        segment.lend_pages();
         self.map.is_of(&file).then_some(file)
     }
 }

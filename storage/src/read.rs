@@ -175,7 +175,7 @@ impl Log {
             empty_until,
             resident,
             source: Some(FileRange {
-                segment: Arc::clone(segment),
+                segment: Arc::downgrade(segment),
                 map,
                 range,
             }),
@@ -204,7 +204,10 @@ impl Log {
                     .min(map.published()),
         );
         map.populate_read(range.clone()).map_err(|source| {
-            let path = segment.path(SegmentFileKind::Log);
+            let path = match segment.upgrade() {
+                Some(segment) => segment.path(SegmentFileKind::Log),
+                None => self.dir().to_owned(),
+            };
             ReadError::Io(IoError {
                 action: "read",
                 path,

@@ -106,7 +106,7 @@ pub(crate) struct Segment {
     pub(crate) touched: AtomicBool,
     /// The segment is no longer part of its log: its files are being removed, or their names have other content.
     is_gone: AtomicBool,
-    /// Sockets may refer to pages of the file: see [`crate::FileRange::open`].
+    /// The file may have readers that `content` does not show: sockets ([`crate::FileRange::open`]), or an evicted map.
     has_lent_pages: AtomicBool,
 }
 
@@ -390,13 +390,20 @@ impl Segment {
             return;
         }
         self.set_aborted(None);
-        *self.content.write() = None;
+        let mut content = self.content.write();
+        if content
+            .take()
+            .is_some_and(|map| Arc::strong_count(&map) > 1)
+        {
+            self.lend_pages();
+        }
+        drop(content);
         if let SegmentIndex::Sealed(_, loaded) = &mut *self.index.write() {
             *loaded = None;
         }
     }
 
-    /// Notes that sockets may refer to pages of the file. The caller holds the map.
+    /// Notes that the file must not be shortened any more, because its readers cannot be counted.
     pub(crate) fn lend_pages(&self) {
         self.has_lent_pages.store(true, Ordering::SeqCst);
     }

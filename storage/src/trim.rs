@@ -481,12 +481,37 @@ impl Log {
             // Deleting older segments frees the space for the next one.
             tracing::warn!(log = %self.dir.display(), %error, "cannot finish a segment of old records; the next retention tries again");
         }
+        self.delete_by(&policy, now, high_watermark)
+    }
+
+    /// Like [`Log::apply_retention`] for the size alone, which needs no clock.
+    ///
+    /// # Errors
+    /// The log is offline; the disk is full or failing.
+    pub fn apply_size_retention(
+        &self,
+        high_watermark: Offset,
+    ) -> Result<RetentionOutcome, StorageError> {
+        self.check_online().map_err(StorageError::Offline)?;
+        let policy = retention::Policy {
+            retention_ms: None,
+            retention_bytes: self.writer.lock().options.retention_bytes,
+        };
+        self.delete_by(&policy, Timestamp::default(), high_watermark)
+    }
+
+    fn delete_by(
+        &self,
+        policy: &retention::Policy,
+        now: Timestamp,
+        high_watermark: Offset,
+    ) -> Result<RetentionOutcome, StorageError> {
         let list = self.segment_list();
         let infos: Vec<_> = list
             .iter()
             .map(|segment| SegmentInfo::of(segment))
             .collect();
-        let to = retention::plan(&infos, &policy, now, high_watermark);
+        let to = retention::plan(&infos, policy, now, high_watermark);
         let before = self.size_bytes();
         let mut outcome = RetentionOutcome {
             log_start: self.log_start(),

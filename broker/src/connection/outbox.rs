@@ -3,7 +3,6 @@
 //! Large slices of segments are sent with `sendfile`, which neither copies them nor maps their pages.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -77,12 +76,18 @@ impl Outbox {
 
     /// Writes as much as the socket accepts now.
     pub(super) fn write(&mut self, writer: &Writer<'_>, shared: &Shared) -> io::Result<()> {
-        while !self.slices.is_empty() {
-            let written = match self.open_first(writer) {
-                Some((file, position)) => {
-                    writer.try_send_file(&file, position, self.slices[0].bytes.len())
+        while let Some(first) = self.slices.front_mut() {
+            let written = match &first.file {
+                Some(file) if writer.sends_files() => {
+                    let Some(sent) = writer.try_send_file(file, first.bytes.len()).transpose()
+                    else {
+                        // The rest is sent from the map.
+                        first.file = None;
+                        continue;
+                    };
+                    sent
                 }
-                None => self.write_from_memory(writer),
+                _ => self.write_from_memory(writer),
             };
             match written {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -96,16 +101,6 @@ impl Outbox {
             }
         }
         Ok(())
-    }
-
-    /// The file of the first slice, and the position of its next byte. A slice whose file cannot be opened is sent from the
-    /// map.
-    fn open_first(&mut self, writer: &Writer<'_>) -> Option<(File, u64)> {
-        let first = self.slices.front_mut().filter(|_| writer.sends_files())?;
-        let range = first.file.take()?;
-        let opened = (range.open()?, range.end() - first.bytes.len() as u64);
-        first.file = Some(range);
-        Some(opened)
     }
 
     /// Writes the slices up to the next one that is sent from its file.

@@ -4,13 +4,13 @@
 //! be read again fails the write. With TLS this process reads them, and would get `SIGBUS`. So the pages of each piece are
 //! loaded immediately before it is encrypted, which fails in the same way as the write.
 
-use std::fs::File;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use highwater_protocol::principal::Principal;
+use highwater_storage::FileRange;
 use highwater_storage::map::load_pages;
 use highwater_transport::{CIPHERTEXT_BYTES_MAX, Encryption};
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
@@ -196,21 +196,20 @@ impl Writer<'_> {
         })
     }
 
-    /// Sends up to so many bytes of a file in plain text, without waiting for the socket.
+    /// Sends the last `bytes` of a range in plain text, as far as the socket accepts them now. `None` if the file cannot be
+    /// opened.
     pub(super) fn try_send_file(
         &self,
-        file: &File,
-        mut position: u64,
+        range: &FileRange,
         bytes: usize,
-    ) -> io::Result<usize> {
+    ) -> io::Result<Option<usize>> {
         let socket = self.socket.as_ref();
+        let mut position = range.end() - bytes as u64;
         socket.try_io(Interest::WRITABLE, || {
-            Ok(rustix::fs::sendfile(
-                socket,
-                file,
-                Some(&mut position),
-                bytes,
-            )?)
+            let sent = range
+                .open()
+                .map(|file| rustix::fs::sendfile(socket, file, Some(&mut position), bytes));
+            Ok(sent.transpose()?)
         })
     }
 
@@ -236,6 +235,7 @@ fn load(slices: &[IoSlice<'_>]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use highwater_storage::FileRange;
     use highwater_storage::map::Map;
 
     use super::*;
