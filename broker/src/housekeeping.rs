@@ -96,11 +96,14 @@ fn apply_retention(
     }
     for partition in shared.partitions.online() {
         match apply(&partition) {
-            Ok(outcome) if outcome.segments > 0 => info!(
-                topic = %partition.topic(), partition = %partition.partition(),
-                segments = outcome.segments, bytes = outcome.bytes,
-                log_start = %outcome.log_start, "retention deleted segments"
-            ),
+            Ok(outcome) if outcome.segments > 0 => {
+                partition.announce_log_start();
+                info!(
+                    topic = %partition.topic(), partition = %partition.partition(),
+                    segments = outcome.segments, bytes = outcome.bytes,
+                    log_start = %outcome.log_start, "retention deleted segments"
+                );
+            }
             Ok(_) => {}
             Err(error) => warn!(
                 topic = %partition.topic(), partition = %partition.partition(), %error,

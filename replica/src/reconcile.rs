@@ -241,7 +241,7 @@ impl Reconcile {
     }
 
     /// Gives up the partitions that other brokers lead in the image `after`, even while [`Self::apply`] is
-    /// busy with an earlier image: thousands of new roles wait for the disk, and the lease must not wait for
+    /// busy with an earlier image: thousands of new logs wait for the disk, and the lease must not wait for
     /// them. `before` is the image of the last call.
     pub fn give_up_leaderships(&self, before: &ClusterImage, after: &Arc<ClusterImage>) {
         // Store the image first: `take_role` checks it after taking a role, which covers partitions whose

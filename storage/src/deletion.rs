@@ -99,7 +99,10 @@ pub(crate) fn remove_dirs(shared: &Shared, dirs: &[PathBuf]) {
 
 /// Removes a directory and its files.
 pub(crate) fn remove_dir(disk: &dyn Disk, path: &Path) -> Result<(), IoError> {
-    for entry in disk.list(path).map_err(IoError::on("list", path))? {
+    let mut entries = disk.list(path).map_err(IoError::on("list", path))?;
+    // Removed last: after a crash, a segment without this file would look like a log that was lost.
+    entries.sort_by_key(|entry| entry.name == layout::PARTITION_META);
+    for entry in entries {
         let file = path.join(&entry.name);
         disk.remove_file(&file)
             .map_err(IoError::on("remove", &file))?;

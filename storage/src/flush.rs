@@ -153,8 +153,8 @@ impl Log {
         let producers = self.take_producer_copies(&mut writer, sync, &point);
         let list = self.segment_list();
         // Epochs of a log without records distinguish nothing, so they are not synced: closing ten thousand idle logs
-        // must not cost ten thousand syncs.
-        let epochs = writer.epochs_dirty && !list.is_empty();
+        // must not cost ten thousand syncs. But a file that names lost epochs must be replaced.
+        let epochs = writer.epochs_dirty && (!list.is_empty() || sync.is_checkpoint_urgent);
         drop(writer);
         let mut segments: Vec<_> = list
             .iter()

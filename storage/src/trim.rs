@@ -82,9 +82,8 @@ impl Log {
             self.start.store(old_start, Ordering::Release);
             return Err(error);
         }
-        if self.epochs.write().truncate_prefix(to) {
-            self.writer.lock().epochs_dirty = true;
-        }
+        // The file need not follow: a start drops the epochs before the log start, too.
+        self.epochs.write().truncate_prefix(to);
         let removed = {
             let mut writer = self.writer.lock();
             if to == self.end() {
@@ -117,7 +116,7 @@ impl Log {
     }
 
     /// The epochs of deleted batches are known only from their file, so an outdated one must not outlive them. Trimming
-    /// must work on a full disk; the file is removed then, which is always safe.
+    /// must work on a full disk; a file that lacks an epoch is removed then.
     fn save_epochs_before_trim(&self, sync: &mut SyncState) -> Result<(), StorageError> {
         if !self.writer.lock().epochs_dirty || is_on(Mutant::TrimBeforeEpochs) {
             return Ok(());

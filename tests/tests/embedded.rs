@@ -39,6 +39,25 @@ fn values(client: &mut RawClient, topic: highwater_protocol::ids::TopicId) -> Ve
 }
 
 #[tokio::test]
+async fn a_log_stays_near_its_retention_size_between_two_checks() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let settings = [("segment.bytes", "64KiB"), ("retention.bytes", "64KiB")];
+    let topic = client.create_topic_with("t", 1, &settings);
+    append(&mut client, topic, &[&*"x".repeat(50_000); 5]);
+    // Half of the default of `storage.retention.check.interval`.
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while client.fetch(topic, ZERO, Offset::ZERO).is_ok() {
+        assert!(
+            Instant::now() < deadline,
+            "the first segment is still there"
+        );
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert!(client.fetch(topic, ZERO, Offset::new(3)).is_ok());
+}
+
+#[tokio::test]
 async fn records_outlive_orderly_stops_and_kills() {
     let mut broker = EmbeddedBroker::start().await.unwrap();
     let address = broker.address();

@@ -159,8 +159,11 @@ impl Elections {
         let mut supporters = BTreeSet::from([raft_id(self.me)]);
         let mut possible: BTreeSet<u64> = configs.iter().flatten().copied().collect();
         let others = possible.iter().filter(|id| **id != raft_id(self.me));
-        let mut answers: FuturesUnordered<_> =
-            others.map(|id| self.probe(node_id(*id), last)).collect();
+        // In a later term the former leader has voted for another candidate, whom this one would depose.
+        let term_max = resigned.map_or(u64::MAX, |_| self.raft.metrics().borrow().current_term);
+        let mut answers: FuturesUnordered<_> = others
+            .map(|id| self.probe(node_id(*id), last, term_max))
+            .collect();
         while !is_quorum(&supporters) {
             // Do not wait for nodes that cannot change the result.
             if !is_quorum(&possible) {
@@ -178,15 +181,17 @@ impl Elections {
         true
     }
 
-    /// Whether the node would vote for a candidate with this last entry.
-    async fn probe(&self, node: NodeId, last: Option<LogId>) -> (NodeId, bool) {
+    /// Whether the node would vote for a candidate with this last entry, and is in no later term than `term_max`.
+    async fn probe(&self, node: NodeId, last: Option<LogId>, term_max: u64) -> (NodeId, bool) {
         let request = RaftProbeRequest {
             target: node,
             from: self.me,
         };
         let answer = self.peers.call(node, &request, self.timeout / 2).await;
         let is_supporter = answer.is_ok_and(|answer| {
-            answer.leader.is_none() && answer.last.as_ref().map(log_id_in) <= last
+            answer.leader.is_none()
+                && answer.term <= term_max
+                && answer.last.as_ref().map(log_id_in) <= last
         });
         (node, is_supporter)
     }

@@ -12,6 +12,9 @@ use crate::log::Log;
 /// the markers of a large transaction.
 const RUSH: usize = 16;
 
+/// Requests go before timers. A timer that is this late takes turns with them, so that no load delays a checkpoint for ever.
+const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
+
 /// Why a log must be synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FlushReason {
@@ -61,12 +64,25 @@ pub(super) enum FlushTurn {
 struct FlushState {
     requests: VecDeque<Arc<Log>>,
     timers: BinaryHeap<Timer>,
+    /// The last log that a thread took had a late timer.
+    took_late: bool,
     stopped: bool,
 }
 
 impl FlushState {
     fn is_rush(&self) -> bool {
         self.requests.len() > RUSH
+    }
+
+    /// The log of a late timer, at every second call.
+    fn take_late(&mut self, now: Instant) -> Option<Arc<Log>> {
+        let is_late = self
+            .timers
+            .peek()
+            .is_some_and(|timer| timer.at + TIMER_DELAY_MAX <= now);
+        self.took_late = is_late && !self.took_late;
+        let timer = self.took_late.then(|| self.timers.pop())??;
+        timer.log.upgrade()
     }
 
     fn take(&mut self, turn: FlushTurn) -> Option<Arc<Log>> {
@@ -129,6 +145,12 @@ impl FlushQueue {
     pub(super) fn pop(&self, turn: FlushTurn) -> Option<(Arc<Log>, FlushReason)> {
         let mut state = self.state.lock();
         loop {
+            if turn != FlushTurn::Rush
+                && !state.stopped
+                && let Some(log) = state.take_late(Instant::now())
+            {
+                return Some((log, FlushReason::Timer));
+            }
             if let Some(log) = state.take(turn) {
                 return Some((log, FlushReason::Requested));
             }
@@ -208,5 +230,16 @@ mod tests {
         takes(FlushTurn::Rush, None);
         takes(FlushTurn::Newest, Some(2));
         takes(FlushTurn::Oldest, Some(3));
+
+        // Late timers take turns with the requests that still wait.
+        let at = Instant::now();
+        let timer = |log| Timer {
+            at,
+            log: Arc::downgrade(log),
+        };
+        state.timers.extend(logs[..2].iter().map(timer));
+        assert!(state.take_late(at).is_none());
+        let turns = [(); 4].map(|()| state.take_late(at + TIMER_DELAY_MAX).is_some());
+        assert_eq!(turns, [true, false, true, false]);
     }
 }
