@@ -222,7 +222,7 @@ impl Reconcile {
                 } => held.push((in_force.of(&topic), topic, partition, is_new)),
                 LocalChange::Delete { topic, partition }
                 | LocalChange::Release { topic, partition } => {
-                    gone.push(partition_meta(&topic, partition))
+                    gone.push(partition_meta(&topic, partition));
                 }
             }
         }

@@ -235,7 +235,6 @@ fn load(slices: &[IoSlice<'_>]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use highwater_storage::FileRange;
     use highwater_storage::map::Map;
 
     use super::*;
