@@ -350,8 +350,8 @@ impl Partition {
             ack = AckWhen::Now;
         }
         let has_followers = leader.has_followers();
-        // With `acks=0` no producer waits, but readers do.
-        let wants_sync = ack != AckWhen::Now || leader.waits_for_disk();
+        // With `acks=0` no producer waits, but readers do. In a `replicated` topic nobody waits for the disk.
+        let wants_sync = leader.waits_for_disk();
         let high_watermark = leader.high_watermark();
         state_now.volume.on_committed(high_watermark);
         let moved = self.publish(high_watermark);

@@ -6,7 +6,7 @@ use highwater_coordination::partition_leader::AckWhen;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, Timestamp};
 use highwater_protocol::messages::Acks;
-use highwater_storage::{Durability, LogOptions};
+use highwater_storage::{Background, Durability, EngineOptions, LogOptions};
 use tokio::sync::Notify;
 
 use super::follow::FollowError;
@@ -43,6 +43,21 @@ fn followers_have_what_the_leader_has_and_learn_what_is_committed() {
     assert_eq!(c.bytes(), a.bytes());
     for replica in [&a, &b, &c] {
         assert_eq!(replica.partition.high_watermark(), at(3));
+    }
+}
+
+#[test]
+fn only_a_synced_topic_makes_its_leader_sync_for_an_acknowledgement() {
+    for (durability, durable_end) in [(Durability::Replicated, 0), (Durability::Synced, 3)] {
+        let options = EngineOptions {
+            background: Background::Manual,
+            ..EngineOptions::default()
+        };
+        let leader = Replica::open(1, durability, options);
+        leader.lead(1, &[1, 2, 3], 2);
+        leader.append(3, "x", Acks::All).unwrap();
+        leader.engine.run_pending();
+        assert_eq!(leader.log().durable_end(), at(durable_end));
     }
 }
 
