@@ -4,7 +4,7 @@
 //! cores: a wake-up across cores costs more than an append.
 
 mod doorbell;
-pub(crate) mod spin;
+mod spin;
 
 use std::future::poll_fn;
 use std::io;

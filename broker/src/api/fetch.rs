@@ -312,11 +312,10 @@ fn respond(
     let mapped = records.filter(|records| is_shared(records)).map(Bytes::len);
     let mapped = mapped.sum();
     let response = reply.ok(shared, response).with_mapped(mapped);
-    static X: std::sync::LazyLock<u64> =
-        std::sync::LazyLock::new(|| crate::network_thread::spin::knob("X_SENDFILE", 1));
-    match *X > u64::from(is_for_follower) {
-        true => response.with_files(answer.files),
-        false => response,
+    // Followers gain nothing from `sendfile`: they receive more and smaller pieces.
+    match is_for_follower {
+        true => response,
+        false => response.with_files(answer.files),
     }
 }
 

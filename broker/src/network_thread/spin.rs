@@ -22,13 +22,6 @@ const HITS_PER_MISS: u32 = 4;
 /// At least one in 2^n chances to spin is taken, which is how the thread notices that the load has changed.
 const BACKOFF_MAX: u32 = 10;
 
-pub(crate) fn knob(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .ok()
-        .and_then(|v| v.parse().ok())
-        .unwrap_or(default)
-}
-
 /// The work of one thread's connections.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
@@ -46,23 +39,20 @@ impl Activity {
     /// Spins after the turns of connections, until cancelled.
     pub(super) async fn spin(self: Arc<Self>) {
         let mut backoff = Backoff::default();
-        let window = Duration::from_micros(knob("X_WINDOW", WINDOW.as_micros() as u64));
-        let polite = knob("X_POLITE", 1);
-        let hits = knob("X_HITS", HITS_PER_MISS.into()) as u32;
         loop {
             self.began.notified().await;
             if backoff.skips() {
                 continue;
             }
-            while self.finds_work(window, polite).await {
+            while self.finds_work().await {
                 backoff.on_hit();
             }
-            backoff.on_miss(hits);
+            backoff.on_miss();
         }
     }
 
     /// Whether a connection gets a turn within the window, while no other thread wants the core.
-    async fn finds_work(&self, window: Duration, polite: u64) -> bool {
+    async fn finds_work(&self) -> bool {
         let seen = self.turns.load(Ordering::Relaxed);
         let began = Instant::now();
         loop {
@@ -72,10 +62,8 @@ impl Activity {
                 return true;
             }
             let offered = Instant::now();
-            if polite > 0 {
-                std::thread::yield_now();
-            }
-            if (polite == 1 && offered.elapsed() >= CORE_TAKEN) || offered - began >= window {
+            std::thread::yield_now();
+            if offered.elapsed() >= CORE_TAKEN || offered - began >= WINDOW {
                 return false;
             }
         }
@@ -103,11 +91,47 @@ impl Backoff {
         self.hits = self.hits.saturating_add(1);
     }
 
-    fn on_miss(&mut self, hits: u32) {
-        let paid_for = std::mem::take(&mut self.hits) / hits;
+    fn on_miss(&mut self) {
+        let paid_for = std::mem::take(&mut self.hits) / HITS_PER_MISS;
         self.exponent = (self.exponent + 1)
             .saturating_sub(paid_for)
             .min(BACKOFF_MAX);
         self.to_skip = (1 << self.exponent) - 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of the chances are taken if each spin finds work so many times.
+    fn spins(backoff: &mut Backoff, chances: u32, hits: u32) -> u32 {
+        let mut taken = 0;
+        for _ in 0..chances {
+            if !backoff.skips() {
+                taken += 1;
+                (0..hits).for_each(|_| backoff.on_hit());
+                backoff.on_miss();
+            }
+        }
+        taken
+    }
+
+    #[test]
+    fn a_thread_stops_spinning_where_it_does_not_pay_and_begins_again_where_it_does() {
+        let mut backoff = Backoff::default();
+        let period = 1 << BACKOFF_MAX;
+        assert_eq!(spins(&mut backoff, 100, HITS_PER_MISS), 100);
+        assert!(spins(&mut backoff, 10 * period, HITS_PER_MISS - 1) <= 10 + BACKOFF_MAX);
+        assert!(spins(&mut backoff, period, 100) >= 1);
+        assert_eq!(spins(&mut backoff, 100, 100), 100);
+    }
+
+    #[tokio::test]
+    async fn a_spin_finds_a_turn_and_ends_without_one() {
+        let activity = Arc::<Activity>::default();
+        assert!(!activity.finds_work().await);
+        let (found, ()) = tokio::join!(biased; activity.finds_work(), async { activity.note() });
+        assert!(found);
     }
 }
