@@ -22,7 +22,7 @@ use highwater_protocol::api_key::{ApiKey, Request};
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{
-    FrameReader, decode_body, decode_request_header, encode_error_response, encode_response,
+    FrameReader, decode_request_header, encode_error_response, encode_response,
 };
 use highwater_protocol::ids::{ClusterId, DirectoryId, IncarnationId, NodeId, QuorumGeneration};
 use highwater_protocol::messages::{
@@ -158,7 +158,7 @@ impl Newcomer {
         };
         tokio::select! {
             identity = self.find_cluster() => identity,
-            never = answer_peers(asked, &me, Audience::Anybody) => match never {},
+            never = answer_peers(asked, &me) => match never {},
         }
     }
 
@@ -172,7 +172,15 @@ impl Newcomer {
         asked: Asked<'_>,
         own: &Identity,
     ) -> Result<Identity, FormationError> {
-        let me = self.as_member(own);
+        let me = DiscoverResponse {
+            incarnation: self.incarnation,
+            directory: self.directory,
+            // A node that looks for its cluster must learn that it exists, and not form another.
+            cluster_id: Some(own.cluster_id),
+            node_id: Some(own.node_id),
+            controller: None,
+            quorum: own.quorum,
+        };
         let joining = async {
             loop {
                 let newer =
@@ -187,34 +195,25 @@ impl Newcomer {
         };
         tokio::select! {
             identity = joining => identity,
-            never = answer_peers(asked, &me, Audience::Anybody) => match never {},
+            never = answer_peers(asked, &me) => match never {},
         }
     }
 
-    /// Asks the seeds once whether the quorum of a member was replaced. It answers itself meanwhile: it is usually a seed
-    /// itself, and would wait for its own response until the time limit.
+    /// Asks the other seeds once whether the quorum of a member was replaced. This node does not answer yet, so asking
+    /// itself would delay the start until the time limit.
     pub(crate) async fn find_successor(
         &self,
-        asked: Asked<'_>,
         own: &Identity,
     ) -> Result<Option<Successor>, FormationError> {
-        let me = self.as_member(own);
-        tokio::select! {
-            newer = look_for_successor(&self.dialing, &self.seeds, own, self.incarnation) => newer,
-            never = answer_peers(asked, &me, Audience::Itself) => match never {},
-        }
+        look_for_successor(&self.dialing, &self.other_seeds(), own, self.incarnation).await
     }
 
-    fn as_member(&self, own: &Identity) -> DiscoverResponse {
-        DiscoverResponse {
-            incarnation: self.incarnation,
-            directory: self.directory,
-            // A node that looks for its cluster must learn that it exists, and not form another.
-            cluster_id: Some(own.cluster_id),
-            node_id: Some(own.node_id),
-            controller: None,
-            quorum: own.quorum,
-        }
+    /// The seeds without those that this node advertises as its own addresses.
+    fn other_seeds(&self) -> Vec<String> {
+        let own = |listener: &Listener| crate::addresses::address(&listener.host, listener.port);
+        let own: Vec<_> = self.listeners.iter().map(own).collect();
+        let others = self.seeds.iter().filter(|seed| !own.contains(seed));
+        others.cloned().collect()
     }
 
     fn form(&self) -> Identity {
@@ -375,19 +374,11 @@ enum Next {
 
 /// Answers Discover until this broker belongs to a cluster, and all other requests with `Busy`.
 /// Never returns.
-/// Which nodes learn who this one is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Audience {
-    Anybody,
-    /// Its start may still be refused. Until then, its cluster and quorum must not make a running broker give up.
-    Itself,
-}
-
-async fn answer_peers(asked: Asked<'_>, me: &DiscoverResponse, audience: Audience) -> Infallible {
+async fn answer_peers(asked: Asked<'_>, me: &DiscoverResponse) -> Infallible {
     let (secured, certificates) = asked.secured.unzip();
     tokio::select! {
-        never = answer_at(asked.plain, None, me, audience) => never,
-        never = answer_at(secured, certificates, me, audience) => never,
+        never = answer_at(asked.plain, None, me) => never,
+        never = answer_at(secured, certificates, me) => never,
     }
 }
 
@@ -395,7 +386,6 @@ async fn answer_at(
     listener: Option<&TcpListener>,
     certificates: Option<&Arc<Certificates>>,
     me: &DiscoverResponse,
-    audience: Audience,
 ) -> Infallible {
     let Some(listener) = listener else {
         return std::future::pending().await;
@@ -411,7 +401,7 @@ async fn answer_at(
                 let (me, certificates) = (me.clone(), certificates.cloned());
                 tokio::spawn(async move {
                     // The peer repeats a failed request.
-                    let answering = answer_peer(stream, certificates.as_deref(), &me, audience);
+                    let answering = answer_peer(stream, certificates.as_deref(), &me);
                     let answering = tokio::time::timeout(QUIET_MAX, answering);
                     pending.close().run_until_cancelled(answering).await;
                 });
@@ -428,15 +418,14 @@ async fn answer_peer(
     stream: TcpStream,
     certificates: Option<&Certificates>,
     me: &DiscoverResponse,
-    audience: Audience,
 ) -> std::io::Result<()> {
     let Some(certificates) = certificates else {
-        return answer(stream, me, audience).await;
+        return answer(stream, me).await;
     };
     if !handshake::begins_with_tls(&stream).await? {
         handshake::refuse_plain_text(stream, Port::Brokers).await;
     } else if let Ok((stream, _)) = handshake::accept(certificates, stream, Port::Brokers).await {
-        answer(stream, me, audience).await?;
+        answer(stream, me).await?;
     }
     Ok(())
 }
@@ -444,14 +433,13 @@ async fn answer_peer(
 pub(crate) async fn answer(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     me: &DiscoverResponse,
-    audience: Audience,
 ) -> std::io::Result<()> {
     let mut reader = FrameReader::new(FRAME_BYTES_MAX);
     let mut received = BytesMut::new();
     loop {
         match reader.next_frame(&mut received) {
             Ok(Some(frame)) => {
-                for slice in reply(frame, me, audience) {
+                for slice in reply(frame, me) {
                     stream.write_all(&slice).await?;
                 }
                 stream.flush().await?;
@@ -466,20 +454,14 @@ pub(crate) async fn answer(
     }
 }
 
-fn reply(frame: Bytes, me: &DiscoverResponse, audience: Audience) -> Vec<Bytes> {
+fn reply(frame: Bytes, me: &DiscoverResponse) -> Vec<Bytes> {
     let mut input = Decoder::new(frame);
-    let header = decode_request_header(&mut input);
-    let request = decode_body::<DiscoverRequest>(input, DiscoverRequest::API.versions().1);
-    let is_own = request.is_ok_and(|request| request.incarnation == me.incarnation);
-    match header {
-        Ok(header)
-            if header.api == ApiKey::Discover.code()
-                && (audience == Audience::Anybody || is_own) =>
-        {
+    match decode_request_header(&mut input) {
+        Ok(header) if header.api == ApiKey::Discover.code() => {
             encode_response(me, DiscoverRequest::API.versions().1, header.correlation)
         }
         Ok(header) => {
-            let message = "the broker is still looking for its cluster; try again";
+            let message = "the broker does not belong to a cluster yet; try again";
             encode_error_response(ErrorCode::Busy, message, header.correlation)
         }
         Err(_) => Vec::new(),

@@ -1,8 +1,5 @@
 //! Tests of the rule by which a cluster is formed.
 
-use highwater_protocol::frame::{decode_response_header, encode_request};
-use highwater_protocol::ids::CorrelationId;
-
 use super::*;
 
 fn newcomer(seeds: &[&str]) -> Newcomer {
@@ -77,21 +74,7 @@ fn seeds_of_two_clusters_are_refused() {
 }
 
 #[test]
-fn a_start_that_may_be_refused_introduces_itself_to_nobody_else() {
-    let me = answer_of(IncarnationId::random(), Some(ClusterId::random())).unwrap();
-    let error_for = |incarnation, audience| {
-        let version = DiscoverRequest::API.versions().1;
-        let request = encode_request(
-            &DiscoverRequest { incarnation },
-            version,
-            CorrelationId::ZERO,
-        );
-        let unframed = |slices: Vec<Bytes>| Bytes::from(slices.concat()).slice(4..);
-        let mut response = Decoder::new(unframed(reply(unframed(request), &me, audience)));
-        decode_response_header(&mut response).unwrap().error
-    };
-    let other = IncarnationId::random();
-    assert_eq!(error_for(me.incarnation, Audience::Itself), ErrorCode::None);
-    assert_eq!(error_for(other, Audience::Itself), ErrorCode::Busy);
-    assert_eq!(error_for(other, Audience::Anybody), ErrorCode::None);
+fn a_member_that_starts_does_not_ask_itself() {
+    let me = newcomer(&["a:1", "127.0.0.1:1", "127.0.0.1:2"]);
+    assert_eq!(me.other_seeds(), ["a:1", "127.0.0.1:2"]);
 }

@@ -92,7 +92,7 @@ impl Joining {
         let identity = match directory.identity {
             Some(own) => {
                 let seeds = &self.config.seeds;
-                let newer = newcomer.find_successor(asked, &own).await?;
+                let newer = newcomer.find_successor(&own).await?;
                 match newer.map(|newer| newer.quorum).or(own.successor) {
                     None => own,
                     Some(newer) => {

@@ -296,7 +296,7 @@ async fn a_removed_node_is_refused_with_its_valid_certificate() {
         };
         tokio::spawn(async move {
             let stream = acceptor.accept(listener.accept().await?.0).await?;
-            crate::formation::answer(stream, &lie, crate::formation::Audience::Anybody).await
+            crate::formation::answer(stream, &lie).await
         });
         let request = DiscoverRequest { incarnation };
         assert_says(

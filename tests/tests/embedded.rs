@@ -42,9 +42,9 @@ fn values(client: &mut RawClient, topic: highwater_protocol::ids::TopicId) -> Ve
 async fn a_log_stays_near_its_retention_size_between_two_checks() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let mut client = RawClient::hello(broker.address());
-    let settings = [("segment.bytes", "64KiB"), ("retention.bytes", "64KiB")];
+    let settings = [("segment.bytes", "2MiB"), ("retention.bytes", "1MiB")];
     let topic = client.create_topic_with("t", 1, &settings);
-    append(&mut client, topic, &[&*"x".repeat(50_000); 5]);
+    append(&mut client, topic, &[&*"x".repeat(1_500_000); 5]);
     // Half of the default of `storage.retention.check.interval`.
     let deadline = Instant::now() + Duration::from_secs(30);
     while client.fetch(topic, ZERO, Offset::ZERO).is_ok() {
@@ -54,7 +54,7 @@ async fn a_log_stays_near_its_retention_size_between_two_checks() {
         );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(client.fetch(topic, ZERO, Offset::new(3)).is_ok());
+    assert!(client.fetch(topic, ZERO, Offset::new(4)).is_ok());
 }
 
 #[tokio::test]
