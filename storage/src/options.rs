@@ -39,6 +39,8 @@ pub struct LogOptions {
     /// A background sync is requested when this many bytes are unsynced, in either mode. This also bounds what recovery
     /// must scan after a crash.
     pub flush_bytes: u64,
+    /// Whether opening the log frees all space behind its last batch, even a little that the next append allocates again.
+    pub frees_space_at_open: bool,
 }
 
 /// Options of key compaction: of each key the newest record is kept.
@@ -89,6 +91,7 @@ impl Default for LogOptions {
             durability: Durability::Synced,
             flush_interval_ms: 1000,
             flush_bytes: 64 << 20,
+            frees_space_at_open: false,
         }
     }
 }

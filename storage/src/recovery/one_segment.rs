@@ -266,7 +266,10 @@ impl Recovery<'_> {
         // The next append would allocate this space again, and freeing it is the slowest step of opening a small log.
         let kept_max = self.shared.sizes().allocation_min.saturating_mul(2);
         let is_small = found.file_bytes - position <= kept_max.min(BUFFER_BYTES as u64);
-        if is_small && leftover.as_ref().is_ok_and(|leftover| leftover.bytes == 0) {
+        if is_small
+            && !self.options.frees_space_at_open
+            && leftover.as_ref().is_ok_and(|leftover| leftover.bytes == 0)
+        {
             return Ok(());
         }
         let leftover = leftover.unwrap_or_default();
