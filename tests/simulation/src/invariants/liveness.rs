@@ -49,6 +49,8 @@ impl Cluster {
     }
 
     fn agree(&self, key: Key, replicas: &[NodeId]) -> bool {
+        // A transaction hangs if an unclean election has lost its marker, or the coordinator's knowledge of it.
+        let may_hang = self.oracle.is_unclean(key) || self.oracle.decisions.is_unclean();
         let mut ends = BTreeSet::new();
         for node in replicas {
             let Some(process) = &self.nodes[number_of(*node)].process else {
@@ -60,7 +62,7 @@ impl Cluster {
             if replica.offline_reason().is_some()
                 || process.altering.is_some()
                 || replica.high_watermark() != replica.log().end()
-                || (replica.is_unstable() && !self.oracle.is_unclean(key))
+                || (replica.is_unstable() && !may_hang)
             {
                 return false;
             }

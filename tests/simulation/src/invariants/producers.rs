@@ -33,12 +33,19 @@ pub(crate) enum Verdict {
 const REMEMBERED: usize = 5;
 
 impl Oracle {
+    /// Whether a replica may lack batches that the shadow of its log has. They were deleted; or they were compacted away, and
+    /// the replica was elected before it got the later batches of their producers.
+    fn may_lack_producers(&self, key: Key) -> bool {
+        let truth = self.truths.get(&key);
+        truth.is_some_and(|truth| truth.is_trimmed || (truth.is_compacted && truth.is_unclean))
+    }
+
     /// A batch was appended to a log.
     pub(super) fn check_sequence(&mut self, node: usize, key: Key, fact: Fact) {
         let Some(((id, epoch), sequence, _)) = fact.producer else {
             return;
         };
-        if self.truths.get(&key).is_some_and(|truth| truth.is_trimmed) {
+        if self.may_lack_producers(key) {
             return;
         }
         let Some(shadow) = self.shadows.get(&(node, key)) else {
@@ -54,6 +61,10 @@ impl Oracle {
             .find(|fact| !fact.is_marker())
             .and_then(|fact| fact.producer);
         let last = last.filter(|((_, of), ..)| *of == epoch);
+        // An unclean election may have lost the batches before a marker, which says nothing about their numbers.
+        if last.is_none() && epoch == last_epoch && self.is_unclean(key) {
+            return;
+        }
         let (first, count) = last.map_or((0, 0), |(_, first, count)| (first, count));
         let next = first + count;
         let what = || {
@@ -71,7 +82,7 @@ impl Oracle {
 
     /// The correct verdict on a batch, according to the log of a replica. `None` if it is unknown.
     pub(crate) fn verdict(&self, node: usize, key: Key, batch: &[u8]) -> Option<Verdict> {
-        if self.truths.get(&key).is_some_and(|truth| truth.is_trimmed) {
+        if self.may_lack_producers(key) {
             return None;
         }
         let ((id, epoch), sequence, count) =
