@@ -108,7 +108,7 @@ impl Quorum {
             let request = RaftResignRequest { target, from, term };
             let answer = self.peers.call(target, &request, self.election_timeout);
             if let Err(error) = answer.await {
-                debug!(node = %target, %error, "a voter has not heard of the resignation");
+                debug!(node = %target, %error, "cannot send the resignation to a voter");
             }
         });
         futures_util::future::join_all(told).await;
