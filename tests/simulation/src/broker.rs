@@ -12,7 +12,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::reconcile::{OpenedPartition, damaged};
-use highwater_storage::{Engine, OpenedLog, PartitionMeta};
+use highwater_storage::{Engine, OpenError, OpenedLog, PartitionMeta};
 
 use crate::cluster::{Cluster, directory};
 use crate::message::{Envelope, Message};
@@ -61,6 +61,11 @@ impl Cluster {
         let options_for =
             |meta: &PartitionMeta| Some(settings.options_at_start(&image, meta.topic_id));
         let found = engine.open_logs(&options_for, &|_| {});
+        for one in &found {
+            if let Err(OpenError::Damaged(damage)) = &one.result {
+                self.oracle.on_damaged(node, damage);
+            }
+        }
         let opened: Vec<_> = found.into_iter().filter_map(opened).collect();
         let mut replicas = Replicas::new(&self.plan, node, life, &engine);
         replicas.know(&opened);

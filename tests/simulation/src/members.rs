@@ -275,8 +275,9 @@ impl Cluster {
         let (purpose, request) = match (chosen, choice) {
             (_, 7) => (Purpose::Describe, GroupRequest::Describe(group_id)),
             (None, _) => return,
-            (Some((key, Some(position))), 0..5) if !self.is_healing => {
-                let offset = position + 1 + drawn as u64 % 3;
+            (Some((key, Some(_))), 0..5) if !self.is_healing => {
+                // An owner may commit any offset. These grow with time, so a lower one is an earlier commit.
+                let offset = now;
                 member.owned.insert(key, Some(offset));
                 member.commits += 1;
                 let commit = member_commit(member, key, offset);

@@ -50,7 +50,7 @@ impl Cluster {
 
     fn agree(&self, key: Key, replicas: &[NodeId]) -> bool {
         // A transaction hangs if an unclean election has lost its marker, or the coordinator's knowledge of it.
-        let may_hang = self.oracle.is_unclean(key) || self.oracle.decisions.is_unclean();
+        let may_hang = self.oracle.is_unclean(key) || self.oracle.has_lost_transactions();
         let mut ends = BTreeSet::new();
         for node in replicas {
             let Some(process) = &self.nodes[number_of(*node)].process else {

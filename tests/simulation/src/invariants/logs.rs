@@ -13,12 +13,17 @@
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_replica::key::Key;
-use highwater_storage::Log;
+use highwater_storage::{Damage, Log};
 
 use super::{Fact, Oracle, Shadow};
 use crate::message::Name;
 
 impl Oracle {
+    /// Recovery refuses a log as damaged. No fault of the simulation damages durable data.
+    pub(crate) fn on_damaged(&mut self, node: usize, damage: &Damage) {
+        self.broken("S1", format!("broker {node} finds damage: {damage}"));
+    }
+
     /// A log was opened after a crash or a shutdown, could not be opened (`None`), or was created.
     pub(crate) fn on_opened(&mut self, node: usize, key: Key, log: Option<&Log>) {
         let Some(log) = log else {

@@ -33,11 +33,14 @@ pub(crate) enum Verdict {
 const REMEMBERED: usize = 5;
 
 impl Oracle {
-    /// Whether a replica may lack batches that the shadow of its log has. They were deleted; or they were compacted away, and
-    /// the replica was elected before it got the later batches of their producers.
-    fn may_lack_producers(&self, key: Key) -> bool {
-        let truth = self.truths.get(&key);
-        truth.is_some_and(|truth| truth.is_trimmed || (truth.is_compacted && truth.is_unclean))
+    /// The leader epoch from which replicas know the batches of producers; `None` if some were deleted. An unclean
+    /// election may choose a replica that was being filled from a compacted log, and lacks earlier batches.
+    fn producers_known_from(&self, key: Key) -> Option<u32> {
+        match self.truths.get(&key) {
+            Some(truth) if truth.is_trimmed => None,
+            Some(truth) if truth.is_compacted => Some(truth.unclean_epoch),
+            _ => Some(0),
+        }
     }
 
     /// A batch was appended to a log.
@@ -45,13 +48,14 @@ impl Oracle {
         let Some(((id, epoch), sequence, _)) = fact.producer else {
             return;
         };
-        if self.may_lack_producers(key) {
+        let Some(from) = self.producers_known_from(key) else {
             return;
-        }
+        };
         let Some(shadow) = self.shadows.get(&(node, key)) else {
             return;
         };
         let others = shadow.batches.iter().rev().skip(1);
+        let others = others.take_while(|fact| fact.epoch >= from);
         let mut own = others.filter(|fact| fact.producer.is_some_and(|((of, _), ..)| of == id));
         let Some(((_, last_epoch), ..)) = own.clone().find_map(|fact| fact.producer) else {
             return;
@@ -61,7 +65,7 @@ impl Oracle {
             .find(|fact| !fact.is_marker())
             .and_then(|fact| fact.producer);
         let last = last.filter(|((_, of), ..)| *of == epoch);
-        // An unclean election may have lost the batches before a marker, which says nothing about their numbers.
+        // An unclean election may have lost the batches before or after a marker, which says nothing about their numbers.
         if last.is_none() && epoch == last_epoch && self.is_unclean(key) {
             return;
         }
@@ -82,19 +86,23 @@ impl Oracle {
 
     /// The correct verdict on a batch, according to the log of a replica. `None` if it is unknown.
     pub(crate) fn verdict(&self, node: usize, key: Key, batch: &[u8]) -> Option<Verdict> {
-        if self.may_lack_producers(key) {
-            return None;
-        }
+        let from = self.producers_known_from(key)?;
         let ((id, epoch), sequence, count) =
             Fact::of(&BatchHeader::parse(batch).ok()?, batch).producer?;
         let Some(shadow) = self.shadows.get(&(node, key)) else {
             return Some(Verdict::Append);
         };
-        let own = shadow.batches.iter().rev().filter_map(|fact| {
-            let ((of, epoch), first, count) = fact.producer?;
-            (of == id).then_some((epoch, (first, count, fact.base)))
-        });
+        let batches = shadow.batches.iter().rev();
+        let own = batches
+            .take_while(|fact| fact.epoch >= from)
+            .filter_map(|fact| {
+                let ((of, epoch), first, count) = fact.producer?;
+                (of == id).then_some((epoch, (first, count, fact.base)))
+            });
         let own: Vec<_> = own.collect();
+        if own.is_empty() && from > 0 {
+            return None;
+        }
         let known = own.first().map_or(epoch, |(newest, _)| *newest);
         if epoch != known {
             let begins = epoch > known && sequence == 0;

@@ -166,6 +166,13 @@ impl Decisions {
 }
 
 impl Oracle {
+    /// Whether an unclean election gave up records of a coordinator of transactions.
+    pub(super) fn has_lost_transactions(&self) -> bool {
+        let topic = topic_id(CoordinatorKind::Transaction);
+        let mut truths = self.truths.iter();
+        truths.any(|((of, _), truth)| *of == topic && truth.is_unclean)
+    }
+
     fn broken_by_transaction(&mut self, rule: &'static str, what: String) {
         if !self.decisions.is_unclean {
             self.broken(rule, what);
