@@ -3,7 +3,7 @@
 //! The task that makes a request writes it, as long as the socket accepts bytes; the write task of
 //! the connection writes the rest. One read task matches responses to requests and runs the
 //! completions, so a request costs one wake-up, and neither a spawned task nor a timer: the read
-//! task checks the deadlines at intervals. When the connection ends, every pending request is
+//! task checks the deadlines when the earliest is due. When the connection ends, every pending request is
 //! completed with [`RequestError::ConnectionLost`], and later ones are rejected.
 
 use std::fmt;
@@ -28,6 +28,7 @@ use crate::dialer::{Dialer, Greeting, Line, OnSilence, malformed};
 use crate::error::RequestError;
 use crate::pending::{Entry, PendingRequests};
 use crate::reader;
+use crate::silence::ASK_AFTER;
 use crate::write_queue::{Mark, WriteQueue};
 
 /// Maximum size of the requests of [`Connection::call`] that wait to be written, in KiB. Large byte
@@ -118,8 +119,8 @@ pub(crate) struct Inner {
     unwritten_kib: Arc<Semaphore>,
     /// Wakes the read task after a change: new deadlines, a failed write, a closed handle.
     pub(crate) wake: Notify,
-    /// Bytes that the read task has received; they show that the broker is alive.
-    pub(crate) received: AtomicU64,
+    /// When the read task last received bytes; they show that the broker is alive.
+    pub(crate) received: Mutex<Instant>,
     /// Since when the broker has not responded, once that was reported.
     pub(crate) silent_since: Mutex<Option<Instant>>,
     pub(crate) silence_max: Duration,
@@ -168,7 +169,7 @@ impl Connection {
             places: Arc::new(Semaphore::new(places)),
             unwritten_kib: Arc::new(Semaphore::new(UNWRITTEN_KIB_MAX as usize)),
             wake: Notify::new(),
-            received: AtomicU64::new(0),
+            received: Mutex::new(Instant::now()),
             silent_since: Mutex::new(None),
             silence_max: dialer.silence_max,
             on_silence: dialer.on_silence.clone(),
@@ -229,8 +230,8 @@ impl Connection {
     }
 
     #[cfg(test)]
-    pub(crate) fn signs_of_life(&self) -> u64 {
-        self.inner.signs_of_life()
+    pub(crate) fn last_sign_of_life(&self) -> Instant {
+        self.inner.last_sign_of_life()
     }
 
     /// Closes the connection. The outcome of all requests in flight is unknown.
@@ -324,14 +325,17 @@ impl Connection {
             drop(place);
             let _ = sender.send(answer);
         });
+        let entry = Entry {
+            api,
+            version: encoded.version,
+            timeout,
+            deadline,
+            // A connection that is given up after a shorter silence must not wait for the regular check.
+            may_expire_late: inner.silence_max > ASK_AFTER,
+            completion,
+        };
         inner
-            .send(
-                api,
-                encoded,
-                (deadline, timeout),
-                completion,
-                Some(Box::new(move |_| drop(memory))),
-            )
+            .send(encoded, entry, Some(Box::new(move |_| drop(memory))))
             .map_err(|turned_away| turned_away.error)?;
         match timeout_at(deadline, receiver).await {
             Ok(Ok(answer)) => answer?.decode::<R>(),
@@ -354,13 +358,15 @@ impl Inner {
             Ok(encoded) => encoded,
             Err(error) => return Err(TurnedAway { error, completion }),
         };
-        self.send(
-            R::API,
-            encoded,
-            (Instant::now() + timeout, timeout),
+        let entry = Entry {
+            api: R::API,
+            version: encoded.version,
+            timeout,
+            deadline: Instant::now() + timeout,
+            may_expire_late: false,
             completion,
-            None,
-        )
+        };
+        self.send(encoded, entry, None)
     }
 
     fn encode<R: Request>(&self, request: &R) -> Result<Encoded, RequestError> {
@@ -391,27 +397,18 @@ impl Inner {
 
     fn send(
         &self,
-        api: ApiKey,
         encoded: Encoded,
-        (deadline, timeout): (Instant, Duration),
-        completion: Completion,
+        entry: Entry,
         written: Option<Mark>,
     ) -> Result<(), TurnedAway> {
-        let entry = Entry {
-            api,
-            version: encoded.version,
-            timeout,
-            deadline,
-            completion,
-        };
-        let begin_watch =
+        let must_wake =
             self.pending
                 .insert(encoded.correlation, entry)
                 .map_err(|(reason, entry)| TurnedAway {
                     error: self.turned_away(Some(&reason)),
                     completion: entry.completion,
                 })?;
-        if self.writes.write(encoded.frame, written) || begin_watch {
+        if self.writes.write(encoded.frame, written) || must_wake {
             self.wake.notify_one();
         }
         Ok(())

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::connection::Completion;
+use crate::silence::{ASK_AFTER, LOOK_PAUSE};
 
 /// A request without a response yet.
 pub(crate) struct Entry {
@@ -19,7 +20,23 @@ pub(crate) struct Entry {
     pub(crate) version: ApiVersion,
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,
+    /// The caller notices the deadline itself, so the read task need not wake for it.
+    pub(crate) may_expire_late: bool,
     pub(crate) completion: Completion,
+}
+
+impl Entry {
+    /// When the read task must look at this request.
+    fn alarm(&self) -> Option<Instant> {
+        (!self.may_expire_late).then_some(self.deadline)
+    }
+}
+
+/// The result of a check of the deadlines.
+pub(crate) struct Expired {
+    pub(crate) entries: Vec<Entry>,
+    /// Since when there has always been a pending request.
+    pub(crate) pending_since: Instant,
 }
 
 /// The pending requests by correlation id.
@@ -35,8 +52,10 @@ struct Table {
     /// The reason why no more requests are accepted.
     closed: Option<Arc<str>>,
     close_asked: bool,
-    /// Whether the read task is going to check the deadlines.
-    is_watched: bool,
+    /// Since when `entries` has not been empty.
+    pending_since: Option<Instant>,
+    /// When the read task checks the deadlines next; `None` while it does not check them.
+    next_look: Option<Instant>,
 }
 
 impl PendingRequests {
@@ -50,8 +69,8 @@ impl PendingRequests {
         }
     }
 
-    /// Adds a request. `Ok(true)` means that the caller must wake the read task, which does not
-    /// check deadlines yet. Fails with the reason when the connection is closed.
+    /// Adds a request. `Ok(true)` means that the caller must wake the read task, because
+    /// [`Self::next_look`] has changed. Fails with the reason when the connection is closed.
     pub(crate) fn insert(
         &self,
         id: CorrelationId,
@@ -61,8 +80,15 @@ impl PendingRequests {
         if let Some(reason) = &table.closed {
             return Err((Arc::clone(reason), Box::new(entry)));
         }
+        let began = entry.deadline - entry.timeout;
+        if table.entries.is_empty() {
+            table.pending_since = Some(began);
+        }
+        let latest = table.next_look.unwrap_or(began + ASK_AFTER);
+        let alarm = entry.alarm().map(|alarm| alarm.max(began + LOOK_PAUSE));
+        let next = Some(alarm.map_or(latest, |alarm| alarm.min(latest)));
         table.entries.insert(id, entry);
-        Ok(!std::mem::replace(&mut table.is_watched, true))
+        Ok(std::mem::replace(&mut table.next_look, next) != next)
     }
 
     /// Removes the request of a response. `None` if it has expired.
@@ -72,12 +98,12 @@ impl PendingRequests {
 
     /// Removes the requests whose deadline has passed. `None` if no request is pending; the read
     /// task then stops checking deadlines.
-    pub(crate) fn take_expired(&self, now: Instant) -> Option<Vec<Entry>> {
+    pub(crate) fn take_expired(&self, now: Instant) -> Option<Expired> {
         let mut table = self.table.lock();
-        if table.entries.is_empty() {
-            table.is_watched = false;
+        let Some(pending_since) = table.pending_since.filter(|_| !table.entries.is_empty()) else {
+            table.next_look = None;
             return None;
-        }
+        };
         let late = |entry: &Entry| entry.deadline <= now;
         let mut ids: Vec<CorrelationId> = table
             .entries
@@ -86,15 +112,23 @@ impl PendingRequests {
             .map(|(id, _)| *id)
             .collect();
         ids.sort_unstable();
-        Some(
-            ids.iter()
-                .filter_map(|id| table.entries.remove(id))
-                .collect(),
-        )
+        let entries = ids.iter().filter_map(|id| table.entries.remove(id));
+        Some(Expired {
+            entries: entries.collect(),
+            pending_since,
+        })
     }
 
-    pub(crate) fn is_watched(&self) -> bool {
-        self.table.lock().is_watched
+    /// Plans the next check after one at `now`: at the earliest deadline, or else at `latest`.
+    pub(crate) fn plan_look(&self, now: Instant, latest: Instant) {
+        let mut table = self.table.lock();
+        let alarms = table.entries.values().filter_map(Entry::alarm);
+        table.next_look = Some(alarms.fold(latest, Instant::min).max(now + LOOK_PAUSE));
+    }
+
+    /// When the deadlines must be checked; `None` if no request was pending at the last check, and none was added since.
+    pub(crate) fn next_look(&self) -> Option<Instant> {
+        self.table.lock().next_look
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -133,6 +167,36 @@ impl PendingRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_read_task_wakes_only_for_deadlines_that_nobody_else_notices() {
+        let (pending, start) = (PendingRequests::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        let insert = |timeout_ms, may_expire_late| {
+            let entry = Entry {
+                api: ApiKey::Metadata,
+                version: ApiVersion(1),
+                timeout: Duration::from_millis(timeout_ms),
+                deadline: at(timeout_ms),
+                may_expire_late,
+                completion: Box::new(|_| {}),
+            };
+            let must_wake = pending.insert(pending.next_correlation(), entry).ok();
+            (must_wake, pending.next_look())
+        };
+        assert_eq!(insert(30_000, false), (Some(true), Some(at(1000))));
+        assert_eq!(insert(200, true), (Some(false), Some(at(1000))));
+        assert_eq!(insert(700, false), (Some(true), Some(at(700))));
+        assert_eq!(insert(300, false), (Some(true), Some(at(300))));
+        assert_eq!(insert(800, false), (Some(false), Some(at(300))));
+
+        assert_eq!(pending.take_expired(at(300)).unwrap().entries.len(), 2);
+        pending.plan_look(at(300), at(1000));
+        assert_eq!(pending.next_look(), Some(at(700)));
+        pending.close("over");
+        assert!(pending.take_expired(at(700)).is_none());
+        assert_eq!(pending.next_look(), None);
+    }
 
     #[test]
     fn no_request_has_the_correlation_id_of_requests_without_one() {

@@ -1,7 +1,6 @@
 //! The tasks of a connection: one reads, the other writes what callers could not write immediately.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use highwater_protocol::codec::Decoder;
@@ -14,7 +13,7 @@ use tracing::debug;
 
 use crate::connection::{Answer, Completion, Inner};
 use crate::receiver::Receiver;
-use crate::silence::{ASK_AFTER, LOOK_EVERY, Silence, Verdict};
+use crate::silence::{ASK_AFTER, Seen, Silence, Verdict};
 use crate::stream::Incoming;
 
 /// A busy connection checks its deadlines after this number of responses.
@@ -53,12 +52,10 @@ async fn run(inner: &Inner, mut incoming: Incoming, mut receiver: Receiver) -> S
     let mut answers = 0_u32;
     let mut silence = Silence::new(inner.silence_max, Instant::now());
     loop {
-        let count = |bytes: usize| {
-            inner.received.fetch_add(bytes as u64, Ordering::Relaxed);
-        };
+        let note = |_| *inner.received.lock() = Instant::now();
         tokio::select! {
             biased;
-            frame = receiver.next_frame(&mut incoming, count) => {
+            frame = receiver.next_frame(&mut incoming, note) => {
                 match frame {
                     Ok(frame) => {
                         if let Err(reason) = on_frame(inner, frame) {
@@ -83,17 +80,16 @@ async fn run(inner: &Inner, mut incoming: Incoming, mut receiver: Receiver) -> S
             () = &mut sleep, if watches => {}
         }
         let now = Instant::now();
-        if watches && now >= sleep.deadline() {
+        if inner.pending.next_look().is_some_and(|due| due <= now) {
             receiver.free_unused();
-            match look(inner, &mut silence, now) {
-                Ok(again) => watches = again,
-                Err(reason) => return reason,
+            if let Err(reason) = look(inner, &mut silence, now) {
+                return reason;
             }
-            sleep.as_mut().reset(now + LOOK_EVERY);
-        } else if !watches && inner.pending.is_watched() {
-            watches = true;
-            silence.resume(inner.signs_of_life(), now);
-            sleep.as_mut().reset(now + LOOK_EVERY);
+        }
+        let next = inner.pending.next_look();
+        watches = next.is_some();
+        if let Some(next) = next.filter(|next| *next != sleep.deadline()) {
+            sleep.as_mut().reset(next);
         }
     }
 }
@@ -122,15 +118,22 @@ fn on_frame(inner: &Inner, frame: Bytes) -> Result<(), String> {
 }
 
 /// Completes the requests whose deadline has passed, and checks whether the broker is silent.
-/// Returns `Ok(false)` when no request is pending.
-fn look(inner: &Inner, silence: &mut Silence, now: Instant) -> Result<bool, String> {
+fn look(inner: &Inner, silence: &mut Silence, now: Instant) -> Result<(), String> {
     let Some(expired) = inner.pending.take_expired(now) else {
         // A broker without pending requests is not silent.
         *inner.silent_since.lock() = None;
-        return Ok(false);
+        silence.withdraw_report();
+        return Ok(());
     };
-    let verdict = silence.look(inner.signs_of_life(), !expired.is_empty(), now);
-    for entry in expired {
+    let last_sign = inner.last_sign_of_life();
+    let seen = Seen {
+        last_sign,
+        pending_since: expired.pending_since,
+        has_expired: expired.entries.iter().any(|one| one.deadline > last_sign),
+    };
+    let verdict = silence.look(seen, now);
+    inner.pending.plan_look(now, silence.next_look());
+    for entry in expired.entries {
         let error = inner.timed_out(entry.api, entry.timeout);
         (entry.completion)(Err(error));
     }
@@ -146,16 +149,17 @@ fn look(inner: &Inner, silence: &mut Silence, now: Instant) -> Result<bool, Stri
         }
         Verdict::GiveUp => return Err("the broker no longer responds".to_owned()),
     }
-    Ok(true)
+    Ok(())
 }
 
 impl Inner {
-    /// Increases as long as the broker is alive: with received bytes, and when a full socket
-    /// accepts bytes again. Without the latter, a large request on a slow link would look like
-    /// silence.
-    pub(crate) fn signs_of_life(&self) -> u64 {
-        let received = self.received.load(Ordering::Relaxed);
-        received.wrapping_add(self.writes.drained())
+    /// When bytes were last received, or a full socket accepted bytes again. Without the latter, a
+    /// large request on a slow link would look like silence.
+    pub(crate) fn last_sign_of_life(&self) -> Instant {
+        let received = *self.received.lock();
+        self.writes
+            .drained()
+            .map_or(received, |at| at.max(received))
     }
 }
 

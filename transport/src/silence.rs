@@ -16,17 +16,26 @@ pub(crate) const ASK_AFTER: Duration = Duration::from_secs(1);
 /// Time without a sign of life after which the broker is reported as silent.
 const SILENT_AFTER: Duration = ASK_AFTER.saturating_mul(2);
 
-/// Interval of the checks while requests are pending. A request may exceed its time limit by as
-/// much.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Shortest time between two checks. A request may exceed its time limit by as much.
+pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(100);
+
+/// The state of a connection with pending requests at a check.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Seen {
+    /// The time of the last sign of life.
+    pub(crate) last_sign: Instant,
+    /// Since when there has always been a pending request.
+    pub(crate) pending_since: Instant,
+    /// Whether a request has expired since the last check, and after the last sign of life.
+    pub(crate) has_expired: bool,
+}
 
 /// The time since the last sign of life: received bytes, or a full socket that accepts bytes again.
 #[derive(Debug)]
 pub(crate) struct Silence {
     /// The connection is closed after this time.
     silence_max: Duration,
-    /// Number of signs of life.
-    signs: u64,
+    /// The last sign of life, or the later time from which the broker has owed one.
     since: Instant,
     /// Whether a request has expired since.
     has_expired: bool,
@@ -59,43 +68,39 @@ impl Silence {
     pub(crate) const fn new(silence_max: Duration, now: Instant) -> Self {
         Self {
             silence_max,
-            signs: 0,
             since: now,
             has_expired: false,
             step: Step::Waiting,
         }
     }
 
-    const fn restart(&mut self, signs: u64, now: Instant) {
-        *self = Self::new(self.silence_max, now);
-        self.signs = signs;
-    }
-
-    /// Called when a request is pending again, after a time without any. A request that expired
-    /// before still counts: callers with short time limits must not keep a dead connection open.
-    pub(crate) const fn resume(&mut self, signs: u64, now: Instant) {
-        if signs != self.signs || !self.has_expired {
-            self.restart(signs, now);
-        } else if matches!(self.step, Step::Reported) {
+    /// No request is pending. If the silence goes on with the next one, it is reported again.
+    pub(crate) const fn withdraw_report(&mut self) {
+        if matches!(self.step, Step::Reported) {
             self.step = Step::Asked;
         }
     }
 
-    /// Checks the connection. `signs` is the number of signs of life so far; `has_expired` says
-    /// whether a request has expired since the last check.
-    pub(crate) fn look(&mut self, signs: u64, has_expired: bool, now: Instant) -> Verdict {
-        if signs != self.signs {
+    /// When the next check is needed. That time is past once the broker was asked, so checks then follow each other
+    /// after [`LOOK_PAUSE`].
+    pub(crate) fn next_look(&self) -> Instant {
+        self.since + ASK_AFTER
+    }
+
+    /// Checks the connection.
+    pub(crate) fn look(&mut self, seen: Seen, now: Instant) -> Verdict {
+        let is_alive = seen.last_sign > self.since;
+        // A time without pending requests is no silence. But a request that expired before still counts: callers with
+        // short time limits must not keep a dead connection open.
+        if is_alive || seen.pending_since > self.since && !self.has_expired {
             let was_reported = self.step == Step::Reported;
-            self.restart(signs, now);
-            return if was_reported {
-                Verdict::Alive
-            } else {
-                Verdict::Wait
-            };
+            *self = Self::new(self.silence_max, seen.last_sign.max(seen.pending_since));
+            if was_reported {
+                return Verdict::Alive;
+            }
         }
-        self.has_expired |= has_expired;
-        // The last sign of life was noticed up to one interval late.
-        let silent_for = now - self.since + LOOK_EVERY;
+        self.has_expired |= seen.has_expired;
+        let silent_for = now.saturating_duration_since(self.since);
         if self.has_expired && silent_for >= self.silence_max {
             return Verdict::GiveUp;
         }
@@ -117,73 +122,117 @@ impl Silence {
 mod tests {
     use super::*;
 
-    /// Looks from time to time; returns what there was to do, and when.
-    fn look(
-        silence: &mut Silence,
+    /// A connection whose times are given in ms after its start.
+    struct Watched {
+        silence: Silence,
         start: Instant,
-        (from, to): (u64, u64),
-        signs: u64,
-        expires_at: Option<u64>,
-    ) -> Vec<(u64, Verdict)> {
-        let mut verdicts = Vec::new();
-        for ms in (from..=to).step_by(100) {
-            let now = start + Duration::from_millis(ms);
-            let verdict = silence.look(signs, expires_at == Some(ms), now);
-            if verdict != Verdict::Wait {
-                verdicts.push((ms, verdict));
-            }
-            if verdict == Verdict::GiveUp {
-                break;
-            }
-        }
-        verdicts
+        last_sign: u64,
+        pending_since: u64,
+        now: u64,
+        looks: u32,
     }
 
-    fn begin() -> (Silence, Instant) {
-        let start = Instant::now();
-        (Silence::new(Duration::from_secs(6), start), start)
+    impl Watched {
+        fn new() -> Self {
+            let start = Instant::now();
+            Self {
+                silence: Silence::new(Duration::from_secs(6), start),
+                start,
+                last_sign: 0,
+                pending_since: 0,
+                now: 0,
+                looks: 0,
+            }
+        }
+
+        fn look(&mut self, now: u64, has_expired: bool) -> Verdict {
+            let at = |ms| self.start + Duration::from_millis(ms);
+            let seen = Seen {
+                last_sign: at(self.last_sign),
+                pending_since: at(self.pending_since),
+                has_expired,
+            };
+            (self.now, self.looks) = (now, self.looks + 1);
+            self.silence.look(seen, at(now))
+        }
+
+        /// Looks whenever that is due; returns what there was to do, and when.
+        fn look_until(&mut self, end: u64, expires_at: Option<u64>) -> Vec<(u64, Verdict)> {
+            let mut verdicts = Vec::new();
+            loop {
+                let due = (self.silence.next_look() - self.start).as_millis() as u64;
+                let due = due.max(self.now + 100);
+                if due > end || verdicts.last() == Some(&(self.now, Verdict::GiveUp)) {
+                    return verdicts;
+                }
+                match self.look(due, expires_at == Some(due)) {
+                    Verdict::Wait => {}
+                    verdict => verdicts.push((due, verdict)),
+                }
+            }
+        }
     }
 
     #[test]
     fn a_silent_broker_is_asked_reported_and_given_up() {
-        let (mut silence, start) = begin();
-        let verdicts = look(&mut silence, start, (100, 20_000), 0, Some(5_900));
+        let mut watched = Watched::new();
         let expected = [
-            (900, Verdict::Ask),
-            (1_900, Verdict::Report(start)),
-            (5_900, Verdict::GiveUp),
+            (1_000, Verdict::Ask),
+            (2_000, Verdict::Report(watched.start)),
+            (6_000, Verdict::GiveUp),
         ];
-        assert_eq!(verdicts, expected);
+        assert_eq!(watched.look_until(20_000, Some(5_900)), expected);
     }
 
     #[test]
     fn a_sign_of_life_ends_the_silence() {
-        let (mut silence, start) = begin();
-        look(&mut silence, start, (100, 4_000), 0, Some(3_000));
-        let verdicts = look(&mut silence, start, (4_100, 5_000), 1, None);
-        assert_eq!(verdicts, [(4_100, Verdict::Alive), (5_000, Verdict::Ask)]);
+        let mut watched = Watched::new();
+        watched.look_until(4_000, Some(3_000));
+        watched.last_sign = 4_050;
+        let verdicts = watched.look_until(5_100, None);
+        assert_eq!(verdicts, [(4_100, Verdict::Alive), (5_050, Verdict::Ask)]);
         // The question is answered: the other requests may wait for records, however long.
-        let verdicts = look(&mut silence, start, (5_100, 5_900), 2, None);
-        assert_eq!(verdicts, []);
+        watched.last_sign = 5_060;
+        assert_eq!(watched.look_until(6_000, None), []);
     }
 
     #[test]
     fn a_late_response_alone_ends_nothing() {
-        let (mut silence, start) = begin();
-        assert_eq!(look(&mut silence, start, (100, 800), 0, Some(100)), []);
+        assert_eq!(Watched::new().look(100, true), Verdict::Wait);
+    }
+
+    #[test]
+    fn a_response_from_before_a_request_does_not_excuse_its_expiry() {
+        let mut watched = Watched::new();
+        (watched.last_sign, watched.pending_since) = (5, 10);
+        assert_eq!(watched.look(6_010, true), Verdict::GiveUp);
+    }
+
+    #[test]
+    fn a_time_without_requests_is_no_silence() {
+        let mut watched = Watched::new();
+        (watched.last_sign, watched.pending_since) = (10, 950);
+        assert_eq!(watched.look_until(2_000, None), [(1_950, Verdict::Ask)]);
+    }
+
+    #[test]
+    fn long_polls_that_are_answered_cost_one_check_a_second() {
+        let mut watched = Watched::new();
+        for answered in (0..10_000).step_by(100) {
+            (watched.last_sign, watched.pending_since) = (answered, answered);
+            assert_eq!(watched.look_until(answered + 100, None), []);
+        }
+        assert!(watched.looks <= 11, "{}", watched.looks);
     }
 
     #[test]
     fn requests_with_short_time_limits_keep_no_dead_connection_alive() {
-        let (mut silence, start) = begin();
-        let given_up = (0..100).find_map(|round| {
-            let from = round * 200;
-            silence.resume(0, start + Duration::from_millis(from));
-            let looks_at = from + 100;
-            let verdicts = look(&mut silence, start, (looks_at, looks_at), 0, Some(looks_at));
-            let last = verdicts.last().copied();
-            last.filter(|(_, verdict)| *verdict == Verdict::GiveUp)
+        let mut watched = Watched::new();
+        let given_up = (0..20_000).step_by(200).find(|sent| {
+            watched.silence.withdraw_report();
+            watched.pending_since = *sent;
+            watched.look(sent + 100, true) == Verdict::GiveUp
         });
-        assert_eq!(given_up, Some((5_900, Verdict::GiveUp)));
+        assert_eq!(given_up, Some(6_000));
     }
 }

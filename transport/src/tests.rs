@@ -193,12 +193,12 @@ async fn a_large_request_on_a_slow_link_is_no_silence() {
             }],
         }],
     };
-    let before = connection.signs_of_life();
+    let before = connection.last_sign_of_life();
     let sent = connection.submit(&large, PATIENCE, Box::new(|_| {}));
     assert!(sent.is_ok());
-    assert_eq!(connection.signs_of_life(), before, "the socket is full");
+    assert_eq!(connection.last_sign_of_life(), before, "the socket is full");
     broker.request().await;
-    assert!(connection.signs_of_life() > before);
+    assert!(connection.last_sign_of_life() > before);
 }
 
 #[tokio::test]

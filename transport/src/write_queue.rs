@@ -8,11 +8,11 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::stream::Outgoing;
 
@@ -32,8 +32,8 @@ pub(crate) struct WriteQueue {
     state: Mutex<State>,
     /// Tells the write task that it owns the socket.
     blocked: Notify,
-    /// How often a full socket accepted bytes again: the other end reads, however slowly.
-    drained: AtomicU64,
+    /// When a full socket last accepted bytes again: the other end reads, however slowly.
+    drained: Mutex<Option<Instant>>,
 }
 
 struct State {
@@ -66,7 +66,7 @@ impl WriteQueue {
         Self {
             state: Mutex::new(state),
             blocked: Notify::new(),
-            drained: AtomicU64::new(0),
+            drained: Mutex::new(None),
         }
     }
 
@@ -150,7 +150,7 @@ impl WriteQueue {
                         if ready.is_err() {
                             return true;
                         }
-                        self.drained.fetch_add(1, Ordering::Relaxed);
+                        *self.drained.lock() = Some(Instant::now());
                     }
                     // While this task owns the socket, only `close` notifies it.
                     () = self.blocked.notified() => continue,
@@ -163,9 +163,9 @@ impl WriteQueue {
         }
     }
 
-    /// How often a full socket accepted bytes again.
-    pub(crate) fn drained(&self) -> u64 {
-        self.drained.load(Ordering::Relaxed)
+    /// When a full socket last accepted bytes again.
+    pub(crate) fn drained(&self) -> Option<Instant> {
+        *self.drained.lock()
     }
 
     /// The first write error, if any.

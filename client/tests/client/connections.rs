@@ -176,8 +176,6 @@ async fn a_silent_connection_is_given_up_and_made_anew() {
     broker.topic("t", 1);
     broker.on_first_produces(vec![Verdict::AppendAndForget]);
     let client = quick(&broker)
-        // Several intervals of the client's checks: on a slow machine, the last response would otherwise be noticed
-        // together with the expired request.
         .request_timeout(Duration::from_millis(500))
         .connect();
     let client = soon(client).await.unwrap();
