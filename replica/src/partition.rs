@@ -77,6 +77,8 @@ pub struct Partition {
     appended: Progress,
     /// Where leaders announce that they propose other in-sync replicas.
     proposals: Arc<DirtyKeys>,
+    /// Where replicas announce that they have gone offline.
+    failures: Arc<DirtyKeys>,
     /// The topic was deleted, or the replica moved to another broker: all holders must drop this partition.
     retired: AtomicBool,
     /// Why the log is quarantined: it must not be used, although it is not known to be damaged.
@@ -117,6 +119,8 @@ pub struct Opened {
     pub log: Arc<Log>,
     /// Where leaders announce that they propose other in-sync replicas.
     pub proposals: Arc<DirtyKeys>,
+    /// Where replicas announce that they have gone offline.
+    pub failures: Arc<DirtyKeys>,
 }
 
 /// The parameters for becoming follower.
@@ -136,6 +140,8 @@ impl Partition {
         let log = opened.log;
         let meta = log.meta();
         let (topic_id, partition) = (meta.topic_id, meta.partition);
+        let failures = Arc::clone(&opened.failures);
+        log.on_offline(move || failures.mark((topic_id, partition)));
         let known = log.high_watermark_checkpoint().max(log.log_start());
         Arc::new(Self {
             topic: opened.topic,
@@ -157,6 +163,7 @@ impl Partition {
             progress: Progress::default(),
             appended: Progress::default(),
             proposals: opened.proposals,
+            failures: opened.failures,
             retired: AtomicBool::new(false),
             quarantine: OnceLock::new(),
         })
@@ -416,6 +423,7 @@ impl Partition {
             "replica is quarantined; its data is kept"
         );
         let _ = self.quarantine.set(reason);
+        self.failures.mark(self.key());
         state.role = Role::Idle;
         drop(state);
         self.progress.moved();
@@ -443,9 +451,9 @@ impl Partition {
         self.progress.watch(notify)
     }
 
-    /// Registers a waiter for an acknowledgement, or for a reason why it fails.
-    pub fn watch_acknowledgement(&self, notify: &Arc<Notify>, when: AckWhen) -> Watch {
-        self.progress.watch_acknowledgement(notify, when)
+    /// Marks the partition in `marks` when an acknowledgement may be due, or may have failed.
+    pub fn mark_acknowledgement(&self, marks: &Arc<DirtyKeys>, when: AckWhen) -> Watch {
+        self.progress.mark_acknowledgement(marks, self.key(), when)
     }
 
     /// Marks the partition in `marks` whenever its high watermark, its durable end or its role changes.

@@ -1,6 +1,6 @@
 //! The partitions of this broker, by topic id and partition number.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use highwater_coordination::moment::Moment;
@@ -10,7 +10,7 @@ use highwater_protocol::messages::{
     PartitionsOfTopic, ReplicaLog, ReplicaLogsRequest, ReplicaLogsResponse, ReplicaToRebuild,
 };
 use highwater_storage::{Engine, Log};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::by_topic;
 use crate::dirty_keys::DirtyKeys;
@@ -46,6 +46,11 @@ pub struct Partitions {
     hosted: RwLock<BTreeMap<Key, Hosted>>,
     /// Partitions led by this broker that have a new proposal for the in-sync replicas.
     proposals: Arc<DirtyKeys>,
+    /// Partitions that were added or have gone offline since `unusable` was last updated.
+    failures: Arc<DirtyKeys>,
+    /// Partitions that were offline or waiting at the last update. Every heartbeat needs them, and must not visit
+    /// thousands of healthy ones. Locked before `hosted`.
+    unusable: Mutex<BTreeSet<Key>>,
     /// Replicas that cannot be used, each with the leader epoch in which that was noticed: the last one in
     /// which the old log may have reported.
     unused: RwLock<BTreeMap<Key, LeaderEpoch>>,
@@ -83,6 +88,8 @@ impl Partitions {
     /// Adds a partition, or replaces the one under this key.
     pub fn insert(&self, key: Key, hosted: Hosted) {
         self.hosted.write().insert(key, hosted);
+        // Its log may have gone offline before it could be found here.
+        self.failures.mark(key);
     }
 
     /// Removes a partition.
@@ -108,23 +115,43 @@ impl Partitions {
         &self.proposals
     }
 
+    /// Where replicas announce that they have gone offline.
+    pub fn failures(&self) -> &Arc<DirtyKeys> {
+        &self.failures
+    }
+
+    /// The partitions that are offline or waiting, sorted, as far as `is_wanted` accepts them.
+    fn unusable(&self, is_wanted: impl Fn(&Hosted) -> bool) -> Vec<Key> {
+        let mut unusable = self.unusable.lock();
+        unusable.extend(self.failures.take());
+        let hosted = self.hosted.read();
+        let mut wanted = Vec::new();
+        unusable.retain(|key| {
+            let found = hosted.get(key);
+            let found = found.filter(|one| one.is_offline() || matches!(one, Hosted::Waiting(_)));
+            if found.is_some_and(&is_wanted) {
+                wanted.push(*key);
+            }
+            found.is_some()
+        });
+        wanted
+    }
+
     /// All replicas that cannot be used: the log could not be opened, is missing, went offline, or was
     /// quarantined. Sorted.
     pub fn offline(&self) -> Vec<PartitionsOfTopic> {
-        let hosted = self.hosted.read();
-        let offline = hosted.iter().filter(|(_, hosted)| hosted.is_offline());
-        by_topic::partitions(offline.map(|(key, _)| *key))
+        by_topic::partitions(self.unusable(Hosted::is_offline))
     }
 
     /// Records the replicas that cannot be used. `epoch_of` returns the leader epoch of a partition in the
     /// metadata that was last applied here; `None` if the metadata does not have the partition.
     pub fn note_unused(&self, epoch_of: impl Fn(Key) -> Option<LeaderEpoch>) {
-        let hosted = self.hosted.read();
+        let offline = self.unusable(Hosted::is_offline);
         let mut unused = self.unused.write();
         let before = std::mem::take(&mut *unused);
-        for (key, _) in hosted.iter().filter(|(_, hosted)| hosted.is_offline()) {
-            let epoch = before.get(key).copied().or_else(|| epoch_of(*key));
-            unused.extend(epoch.map(|epoch| (*key, epoch)));
+        for key in offline {
+            let epoch = before.get(&key).copied().or_else(|| epoch_of(key));
+            unused.extend(epoch.map(|epoch| (key, epoch)));
         }
     }
 
@@ -227,11 +254,7 @@ impl Partitions {
     /// Number of replicas that cannot be used: those of [`Self::offline`], and new ones whose logs cannot be
     /// created yet.
     pub fn offline_count(&self) -> usize {
-        let hosted = self.hosted.read();
-        let offline = hosted
-            .values()
-            .filter(|hosted| hosted.is_offline() || matches!(hosted, Hosted::Waiting(_)));
-        offline.count()
+        self.unusable(|_| true).len()
     }
 }
 
@@ -244,5 +267,39 @@ pub fn not_leader(partition: &Partition) -> Refusal {
             partition.partition(),
             partition.topic()
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_storage::Durability;
+
+    use super::*;
+    use crate::test_replica::{Replica, key};
+
+    #[test]
+    fn a_replica_is_listed_from_the_moment_at_which_it_goes_offline() {
+        let failures: [fn(&Replica); 2] = [
+            |replica| replica.partition.quarantine("for the test".into()),
+            |replica| replica.engine.delete_log(replica.log().meta()).unwrap(),
+        ];
+        for fail in failures {
+            let replica = Replica::new(1, Durability::Replicated);
+            let partitions = &replica.partitions;
+            assert_eq!(partitions.offline(), []);
+            fail(&replica);
+            for _ in 0..2 {
+                assert_eq!(partitions.offline(), by_topic::partitions([key()]));
+            }
+            let failed = partitions.remove(key()).unwrap();
+            assert_eq!(partitions.offline_count(), 0);
+            partitions.insert(key(), failed);
+            assert!(partitions.has_offline());
+            partitions.insert(key(), Hosted::Waiting("the disk is full".into()));
+            assert_eq!(
+                (partitions.has_offline(), partitions.offline_count()),
+                (false, 1)
+            );
+        }
     }
 }

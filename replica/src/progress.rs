@@ -1,9 +1,9 @@
 //! Wakes requests that wait for progress of a partition.
 //!
-//! A request that waits (a long poll, an acknowledgement) has one [`Notify`] and registers it with every
+//! A long poll has one [`Notify`] and registers it with every
 //! partition that it waits for. It must register before it checks the partition: progress after that finds
-//! the registration, and `notify_one` keeps a permit, so no progress is missed. A request that waits for very
-//! many partitions has them marked instead, and need not look at all of them.
+//! the registration, and `notify_one` keeps a permit, so no progress is missed. Fetch sessions and
+//! acknowledgements have their partitions marked instead, and need not look at all of them.
 //!
 //! A long poll that waits for many bytes is not woken by each append: it sleeps until the partition has grown
 //! by the missing bytes. Otherwise thousands of long polls would cost each append thousands of wake-ups. Likewise an
@@ -63,26 +63,26 @@ enum Waiter {
 impl Progress {
     /// Registers a waiter until the returned guard is dropped.
     pub fn watch(&self, notify: &Arc<Notify>) -> Watch {
-        self.watch_acknowledgement(notify, AckWhen::Now)
+        self.register(
+            Measure::AppendedBytes,
+            0,
+            Waiter::Notify(Arc::clone(notify)),
+        )
     }
 
-    /// Like [`Self::watch`], but growth wakes the waiter only once the acknowledgement may be due.
-    pub fn watch_acknowledgement(&self, notify: &Arc<Notify>, when: AckWhen) -> Watch {
+    /// Like [`Self::mark`], but growth marks the partition only once the acknowledgement may be due.
+    pub fn mark_acknowledgement(&self, marks: &Arc<DirtyKeys>, key: Key, when: AckWhen) -> Watch {
         let (measure, from) = match when {
             AckWhen::Now => (Measure::AppendedBytes, 0),
             AckWhen::Durable(end) => (Measure::DurableEnd, end.get()),
             AckWhen::Committed(end) => (Measure::HighWatermark, end.get()),
         };
-        self.register(measure, from, Waiter::Notify(Arc::clone(notify)))
+        self.register(measure, from, Waiter::Mark(Arc::clone(marks), key))
     }
 
     /// Marks `key` in `marks` at every progress of the partition, until the returned guard is dropped.
     pub fn mark(&self, marks: &Arc<DirtyKeys>, key: Key) -> Watch {
-        self.register(
-            Measure::AppendedBytes,
-            0,
-            Waiter::Mark(Arc::clone(marks), key),
-        )
+        self.mark_acknowledgement(marks, key, AckWhen::Now)
     }
 
     fn register(&self, measure: Measure, from: u64, waiter: Waiter) -> Watch {
@@ -182,22 +182,23 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn an_acknowledgement_sleeps_until_its_records_are_covered() {
+    #[test]
+    fn an_acknowledgement_sleeps_until_its_records_are_covered() {
         let progress = Progress::default();
-        let (synced, committed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let _synced = progress.watch_acknowledgement(&synced, AckWhen::Durable(Offset::new(5)));
-        let _committed =
-            progress.watch_acknowledgement(&committed, AckWhen::Committed(Offset::new(7)));
-        let woken = async || (was_woken(&synced).await, was_woken(&committed).await);
+        let (synced, committed) = (Arc::default(), Arc::default());
+        let mark =
+            |marks, when| progress.mark_acknowledgement(marks, crate::test_replica::key(), when);
+        let _synced = mark(&synced, AckWhen::Durable(Offset::new(5)));
+        let _committed = mark(&committed, AckWhen::Committed(Offset::new(7)));
+        let woken = || (!synced.take().is_empty(), !committed.take().is_empty());
         progress.grown(reached(u64::MAX, 6, 4));
-        assert_eq!(woken().await, (false, false));
+        assert_eq!(woken(), (false, false));
         progress.grown(reached(0, 6, 5));
-        assert_eq!(woken().await, (true, false));
+        assert_eq!(woken(), (true, false));
         progress.grown(reached(0, 7, 4));
-        assert_eq!(woken().await, (false, true));
+        assert_eq!(woken(), (false, true));
         progress.moved();
-        assert_eq!(woken().await, (true, true));
+        assert_eq!(woken(), (true, true));
     }
 
     #[tokio::test]

@@ -483,6 +483,7 @@ impl Reconcile {
             config: Arc::clone(&settings.config),
             log,
             proposals: Arc::clone(self.deps.partitions.proposals()),
+            failures: Arc::clone(self.deps.partitions.failures()),
         }))
     }
 

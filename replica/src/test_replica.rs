@@ -205,6 +205,7 @@ impl Replica {
             config: Arc::default(),
             log,
             proposals: Arc::clone(partitions.proposals()),
+            failures: Arc::clone(partitions.failures()),
         });
         partitions.insert(key(), Hosted::Online(Arc::clone(&partition)));
         let weak = Arc::downgrade(&partition);

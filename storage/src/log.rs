@@ -7,7 +7,7 @@
 //! the last one ends at `end`.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use std::sync::{Arc, OnceLock, Weak};
 
 use highwater_protocol::control_batch::{Control, ControlError, Marker};
@@ -179,6 +179,7 @@ pub struct Log {
     pub(crate) prepare_queued: AtomicBool,
     pub(crate) seal_queued: AtomicBool,
     on_durable: OnceLock<DurableCallback>,
+    on_offline: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl std::fmt::Debug for Log {
@@ -269,6 +270,7 @@ impl Log {
             prepare_queued: AtomicBool::new(false),
             seal_queued: AtomicBool::new(false),
             on_durable: OnceLock::new(),
+            on_offline: OnceLock::new(),
         })
     }
 
@@ -362,6 +364,14 @@ impl Log {
         let _ = self.on_durable.set(callback);
     }
 
+    /// Sets the callback that is called at the moment at which the log goes offline. Unlike [`Log::on_durable`] it does not
+    /// wait for a flush thread, which a failing disk may block. It runs under the log's locks, so it must not use the
+    /// log. Only the first callback is used.
+    pub fn on_offline(&self, callback: impl Fn() + Send + Sync + 'static) {
+        let _ = self.on_offline.set(Box::new(callback));
+        fence(Ordering::SeqCst);
+    }
+
     pub(crate) fn notify_durable(&self) {
         if let Some(callback) = self.on_durable.get() {
             callback(self);
@@ -415,6 +425,11 @@ impl Log {
             Arc::new(reason)
         }));
         if is_first {
+            // With the fence in `on_offline`: either the callback is found, or its owner finds the log offline.
+            fence(Ordering::SeqCst);
+            if let Some(callback) = self.on_offline.get() {
+                callback();
+            }
             match &*reason {
                 OfflineReason::Deleted | OfflineReason::SetAside | OfflineReason::Closed => {}
                 reason => {

@@ -1,14 +1,15 @@
 //! Waits until appended records are as safe as the sender demands.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::partition_leader::AckWhen;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
+use highwater_replica::dirty_keys::DirtyKeys;
 use highwater_replica::partition::{Acknowledgement, Partition};
 use highwater_replica::refusal::Refusal;
-use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::shared::Shared;
@@ -39,30 +40,33 @@ pub(super) async fn acknowledged<P: Copy>(
     deadline: Instant,
 ) -> Vec<(P, Refusal)> {
     let mut failed = Vec::new();
-    let notify = Arc::new(Notify::new());
-    let watch = |wait: Wait<P>| {
-        let watch = wait.partition.watch_acknowledgement(&notify, wait.when);
-        (wait, watch)
-    };
-    let mut waits: Vec<_> = waits.into_iter().map(watch).collect();
-    loop {
-        waits.retain(|(wait, _)| {
-            let failure = match wait.outcome() {
-                None => return true,
-                Some(Ok(())) => return false,
-                Some(Err(failure)) => failure,
-            };
-            failed.push((wait.place, failure));
-            false
-        });
-        if waits.is_empty() {
-            break;
+    let marks = Arc::<DirtyKeys>::default();
+    // A request may name a partition twice, hence the number.
+    let mut waiting = BTreeMap::new();
+    for (number, wait) in waits.into_iter().enumerate() {
+        let watch = wait.partition.mark_acknowledgement(&marks, wait.when);
+        match wait.outcome() {
+            None => drop(waiting.insert((wait.partition.key(), number), (wait, watch))),
+            Some(outcome) => failed.extend(outcome.err().map(|failure| (wait.place, failure))),
         }
+    }
+    while !waiting.is_empty() {
         let now = Instant::now();
         // The remaining time is counted in whole milliseconds, so wait a moment longer.
         let lease = shared.lease.left().map(|left| now + left + LEASE_STEP);
         let until = lease.map_or(deadline, |lease| lease.min(deadline));
-        if timeout_at(until, notify.notified()).await.is_ok() {
+        if timeout_at(until, marks.marked()).await.is_ok() {
+            // Only the marked partitions: thousands may be committed one after the other.
+            for key in marks.take() {
+                let ended = waiting.extract_if((key, 0)..=(key, usize::MAX), |_, (wait, _)| {
+                    let Some(outcome) = wait.outcome() else {
+                        return false;
+                    };
+                    failed.extend(outcome.err().map(|failure| (wait.place, failure)));
+                    true
+                });
+                ended.for_each(drop);
+            }
             continue;
         }
         let (code, message) = if Instant::now() >= deadline {
@@ -70,12 +74,13 @@ pub(super) async fn acknowledged<P: Copy>(
                 "appended, but not acknowledged in time; the records may still be committed";
             (ErrorCode::RequestTimedOut, message)
         } else if shared.lease.is_valid() {
-            // The lease was renewed in the meantime.
+            // The lease was renewed in the meantime. A failing disk may block the thread that reports a log as offline.
+            waiting.keys().for_each(|(key, _)| marks.mark(*key));
             continue;
         } else {
             (ErrorCode::NotLeader, OVER_AFTER_APPEND)
         };
-        failed.extend(waits.iter().map(|(wait, _)| {
+        failed.extend(waiting.values().map(|(wait, _)| {
             let message = message.to_owned();
             (wait.place, Refusal { code, message })
         }));

@@ -49,6 +49,7 @@ fn partition(dir: &std::path::Path) -> (Arc<Engine>, Arc<Partition>) {
         config: Arc::default(),
         log,
         proposals: Arc::default(),
+        failures: Arc::default(),
     });
     let view = PartitionView {
         partition_epoch: 0,
