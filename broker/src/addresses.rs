@@ -28,7 +28,10 @@ use crate::shared::Shared;
 /// Time limit for the response of a seed.
 const DISCOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pause between two checks whether there is a leader.
+/// Pause between two checks whether there is still a leader.
+const LED_PAUSE: Duration = Duration::from_secs(1);
+
+/// Pause between two searches.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// `host:port` of every node.
@@ -181,7 +184,8 @@ pub(crate) async fn search(shared: &Shared) {
         incarnation: shared.incarnation,
     };
     loop {
-        if shared.quorum.leader().is_none() && !seeds.is_empty() {
+        let is_led = shared.quorum.leader().is_some();
+        if !is_led && !seeds.is_empty() {
             let mut asked = FuturesUnordered::new();
             for seed in seeds {
                 let answer = shared.dialing.call_at(seed, &request, DISCOVER_TIMEOUT);
@@ -201,7 +205,8 @@ pub(crate) async fn search(shared: &Shared) {
             }
             shared.addresses.take_answers(&answers, shared.node_id);
         }
-        tokio::time::sleep(SEARCH_PAUSE).await;
+        let pause = if is_led { LED_PAUSE } else { SEARCH_PAUSE };
+        tokio::time::sleep(pause).await;
     }
 }
 

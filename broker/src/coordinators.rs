@@ -4,6 +4,7 @@
 //! transactional ids that belong to the partition. Requests come through `api/coordinated.rs`.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -22,7 +23,8 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Accepted, LoadStep, MayAppend, Shard, not_coordinator};
 use highwater_replica::shards::Shards;
 use tokio::runtime::Runtime;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::sync::Notify;
+use tokio::time::{sleep, sleep_until};
 use tracing::{error, info, warn};
 
 use crate::controller::millis;
@@ -35,6 +37,9 @@ use crate::shared::Shared;
 
 /// Interval at which coordinators check sessions and timeouts, and compute assignments.
 const TICK: Duration = Duration::from_millis(100);
+/// The same after [`REST_AFTER`] without a request or new metadata.
+const TICK_AT_REST: Duration = Duration::from_millis(500);
+const REST_AFTER: Duration = Duration::from_secs(5);
 /// Without shards nothing is due. New ones come with new metadata, unless their logs had to wait for disk space.
 const TICK_WITHOUT_SHARDS: Duration = Duration::from_secs(5);
 
@@ -56,6 +61,9 @@ pub(crate) struct Coordinators {
     groups: Arc<Shards<Groups>>,
     transactions: Arc<Shards<Transactions>>,
     lags: ArcSwap<GroupLags>,
+    /// Number of requests so far, and the signal of each that ends a rest.
+    requests: AtomicU64,
+    asked: Notify,
     /// Connections to the coordinators and partition leaders on other brokers.
     peers: OnceLock<Arc<Peers>>,
 }
@@ -94,6 +102,8 @@ impl Coordinators {
                 may_append,
             )),
             lags: ArcSwap::default(),
+            requests: AtomicU64::new(0),
+            asked: Notify::new(),
             peers: OnceLock::new(),
         }
     }
@@ -243,34 +253,44 @@ where
     M: Machine<Settings: Send + Sync, Request: Send, Reply: Send, Record: Send> + Send + 'static,
 {
     let mut published = shared.metadata.watch();
-    let mut is_resting = false;
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut ticked_at, mut busy_at) = (Instant::now(), Instant::now());
+    let mut requests = 0;
+    let mut is_due = false;
     loop {
-        let is_tick = tokio::select! {
-            _ = ticks.tick() => true,
-            changed = published.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-                false
-            }
-        };
         for shard in shards.follow_roles(&shared.metadata.image(), &shared.partitions) {
             tokio::spawn(load(Arc::clone(&shared), shard, on_loaded));
         }
         let all = shards.all();
-        if all.is_empty() {
-            ticks.reset_after(TICK_WITHOUT_SHARDS);
-            is_resting = true;
-        } else if std::mem::take(&mut is_resting) {
-            ticks.reset();
-        }
-        if is_tick && !all.is_empty() {
+        let has_shards = !all.is_empty();
+        if std::mem::take(&mut is_due) {
+            ticked_at = Instant::now();
             let shared = Arc::clone(&shared);
-            let ticked = tokio::task::spawn_blocking(move || tick(&shared, &all));
-            if let Err(error) = ticked.await {
+            if has_shards
+                && let Err(error) = tokio::task::spawn_blocking(move || tick(&shared, &all)).await
+            {
                 error!(%error, "the coordinators were not checked");
+            }
+        }
+        // Before the count is read, so that no request is missed.
+        let asked = shared.coordinators.asked.notified();
+        let count = shared.coordinators.requests.load(Ordering::SeqCst);
+        if std::mem::replace(&mut requests, count) != count {
+            busy_at = Instant::now();
+        }
+        let is_resting = busy_at.elapsed() >= REST_AFTER;
+        let pause = match (has_shards, is_resting) {
+            (false, _) => TICK_WITHOUT_SHARDS,
+            (true, true) => TICK_AT_REST,
+            (true, false) => TICK,
+        };
+        tokio::select! {
+            () = sleep_until((ticked_at + pause).into()) => is_due = true,
+            () = asked, if is_resting => {}
+            changed = published.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                busy_at = Instant::now();
             }
         }
     }
@@ -302,6 +322,8 @@ pub(crate) fn ask<M: Machine>(
     if !shared.lease.is_valid() {
         return Err(not_coordinator());
     }
+    shared.coordinators.requests.fetch_add(1, Ordering::SeqCst);
+    shared.coordinators.asked.notify_waiters();
     lend_id::<M, _>(shared, |id| {
         let accepted = shard.request(request, &now.at(id));
         let took_id = accepted

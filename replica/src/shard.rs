@@ -251,7 +251,7 @@ impl<M: Machine> Shard<M> {
         })
     }
 
-    /// Lets the machine do what is due. To be called ten times a second while the broker has a lease. Returns whether the
+    /// Lets the machine do what is due. To be called several times a second while the broker has a lease. Returns whether the
     /// decision used [`At::fresh_id`].
     pub fn tick(&self, at: &At<'_>) -> bool {
         let at = self.at(at);

@@ -11,6 +11,7 @@ use highwater_protocol::messages::{
     DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest, ListGroupsResponse,
     MetadataRequest, MorePartitions, NewTopic, TopicMetadata,
 };
+use highwater_tests::broker_process::BrokerProcess;
 use highwater_tests::embedded::{
     add_broker, client, eventually, quick, start_broker, start_cluster,
 };
@@ -147,4 +148,44 @@ async fn the_topics_of_a_first_broker_get_replicas_on_the_next_ones() {
     })
     .await;
     cluster.shutdown().await.unwrap();
+}
+
+/// How often the threads of the coordinators go to sleep within a second.
+fn sleeps_per_second(broker: &BrokerProcess) -> u64 {
+    let count = || -> u64 {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap();
+        let sleeps = threads.flatten().filter_map(|thread| {
+            let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
+            let (_, rest) = status.split_once("\nvoluntary_ctxt_switches:")?;
+            let sleeps: u64 = rest.split_whitespace().next()?.parse().ok()?;
+            status.starts_with("Name:\thw-coordinate").then_some(sleeps)
+        });
+        sleeps.sum()
+    };
+    let before = count();
+    std::thread::sleep(Duration::from_secs(1));
+    count().saturating_sub(before)
+}
+
+#[test]
+fn coordinators_rest_until_a_request_comes() {
+    // Each tick wakes two threads. There are ten ticks a second, and two at rest.
+    const BUSY: u64 = 15;
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let mut client = RawClient::hello(broker.address());
+    find(&mut client, &["billing"]);
+    let deadline = Instant::now() + WITHIN;
+    for _ in 0..2 {
+        loop {
+            client.call(&ListGroupsRequest { states: vec![] }).unwrap();
+            if sleeps_per_second(&broker) >= BUSY {
+                break;
+            }
+            assert!(Instant::now() < deadline, "the coordinators do not wake");
+        }
+        while sleeps_per_second(&broker) >= BUSY {
+            assert!(Instant::now() < deadline, "the coordinators do not rest");
+        }
+    }
 }

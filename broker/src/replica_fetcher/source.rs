@@ -114,7 +114,8 @@ impl Task<'_> {
         if now.bytes_max.is_none() {
             return Some(DISK_FULL);
         }
-        (!has_changed).then(|| EMPTY_ROUND_MIN.saturating_sub(began.elapsed()))
+        let rest = EMPTY_ROUND_MIN.checked_sub(began.elapsed());
+        rest.filter(|_| !has_changed)
     }
 
     /// Applies the answers. Those that have to wait for the disk are applied on a thread that may block.
