@@ -4,7 +4,6 @@
 //! cores: a wake-up across cores costs more than an append.
 
 mod doorbell;
-mod spin;
 
 use std::future::poll_fn;
 use std::io;
@@ -15,14 +14,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use highwater_config::Switch;
-use highwater_transport::Pending;
+use highwater_transport::{Activity, Pending};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
 use self::doorbell::Doorbell;
-use self::spin::Activity;
 use crate::connection::{self, Dialect};
 use crate::machine::cores;
 use crate::shared::Shared;
@@ -36,6 +34,9 @@ const BLOCKING_THREADS_MAX: usize = 16;
 
 /// Time limit for blocking work when the thread stops.
 const BLOCKING_WORK_MAX: Duration = Duration::from_secs(5);
+
+/// How long the thread waits awake for the next request (`network.spin`). Longer spins gained nothing.
+const SPIN: Duration = Duration::from_micros(50);
 
 type Handover = (std::net::TcpStream, SocketAddr, Dialect, Slot);
 
@@ -66,7 +67,8 @@ impl NetworkThread {
                     let (doorbell, activity) = (Doorbell::new(), Arc::<Activity>::default());
                     tokio::spawn(Arc::clone(&doorbell).answer());
                     if shared.config.network.spin == Switch::On && cores() > 1 {
-                        tokio::spawn(Arc::clone(&activity).spin());
+                        let activity = Arc::clone(&activity);
+                        tokio::spawn(async move { activity.spin(SPIN).await });
                     }
                     loop {
                         let handover = tokio::select! {

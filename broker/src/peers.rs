@@ -319,6 +319,7 @@ fn dialer(me: NodeId, cluster: ClusterId, frame_bytes_max: u32) -> Dialer {
         connect_timeout: CONNECT_TIMEOUT,
         frame_bytes_max,
         silence_max: SILENCE_MAX,
+        spins: false,
         on_silence: None,
         tls: None,
     }

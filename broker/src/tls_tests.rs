@@ -87,6 +87,7 @@ impl Closed {
             connect_timeout: DEADLINE,
             frame_bytes_max: 1 << 20,
             silence_max: DEADLINE,
+            spins: false,
             on_silence: None,
             tls: Some(Arc::new(move || tls.config())),
         }

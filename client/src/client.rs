@@ -68,6 +68,7 @@ pub struct ClientBuilder {
     connect_timeout: Duration,
     request_timeout: Duration,
     backoff: Backoff,
+    spins: bool,
     cluster: Option<ClusterId>,
     config: ClientConfig,
 }
@@ -80,6 +81,7 @@ impl Default for ClientBuilder {
             connect_timeout: Duration::from_secs(5),
             request_timeout: Duration::from_secs(30),
             backoff: Backoff::default(),
+            spins: true,
             cluster: None,
             config: ClientConfig::installed(),
         }
@@ -130,6 +132,15 @@ impl ClientBuilder {
     /// Pauses between attempts to connect and between retries. Default: 50 ms to 1 s.
     pub fn backoff(mut self, backoff: Backoff) -> Self {
         self.backoff = backoff;
+        self
+    }
+
+    /// Whether the client waits awake for up to 100 µs for the next response, which saves the time to wake its core. It
+    /// does so only on a single-threaded runtime, for a connection with one request at a time, while responses follow each
+    /// other that quickly. It offers the core to other threads meanwhile; if one takes it, the runtime's tasks wait for
+    /// that thread's time slice, and the client stops spinning for up to 1,024 responses. Default: yes.
+    pub fn spin(mut self, spins: bool) -> Self {
+        self.spins = spins;
         self
     }
 
@@ -187,6 +198,7 @@ impl ClientBuilder {
                 frame_bytes_max: FRAME_BYTES_MAX_LIMIT,
                 silence_max: SILENCE_MAX.min(self.request_timeout),
                 on_silence: Some(successor::search(Weak::clone(core))),
+                spins: self.spins,
                 tls: self
                     .config
                     .tls

@@ -176,7 +176,7 @@ impl Connection {
             renewal: Mutex::new(None),
             is_broker: dialer.node_id.is_some(),
         });
-        reader::spawn(&inner, line.incoming, line.receiver);
+        reader::spawn(&inner, line.incoming, line.receiver, dialer.spins);
         Self { inner }
     }
 
@@ -330,7 +330,7 @@ impl Connection {
             version: encoded.version,
             timeout,
             deadline,
-            // A connection that is given up after a shorter silence must not wait for the regular check.
+            // With a short `silence_max`, the read task must see the expiry at once.
             may_expire_late: inner.silence_max > ASK_AFTER,
             completion,
         };

@@ -49,6 +49,8 @@ pub struct Dialer {
     pub silence_max: Duration,
     /// Called when a broker has stopped responding, before the connection is given up.
     pub on_silence: Option<OnSilence>,
+    /// Whether a single-threaded runtime waits awake for responses that follow each other quickly.
+    pub spins: bool,
     /// `None`: plain text.
     pub tls: Option<Tls>,
 }

@@ -11,6 +11,7 @@
 //!   +- pending         requests without a response yet
 //!   +- reader          the task that matches responses to requests and expires requests
 //!   +- silence         decides when to give up a broker that no longer responds
+//! spin           waits awake for the next message while that pays; for clients and for a broker's network threads
 //! accepted, timed_stream    for servers: limits on the connections of strangers, and on writes that nobody reads
 //! ```
 //!
@@ -29,6 +30,7 @@ mod pending;
 mod reader;
 mod receiver;
 mod silence;
+mod spin;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -41,4 +43,5 @@ pub use dialer::{Dialer, OnSilence, Tls, ask};
 pub use encryption::{CIPHERTEXT_BYTES_MAX, Encryption, tls_failure};
 pub use error::{ConnectError, RequestError};
 pub use login::Credentials;
+pub use spin::Activity;
 pub use timed_stream::TimedStream;

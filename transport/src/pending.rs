@@ -20,7 +20,8 @@ pub(crate) struct Entry {
     pub(crate) version: ApiVersion,
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,
-    /// The caller notices the deadline itself, so the read task need not wake for it.
+    /// The caller notices the deadline itself, so the read task need not wake for it. The request then counts as in flight
+    /// for up to [`ASK_AFTER`] longer.
     pub(crate) may_expire_late: bool,
     pub(crate) completion: Completion,
 }
@@ -129,6 +130,10 @@ impl PendingRequests {
     /// When the deadlines must be checked; `None` if no request was pending at the last check, and none was added since.
     pub(crate) fn next_look(&self) -> Option<Instant> {
         self.table.lock().next_look
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.lock().entries.is_empty()
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -1,6 +1,8 @@
 //! The tasks of a connection: one reads, the other writes what callers could not write immediately.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::thread::available_parallelism;
+use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_protocol::codec::Decoder;
@@ -8,16 +10,21 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{decode_error_message, decode_response_header};
 use highwater_protocol::ids::CorrelationId;
 use highwater_protocol::messages::{DescribeClusterRequest, MetadataRequest};
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
 use crate::connection::{Answer, Completion, Inner};
 use crate::receiver::Receiver;
 use crate::silence::{ASK_AFTER, Seen, Silence, Verdict};
+use crate::spin::Activity;
 use crate::stream::Incoming;
 
 /// A busy connection checks its deadlines after this number of responses.
 const ANSWERS_PER_LOOK: u32 = 256;
+
+/// How long the thread waits awake for the next response: about one round trip over loopback.
+const SPIN: Duration = Duration::from_micros(100);
 
 /// Completes the pending requests when the read task ends, also when its runtime is shut down.
 struct Guard(Arc<Inner>);
@@ -29,10 +36,16 @@ impl Drop for Guard {
 }
 
 /// Starts the tasks of a connection.
-pub(crate) fn spawn(inner: &Arc<Inner>, incoming: Incoming, receiver: Receiver) {
+pub(crate) fn spawn(inner: &Arc<Inner>, incoming: Incoming, receiver: Receiver, spins: bool) {
     let guard = Guard(Arc::clone(inner));
+    let spins = spins && can_gain_by_spinning();
     tokio::spawn(async move {
-        let reason = run(&guard.0, incoming, receiver).await;
+        let activity = Activity::default();
+        let reason = tokio::select! {
+            biased;
+            reason = run(&guard.0, incoming, receiver, spins.then_some(&activity)) => reason,
+            never = activity.spin(SPIN), if spins => match never {},
+        };
         debug!(address = %guard.0.address(), reason, "connection ended");
         guard.0.end(&reason);
     });
@@ -44,8 +57,21 @@ pub(crate) fn spawn(inner: &Arc<Inner>, incoming: Incoming, receiver: Receiver) 
     });
 }
 
+/// On a single core the broker cannot respond during a spin. In a runtime with several threads, another one may sleep on
+/// the socket, and would have to be woken all the same.
+fn can_gain_by_spinning() -> bool {
+    static CORES: LazyLock<usize> =
+        LazyLock::new(|| available_parallelism().map_or(1, usize::from));
+    Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread && *CORES > 1
+}
+
 /// Receives until the connection ends; returns the reason.
-async fn run(inner: &Inner, mut incoming: Incoming, mut receiver: Receiver) -> String {
+async fn run(
+    inner: &Inner,
+    mut incoming: Incoming,
+    mut receiver: Receiver,
+    activity: Option<&Activity>,
+) -> String {
     let sleep = sleep_until(Instant::now());
     tokio::pin!(sleep);
     let mut watches = false;
@@ -63,6 +89,10 @@ async fn run(inner: &Inner, mut incoming: Incoming, mut receiver: Receiver) -> S
                         }
                     }
                     Err(error) => return error.to_string(),
+                }
+                // With more requests in flight, no caller waits for the wake-up.
+                if let Some(activity) = activity.filter(|_| inner.pending.is_empty()) {
+                    activity.note();
                 }
                 answers = answers.wrapping_add(1);
                 if !answers.is_multiple_of(ANSWERS_PER_LOOK) {

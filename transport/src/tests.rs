@@ -72,6 +72,7 @@ fn dialer() -> Dialer {
         frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
         silence_max: SILENCE_MAX,
         on_silence: None,
+        spins: true,
         tls: None,
     }
 }

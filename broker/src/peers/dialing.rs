@@ -86,6 +86,7 @@ impl Dialing {
             connect_timeout: timeout,
             frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
             silence_max: SILENCE_MAX,
+            spins: false,
             on_silence: None,
             tls: None,
         };

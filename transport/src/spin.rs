@@ -1,17 +1,14 @@
-//! Keeps a network thread awake for a moment after it has served a connection (`network.spin`).
+//! Keeps the thread of a single-threaded runtime awake for a moment after it has received a message.
 //!
 //! Waking a sleeping core takes longer than handling a small request, and the sender pays for the wake-up. But spinning
-//! wastes a core if the next request comes late, and harms if another thread needs the core. So the thread learns from
+//! wastes a core if the next message comes late, and harms if another thread needs the core. So the thread learns from
 //! each spin whether it paid, and after a failure it sleeps at once for a growing number of times.
 
-use std::sync::Arc;
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
-
-/// How long the thread waits awake for more work. Longer spins gained nothing.
-const WINDOW: Duration = Duration::from_micros(50);
 
 /// If offering the core to other threads takes this long, one of them has taken it.
 const CORE_TAKEN: Duration = Duration::from_micros(5);
@@ -24,27 +21,27 @@ const BACKOFF_MAX: u32 = 10;
 
 /// The work of one thread's connections.
 #[derive(Debug, Default)]
-pub(super) struct Activity {
+pub struct Activity {
     turns: AtomicU64,
     began: Notify,
 }
 
 impl Activity {
     /// A connection has a turn.
-    pub(super) fn note(&self) {
+    pub fn note(&self) {
         self.turns.fetch_add(1, Ordering::Relaxed);
         self.began.notify_waiters();
     }
 
-    /// Spins after the turns of connections, until cancelled.
-    pub(super) async fn spin(self: Arc<Self>) {
+    /// Spins for up to `window` after the turns of connections. Never returns.
+    pub async fn spin(&self, window: Duration) -> Infallible {
         let mut backoff = Backoff::default();
         loop {
             self.began.notified().await;
             if backoff.skips() {
                 continue;
             }
-            while self.finds_work().await {
+            while self.finds_work(window).await {
                 backoff.on_hit();
             }
             backoff.on_miss();
@@ -52,7 +49,7 @@ impl Activity {
     }
 
     /// Whether a connection gets a turn within the window, while no other thread wants the core.
-    async fn finds_work(&self) -> bool {
+    async fn finds_work(&self, window: Duration) -> bool {
         let seen = self.turns.load(Ordering::Relaxed);
         let began = Instant::now();
         loop {
@@ -63,7 +60,7 @@ impl Activity {
             }
             let offered = Instant::now();
             std::thread::yield_now();
-            if offered.elapsed() >= CORE_TAKEN || offered - began >= WINDOW {
+            if offered.elapsed() >= CORE_TAKEN || offered - began >= window {
                 return false;
             }
         }
@@ -129,9 +126,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_spin_finds_a_turn_and_ends_without_one() {
-        let activity = Arc::<Activity>::default();
-        assert!(!activity.finds_work().await);
-        let (found, ()) = tokio::join!(biased; activity.finds_work(), async { activity.note() });
+        let activity = Activity::default();
+        let window = Duration::from_micros(50);
+        assert!(!activity.finds_work(window).await);
+        let (found, ()) =
+            tokio::join!(biased; activity.finds_work(window), async { activity.note() });
         assert!(found);
     }
 }
