@@ -13,8 +13,9 @@ use crate::bench::scratch::Scratch;
 
 /// Larger than any cache, so that memory is measured.
 const MEMCPY_BYTES: usize = 128 << 20;
-/// Space for the small appends of [`fdatasync`]. No real disk fills it within a run.
+/// Size of the file for small syncs, unless it would hold fewer than [`SYNCS_MIN`] of them. A run ends when it is full.
 const SYNC_FILE_BYTES: u64 = 64 << 20;
+const SYNCS_MIN: u64 = 32;
 
 /// Bytes per second copied from memory to memory.
 pub(crate) fn memcpy(duration: Duration) -> f64 {
@@ -62,12 +63,13 @@ pub(crate) fn sequential_write_synced(
 
 /// Latency of appending `bytes` bytes to an allocated file and syncing them, one after the other.
 pub(crate) fn fdatasync(scratch: &Scratch, bytes: usize, duration: Duration) -> Result<Latencies> {
-    let file = scratch.allocated_file("small-appends", SYNC_FILE_BYTES)?;
+    let file_bytes = SYNC_FILE_BYTES.max(SYNCS_MIN * bytes as u64);
+    let file = scratch.allocated_file("small-appends", file_bytes)?;
     let record = patterned_bytes(bytes);
     let mut latencies = Latencies::new();
     let start = Instant::now();
     let mut position = 0;
-    while start.elapsed() < duration && position + bytes as u64 <= SYNC_FILE_BYTES {
+    while start.elapsed() < duration && position + bytes as u64 <= file_bytes {
         let begin = Instant::now();
         file.write_all_at(&record, position)?;
         file.sync_data().context("fdatasync")?;

@@ -15,6 +15,8 @@ use crate::bench::{disk, echo, pipelines, produce};
 
 /// With fewer bytes, the run ends before a connection reaches its full speed.
 const PIPELINE_BYTES_MIN: u64 = 128 << 20;
+/// Larger syncs are no faster per byte.
+const SYNCED_BYTES_MAX: u64 = 16 << 20;
 const DURATION: Duration = Duration::from_secs(1);
 
 /// A bound for a workload on this machine, or another reference.
@@ -29,7 +31,7 @@ pub(crate) enum Limit {
     SeqWriteSync,
     /// One exchange over loopback at a time.
     Echo,
-    /// One `fdatasync` per record, one at a time: the reference for group commit.
+    /// One `fdatasync` for all records that may be in flight, one at a time: the bound of group commit.
     Fdatasync,
     /// The same load on a single broker with acks=1: the reference for the cost of replication.
     Alone,
@@ -85,10 +87,12 @@ impl Limit {
             Limit::Echo => {
                 one_at_a_time(&echo::echo(scratch, record_bytes, DURATION)?, record_bytes)
             }
-            Limit::Fdatasync => one_at_a_time(
-                &disk::fdatasync(scratch, record_bytes, DURATION)?,
-                record_bytes,
-            ),
+            Limit::Fdatasync => {
+                let in_flight = u64::from(args.producers) * u64::from(args.in_flight.unwrap_or(1));
+                let bytes = args.size.saturating_mul(in_flight).min(SYNCED_BYTES_MAX);
+                let bytes = usize::try_from(bytes)?;
+                one_at_a_time(&disk::fdatasync(scratch, bytes, DURATION)?, bytes)
+            }
             Limit::Alone => throughput(produce::alone(scratch, args, cleanup)?),
         };
         Ok(MeasuredLimit {

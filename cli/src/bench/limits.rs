@@ -11,7 +11,7 @@ use crate::bench::latency::Percentiles;
 use crate::bench::median::median;
 use crate::bench::pipelines::Method;
 use crate::bench::scratch::Scratch;
-use crate::bench::{disk, echo, pipelines};
+use crate::bench::{disk, echo, pipelines, relay};
 
 /// Bytes that one run of a pipeline moves: long enough to measure, and below what the kernel lets
 /// lie dirty in memory before it makes the writer wait for the disk.
@@ -33,6 +33,8 @@ pub(crate) struct LimitsReport {
     pub(crate) sink_method: Method,
     pub(crate) source: f64,
     pub(crate) source_method: Method,
+    pub(crate) relay: f64,
+    pub(crate) relay_cpu_s_per_gb: f64,
     pub(crate) echo_us: Percentiles,
     pub(crate) fdatasync_us: Percentiles,
 }
@@ -42,7 +44,7 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
     let scratch = Scratch::of(args, cleanup)?;
     let duration = args.duration.unwrap_or(DURATION_EACH);
     let record_bytes = usize::try_from(args.size)?;
-    let mut rates: [Vec<f64>; 7] = Default::default();
+    let mut rates: [Vec<f64>; 9] = Default::default();
     let (mut echoes, mut syncs) = (Vec::new(), Vec::new());
     let (mut sinks, mut sources) = (Vec::new(), Vec::new());
     for _ in 0..args.repeat {
@@ -61,6 +63,9 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
         let source = pipelines::source(&scratch, PIPELINE_BYTES)?;
         rates[6].push(source.bytes_per_s);
         sources.push(source.method);
+        let relayed = relay::relay(&scratch, PIPELINE_BYTES / 4)?;
+        rates[7].push(relayed.bytes_per_s);
+        rates[8].push(relayed.cpu_s_per_gb);
         echoes.push(echo::echo(&scratch, record_bytes, duration)?.percentiles());
         syncs.push(disk::fdatasync(&scratch, record_bytes, duration)?.percentiles());
     }
@@ -80,6 +85,8 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
         sink_method: Method::most_frequent(&sinks).context("no sink was measured")?,
         source: middle(6)?,
         source_method: Method::most_frequent(&sources).context("no source was measured")?,
+        relay: middle(7)?,
+        relay_cpu_s_per_gb: middle(8)?,
         echo_us: Percentiles::median_of(&echoes).context("no echo was measured")?,
         fdatasync_us: Percentiles::median_of(&syncs).context("no fdatasync was measured")?,
     })

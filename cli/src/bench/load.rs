@@ -123,7 +123,8 @@ fn run_thread(
     go: &Barrier,
     failed: &AtomicBool,
 ) -> Result<Vec<Sent>> {
-    let prepared = prepare_thread(plan, number, threads);
+    let payload = Payload::new(plan.record_bytes);
+    let prepared = prepare_thread(plan, &payload, number, threads);
     if prepared.is_err() {
         failed.store(true, Ordering::Relaxed);
     }
@@ -138,7 +139,7 @@ fn run_thread(
         let start = Instant::now();
         let mut tasks = JoinSet::new();
         for (index, producer) in producers {
-            tasks.spawn(drive(producer, plan.clone(), index, start));
+            tasks.spawn(drive(producer, plan.clone(), payload.clone(), index, start));
         }
         let mut sent = Vec::new();
         while let Some(done) = tasks.join_next().await {
@@ -151,13 +152,17 @@ fn run_thread(
 /// The runtime of one thread and its producers, each with its number and connection.
 fn prepare_thread(
     plan: &LoadPlan,
+    payload: &Payload,
     number: u32,
     threads: u32,
 ) -> Result<(Runtime, Vec<(u32, Producer)>)> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut producers = Vec::new();
     for index in (number..plan.producers).step_by(threads as usize) {
-        producers.push((index, runtime.block_on(prepare_producer(plan))?));
+        producers.push((
+            index,
+            runtime.block_on(prepare_producer(plan, payload.clone()))?,
+        ));
     }
     Ok((runtime, producers))
 }
@@ -179,9 +184,8 @@ pub(crate) async fn connect(plan: &LoadPlan) -> Result<(Client, Producer)> {
     Ok((client, producer))
 }
 
-async fn prepare_producer(plan: &LoadPlan) -> Result<Producer> {
+async fn prepare_producer(plan: &LoadPlan, mut payload: Payload) -> Result<Producer> {
     let (_, producer) = connect(plan).await?;
-    let mut payload = Payload::new(plan.record_bytes);
     send_one(
         &producer,
         ProducerRecord::new(plan.topic.as_str(), payload.next()),

@@ -41,6 +41,7 @@ mod probe;
 mod produce;
 mod producer;
 mod rebalances;
+mod relay;
 mod report;
 mod restricted;
 mod result;

@@ -15,8 +15,9 @@ use crate::bench::cluster::{Cluster, ClusterArgs};
 use crate::bench::cpu::{cpu_time, resident_anonymous};
 
 const TOPIC: &str = "highwater-bench";
-/// Background work after the last record is complete within this time.
+/// Background work after the last record, such as checkpoints, is complete within this time and so much for each partition.
 const SETTLE: Duration = Duration::from_secs(5);
+const SETTLE_PER_PARTITION: Duration = Duration::from_millis(3);
 
 /// Options of `bench partitions`.
 #[derive(Debug, Clone, Args)]
@@ -101,7 +102,7 @@ pub(crate) fn measure_partitions(
     let began = Instant::now();
     send_to_all(&cluster, &producer, args.partitions)?;
     let filled = began.elapsed();
-    thread::sleep(SETTLE);
+    thread::sleep(SETTLE + SETTLE_PER_PARTITION * args.partitions);
     let idle = watch_idle(&cluster, args.idle)?;
     let mut losses = Vec::new();
     for is_controller in [false, true] {

@@ -16,6 +16,7 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use highwater_storage::map::Map;
 
+use crate::bench::relay;
 use crate::bench::scratch::Scratch;
 use crate::bench::tls::{self, Stream};
 
@@ -49,6 +50,8 @@ pub(crate) enum Role {
     SendMap,
     /// Sends a file with `sendfile`; not with TLS.
     SendFile,
+    /// Writes a stream to a file, and then sends one byte.
+    Store,
     /// Returns every message of `bytes` bytes.
     Echo,
 }
@@ -63,7 +66,8 @@ pub(crate) fn run_peer(args: &PeerArgs) -> Result<()> {
     };
     let open = || {
         let path = args.file.as_ref().context("this role needs --file")?;
-        File::open(path).with_context(|| format!("opening {}", path.display()))
+        let file = File::options().read(true).write(true).open(path);
+        file.with_context(|| format!("opening {}", path.display()))
     };
     let outcome = match args.role {
         Role::Send => wait_for_go(&mut stream).and_then(|()| send(&mut stream, args.bytes)),
@@ -74,6 +78,15 @@ pub(crate) fn run_peer(args: &PeerArgs) -> Result<()> {
         Role::SendFile => {
             let file = open()?;
             wait_for_go(&mut stream).and_then(|()| send_file(&socket, &file, args.bytes))
+        }
+        Role::Store => {
+            let file = open()?;
+            wait_for_go(&mut stream)
+                .and_then(|()| relay::store(&mut stream, &file, args.bytes, |_| Ok(())))
+                .and_then(|()| stream.write_all(&[1]))
+                .and_then(|()| stream.flush())
+                // The parent still needs the CPU time of this process.
+                .and_then(|()| wait_for_go(&mut stream))
         }
         Role::Echo => wait_for_go(&mut stream).and_then(|()| echo(&mut stream, args.bytes)),
     };
@@ -211,6 +224,11 @@ impl Peer {
     /// Starts the transfer.
     pub(crate) fn go(&mut self) -> io::Result<()> {
         self.stream.write_all(&[1])
+    }
+
+    /// The process id of the child.
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// The socket of the connection, below TLS if there is any.

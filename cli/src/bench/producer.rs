@@ -30,6 +30,7 @@ pub(crate) async fn send_one(producer: &Producer, record: ProducerRecord) -> Res
 pub(crate) async fn drive(
     producer: Producer,
     plan: LoadPlan,
+    payload: Payload,
     index: u32,
     start: Instant,
 ) -> Result<Sent> {
@@ -42,9 +43,11 @@ pub(crate) async fn drive(
         end: plan.duration_max.map(|duration| start + duration),
     };
     match (plan.in_flight, plan.rate) {
-        (Some(in_flight), _) => keep_in_flight(producer, &plan, &share, in_flight).await,
-        (None, Some(rate)) => at_rate(producer, &plan, &share, Schedule::new(start, rate)).await,
-        (None, None) => saturate(producer, &plan, &share).await,
+        (Some(in_flight), _) => keep_in_flight(producer, &plan, &payload, &share, in_flight).await,
+        (None, Some(rate)) => {
+            at_rate(producer, &plan, payload, &share, Schedule::new(start, rate)).await
+        }
+        (None, None) => saturate(producer, &plan, payload, &share).await,
     }
 }
 
@@ -86,8 +89,12 @@ enum Due {
     },
 }
 
-async fn saturate(producer: Producer, plan: &LoadPlan, share: &Share) -> Result<Sent> {
-    let mut payload = Payload::new(plan.record_bytes);
+async fn saturate(
+    producer: Producer,
+    plan: &LoadPlan,
+    mut payload: Payload,
+    share: &Share,
+) -> Result<Sent> {
     let chunk = (CHUNK_BYTES / plan.record_bytes).max(1) as u64;
     let (pending, collector) = collect_acks();
     let mut sent = 0;
@@ -109,10 +116,10 @@ async fn saturate(producer: Producer, plan: &LoadPlan, share: &Share) -> Result<
 async fn at_rate(
     producer: Producer,
     plan: &LoadPlan,
+    mut payload: Payload,
     share: &Share,
     schedule: Schedule,
 ) -> Result<Sent> {
-    let mut payload = Payload::new(plan.record_bytes);
     let chunk = (CHUNK_BYTES / plan.record_bytes).max(1) as u64;
     let pace = Pace::new()?;
     let (pending, collector) = collect_acks();
@@ -146,6 +153,7 @@ async fn at_rate(
 async fn keep_in_flight(
     producer: Producer,
     plan: &LoadPlan,
+    payload: &Payload,
     share: &Share,
     in_flight: u32,
 ) -> Result<Sent> {
@@ -154,7 +162,7 @@ async fn keep_in_flight(
     let mut tasks = JoinSet::new();
     for _ in 0..in_flight {
         let (producer, topic, taken) = (producer.clone(), Arc::clone(&topic), Arc::clone(&taken));
-        let mut payload = Payload::new(plan.record_bytes);
+        let mut payload = payload.clone();
         let share = *share;
         tasks.spawn(async move {
             let mut latencies = Latencies::new();

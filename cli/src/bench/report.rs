@@ -16,6 +16,10 @@ pub(crate) fn print_limits(report: &LimitsReport, json: bool) -> Result<()> {
     let mut rates = Rows::new(&[Column::Text("LIMIT"), Column::Number("GB/s")]);
     let sink = format!("sink: loopback to a fresh file ({})", report.sink_method);
     let source = format!("source: cached file to loopback ({})", report.source_method);
+    let relay = format!(
+        "relay: one stream to three files ({:.2} CPU s/GB)",
+        report.relay_cpu_s_per_gb
+    );
     for (name, rate) in [
         ("loopback, 1 stream", report.loopback_1),
         ("loopback, 2 streams", report.loopback_2),
@@ -24,6 +28,7 @@ pub(crate) fn print_limits(report: &LimitsReport, json: bool) -> Result<()> {
         ("sequential write, fdatasync per MiB", report.seq_write_sync),
         (sink.as_str(), report.sink),
         (source.as_str(), report.source),
+        (relay.as_str(), report.relay),
     ] {
         rates.push([name.to_owned(), gigabytes(rate)]);
     }
