@@ -171,3 +171,27 @@ fn an_append_beside_a_trim_to_the_end_keeps_its_file() {
     let report = harness.open().unwrap();
     assert_eq!(report.end.get(), 2);
 }
+
+/// The reader would get SIGBUS.
+#[test]
+fn a_cut_does_not_shorten_a_file_whose_evicted_map_has_a_reader() {
+    for is_held in [false, true] {
+        let mut harness = Harness::new();
+        harness.append(4, 1, 100).unwrap();
+        harness.flush().unwrap();
+        // A segment keeps its map while it is being written.
+        harness.crash(&mut Dice::new(1));
+        harness.open().unwrap();
+        let log = Arc::clone(harness.log());
+        let slice = log.read(Offset::ZERO, log.end(), 1 << 20).unwrap();
+        let read_bytes = slice.records.len() as u64;
+        let held = is_held.then_some(slice);
+        let segment = Arc::clone(&log.segment_list()[0]);
+        segment.unmap();
+        harness.truncate(1).unwrap();
+        let path = segment.path(SegmentFileKind::Log);
+        let file_bytes = harness.disk.file_bytes(&path).unwrap();
+        assert_eq!(file_bytes >= read_bytes, is_held);
+        drop(held);
+    }
+}

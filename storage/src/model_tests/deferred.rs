@@ -137,6 +137,20 @@ fn a_start_does_not_defer_files_that_would_mislead_the_next_one() {
 }
 
 #[test]
+fn a_start_replaces_lost_epochs_even_in_a_log_without_segments() {
+    let mut harness = Harness::new();
+    harness.crash(&mut Dice::new(1));
+    let mut with_lost = EpochCache::default();
+    with_lost.assign(LeaderEpoch::new(5), Offset::new(9));
+    let path = dir().join(crate::layout::LEADER_EPOCHS);
+    harness.disk.plant(&path, &with_lost.encode());
+    harness.open().unwrap();
+    assert!(harness.log().segment_list().is_empty());
+    let written = EpochCache::read(&harness.disk, &path).unwrap();
+    assert_eq!(written, Some(EpochCache::default()));
+}
+
+#[test]
 fn a_start_keeps_a_little_allocated_space() {
     let mut harness = Harness::new();
     harness.append(1, 2, 100).unwrap();
@@ -293,5 +307,29 @@ fn deleted_logs_are_whole_or_gone_after_a_crash_at_any_step() {
         if is_whole {
             return;
         }
+    }
+}
+
+/// Other files without it would look like a log that was lost.
+#[test]
+fn the_file_that_names_the_partition_is_removed_last() {
+    let meta_file = dir().join(crate::layout::PARTITION_META);
+    for step in 0.. {
+        let harness = Harness::new();
+        let disk = &harness.disk;
+        // The simulated disk lists files by name, so this one comes after it.
+        disk.plant(&dir().join(crate::layout::POISONED), &[]);
+        disk.lose_power_at(disk.operations() + step);
+        let is_whole = crate::deletion::remove_dir(disk, &dir()).is_ok();
+        let mut left = disk.files();
+        left.retain(|path| path.starts_with(dir()));
+        if is_whole {
+            assert!(left.is_empty(), "{left:?}");
+            return;
+        }
+        assert!(
+            left.is_empty() || left.contains(&meta_file),
+            "step {step}: {left:?}"
+        );
     }
 }

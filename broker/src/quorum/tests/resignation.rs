@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use highwater_protocol::messages::RaftResignRequest;
+use highwater_protocol::messages::{RaftBallot, RaftLogId, RaftResignRequest, RaftVoteRequest};
 
-use super::cluster::{Cluster, ELECTION_TIMEOUT, node};
+use super::cluster::{Cluster, ELECTION_TIMEOUT, node, until};
 
 /// Three voters. The followers, and nodes that are started later, never reach their election timeout. Returns the
 /// leader and its term.
@@ -54,4 +54,39 @@ async fn a_forged_resignation_deposes_nobody() {
     for id in 1..=3 {
         assert_eq!(cluster.quorum(id).term(), term);
     }
+}
+
+/// A second candidate would depose the first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nobody_stands_early_once_the_former_leader_has_voted_in_a_later_term() {
+    let (mut cluster, leader, term) = patient_cluster().await;
+    cluster.stop(leader).await;
+    cluster.start(leader).await;
+    let mut others = (1..=3).filter(|id| *id != leader);
+    let (voter, candidate) = (others.next().unwrap(), others.next().unwrap());
+    let request = RaftVoteRequest {
+        target: node(leader),
+        ballot: RaftBallot {
+            term: term + 1,
+            node: node(candidate),
+            committed: false,
+        },
+        last: Some(RaftLogId {
+            term,
+            node: node(leader),
+            index: 1 << 30,
+        }),
+    };
+    let former = cluster.quorum(leader);
+    assert!(former.on_vote(request).await.unwrap().granted);
+    until("the vote shows", || former.term() == term + 1).await;
+    let request = RaftResignRequest {
+        target: node(voter),
+        from: node(leader),
+        term,
+    };
+    let answer = cluster.quorum(voter).on_resign(&request).unwrap();
+    assert!(answer.was_following);
+    tokio::time::sleep(ELECTION_TIMEOUT * 2).await;
+    assert_eq!(cluster.quorum(voter).term(), term);
 }
