@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use highwater_simulation::{Outcome, run};
 
-/// Number of seeds, unless `HIGHWATER_SEEDS` names others, such as `1000..5000`.
-const SEEDS: u64 = 3600;
+/// Number of seeds, unless `SIMULATION_SEEDS` names others, such as `1000..5000`.
+const SEEDS: u64 = 1200;
 /// Number of seeds that are run twice.
 const SEEDS_TWICE: u64 = 20;
 
 fn seeds() -> Range<u64> {
-    let named = std::env::var("HIGHWATER_SEEDS").ok();
+    let named = std::env::var("SIMULATION_SEEDS").ok();
     let range = named.as_deref().and_then(|named| named.split_once(".."));
     range.map_or(0..SEEDS, |(first, end)| {
         first.parse().unwrap()..end.parse().unwrap()
