@@ -8,6 +8,7 @@ mod leaders;
 mod options;
 mod positions;
 mod state;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,8 +1,8 @@
 //! Keeps fetches in flight.
 //!
-//! The fetches that are due are sent whenever a batch is taken out or a response arrives. So the
-//! next one is in flight before the application has processed the current one, without a task per
-//! reader.
+//! The fetches that are due are sent whenever a response arrives, or a batch that is taken out makes
+//! room. So the next one is in flight before the application has processed the current one, without
+//! a task per reader.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,14 +19,11 @@ use tokio::time::Instant;
 use super::leaders::{Leaders, Route};
 use super::options::{OutOfRange, ReaderOptions};
 use super::state::{Assigned, Key, Next, State};
+use super::turns::{Due, Extent};
 use crate::client::ClientCore;
 use crate::error::{ReadError, RequestError};
 use crate::retry::may_have_moved;
 use crate::signal::Signal;
-
-/// Maximum number of fetches in flight to one broker, so that partitions without new records do not
-/// delay others.
-const FETCHES_PER_BROKER_MAX: usize = 8;
 
 /// State that the reader and its request callbacks share.
 #[derive(Debug)]
@@ -47,6 +44,17 @@ struct Asked {
     epoch: LeaderEpoch,
     /// Generation of the metadata that names the leader.
     generation: u64,
+    has_backlog: bool,
+}
+
+impl Due for Asked {
+    fn key(&self) -> Key {
+        self.key
+    }
+
+    fn has_backlog(&self) -> bool {
+        self.has_backlog
+    }
 }
 
 impl ReaderCore {
@@ -80,10 +88,21 @@ impl ReaderCore {
 
     /// The next batch, or the reason to wait.
     pub(super) fn next(self: &Arc<Self>, now: Instant) -> Result<Next, ReadError> {
-        let next = self.state.lock().next(now, self.options.retry_timeout);
-        // Send fetches even after an error: the next call must find progress.
-        self.pump();
+        let mut state = self.state.lock();
+        let had_room = self.has_room(&state);
+        let next = state.next(now, self.options.retry_timeout);
+        let made_room = !had_room && self.has_room(&state);
+        drop(state);
+        // Not for every batch, because a pump visits all partitions. But after an error: the next
+        // call must find progress.
+        if made_room || !matches!(next, Ok(Next::Frame(_))) {
+            self.pump();
+        }
         next
+    }
+
+    fn has_room(&self, state: &State) -> bool {
+        state.buffered_bytes < self.options.prefetch_bytes
     }
 
     /// Sends the fetches that are due.
@@ -97,8 +116,10 @@ impl ReaderCore {
             if state.closed {
                 return;
             }
-            let room = state.buffered_bytes < self.options.prefetch_bytes;
-            state.in_turn(|key, partition| {
+            let room = self.has_room(&state);
+            let busy = state.turns.iter().filter(|(_, turns)| !turns.may_fetch());
+            let busy: Vec<NodeId> = busy.map(|(node, _)| *node).collect();
+            for (&key, partition) in state.iter_mut() {
                 let mut wants_metadata = || {
                     if ask.last() != Some(&partition.topic) {
                         ask.push(partition.topic.clone());
@@ -113,15 +134,16 @@ impl ReaderCore {
                     let known = leaders.generation(&partition.topic);
                     if known.is_none_or(|known| trouble.needs_newer.is_some_and(|n| known <= n)) {
                         wants_metadata();
-                        return;
+                        continue;
                     }
                     partition.trouble = None;
                 }
                 if !room || !partition.may_fetch() {
-                    return;
+                    continue;
                 }
                 match leaders.route(&partition.topic, key.1) {
                     Route::NeedsMetadata => wants_metadata(),
+                    Route::To { node, .. } if busy.contains(&node) => {}
                     Route::To {
                         node,
                         epoch,
@@ -134,10 +156,11 @@ impl ReaderCore {
                             from,
                             epoch,
                             generation,
+                            has_backlog: partition.has_backlog,
                         });
                     }
                 }
-            });
+            }
         }
         for topic in ask {
             self.ask(topic);
@@ -154,35 +177,47 @@ impl ReaderCore {
             self.connect(node);
             return;
         };
-        {
+        let extent = {
             let mut state = self.state.lock();
-            let in_flight = state.fetches.get(&node).copied().unwrap_or(0);
-            if in_flight >= FETCHES_PER_BROKER_MAX || state.closed {
+            // Another thread may have sent some in the meantime.
+            asked.retain(|asked| {
+                state.get_mut(asked.key).is_some_and(|partition| {
+                    partition.may_fetch()
+                        && (partition.era, partition.fetch_from) == (asked.era, asked.from)
+                })
+            });
+            let is_wanted = !state.closed && !asked.is_empty();
+            let turns = state.turns.entry(node).or_default();
+            if !is_wanted || !turns.may_fetch() {
                 return;
             }
-            // Another thread may have sent it in the meantime.
-            asked.retain(|asked| match state.get_mut(asked.key) {
-                Some(partition) if partition.era == asked.era && partition.may_fetch() => {
+            let extent = turns.begin(&mut asked);
+            for asked in &asked {
+                if let Some(partition) = state.get_mut(asked.key) {
                     partition.fetching = true;
-                    true
                 }
-                _ => false,
-            });
-            let Some(first) = asked.first() else {
-                return;
-            };
-            state.had_its_turn(first.key);
-            *state.fetches.entry(node).or_insert(0) += 1;
-        }
-        self.submit(&connection, node, asked);
+            }
+            extent
+        };
+        self.submit(&connection, node, asked, extent);
     }
 
-    fn submit(self: &Arc<Self>, connection: &Connection, node: NodeId, asked: Vec<Asked>) {
+    fn submit(
+        self: &Arc<Self>,
+        connection: &Connection,
+        node: NodeId,
+        asked: Vec<Asked>,
+        extent: Extent,
+    ) {
         let options = &self.options;
         let request = FetchRequest {
             replica: None,
             wait_ms_max: u32::try_from(options.fetch_wait.as_millis()).unwrap_or(u32::MAX),
-            bytes_min: options.fetch_bytes_min,
+            bytes_min: match extent {
+                Extent::Whole => options.fetch_bytes_min,
+                // The omitted partitions must not wait for more records in these.
+                Extent::Partial { .. } => options.fetch_bytes_min.min(1),
+            },
             bytes_max: options.fetch_bytes_max,
             isolation: options.isolation,
             topics: by_topic(&asked, options.fetch_bytes_max),
@@ -192,7 +227,7 @@ impl ReaderCore {
             .request_timeout
             .saturating_add(options.fetch_wait);
         let core = Arc::clone(self);
-        let completion = move |answer| core.on_answer(node, &asked, answer);
+        let completion = move |answer| core.on_answer(node, &asked, extent, answer);
         if let Err(away) = connection.submit(&request, timeout, Box::new(completion)) {
             (away.completion)(Err(away.error));
         }
@@ -203,14 +238,12 @@ impl ReaderCore {
         self: &Arc<Self>,
         node: NodeId,
         asked: &[Asked],
+        extent: Extent,
         answer: Result<Answer, RequestError>,
     ) {
         let answer = answer.and_then(Answer::decode::<FetchRequest>);
         {
             let mut state = self.state.lock();
-            if let Some(in_flight) = state.fetches.get_mut(&node) {
-                *in_flight -= 1;
-            }
             if state.closed {
                 return;
             }
@@ -226,6 +259,15 @@ impl ReaderCore {
                 }
                 Err(error) => Some(error),
             };
+            // The first partition always finds room.
+            let mut later = asked.iter().skip(1);
+            let left_out = later.find(|asked| {
+                results.get(&asked.key).is_some_and(|result| {
+                    result.records.is_empty() && asked.from < self.readable_end(result)
+                })
+            });
+            let turns = state.turns.entry(node).or_default();
+            turns.end(extent, left_out.map(|asked| asked.key));
             for asked in asked {
                 let partition = state.get_mut(asked.key);
                 let Some(partition) = partition.filter(|p| p.era == asked.era) else {
@@ -258,16 +300,20 @@ impl ReaderCore {
         self.pump();
     }
 
+    fn readable_end(&self, result: &FetchPartitionResult) -> Offset {
+        match self.options.isolation {
+            Isolation::ReadUncommitted => result.high_watermark,
+            Isolation::ReadCommitted => result.last_stable,
+        }
+    }
+
     fn on_result(&self, state: &mut State, asked: &Asked, result: FetchPartitionResult) {
         let (now, backoff) = (Instant::now(), &self.client.backoff);
         let Some(partition) = state.get_mut(asked.key) else {
             return;
         };
         let topic = partition.topic.clone();
-        let readable_end = match self.options.isolation {
-            Isolation::ReadUncommitted => result.high_watermark,
-            Isolation::ReadCommitted => result.last_stable,
-        };
+        let readable_end = self.readable_end(&result);
         match result.error {
             ErrorCode::None => {
                 let taken = state.on_records(asked.key, result, readable_end);

@@ -2,7 +2,6 @@
 //! Partitions can be added and removed at any time.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
-use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use highwater_protocol::record_batch::{BatchError, BatchHeader, Batches};
 use tokio::time::Instant;
 
 use super::batch::Frame;
+use super::turns::Turns;
 use crate::error::ReadError;
 use crate::retry::Backoff;
 
@@ -62,6 +62,8 @@ pub(super) struct Partition {
     /// Changes with every seek and is never used twice: answers to earlier fetches are dropped.
     pub(super) era: u64,
     pub(super) fetching: bool,
+    /// The last response ended before the end of the partition.
+    pub(super) has_backlog: bool,
     paused: bool,
     high_watermark: Option<Offset>,
     /// The end for this reader, which may be limited by open transactions.
@@ -92,6 +94,7 @@ impl Partition {
     fn restart(&mut self, at: Offset, era: u64) {
         self.era = era;
         self.fetching = false;
+        self.has_backlog = false;
         self.fetch_from = at;
         self.position = at;
         self.trouble = None;
@@ -130,6 +133,7 @@ impl Partition {
         backoff: &Backoff,
         now: Instant,
     ) {
+        self.has_backlog = false;
         let retry_at = if error.is_retriable() {
             self.failures += 1;
             self.failing_since.get_or_insert(now);
@@ -160,10 +164,7 @@ pub(super) struct State {
     partitions: BTreeMap<Key, Partition>,
     chunks: VecDeque<Chunk>,
     pub(super) buffered_bytes: usize,
-    /// Fetches in flight per broker.
-    pub(super) fetches: HashMap<NodeId, usize>,
-    /// The partition that the next fetch names first, so that each gets its turn.
-    turn: Key,
+    pub(super) turns: HashMap<NodeId, Turns>,
     eras: u64,
     pub(super) connecting: HashSet<NodeId>,
     /// Topics whose metadata is being requested.
@@ -177,8 +178,7 @@ impl State {
             partitions: BTreeMap::new(),
             chunks: VecDeque::new(),
             buffered_bytes: 0,
-            fetches: HashMap::new(),
-            turn: (TopicId::from_bytes([0; 16]), PartitionId::new(0)),
+            turns: HashMap::new(),
             eras: 0,
             connecting: HashSet::new(),
             asking: HashSet::new(),
@@ -203,6 +203,7 @@ impl State {
             tenure: assigned.tenure,
             era,
             fetching: false,
+            has_backlog: false,
             paused: false,
             high_watermark: None,
             readable_end: None,
@@ -227,28 +228,6 @@ impl State {
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&Key, &mut Partition)> {
         self.partitions.iter_mut()
-    }
-
-    /// Calls `visit` for every partition, beginning with the one whose turn it is.
-    pub(super) fn in_turn(&mut self, mut visit: impl FnMut(Key, &mut Partition)) {
-        let turn = self.turn;
-        let from_turn = (Bound::Included(turn), Bound::Unbounded);
-        for (key, partition) in self.partitions.range_mut(from_turn) {
-            visit(*key, partition);
-        }
-        for (key, partition) in self.partitions.range_mut(..turn) {
-            visit(*key, partition);
-        }
-    }
-
-    /// The next fetch begins behind this partition.
-    pub(super) fn had_its_turn(&mut self, key: Key) {
-        let behind = (Bound::Excluded(key), Bound::Unbounded);
-        let next = self.partitions.range(behind).next();
-        let next = next.or_else(|| self.partitions.first_key_value());
-        if let Some((next, _)) = next {
-            self.turn = *next;
-        }
     }
 
     /// Takes in the records of an answer; moves the fetch position behind them.
@@ -277,6 +256,7 @@ impl State {
                 }
             }
         }
+        partition.has_backlog = partition.fetch_from < readable_end;
         if sound > 0 {
             self.buffered_bytes += sound;
             self.chunks.push_back(Chunk {
@@ -465,29 +445,6 @@ mod tests {
             });
         }
         state
-    }
-
-    fn turns(state: &mut State) -> Vec<u32> {
-        let mut seen = Vec::new();
-        state.in_turn(|(_, partition), _| seen.push(partition.get()));
-        seen
-    }
-
-    #[test]
-    fn each_partition_gets_its_turn_also_when_others_come_and_go() {
-        let mut state = state(0..4);
-        assert_eq!(turns(&mut state), [0, 1, 2, 3]);
-        state.had_its_turn(key(1));
-        assert_eq!(turns(&mut state), [2, 3, 0, 1]);
-        state.remove(key(2));
-        assert_eq!(turns(&mut state), [3, 0, 1]);
-        state.had_its_turn(key(3));
-        assert_eq!(turns(&mut state), [0, 1, 3]);
-        state.remove(key(0));
-        state.remove(key(1));
-        state.remove(key(3));
-        state.had_its_turn(key(3));
-        assert!(turns(&mut state).is_empty());
     }
 
     #[test]

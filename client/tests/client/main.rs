@@ -19,6 +19,7 @@ mod load;
 mod ordering;
 mod partitioning;
 mod reading;
+mod reading_in_turns;
 mod refused_vectors;
 mod retries;
 mod runtimes;

@@ -329,6 +329,8 @@ fn refusal(partition: PartitionId, error: ErrorCode) -> m::ProducePartitionResul
 }
 
 fn fetch(shared: &Arc<Shared>, request: m::FetchRequest, reply: Reply, outbox: &Outbox) {
+    let named = request.topics.iter().map(|topic| topic.partitions.len());
+    shared.named.fetch_add(named.sum(), Ordering::SeqCst);
     let shared = Arc::clone(shared);
     let outbox = outbox.clone();
     let wait = Duration::from_millis(request.wait_ms_max.into());

@@ -65,6 +65,8 @@ pub(super) struct Shared {
     pub(super) world: Arc<World>,
     pub(super) node: u32,
     pub(super) requests: Mutex<Vec<ApiKey>>,
+    /// Number of partitions that all fetches have named.
+    pub(super) named: AtomicUsize,
     connections: AtomicUsize,
     address: Mutex<String>,
     pub(super) apis: Mutex<Vec<m::ApiRange>>,
@@ -115,6 +117,7 @@ impl FakeBroker {
             world,
             node,
             requests: Mutex::default(),
+            named: AtomicUsize::new(0),
             connections: AtomicUsize::new(0),
             address: Mutex::default(),
             apis: Mutex::new(all.collect()),
@@ -268,6 +271,11 @@ impl FakeBroker {
             .iter()
             .filter(|seen| **seen == api)
             .count()
+    }
+
+    /// Number of partitions in all fetches so far.
+    pub fn fetched_partitions(&self) -> usize {
+        self.shared.named.load(Ordering::SeqCst)
     }
 
     /// Number of accepted connections so far.

@@ -1,0 +1,65 @@
+//! Readers of many partitions: each partition gets its turn, and a fetch names few of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use highwater_client::{PartitionId, ProducerRecord, Reader, Until};
+use highwater_protocol::api_key::ApiKey;
+
+use crate::support::{FakeBroker, quick, soon};
+
+/// A reader whose fetches have room for one batch, of a topic with so many batches of one record in each partition.
+async fn reader(broker: &FakeBroker, partitions: u32, batches: u32) -> Reader {
+    let client = soon(quick(broker).connect()).await.unwrap();
+    let producer = client.producer().build();
+    for _ in 0..batches {
+        let records = (0..partitions)
+            .map(|number| ProducerRecord::new("t", "x").partition(PartitionId::new(number)));
+        let sent = soon(producer.send_all(records)).await;
+        assert!(sent.iter().all(Result::is_ok));
+    }
+    let builder = client.reader("t").until(Until::End);
+    let builder = builder.fetch_wait(Duration::from_secs(60));
+    soon(builder.fetch_bytes_max(1).build()).await.unwrap()
+}
+
+/// The partitions of all records, in the order in which they come.
+async fn order(mut reader: Reader) -> Vec<u32> {
+    let mut next: BTreeMap<PartitionId, u64> = BTreeMap::new();
+    let mut order = Vec::new();
+    while let Some(record) = soon(reader.next()).await.unwrap() {
+        let next = next.entry(record.partition).or_default();
+        assert_eq!(record.offset.get(), *next, "in order within its partition");
+        *next += 1;
+        order.push(record.partition.get());
+    }
+    order
+}
+
+#[tokio::test]
+async fn a_fetch_names_few_of_many_partitions_with_a_backlog_and_each_gets_its_turn() {
+    let broker = FakeBroker::start().await;
+    broker.topic("t", 500);
+    let order = order(reader(&broker, 500, 2).await).await;
+    assert_eq!(order, Vec::from_iter((0..500).chain(0..500)));
+    let per_fetch = broker.fetched_partitions() / broker.requests(ApiKey::Fetch);
+    assert!(per_fetch <= 64, "{per_fetch}");
+}
+
+/// With one turn for all brokers, each fetch began with the first partition of its broker.
+#[tokio::test]
+async fn the_fetches_from_one_broker_do_not_take_the_turns_at_another() {
+    let brokers = FakeBroker::cluster(2).await;
+    brokers[0].topic("t", 8);
+    for partition in 0..8 {
+        brokers[0].lead("t", partition, Some(1 + partition / 4));
+    }
+    let order = order(reader(&brokers[0], 8, 20).await).await;
+    assert_eq!(order.len(), 160);
+    for leader in 0..2 {
+        let of_leader: Vec<_> = order.iter().filter(|one| *one / 4 == leader).collect();
+        for round in of_leader.chunks(4) {
+            assert_eq!(BTreeSet::from_iter(round).len(), 4, "{order:?}");
+        }
+    }
+}
