@@ -32,7 +32,7 @@ pub(crate) fn measure_consume(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<
     let scratch = Scratch::of(args, cleanup)?;
     let target = Target::open(args, &scratch, cleanup)?;
     let topic = target.open_topic(args)?;
-    let filled = load_and_check(&plan_of(args, &target), &topic)?;
+    let filled = load_and_check(&plan_of(args, &target, &topic), &topic)?;
     let records = filled.records + filled.uncounted;
     let mut runs = Vec::new();
     for _ in 0..args.repeat {

@@ -57,7 +57,7 @@ pub(crate) fn measure_e2e(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<Work
         let measured = Limit::Echo.measure(&scratch, args, cleanup)?;
         let topic = target.open_topic(args)?;
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let outcome = runtime.block_on(send_and_receive(&plan_of(args, &target)))?;
+        let outcome = runtime.block_on(send_and_receive(&plan_of(args, &target, &topic)))?;
         topic.check_records(outcome.records + outcome.uncounted)?;
         drop(runtime);
         topic.close()?;

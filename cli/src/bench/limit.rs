@@ -17,6 +17,8 @@ use crate::bench::{disk, echo, pipelines, produce};
 const PIPELINE_BYTES_MIN: u64 = 128 << 20;
 /// Larger syncs are no faster per byte.
 const SYNCED_BYTES_MAX: u64 = 16 << 20;
+/// With more bytes in flight, the producers are a stream.
+const EXCHANGE_BYTES_MAX: u64 = 1 << 20;
 const DURATION: Duration = Duration::from_secs(1);
 
 /// A bound for a workload on this machine, or another reference.
@@ -29,7 +31,7 @@ pub(crate) enum Limit {
     Source,
     /// Sequential writes with one `fdatasync` per MiB.
     SeqWriteSync,
-    /// One exchange over loopback at a time.
+    /// One exchange over loopback for all records that may be in flight, one at a time.
     Echo,
     /// One `fdatasync` for all records that may be in flight, one at a time: the bound of group commit.
     Fdatasync,
@@ -57,7 +59,9 @@ impl Limit {
         match (args.durability, args.in_flight) {
             (DurabilityArg::Synced, Some(_)) => Limit::Fdatasync,
             (DurabilityArg::Synced, None) => Limit::SeqWriteSync,
-            (DurabilityArg::Replicated, Some(1)) if args.producers == 1 => Limit::Echo,
+            (DurabilityArg::Replicated, Some(_)) if bytes_in_flight(args) <= EXCHANGE_BYTES_MAX => {
+                Limit::Echo
+            }
             (DurabilityArg::Replicated, _) => Limit::Sink,
         }
     }
@@ -69,7 +73,6 @@ impl Limit {
         args: &WorkloadArgs,
         cleanup: &Cleanup,
     ) -> Result<MeasuredLimit> {
-        let record_bytes = usize::try_from(args.size)?;
         let bytes = comparable_bytes(args);
         let mut method = None;
         let mut pipeline = |fastest: Pipeline| {
@@ -85,12 +88,11 @@ impl Limit {
                 DURATION,
             )?),
             Limit::Echo => {
-                one_at_a_time(&echo::echo(scratch, record_bytes, DURATION)?, record_bytes)
+                let bytes = usize::try_from(bytes_in_flight(args))?;
+                one_at_a_time(&echo::echo(scratch, bytes, DURATION)?, bytes)
             }
             Limit::Fdatasync => {
-                let in_flight = u64::from(args.producers) * u64::from(args.in_flight.unwrap_or(1));
-                let bytes = args.size.saturating_mul(in_flight).min(SYNCED_BYTES_MAX);
-                let bytes = usize::try_from(bytes)?;
+                let bytes = usize::try_from(bytes_in_flight(args).min(SYNCED_BYTES_MAX))?;
                 one_at_a_time(&disk::fdatasync(scratch, bytes, DURATION)?, bytes)
             }
             Limit::Alone => throughput(produce::alone(scratch, args, cleanup)?),
@@ -104,8 +106,14 @@ impl Limit {
     }
 }
 
+/// Bytes of the records that the producers may have in flight together.
+fn bytes_in_flight(args: &WorkloadArgs) -> u64 {
+    let records = u64::from(args.producers) * u64::from(args.in_flight.unwrap_or(1));
+    args.size.saturating_mul(records)
+}
+
 /// Bytes that a pipeline moves: as many as the workload, within bounds.
-fn comparable_bytes(args: &WorkloadArgs) -> u64 {
+pub(super) fn comparable_bytes(args: &WorkloadArgs) -> u64 {
     let workload = args
         .records
         .map(|records| records.saturating_mul(args.size));

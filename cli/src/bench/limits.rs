@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use crate::bench::args::WorkloadArgs;
 use crate::bench::latency::Percentiles;
+use crate::bench::limit::comparable_bytes;
 use crate::bench::median::median;
 use crate::bench::pipelines::Method;
 use crate::bench::scratch::Scratch;
@@ -44,26 +45,23 @@ pub(crate) fn measure_limits(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<L
     let scratch = Scratch::of(args, cleanup)?;
     let duration = args.duration.unwrap_or(DURATION_EACH);
     let record_bytes = usize::try_from(args.size)?;
+    let bytes = comparable_bytes(args);
     let mut rates: [Vec<f64>; 9] = Default::default();
     let (mut echoes, mut syncs) = (Vec::new(), Vec::new());
     let (mut sinks, mut sources) = (Vec::new(), Vec::new());
     for _ in 0..args.repeat {
-        rates[0].push(pipelines::loopback(&scratch, 1, PIPELINE_BYTES)?);
-        rates[1].push(pipelines::loopback(&scratch, 2, PIPELINE_BYTES)?);
+        rates[0].push(pipelines::loopback(&scratch, 1, bytes)?);
+        rates[1].push(pipelines::loopback(&scratch, 2, bytes)?);
         rates[2].push(disk::memcpy(duration / 4));
-        rates[3].push(disk::sequential_write(&scratch, PIPELINE_BYTES)?);
-        rates[4].push(disk::sequential_write_synced(
-            &scratch,
-            PIPELINE_BYTES,
-            duration,
-        )?);
-        let sink = pipelines::sink(&scratch, PIPELINE_BYTES)?;
+        rates[3].push(disk::sequential_write(&scratch, bytes)?);
+        rates[4].push(disk::sequential_write_synced(&scratch, bytes, duration)?);
+        let sink = pipelines::sink(&scratch, bytes)?;
         rates[5].push(sink.bytes_per_s);
         sinks.push(sink.method);
-        let source = pipelines::source(&scratch, PIPELINE_BYTES)?;
+        let source = pipelines::source(&scratch, bytes)?;
         rates[6].push(source.bytes_per_s);
         sources.push(source.method);
-        let relayed = relay::relay(&scratch, PIPELINE_BYTES / 4)?;
+        let relayed = relay::relay(&scratch, bytes / 4)?;
         rates[7].push(relayed.bytes_per_s);
         rates[8].push(relayed.cpu_s_per_gb);
         echoes.push(echo::echo(&scratch, record_bytes, duration)?.percentiles());

@@ -1,20 +1,21 @@
 //! Producers under load: `produce` measures them, and `consume` fills its topic with them.
 
-use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Barrier};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use highwater_client::{Acks, Client, Producer, ProducerRecord};
+use highwater_client::{Acks, Client, PartitionId, Producer, ProducerRecord};
 use highwater_protocol::compression::Compression;
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
 use crate::bench::latency::Latencies;
 use crate::bench::meter::{Meter, Usage};
 use crate::bench::payload::Payload;
-use crate::bench::producer::{drive, send_one};
+use crate::bench::producer::drive;
 
 /// Interval of the measurements of the broker's memory. Producers measure their own times, so a
 /// late measurement at their end has no effect.
@@ -25,6 +26,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct LoadPlan {
     pub(crate) seeds: Vec<String>,
     pub(crate) topic: String,
+    pub(crate) partitions: u32,
     pub(crate) producers: u32,
     pub(crate) threads: u32,
     pub(crate) record_bytes: usize,
@@ -40,12 +42,19 @@ pub(crate) struct LoadPlan {
     pub(crate) brokers: Vec<u32>,
 }
 
+impl LoadPlan {
+    /// Records that are sent before the clock starts: every producer has sent one, and every partition has got one.
+    fn first_records(&self) -> u32 {
+        self.producers.max(self.partitions)
+    }
+}
+
 /// Results of a load.
 #[derive(Debug)]
 pub(crate) struct LoadOutcome {
     /// Records that were acknowledged, within `elapsed`.
     pub(crate) records: u64,
-    /// Records that were sent before the clock started, one per producer.
+    /// Records that were sent before the clock started.
     pub(crate) uncounted: u64,
     pub(crate) elapsed: Duration,
     pub(crate) latencies: Latencies,
@@ -57,8 +66,11 @@ pub(crate) struct LoadOutcome {
 pub(crate) struct Sent {
     pub(crate) records: u64,
     pub(crate) end: Instant,
-    pub(crate) latencies: Latencies,
 }
+
+/// The latencies of all producers of a thread. Histograms are large, so they are created and merged outside of the
+/// measured time.
+pub(crate) type Recorder = Arc<Mutex<Latencies>>;
 
 /// Runs all producers to the end.
 pub(crate) fn run_load(plan: &LoadPlan) -> Result<LoadOutcome> {
@@ -69,11 +81,14 @@ pub(crate) fn run_load(plan: &LoadPlan) -> Result<LoadOutcome> {
         Barrier::new(threads as usize + 1),
     );
     let failed = AtomicBool::new(false);
+    let recorders = (0..threads).map(|_| Arc::new(Mutex::new(Latencies::new())));
+    let recorders: Vec<Recorder> = recorders.collect();
     thread::scope(|scope| {
         let workers: Vec<_> = (0..threads)
-            .map(|number| {
+            .zip(&recorders)
+            .map(|(number, recorder)| {
                 let (ready, go, failed) = (&ready, &go, &failed);
-                scope.spawn(move || run_thread(plan, number, threads, ready, go, failed))
+                scope.spawn(move || run_thread(plan, number, threads, ready, go, failed, recorder))
             })
             .collect();
         ready.wait();
@@ -96,22 +111,19 @@ pub(crate) fn run_load(plan: &LoadPlan) -> Result<LoadOutcome> {
             );
         }
         let usage = meter?.stop()?;
-        Ok(summed(&sent, start, u64::from(plan.producers), usage))
+        let mut latencies = Latencies::new();
+        for recorder in &recorders {
+            latencies.merge(&recorder.lock());
+        }
+        let end = sent.iter().map(|sent| sent.end).max().unwrap_or(start);
+        Ok(LoadOutcome {
+            records: sent.iter().map(|sent| sent.records).sum(),
+            uncounted: plan.first_records().into(),
+            elapsed: end.saturating_duration_since(start),
+            latencies,
+            usage,
+        })
     })
-}
-
-fn summed(sent: &[Sent], start: Instant, uncounted: u64, usage: Usage) -> LoadOutcome {
-    let mut latencies = Latencies::new();
-    sent.iter()
-        .for_each(|sent| latencies.merge(&sent.latencies));
-    let end = sent.iter().map(|sent| sent.end).max().unwrap_or(start);
-    LoadOutcome {
-        records: sent.iter().map(|sent| sent.records).sum(),
-        uncounted,
-        elapsed: end.saturating_duration_since(start),
-        latencies,
-        usage,
-    }
 }
 
 /// One thread with its share of the producers.
@@ -122,6 +134,7 @@ fn run_thread(
     ready: &Barrier,
     go: &Barrier,
     failed: &AtomicBool,
+    recorder: &Recorder,
 ) -> Result<Vec<Sent>> {
     let payload = Payload::new(plan.record_bytes);
     let prepared = prepare_thread(plan, &payload, number, threads);
@@ -139,7 +152,8 @@ fn run_thread(
         let start = Instant::now();
         let mut tasks = JoinSet::new();
         for (index, producer) in producers {
-            tasks.spawn(drive(producer, plan.clone(), payload.clone(), index, start));
+            let (plan, payload, recorder) = (plan.clone(), payload.clone(), Arc::clone(recorder));
+            tasks.spawn(drive(producer, plan, payload, index, start, recorder));
         }
         let mut sent = Vec::new();
         while let Some(done) = tasks.join_next().await {
@@ -161,7 +175,7 @@ fn prepare_thread(
     for index in (number..plan.producers).step_by(threads as usize) {
         producers.push((
             index,
-            runtime.block_on(prepare_producer(plan, payload.clone()))?,
+            runtime.block_on(prepare_producer(plan, payload.clone(), index))?,
         ));
     }
     Ok((runtime, producers))
@@ -184,12 +198,16 @@ pub(crate) async fn connect(plan: &LoadPlan) -> Result<(Client, Producer)> {
     Ok((client, producer))
 }
 
-async fn prepare_producer(plan: &LoadPlan, mut payload: Payload) -> Result<Producer> {
+/// A producer that has sent its share of the first records, for which partitions create their segments.
+async fn prepare_producer(plan: &LoadPlan, mut payload: Payload, index: u32) -> Result<Producer> {
     let (_, producer) = connect(plan).await?;
-    send_one(
-        &producer,
-        ProducerRecord::new(plan.topic.as_str(), payload.next()),
-    )
-    .await?;
+    let numbers = (index..plan.first_records()).step_by(plan.producers as usize);
+    let records = numbers.map(|number| {
+        let partition = PartitionId::new(number % plan.partitions);
+        ProducerRecord::new(plan.topic.as_str(), payload.next()).partition(partition)
+    });
+    for sent in producer.send_all(records).await {
+        sent?;
+    }
     Ok(producer)
 }

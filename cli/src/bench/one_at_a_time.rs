@@ -112,6 +112,7 @@ fn compare(
     let plan = LoadPlan {
         seeds: brokers.seeds().to_vec(),
         topic: TOPIC.to_owned(),
+        partitions: 1,
         producers: clients,
         threads: 1,
         record_bytes: RECORD_BYTES,

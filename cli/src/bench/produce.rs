@@ -49,7 +49,7 @@ pub(crate) fn alone(scratch: &Scratch, args: &WorkloadArgs, cleanup: &Cleanup) -
 
 fn run_once(args: &WorkloadArgs, target: &Target) -> Result<LoadOutcome> {
     let topic = target.open_topic(args)?;
-    let outcome = load_and_check(&plan_of(args, target), &topic)?;
+    let outcome = load_and_check(&plan_of(args, target, &topic), &topic)?;
     topic.close()?;
     Ok(outcome)
 }
@@ -61,7 +61,7 @@ fn records_default(args: &WorkloadArgs) -> u64 {
 }
 
 /// The load of the producers.
-pub(crate) fn plan_of(args: &WorkloadArgs, target: &Target) -> LoadPlan {
+pub(crate) fn plan_of(args: &WorkloadArgs, target: &Target, topic: &Topic<'_>) -> LoadPlan {
     let bounded = args.records.is_some() || args.duration.is_some();
     let records_default = if bounded {
         u64::MAX
@@ -79,6 +79,7 @@ pub(crate) fn plan_of(args: &WorkloadArgs, target: &Target) -> LoadPlan {
     LoadPlan {
         seeds: target.seeds().to_vec(),
         topic: args.topic.clone(),
+        partitions: topic.partitions,
         producers: args.producers,
         threads: args.threads.unwrap_or(threads_default),
         record_bytes: usize::try_from(args.size).unwrap_or(usize::MAX),

@@ -10,8 +10,7 @@ use highwater_client::{PendingBatch, Producer, ProducerRecord};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::bench::latency::Latencies;
-use crate::bench::load::{LoadPlan, Sent};
+use crate::bench::load::{LoadPlan, Recorder, Sent};
 use crate::bench::pace::{Pace, Schedule};
 use crate::bench::payload::Payload;
 
@@ -20,12 +19,6 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Calls with pending acknowledgements; the producer's own buffer is the tighter bound.
 const CHUNKS_PENDING: usize = 4096;
 
-/// Sends one record and waits for its acknowledgement.
-pub(crate) async fn send_one(producer: &Producer, record: ProducerRecord) -> Result<()> {
-    producer.send(record).await?;
-    Ok(())
-}
-
 /// Runs one producer to the end of its share.
 pub(crate) async fn drive(
     producer: Producer,
@@ -33,6 +26,7 @@ pub(crate) async fn drive(
     payload: Payload,
     index: u32,
     start: Instant,
+    recorder: Recorder,
 ) -> Result<Sent> {
     let producers = u64::from(plan.producers);
     let share = Share {
@@ -43,11 +37,14 @@ pub(crate) async fn drive(
         end: plan.duration_max.map(|duration| start + duration),
     };
     match (plan.in_flight, plan.rate) {
-        (Some(in_flight), _) => keep_in_flight(producer, &plan, &payload, &share, in_flight).await,
-        (None, Some(rate)) => {
-            at_rate(producer, &plan, payload, &share, Schedule::new(start, rate)).await
+        (Some(in_flight), _) => {
+            keep_in_flight(producer, &plan, &payload, &share, in_flight, &recorder).await
         }
-        (None, None) => saturate(producer, &plan, payload, &share).await,
+        (None, Some(rate)) => {
+            let schedule = Schedule::new(start, rate);
+            at_rate(producer, &plan, payload, &share, schedule, recorder).await
+        }
+        (None, None) => saturate(producer, &plan, payload, &share, recorder).await,
     }
 }
 
@@ -94,9 +91,10 @@ async fn saturate(
     plan: &LoadPlan,
     mut payload: Payload,
     share: &Share,
+    recorder: Recorder,
 ) -> Result<Sent> {
     let chunk = (CHUNK_BYTES / plan.record_bytes).max(1) as u64;
-    let (pending, collector) = collect_acks();
+    let (pending, collector) = collect_acks(recorder);
     let mut sent = 0;
     while !share.is_over(sent) {
         let count = chunk.min(share.records - sent);
@@ -119,10 +117,11 @@ async fn at_rate(
     mut payload: Payload,
     share: &Share,
     schedule: Schedule,
+    recorder: Recorder,
 ) -> Result<Sent> {
     let chunk = (CHUNK_BYTES / plan.record_bytes).max(1) as u64;
     let pace = Pace::new()?;
-    let (pending, collector) = collect_acks();
+    let (pending, collector) = collect_acks(recorder);
     let mut sent = 0;
     while !share.is_over(sent) {
         pace.wait_until(schedule.due(share.global(sent))).await?;
@@ -156,6 +155,7 @@ async fn keep_in_flight(
     payload: &Payload,
     share: &Share,
     in_flight: u32,
+    recorder: &Recorder,
 ) -> Result<Sent> {
     let taken = Arc::new(AtomicU64::new(0));
     let topic: Arc<str> = plan.topic.as_str().into();
@@ -163,46 +163,46 @@ async fn keep_in_flight(
     for _ in 0..in_flight {
         let (producer, topic, taken) = (producer.clone(), Arc::clone(&topic), Arc::clone(&taken));
         let mut payload = payload.clone();
-        let share = *share;
+        let (share, recorder) = (*share, Arc::clone(recorder));
         tasks.spawn(async move {
-            let mut latencies = Latencies::new();
+            let mut records = 0;
             while !share.is_over(taken.fetch_add(1, Ordering::Relaxed)) {
                 let record = ProducerRecord::new(Arc::clone(&topic), payload.next());
                 let begin = Instant::now();
-                send_one(&producer, record).await?;
-                latencies.record(begin.elapsed());
+                producer.send(record).await?;
+                recorder.lock().record(begin.elapsed());
+                records += 1;
             }
-            anyhow::Ok(latencies)
+            anyhow::Ok(records)
         });
     }
-    let mut latencies = Latencies::new();
+    let mut records = 0;
     while let Some(done) = tasks.join_next().await {
-        latencies.merge(&done.context("a sender panicked")??);
+        records += done.context("a sender panicked")??;
     }
     Ok(Sent {
-        records: latencies.count(),
+        records,
         end: Instant::now(),
-        latencies,
     })
 }
 
 type Collector = tokio::task::JoinHandle<Result<Sent>>;
 
 /// Starts the task that waits for acknowledgements in the order in which records were sent.
-fn collect_acks() -> (mpsc::Sender<(Due, PendingBatch)>, Collector) {
+fn collect_acks(recorder: Recorder) -> (mpsc::Sender<(Due, PendingBatch)>, Collector) {
     let (sender, mut receiver) = mpsc::channel::<(Due, PendingBatch)>(CHUNKS_PENDING);
     let collector = tokio::spawn(async move {
         let mut sent = Sent {
             records: 0,
             end: Instant::now(),
-            latencies: Latencies::new(),
         };
         while let Some((due, batch)) = receiver.recv().await {
             let count = batch.await?.records();
             sent.end = Instant::now();
             sent.records += count;
+            let mut latencies = recorder.lock();
             match due {
-                Due::At(due) => sent.latencies.record_many(sent.end - due, count),
+                Due::At(due) => latencies.record_many(sent.end - due, count),
                 Due::Scheduled {
                     schedule,
                     share,
@@ -210,8 +210,7 @@ fn collect_acks() -> (mpsc::Sender<(Due, PendingBatch)>, Collector) {
                 } => {
                     for record in first..first + count {
                         let due = schedule.due(share.global(record));
-                        sent.latencies
-                            .record(sent.end.saturating_duration_since(due));
+                        latencies.record(sent.end.saturating_duration_since(due));
                     }
                 }
             }

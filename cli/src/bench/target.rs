@@ -90,10 +90,11 @@ impl Target {
             let mut partitions = topic.partitions.iter();
             partitions.all(|partition| partition.isr.len() == partition.replicas.len())
         });
-        self.runtime.block_on(in_sync)?;
+        let partitions = self.runtime.block_on(in_sync)?.partitions.len();
         Ok(Topic {
             target: self,
             name: args.topic.clone(),
+            partitions: u32::try_from(partitions)?,
             created,
         })
     }
@@ -113,6 +114,8 @@ impl Target {
 pub(crate) struct Topic<'a> {
     target: &'a Target,
     name: String,
+    /// A topic that existed before may have another number than the options say.
+    pub(crate) partitions: u32,
     created: bool,
 }
 

@@ -118,6 +118,24 @@ fn produce_one_at_a_time_is_held_against_an_echo() {
 }
 
 #[test]
+fn the_echo_of_many_producers_carries_all_their_records() {
+    let line = "produce --records 300 --in-flight 1 --producers 16 --size 1000";
+    let report = bench(&line.split(' ').collect::<Vec<_>>());
+    assert_eq!(report["limit"], "echo");
+    let figure = |field| report.pointer(field).and_then(Value::as_f64).unwrap();
+    let bytes = figure("/limit_bytes_per_s") * figure("/limit_latency_us/mean") / 1e6;
+    assert!((15_900.0..16_100.0).contains(&bytes), "{report}");
+}
+
+#[test]
+fn limits_are_measured_without_a_broker() {
+    let report = bench(&["limits", "--records", "1", "--duration", "10ms"]);
+    let fields = ["/sink", "/source", "/relay", "/relay_cpu_s_per_gb"];
+    has_numbers(&report, &fields);
+    has_numbers(&report, &["/echo_us/p50", "/fdatasync_us/p50"]);
+}
+
+#[test]
 fn produce_at_a_rate_with_several_producers() {
     let args = [
         "--records",
@@ -158,8 +176,8 @@ fn consume_reads_everything_back() {
     assert_eq!(report["limit"], "source");
     let method = report["limit_method"].as_str();
     assert!(matches!(method, Some("map" | "sendfile")), "{report}");
-    // One more record per producer, which opens the connection before the measurement starts.
-    assert_eq!(report["records"], 20_001);
+    // One more record per partition, which creates its segment before the measurement starts.
+    assert_eq!(report["records"], 20_002);
     has_numbers(&report, &WORKLOAD_FIELDS);
 }
 
