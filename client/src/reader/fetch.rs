@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, TopicName};
@@ -24,6 +25,9 @@ use crate::client::ClientCore;
 use crate::error::{ReadError, RequestError};
 use crate::retry::may_have_moved;
 use crate::signal::Signal;
+
+/// While batches are taken out, the fetches that are due are sent at least this often, such as retries.
+const PUMP_INTERVAL: Duration = Duration::from_millis(10);
 
 /// State that the reader and its request callbacks share.
 #[derive(Debug)]
@@ -92,10 +96,11 @@ impl ReaderCore {
         let had_room = self.has_room(&state);
         let next = state.next(now, self.options.retry_timeout);
         let made_room = !had_room && self.has_room(&state);
+        let is_due = now >= state.pumped_at + PUMP_INTERVAL;
         drop(state);
         // Not for every batch, because a pump visits all partitions. But after an error: the next
         // call must find progress.
-        if made_room || !matches!(next, Ok(Next::Frame(_))) {
+        if made_room || is_due || !matches!(next, Ok(Next::Frame(_))) {
             self.pump();
         }
         next
@@ -116,6 +121,7 @@ impl ReaderCore {
             if state.closed {
                 return;
             }
+            state.pumped_at = now;
             let room = self.has_room(&state);
             let busy = state.turns.iter().filter(|(_, turns)| !turns.may_fetch());
             let busy: Vec<NodeId> = busy.map(|(node, _)| *node).collect();
@@ -259,15 +265,6 @@ impl ReaderCore {
                 }
                 Err(error) => Some(error),
             };
-            // The first partition always finds room.
-            let mut later = asked.iter().skip(1);
-            let left_out = later.find(|asked| {
-                results.get(&asked.key).is_some_and(|result| {
-                    result.records.is_empty() && asked.from < self.readable_end(result)
-                })
-            });
-            let turns = state.turns.entry(node).or_default();
-            turns.end(extent, left_out.map(|asked| asked.key));
             for asked in asked {
                 let partition = state.get_mut(asked.key);
                 let Some(partition) = partition.filter(|p| p.era == asked.era) else {
@@ -293,18 +290,15 @@ impl ReaderCore {
                 let newer = has_moved.then_some(asked.generation);
                 partition.on_failure(error, newer, &self.client.backoff, Instant::now());
             }
+            // The first partition has had its turn.
+            let mut later = asked.iter().skip(1).map(|asked| asked.key);
+            let left_out = later.find(|key| state.get_mut(*key).is_some_and(|one| one.has_backlog));
+            state.turns.entry(node).or_default().end(extent, left_out);
         }
         // Notify first, so that another thread can return the batches while this one sends the next
         // fetch.
         self.arrived.give();
         self.pump();
-    }
-
-    fn readable_end(&self, result: &FetchPartitionResult) -> Offset {
-        match self.options.isolation {
-            Isolation::ReadUncommitted => result.high_watermark,
-            Isolation::ReadCommitted => result.last_stable,
-        }
     }
 
     fn on_result(&self, state: &mut State, asked: &Asked, result: FetchPartitionResult) {
@@ -313,7 +307,10 @@ impl ReaderCore {
             return;
         };
         let topic = partition.topic.clone();
-        let readable_end = self.readable_end(&result);
+        let readable_end = match self.options.isolation {
+            Isolation::ReadUncommitted => result.high_watermark,
+            Isolation::ReadCommitted => result.last_stable,
+        };
         match result.error {
             ErrorCode::None => {
                 let taken = state.on_records(asked.key, result, readable_end);

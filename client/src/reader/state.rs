@@ -165,6 +165,7 @@ pub(super) struct State {
     chunks: VecDeque<Chunk>,
     pub(super) buffered_bytes: usize,
     pub(super) turns: HashMap<NodeId, Turns>,
+    pub(super) pumped_at: Instant,
     eras: u64,
     pub(super) connecting: HashSet<NodeId>,
     /// Topics whose metadata is being requested.
@@ -179,6 +180,7 @@ impl State {
             chunks: VecDeque::new(),
             buffered_bytes: 0,
             turns: HashMap::new(),
+            pumped_at: Instant::now(),
             eras: 0,
             connecting: HashSet::new(),
             asking: HashSet::new(),

@@ -9,8 +9,8 @@ use super::state::Key;
 /// Maximum number of fetches in flight to one broker, so that partitions without new records do not delay others.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// A fetch names at most this many partitions with a backlog.
-const BACKLOGS_MAX: usize = 64;
+/// A fetch names this many partitions with a backlog, or more if their backlogs are too small to fill a response.
+const BACKLOGS: usize = 64;
 
 /// The fetches of a reader from one broker.
 #[derive(Debug, Default)]
@@ -21,6 +21,8 @@ pub(super) struct Turns {
     /// A partial fetch is in flight. Its response comes at once, and the omitted partitions wait for it: in fetches of
     /// their own they would exceed the limit of prefetched bytes.
     is_partial: bool,
+    /// How often [`BACKLOGS`] is doubled.
+    doublings: u32,
 }
 
 /// Whether a fetch names all partitions that are due.
@@ -49,7 +51,7 @@ impl Turns {
         due.rotate_left(before);
         let mut backlogs = due.iter().enumerate().filter(|(_, one)| one.has_backlog());
         self.in_flight += 1;
-        let Some((at, omitted)) = backlogs.nth(BACKLOGS_MAX) else {
+        let Some((at, omitted)) = backlogs.nth(BACKLOGS << self.doublings) else {
             return Extent::Whole;
         };
         let first_omitted = omitted.key();
@@ -58,14 +60,19 @@ impl Turns {
         Extent::Partial { first_omitted }
     }
 
-    /// Ends a fetch. `left_out` is the first partition that has records and found no room in the response.
+    /// Ends a fetch. `left_out` is the first partition after the leading one whose records did not all fit into the response.
     pub(super) fn end(&mut self, extent: Extent, left_out: Option<Key>) {
         self.in_flight -= 1;
         if let Extent::Partial { first_omitted } = extent {
             self.is_partial = false;
             self.next = Some(first_omitted);
         }
-        self.next = left_out.or(self.next);
+        if left_out.is_some() {
+            self.next = left_out;
+            self.doublings = self.doublings.saturating_sub(1);
+        } else if extent != Extent::Whole {
+            self.doublings += 1;
+        }
     }
 }
 
@@ -108,16 +115,18 @@ mod tests {
     }
 
     #[test]
-    fn partial_fetches_follow_each_other_and_skip_no_partition() {
+    fn partial_fetches_skip_no_partition_and_grow_until_they_fill_a_response() {
         let mut turns = Turns::default();
-        let due = || (0..200).map(|one| (one, one % 2 == 0));
+        let due = || (0..300).map(|one| (one, one % 2 == 0));
         let (named, extent) = begin(&mut turns, due());
         assert_eq!(named, Vec::from_iter(0..128));
         assert!(!turns.may_fetch());
         turns.end(extent, None);
         assert!(turns.may_fetch());
-        let (named, _) = begin(&mut turns, due());
-        assert_eq!(named, Vec::from_iter((128..200).chain(0..56)));
+        let (named, extent) = begin(&mut turns, due());
+        assert_eq!(named, Vec::from_iter((128..300).chain(0..84)));
+        turns.end(extent, Some(key(140)));
+        assert_eq!(begin(&mut turns, due()).0, Vec::from_iter(140..268));
     }
 
     #[test]

@@ -6,10 +6,10 @@ use std::time::Duration;
 use highwater_client::{PartitionId, ProducerRecord, Reader, Until};
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, quick, soon};
+use crate::support::{FakeBroker, eventually, quick, soon};
 
-/// A reader whose fetches have room for one batch, of a topic with so many batches of one record in each partition.
-async fn reader(broker: &FakeBroker, partitions: u32, batches: u32) -> Reader {
+/// A reader whose fetches have room for `bytes`, of a topic with so many batches of one record in each partition.
+async fn reader(broker: &FakeBroker, partitions: u32, batches: u32, bytes: u32) -> Reader {
     let client = soon(quick(broker).connect()).await.unwrap();
     let producer = client.producer().build();
     for _ in 0..batches {
@@ -20,7 +20,7 @@ async fn reader(broker: &FakeBroker, partitions: u32, batches: u32) -> Reader {
     }
     let builder = client.reader("t").until(Until::End);
     let builder = builder.fetch_wait(Duration::from_secs(60));
-    soon(builder.fetch_bytes_max(1).build()).await.unwrap()
+    soon(builder.fetch_bytes_max(bytes).build()).await.unwrap()
 }
 
 /// The partitions of all records, in the order in which they come.
@@ -40,7 +40,7 @@ async fn order(mut reader: Reader) -> Vec<u32> {
 async fn a_fetch_names_few_of_many_partitions_with_a_backlog_and_each_gets_its_turn() {
     let broker = FakeBroker::start().await;
     broker.topic("t", 500);
-    let order = order(reader(&broker, 500, 2).await).await;
+    let order = order(reader(&broker, 500, 2, 1).await).await;
     assert_eq!(order, Vec::from_iter((0..500).chain(0..500)));
     let per_fetch = broker.fetched_partitions() / broker.requests(ApiKey::Fetch);
     assert!(per_fetch <= 64, "{per_fetch}");
@@ -54,7 +54,7 @@ async fn the_fetches_from_one_broker_do_not_take_the_turns_at_another() {
     for partition in 0..8 {
         brokers[0].lead("t", partition, Some(1 + partition / 4));
     }
-    let order = order(reader(&brokers[0], 8, 20).await).await;
+    let order = order(reader(&brokers[0], 8, 20, 1).await).await;
     assert_eq!(order.len(), 160);
     for leader in 0..2 {
         let of_leader: Vec<_> = order.iter().filter(|one| *one / 4 == leader).collect();
@@ -62,4 +62,40 @@ async fn the_fetches_from_one_broker_do_not_take_the_turns_at_another() {
             assert_eq!(BTreeSet::from_iter(round).len(), 4, "{order:?}");
         }
     }
+}
+
+/// A broker gives the room that the first partition leaves to the second, which is no turn.
+#[tokio::test]
+async fn a_partition_that_gets_only_the_rest_of_a_response_comes_first_next_time() {
+    let broker = FakeBroker::start().await;
+    broker.topic("t", 2);
+    let order = order(reader(&broker, 2, 100, 1000).await).await;
+    let second = order[..100].iter().filter(|one| **one == 1).count();
+    assert!((35..=65).contains(&second), "{order:?}");
+}
+
+#[tokio::test]
+async fn a_failed_fetch_is_repeated_while_fetched_batches_are_still_taken_out() {
+    let broker = FakeBroker::start().await;
+    broker.topic("t", 1);
+    let client = soon(quick(&broker).connect()).await.unwrap();
+    let producer = client.producer().batch_records(1).build();
+    let sent = soon(producer.enqueue_many("t", None, vec!["x"; 2000])).await;
+    soon(sent.unwrap()).await.unwrap();
+    let mut reader = soon(client.reader("t").build()).await.unwrap();
+    soon(reader.next()).await.unwrap();
+    eventually("the next fetch waits", || {
+        broker.requests(ApiKey::Fetch) > 1
+    })
+    .await;
+    let before = broker.requests(ApiKey::Fetch);
+    broker.hang_up();
+    for _ in 0..1900 {
+        if broker.requests(ApiKey::Fetch) > before {
+            return;
+        }
+        soon(reader.next()).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    panic!("nothing was fetched until the buffer was nearly empty");
 }
