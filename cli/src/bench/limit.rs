@@ -17,8 +17,8 @@ use crate::bench::{disk, echo, pipelines, produce};
 const PIPELINE_BYTES_MIN: u64 = 128 << 20;
 /// Larger syncs are no faster per byte.
 const SYNCED_BYTES_MAX: u64 = 16 << 20;
-/// With more bytes in flight, the producers are a stream.
-const EXCHANGE_BYTES_MAX: u64 = 1 << 20;
+/// With more bytes in flight, the producers are a stream, and the way back of an echo would flatter them.
+const EXCHANGE_BYTES_MAX: u64 = 64 << 10;
 const DURATION: Duration = Duration::from_secs(1);
 
 /// A bound for a workload on this machine, or another reference.

@@ -200,13 +200,17 @@ pub(crate) async fn connect(plan: &LoadPlan) -> Result<(Client, Producer)> {
 
 /// A producer that has sent its share of the first records, for which partitions create their segments.
 async fn prepare_producer(plan: &LoadPlan, mut payload: Payload, index: u32) -> Result<Producer> {
-    let (_, producer) = connect(plan).await?;
+    let (client, producer) = connect(plan).await?;
+    let acknowledged = match plan.acks {
+        Acks::None => client.producer().acks(Acks::Leader).build(),
+        _ => producer.clone(),
+    };
     let numbers = (index..plan.first_records()).step_by(plan.producers as usize);
     let records = numbers.map(|number| {
         let partition = PartitionId::new(number % plan.partitions);
         ProducerRecord::new(plan.topic.as_str(), payload.next()).partition(partition)
     });
-    for sent in producer.send_all(records).await {
+    for sent in acknowledged.send_all(records).await {
         sent?;
     }
     Ok(producer)
