@@ -9,7 +9,7 @@ use bytes::Bytes;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::{FetchAnswer, FetchRefusal, FollowerFetch};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{Offset, TopicId};
+use highwater_protocol::ids::{LeaderEpoch, Offset, TopicId};
 use highwater_protocol::messages::{
     AbortedBatches, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
     FetchTopicResult, Isolation,
@@ -105,13 +105,7 @@ impl Found {
             let read = match &request.replica {
                 None => self.read(fetches, key, (asked, request.isolation), left, place),
                 Some(replica) => {
-                    let fetch = ByFollower {
-                        replica,
-                        asked,
-                        seen,
-                        // A fetch with a limit of 0 bytes only reports progress.
-                        left: (request.bytes_max > 0).then_some(left),
-                    };
+                    let fetch = ByFollower::new(request, replica, asked, seen, left);
                     self.read_for_follower(fetches, key, &fetch, place)
                 }
             };
@@ -265,6 +259,68 @@ struct ByFollower<'a> {
     left: Option<usize>,
 }
 
+impl<'a> ByFollower<'a> {
+    fn new(
+        request: &FetchRequest,
+        replica: &'a FetchReplica,
+        asked: &'a FetchPartition,
+        seen: Option<Moment>,
+        left: usize,
+    ) -> Self {
+        Self {
+            replica,
+            asked,
+            seen,
+            // A fetch with a limit of 0 bytes only reports progress.
+            left: (request.bytes_max > 0).then_some(left),
+        }
+    }
+
+    fn progress(&self, leader_epoch: LeaderEpoch) -> FollowerFetch {
+        FollowerFetch {
+            follower: self.replica.node_id,
+            broker_epoch: self.replica.broker_epoch,
+            leader_epoch,
+            offset: self.asked.offset,
+            last_epoch: self.asked.last_epoch,
+            // A durable end that the request does not have is unknown.
+            durable_end: self.asked.durable_end.unwrap_or(Offset::ZERO),
+            clean_end: self.asked.clean_end,
+            is_report: self.left.is_none(),
+        }
+    }
+}
+
+/// High watermark, log start and settled end.
+pub(super) type Ends = (Offset, Offset, Option<Offset>);
+
+/// Records a follower's progress, and returns the ends of its result if the result would have nothing else. `None`: the
+/// partition must be read. This costs a fraction of a read, which matters for sessions with thousands of idle partitions.
+pub(super) fn ends_if_idle(
+    partition: &Partition,
+    request: &FetchRequest,
+    asked: &FetchPartition,
+    now: Moment,
+) -> Option<Ends> {
+    if partition.is_retired() || partition.offline_reason().is_some() {
+        return None;
+    }
+    let fetch = ByFollower::new(request, request.replica.as_ref()?, asked, Some(now), 0);
+    let reported = fetch.progress(asked.leader_epoch?);
+    let found = partition.on_follower_fetch(&reported, true, now).ok()?;
+    let log_start = partition.log().log_start();
+    if found.answer != FetchAnswer::Records || found.log_end != asked.offset {
+        return None;
+    }
+    if let Some(start) = asked.log_start {
+        if start < log_start {
+            return None;
+        }
+        partition.on_follower_start(reported.follower, start);
+    }
+    Some((found.high_watermark, log_start, found.settled_end))
+}
+
 impl Found {
     /// Needs no lease: epochs reveal the follower of an old leader, and records from a leader that was
     /// replaced cannot be committed.
@@ -283,17 +339,7 @@ impl Found {
                 message: "a follower says in which leader epoch it follows".to_owned(),
             });
         };
-        let reported = FollowerFetch {
-            follower: fetch.replica.node_id,
-            broker_epoch: fetch.replica.broker_epoch,
-            leader_epoch,
-            offset: asked.offset,
-            last_epoch: asked.last_epoch,
-            // A durable end that the request does not have is unknown.
-            durable_end: asked.durable_end.unwrap_or(Offset::ZERO),
-            clean_end: asked.clean_end,
-            is_report: fetch.left.is_none(),
-        };
+        let reported = fetch.progress(leader_epoch);
         let found = partition
             .on_follower_fetch(
                 &reported,

@@ -8,21 +8,23 @@
 //! moved.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use highwater_coordination::moment::Moment;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{BrokerEpoch, NodeId, Offset};
+use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{
     FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest, FetchSession, FetchTopic,
     FetchTopicResult,
 };
 use parking_lot::Mutex;
 
+use super::look::{Ends, ends_if_idle};
 use super::{Fetch, Fetches, Found};
 use crate::dirty_keys::DirtyKeys;
 use crate::key::Key;
 use crate::mutant::{Mutant, is_on};
+use crate::partition::Partition;
 use crate::progress::Watch;
 use crate::refusal::Refusal;
 
@@ -76,10 +78,18 @@ struct Entry {
     sent: Option<Ends>,
     /// `None`: this broker had no replica of the partition when it was requested.
     watch: Option<Watch>,
+    /// Weak, so that the session of a follower that is gone keeps no deleted log open.
+    partition: Weak<Partition>,
 }
 
-/// High watermark, log start and settled end.
-type Ends = (Offset, Offset, Option<Offset>);
+impl Entry {
+    /// Records the follower's progress. Returns whether the follower is known to have everything.
+    fn is_up_to_date(&self, request: &FetchRequest, now: Moment) -> bool {
+        let partition = self.partition.upgrade();
+        let ends = partition.and_then(|found| ends_if_idle(&found, request, &self.asked, now));
+        ends.is_some() && ends == self.sent
+    }
+}
 
 fn ends(result: &FetchPartitionResult) -> Ends {
     (result.high_watermark, result.log_start, result.settled_end)
@@ -194,7 +204,9 @@ impl Session {
         if looks_at_all {
             self.looked_at_all = now;
             self.is_idle = true;
-            self.examined.add(self.entries.keys().copied());
+            let entries = self.entries.iter();
+            let outdated = entries.filter(|(_, entry)| !entry.is_up_to_date(&request, now));
+            self.examined.add(outdated.map(|(key, _)| *key));
         }
         // Progress is only recorded for partitions that the request has, and for all when all are examined: an
         // omitted partition is unchanged.
@@ -246,11 +258,14 @@ impl Session {
                     Some(entry) if entry.watch.is_some() => entry.asked = asked,
                     _ => {
                         let partition = fetches.leaders.partitions.online_one(key);
-                        let watch = partition.map(|found| found.mark_log_end(&self.marks));
+                        let watch = partition
+                            .as_ref()
+                            .map(|found| found.mark_log_end(&self.marks));
                         let entry = Entry {
                             asked,
                             sent: None,
                             watch,
+                            partition: partition.as_ref().map(Arc::downgrade).unwrap_or_default(),
                         };
                         self.entries.insert(key, entry);
                     }

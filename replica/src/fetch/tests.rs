@@ -143,23 +143,45 @@ fn in_a_session_records_arrive_and_progress_is_reported() {
 fn an_idle_session_is_examined_only_as_often_as_staying_in_sync_needs() {
     let mut pair = Pair::new(Durability::Replicated);
     pair.fetch();
-    let mut examined_at = Vec::new();
     for millis in (501..7000).step_by(500) {
         let (request, sent) = pair.plan();
         let fetches = pair.leader.fetches();
         let fetch = fetches
             .answer(request, Moment::from_millis(millis))
             .unwrap();
-        if !fetch.found.topics.is_empty() {
-            examined_at.push(millis);
-        }
+        assert!(fetch.found.topics.is_empty(), "nothing is read");
         let response = FetchResponse {
             throttle_ms: 0,
             topics: fetch.finish(fetches.sessions).topics,
         };
         pair.fetcher.on_answer(sent, response).unwrap();
+        pair.leader
+            .partition
+            .on_isr_tick(Moment::from_millis(millis));
     }
-    assert_eq!(examined_at, [1001, 3501, 6001]);
+    // The last examination was at 6001, and the follower has the lag time from then on.
+    pair.leader.append(1, "x", Acks::All).unwrap();
+    let partition = &pair.leader.partition;
+    for (millis, lags) in [
+        (11_000, false),
+        (15_000, false),
+        (16_001, false),
+        (16_002, true),
+    ] {
+        partition.on_isr_tick(Moment::from_millis(millis));
+        assert_eq!(partition.take_proposal().is_some(), lags, "{millis}");
+    }
+}
+
+#[test]
+fn the_examination_of_an_idle_session_reports_a_replica_that_went_offline() {
+    let mut pair = Pair::new(Durability::Replicated);
+    pair.fetch();
+    pair.leader.partition.quarantine("for the test".into());
+    let (request, _) = pair.plan();
+    let response = pair.answer_at(Moment::from_millis(2000), request).unwrap();
+    let result = &response.topics[0].partitions[0];
+    assert_eq!(result.error, ErrorCode::PartitionOffline);
 }
 
 /// Otherwise an acknowledgement would wait for the next record, or until the follower leaves the ISR.
