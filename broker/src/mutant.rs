@@ -3,6 +3,8 @@
 highwater_protocol::mutants! {
     /// Messages of other quorum nodes reach openraft without validation, and invalid ones stop it.
     PeersBelieved,
+    /// A leader that is cut off confirms its leadership by responses from before the question.
+    EarlierRoundConfirms,
     /// A closed broker serves clients that have not logged in.
     LoginNotRequired,
     /// A connection outlives the password or the token with which it has logged in.

@@ -10,12 +10,13 @@
 //! - `elections`: when this node stands for election; `absence`: when there can be no leader
 //! - `resignation`: a leader that was started again lets the others elect at once
 //! - `recovery`: a new quorum after the old one was lost permanently
-//! - `proposals`: changes; `leadership`: whether this node may decide; `members`: voters and
-//!   learners
+//! - `proposals`: changes; `leadership`: whether this node may decide; `confirmation`: the proof
+//!   that it still leads; `members`: voters and learners
 //!
 //! Every broker runs a node, as a voter or as a learner. A single broker is a quorum of one.
 
 mod absence;
+mod confirmation;
 mod elections;
 mod error;
 mod followers;

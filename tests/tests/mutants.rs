@@ -231,6 +231,9 @@ fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
             "quorum::tests::invalid_messages::invalid_messages_are_rejected_and_the_node_continues",
             "quorum::tests::invalid_messages::a_damaged_snapshot_is_rejected_and_the_node_continues",
         ],
+        BrokerMutant::EarlierRoundConfirms => {
+            &["quorum::tests::confirmation::only_responses_after_the_question_confirm_a_leader"]
+        }
         BrokerMutant::LoginNotRequired => {
             &["login::tests::a_closed_broker_answers_a_stranger_nothing_but_hello_and_authenticate"]
         }

@@ -157,7 +157,8 @@ impl Scene {
 /// reads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_only_clients_reach_acknowledges_nothing() {
-    let scene = Scene::set_up().await;
+    // Six election timeouts, as by default: heartbeats are then confirmed by Raft's own rounds.
+    let scene = Scene::set_up_with(&quick_but(&["cluster.session.timeout=3s"])).await;
     for _ in 0..2 {
         let (victim, partition) = scene.victim().await;
         let (cluster, at) = (&scene.cluster, PartitionId::new(partition));

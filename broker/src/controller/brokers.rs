@@ -2,6 +2,7 @@
 //! draining, removal.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_coordination::cluster_image::{BrokerImage, TopicImage};
 use highwater_coordination::controller as decide;
@@ -177,7 +178,9 @@ impl ControllerRequest for BrokerHeartbeatRequest {
         self.metadata_index = self.metadata_index.min(stored);
         // The answer renews a lease, so it must not come from a controller that was replaced without knowing
         // it.
-        or_not_controller(controller.quorum.confirm_leadership().await)?;
+        let patience = controller.ask_policy(|policy, now| policy.patience_ms(now, &self));
+        let patience = Duration::from_millis(patience);
+        or_not_controller(controller.quorum.confirm_leadership(patience).await)?;
         let answer = controller.ask_policy(|policy, now| policy.on_heartbeat(now, &self));
         if let Some(answer) = answer.map_err(ChangeError::from)? {
             return Ok(answer);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use highwater_protocol::ids::NodeId;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Entries that an up-to-date follower may lack. The leader's log still has them, so the follower
@@ -20,6 +21,7 @@ const ENTRIES_BEHIND_MAX: u64 = super::KEPT_ENTRIES;
 #[derive(Debug)]
 pub(super) struct Followers {
     by_node: Mutex<HashMap<NodeId, Follower>>,
+    responded: Notify,
     /// After a longer silence the measured time of a follower starts again.
     silence_max: Duration,
 }
@@ -30,6 +32,8 @@ struct Follower {
     term: u64,
     /// Index of the last entry that the follower has stored.
     stored: u64,
+    /// When the latest message that it accepted in this term was sent.
+    sent: Instant,
     /// First and last response without a longer silence between them.
     since: Instant,
     last: Instant,
@@ -39,17 +43,20 @@ impl Followers {
     pub(super) fn new(silence_max: Duration) -> Self {
         Self {
             by_node: Mutex::default(),
+            responded: Notify::new(),
             silence_max,
         }
     }
 
-    /// Records a response to the leader of `term`: the follower has stored the log up to `stored`.
-    pub(super) fn note(&self, node: NodeId, term: u64, stored: u64) {
+    /// Records a response to the leader of `term`: the follower has accepted a message that was sent
+    /// at `sent` or later, and has stored the log up to `stored`.
+    pub(super) fn note(&self, node: NodeId, term: u64, sent: Instant, stored: u64) {
         let now = Instant::now();
         let mut by_node = self.by_node.lock();
         let follower = by_node.entry(node).or_insert(Follower {
             term,
             stored,
+            sent,
             since: now,
             last: now,
         });
@@ -60,12 +67,35 @@ impl Followers {
             // A new leader may have truncated the follower's log.
             follower.term = term;
             follower.stored = stored;
+            follower.sent = sent;
         }
         if now.duration_since(follower.last) > self.silence_max {
             follower.since = now;
         }
         follower.last = now;
         follower.stored = follower.stored.max(stored);
+        follower.sent = follower.sent.max(sent);
+        drop(by_node);
+        self.responded.notify_waiters();
+    }
+
+    /// Whether a node has accepted a message of this term that was sent after `time`. A response to an
+    /// earlier message proves nothing, however late it arrives.
+    pub(super) fn has_followed(&self, node: NodeId, term: u64, time: Instant) -> bool {
+        let by_node = self.by_node.lock();
+        let follower = by_node.get(&node);
+        follower.is_some_and(|follower| follower.term == term && follower.sent > time)
+    }
+
+    /// Waits until the responses fulfil a condition.
+    pub(super) async fn until(&self, holds: impl Fn() -> bool) {
+        loop {
+            let responded = self.responded.notified();
+            if holds() {
+                return;
+            }
+            responded.await;
+        }
     }
 
     /// Index of the last entry that a follower has acknowledged in this term.
@@ -101,7 +131,7 @@ mod tests {
         assert!(!followers.keeps_up(NODE, 1, 0), "no response yet");
         for _ in 0..4 {
             assert!(!followers.keeps_up(NODE, 1, 10));
-            followers.note(NODE, 1, 10);
+            followers.note(NODE, 1, Instant::now(), 10);
             tokio::time::advance(SILENCE / 4).await;
         }
         assert!(followers.keeps_up(NODE, 1, 10));
@@ -113,22 +143,36 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_silence_restarts_the_measured_time() {
         let followers = Followers::new(SILENCE);
-        followers.note(NODE, 1, 10);
+        followers.note(NODE, 1, Instant::now(), 10);
         tokio::time::advance(SILENCE * 2).await;
         assert!(!followers.keeps_up(NODE, 1, 10), "silent");
-        followers.note(NODE, 1, 10);
+        followers.note(NODE, 1, Instant::now(), 10);
         assert!(!followers.keeps_up(NODE, 1, 10), "just back");
     }
 
     #[tokio::test(start_paused = true)]
     async fn acknowledged_entries_count_only_in_their_term() {
         let followers = Followers::new(SILENCE);
-        followers.note(NODE, 1, 10);
-        followers.note(NODE, 1, 4);
+        followers.note(NODE, 1, Instant::now(), 10);
+        followers.note(NODE, 1, Instant::now(), 4);
         assert_eq!(followers.stored(NODE, 1), Some(10));
-        followers.note(NODE, 2, 7);
-        followers.note(NODE, 1, 12);
+        followers.note(NODE, 2, Instant::now(), 7);
+        followers.note(NODE, 1, Instant::now(), 12);
         assert_eq!(followers.stored(NODE, 2), Some(7));
         assert_eq!(followers.stored(NODE, 1), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_response_to_an_earlier_message_confirms_nothing() {
+        let followers = Followers::new(SILENCE);
+        let sent = Instant::now();
+        tokio::time::advance(SILENCE).await;
+        let asked = Instant::now();
+        tokio::time::advance(SILENCE).await;
+        followers.note(NODE, 1, sent, 10);
+        assert!(!followers.has_followed(NODE, 1, asked));
+        followers.note(NODE, 1, Instant::now(), 10);
+        assert!(followers.has_followed(NODE, 1, asked));
+        assert!(!followers.has_followed(NODE, 2, asked), "another term");
     }
 }

@@ -111,7 +111,8 @@ impl Quorum {
     /// name.
     #[cfg(test)]
     pub(crate) fn pretend_stored(&self, node: NodeId) {
-        self.followers.note(node, self.term(), u64::MAX >> 1);
+        let sent = tokio::time::Instant::now();
+        self.followers.note(node, self.term(), sent, u64::MAX >> 1);
     }
 
     /// The number of voters, as far as this node knows; `None` while the voters change.

@@ -17,6 +17,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
+use tokio::time::Instant;
 
 use super::followers::Followers;
 use super::types::{Member, TypeConfig, node_id, raft_id};
@@ -89,6 +90,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, Failed> {
         let message = wire::append_out(self.target, &request);
+        let sent = Instant::now();
         let response = self.call(&message, &option).await?;
         let answer = wire::append_answer_in(&response)
             .ok_or_else(|| RPCError::Network(NetworkError::new(&Incomplete(self.target))))?;
@@ -102,7 +104,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         };
         if let Some(stored) = stored {
             let term = request.vote.leader_id.term;
-            self.followers.note(self.target, term, stored.index);
+            self.followers.note(self.target, term, sent, stored.index);
         }
         Ok(answer)
     }

@@ -1,4 +1,4 @@
-//! Changes of the metadata, and the proof that this node still leads.
+//! Changes of the metadata.
 //!
 //! A change is decided on the applied image. If the wait for a proposed change was abandoned,
 //! nothing may be decided in the same term until its outcome is known: it may still be applied,
@@ -12,7 +12,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::RaftRecords;
 use highwater_protocol::metadata_record::MetadataRecord;
-use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
+use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use tokio::sync::{oneshot, watch};
 
@@ -180,29 +180,6 @@ impl Quorum {
                 return;
             }
         }
-    }
-
-    /// Confirms that this node led at some time after the call began, and that every entry
-    /// committed by then is applied (ReadIndex).
-    ///
-    /// # Errors
-    /// [`ProposeError::NotLeader`], or [`ProposeError::Unknown`] if no quorum responds in time.
-    pub(crate) async fn confirm_leadership(&self) -> Result<(), ProposeError> {
-        let confirm = async {
-            loop {
-                match self.raft.ensure_linearizable().await {
-                    Ok(_) => return Ok(()),
-                    // One round may fail, because its time limit is only one heartbeat.
-                    Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_))) => {
-                        tokio::time::sleep(self.election_timeout / 50).await;
-                    }
-                    Err(_) => return Err(self.not_leader()),
-                }
-            }
-        };
-        tokio::time::timeout(self.election_timeout, confirm)
-            .await
-            .unwrap_or_else(|_| Err(ProposeError::Unknown("no quorum has responded".to_owned())))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Quorums of several nodes in one process, over real connections on the loopback interface.
 
 mod cluster;
+mod confirmation;
 mod conformance;
 mod elections;
 mod full_disk;

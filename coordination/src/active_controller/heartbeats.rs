@@ -7,12 +7,18 @@ use highwater_protocol::messages::{
 };
 
 use super::{ActiveController, Situation};
-use crate::cluster_image::TopicImage;
+use crate::cluster_image::{BrokerImage, TopicImage};
 use crate::controller::{
     ControllerError, Decision, HeartbeatOutcome, Registered, check_modes, heartbeat,
     proves_end_of_last_life, register_broker, registered_broker, remove_node,
 };
 use crate::mutant::{self, Mutant};
+
+/// A routine heartbeat may wait for this share of a session: 250 ms by default.
+const PATIENCE_PER_SESSION: u64 = 24;
+
+/// A heartbeat is routine only within this share of a session after the last one, while the broker's lease is fresh.
+const FRESH_PER_SESSION: u64 = 4;
 
 /// The decision about a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +37,28 @@ impl Judged {
 }
 
 impl ActiveController {
+    /// How long the confirmation of the leadership may delay a heartbeat, in ms. 0 unless the heartbeat is routine: it
+    /// has no news, and neither the broker's session nor its lease is about to end.
+    #[must_use]
+    pub fn patience_ms(&self, now: &Situation<'_>, request: &BrokerHeartbeatRequest) -> u64 {
+        let session_ms = self.settings.session_ms;
+        let vitals = self.memory.registry.vitals(request.node_id);
+        let is_as_before = vitals.is_some_and(|vitals| {
+            vitals.has_reported
+                && vitals.metadata_index == request.metadata_index
+                && now.now_ms.saturating_sub(vitals.last_seen_ms) <= session_ms / FRESH_PER_SESSION
+        });
+        let broker = now.image.broker(request.node_id);
+        let is_routine = is_as_before
+            && broker.is_some_and(BrokerImage::is_active)
+            && !(request.wants_fence || request.wants_shutdown)
+            && heartbeat(now.image, request).is_ok_and(|decision| decision.records.is_empty());
+        match is_routine {
+            true => session_ms / PATIENCE_PER_SESSION,
+            false => 0,
+        }
+    }
+
     /// Handles a heartbeat on arrival: an overloaded controller must not fence brokers for its own delay. Returns the
     /// answer, or `None` if the heartbeat may change something and has to be decided in a turn.
     ///

@@ -436,3 +436,24 @@ fn a_newcomer_that_stores_nothing_makes_room_after_a_session() {
     assert_eq!(events.iter().filter(removed).count(), 15);
     assert_eq!(bed.cluster.epoch(1), BrokerEpoch::new(2));
 }
+
+#[test]
+fn only_a_heartbeat_without_news_waits_for_its_confirmation_and_only_while_the_lease_is_fresh() {
+    let mut bed = Bed::new(3, settings());
+    let patience = |bed: &mut Bed, request| bed.ask(|policy, now| policy.patience_ms(now, request));
+    let routine = bed.heartbeat(2);
+    let [mut stopping, mut fenced, mut further] = [(); 3].map(|()| routine.clone());
+    stopping.wants_shutdown = true;
+    fenced.wants_fence = true;
+    further.metadata_index += 1;
+    bed.tick();
+    assert_eq!(patience(&mut bed, &routine), 0, "the first one");
+    bed.beat(&routine);
+    bed.now_ms += SESSION / 4;
+    assert_eq!(patience(&mut bed, &routine), SESSION / 24);
+    for news in [&stopping, &fenced, &further] {
+        assert_eq!(patience(&mut bed, news), 0, "{news:?}");
+    }
+    bed.now_ms += 1;
+    assert_eq!(patience(&mut bed, &routine), 0, "a late one");
+}

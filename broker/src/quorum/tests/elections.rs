@@ -14,7 +14,11 @@ use super::cluster::{Cluster, ELECTION_TIMEOUT, PATIENCE, has_topic, node, topic
 async fn a_single_node_leads_decides_and_remembers() {
     let mut cluster = Cluster::of(1).await;
     let (_, first) = cluster.propose(1).await;
-    cluster.quorum(1).confirm_leadership().await.unwrap();
+    cluster
+        .quorum(1)
+        .confirm_leadership(Duration::ZERO)
+        .await
+        .unwrap();
     cluster.stop(1).await;
     cluster.start(1).await;
     // Checked before there is a leader: the committed change must be visible at once.
@@ -196,7 +200,10 @@ async fn a_leader_that_is_cut_off_stops_deciding_and_its_entry_does_not_count() 
     let lost = leadership.wait_for(Option::is_none);
     let lost = tokio::time::timeout(PATIENCE, lost).await;
     lost.expect("it gives up").expect("it runs");
-    let error = cluster.quorum(leader).confirm_leadership().await;
+    let error = cluster
+        .quorum(leader)
+        .confirm_leadership(Duration::ZERO)
+        .await;
     assert!(error.is_err());
     let (next, next_term) = cluster.leader_other_than(leader).await;
     assert!(next_term > term);
