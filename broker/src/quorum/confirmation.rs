@@ -38,7 +38,7 @@ impl Quorum {
         // Before the voters are read: a leader that was elected by now was elected by voters that are known here.
         let mut asked = Instant::now();
         if is_on(Mutant::EarlierRoundConfirms) {
-            asked -= self.election_timeout;
+            asked -= self.election_timeout * 4;
         }
         // This node has applied an entry of the term, so its commit index covers all earlier terms.
         let term = (*self.leadership.borrow())?;

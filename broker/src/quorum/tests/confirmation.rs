@@ -29,6 +29,12 @@ async fn only_responses_after_the_question_confirm_a_leader() {
     }
     let confirmed = cluster.quorum(leader).confirm_leadership(PATIENCE).await;
     assert!(confirmed.is_err());
+    let round = cluster.quorum(leader).confirm_by_next_round();
+    assert_eq!(
+        timeout(PATIENCE, round).await,
+        Ok(None),
+        "the leader gives up"
+    );
     let confirmed = cluster.quorum(4).confirm_leadership(PATIENCE).await;
     assert!(confirmed.is_err(), "a learner does not lead");
     // Two of three are enough.
