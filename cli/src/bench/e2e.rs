@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use highwater_client::{Producer, Reader, RecordSlices, Start};
+use highwater_client::{Acks, Producer, Reader, RecordSlices, Start};
 use highwater_rig::Cleanup;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::bench::args::WorkloadArgs;
 use crate::bench::latency::Latencies;
 use crate::bench::limit::Limit;
-use crate::bench::load::{LoadOutcome, LoadPlan, connect};
+use crate::bench::load::{LoadOutcome, LoadPlan, connect, send_first_records};
 use crate::bench::meter::Meter;
 use crate::bench::pace::{Pace, Schedule};
 use crate::bench::payload::Payload;
@@ -69,6 +69,9 @@ pub(crate) fn measure_e2e(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<Work
 
 async fn send_and_receive(plan: &LoadPlan) -> Result<LoadOutcome> {
     let (client, producer) = connect(plan).await?;
+    // With acks=all, so that the reader starts after them.
+    let committed = client.producer().acks(Acks::All).build();
+    send_first_records(&committed, plan, Payload::new(plan.record_bytes), 0).await?;
     let reader = client
         .reader(plan.topic.as_str())
         .start(Start::End)
@@ -93,7 +96,7 @@ async fn send_and_receive(plan: &LoadPlan) -> Result<LoadOutcome> {
     let usage = meter.stop()?;
     Ok(LoadOutcome {
         records: latencies.count(),
-        uncounted,
+        uncounted: uncounted + u64::from(plan.first_records()),
         elapsed,
         latencies,
         usage,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Barrier};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use highwater_client::{Acks, Client, PartitionId, Producer, ProducerRecord};
 use highwater_protocol::compression::Compression;
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
 use crate::bench::latency::Latencies;
+use crate::bench::limits::PIPELINE_BYTES;
 use crate::bench::meter::{Meter, Usage};
 use crate::bench::payload::Payload;
 use crate::bench::producer::drive;
@@ -44,7 +45,7 @@ pub(crate) struct LoadPlan {
 
 impl LoadPlan {
     /// Records that are sent before the clock starts: every producer has sent one, and every partition has got one.
-    fn first_records(&self) -> u32 {
+    pub(crate) fn first_records(&self) -> u32 {
         self.producers.max(self.partitions)
     }
 }
@@ -198,20 +199,36 @@ pub(crate) async fn connect(plan: &LoadPlan) -> Result<(Client, Producer)> {
     Ok((client, producer))
 }
 
-/// A producer that has sent its share of the first records, for which partitions create their segments.
-async fn prepare_producer(plan: &LoadPlan, mut payload: Payload, index: u32) -> Result<Producer> {
+async fn prepare_producer(plan: &LoadPlan, payload: Payload, index: u32) -> Result<Producer> {
     let (client, producer) = connect(plan).await?;
     let acknowledged = match plan.acks {
         Acks::None => client.producer().acks(Acks::Leader).build(),
         _ => producer.clone(),
     };
+    send_first_records(&acknowledged, plan, payload, index).await?;
+    Ok(producer)
+}
+
+/// Sends one producer's share of the first records, for which partitions create their segments.
+pub(crate) async fn send_first_records(
+    producer: &Producer,
+    plan: &LoadPlan,
+    mut payload: Payload,
+    index: u32,
+) -> Result<()> {
+    let bytes = u64::from(plan.first_records()).saturating_mul(plan.record_bytes as u64);
+    ensure!(
+        bytes <= PIPELINE_BYTES,
+        "a first record for each partition and producer takes {bytes} bytes, and the run would measure their way to the \
+         disk; lower --size, --partitions or --producers"
+    );
     let numbers = (index..plan.first_records()).step_by(plan.producers as usize);
     let records = numbers.map(|number| {
         let partition = PartitionId::new(number % plan.partitions);
         ProducerRecord::new(plan.topic.as_str(), payload.next()).partition(partition)
     });
-    for sent in acknowledged.send_all(records).await {
+    for sent in producer.send_all(records).await {
         sent?;
     }
-    Ok(producer)
+    Ok(())
 }

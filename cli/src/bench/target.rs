@@ -91,12 +91,17 @@ impl Target {
             partitions.all(|partition| partition.isr.len() == partition.replicas.len())
         });
         let partitions = self.runtime.block_on(in_sync)?.partitions.len();
-        Ok(Topic {
+        let mut topic = Topic {
             target: self,
             name: args.topic.clone(),
             partitions: u32::try_from(partitions)?,
             created,
-        })
+            records_before: 0,
+        };
+        if !created {
+            topic.records_before = topic.records()?;
+        }
+        Ok(topic)
     }
 
     /// Stops the started brokers.
@@ -117,6 +122,8 @@ pub(crate) struct Topic<'a> {
     /// A topic that existed before may have another number than the options say.
     pub(crate) partitions: u32,
     created: bool,
+    /// Records of an existing topic when it was opened.
+    records_before: u64,
 }
 
 impl Topic<'_> {
@@ -134,7 +141,7 @@ impl Topic<'_> {
     /// Waits until all records that were sent without acknowledgements can be read.
     pub(crate) fn wait_for_records(&self, records: u64) -> Result<()> {
         let deadline = Instant::now() + ARRIVAL_TIMEOUT;
-        while self.records()? < records {
+        while self.records()? < self.records_before + records {
             if Instant::now() > deadline {
                 bail!("not all of {records} records arrived within {ARRIVAL_TIMEOUT:?}");
             }

@@ -183,12 +183,20 @@ fn consume_reads_everything_back() {
 
 #[test]
 fn e2e_measures_every_record_from_when_it_was_due() {
-    let report = bench(&["e2e", "--records", "500", "--rate", "1000", "--size", "64"]);
+    let line = "e2e --records 500 --rate 1000 --size 64 --partitions 3";
+    let report = bench(&line.split(' ').collect::<Vec<_>>());
     assert_eq!(report["workload"], "e2e");
     assert_eq!(report["records"], 500);
     has_numbers(&report, &WORKLOAD_FIELDS);
     let too_small = run(&["bench", "e2e", "--size", "4"]).fails(1);
     assert!(too_small.contains("--size"), "{too_small}");
+}
+
+#[test]
+fn first_records_that_would_fill_the_page_cache_are_refused() {
+    let line = "bench produce --warm=false --records 1 --size 16MiB --partitions 129";
+    let error = run(&line.split(' ').collect::<Vec<_>>()).fails(1);
+    assert!(error.contains("lower --size"), "{error}");
 }
 
 #[test]
