@@ -11,59 +11,32 @@
 
 ARG PROFILE=dist
 
+# The manifests, and an empty source for each of their targets. This changes far less often than the sources do.
+FROM rust:1.95-bookworm AS outline
+LABEL org.opencontainers.image.title=highwater
+WORKDIR /src
+COPY . .
+RUN cargo metadata --no-deps --offline --format-version 1 >/targets.json \
+    && find . -type f ! -name Cargo.toml ! -name Cargo.lock -delete \
+    && find . -type l -delete \
+    && grep -o '"src_path":"[^"]*' /targets.json | cut -d '"' -f 4 \
+        | while read -r source; do printf '//! Empty.\n#![allow(dead_code)]\nfn main() {}\n' >"$source"; done \
+    && find . -type d -empty -delete
+
 # The dependencies alone, so that a change of our own sources does not compile them again.
 FROM rust:1.95-bookworm AS dependencies
 ARG PROFILE
 ENV CARGO_INCREMENTAL=0
 WORKDIR /src
-COPY Cargo.toml Cargo.lock ./
-COPY protocol/Cargo.toml protocol/
-COPY storage/Cargo.toml storage/
-COPY coordination/Cargo.toml coordination/
-COPY config/Cargo.toml config/
-COPY security/Cargo.toml security/
-COPY kafka/Cargo.toml kafka/
-COPY replica/Cargo.toml replica/
-COPY transport/Cargo.toml transport/
-COPY client/Cargo.toml client/
-COPY broker/Cargo.toml broker/
-COPY diagnosis/Cargo.toml diagnosis/
-COPY console/Cargo.toml console/
-COPY verify/Cargo.toml verify/
-COPY rig/Cargo.toml rig/
-COPY cli/Cargo.toml cli/
-COPY tests/Cargo.toml tests/
-COPY tests/simulation/Cargo.toml tests/simulation/
-COPY benches/Cargo.toml benches/
-# Cargo wants every member of the workspace with a source, even those that are not built here.
-RUN for member in */ tests/simulation/; do mkdir "$member/src" && echo '//! Empty.' >"$member/src/lib.rs"; done \
-    && printf '//! Empty.\nfn main() {}\n' >cli/src/main.rs \
-    && mkdir benches/benches \
-    && sed -n 's|^name = "\(.*\)"$|benches/benches/\1.rs|p' benches/Cargo.toml | xargs touch \
-    && cargo build --profile "$PROFILE" --locked --package highwater \
-    && rm -r */src tests/simulation/src
+COPY --from=outline /src .
+RUN cargo build --profile "$PROFILE" --locked --package highwater
 
 FROM dependencies AS build
 ARG PROFILE
 LABEL org.opencontainers.image.title=highwater
-COPY protocol protocol
-COPY storage storage
-COPY coordination coordination
-COPY config config
-COPY security security
-COPY kafka kafka
-COPY replica replica
-COPY transport transport
-COPY client client
-COPY broker broker
-COPY diagnosis diagnosis
-COPY console console
-COPY verify verify
-COPY rig rig
-COPY cli cli
+COPY . .
 # Cargo goes by times, and those of the sources are older than those of the empty ones above.
-RUN for member in tests tests/simulation benches; do mkdir -p $member/src && touch $member/src/lib.rs; done \
-    && find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
+RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
     && cargo build --profile "$PROFILE" --locked --package highwater \
     && cp target/*/highwater /usr/local/bin/
 

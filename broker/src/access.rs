@@ -14,9 +14,9 @@ mod parts;
 mod rules;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod undescribed;
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -27,12 +27,12 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, TopicId};
 use highwater_protocol::messages::{Acl, AclOperation, ResourceKind};
 use highwater_protocol::principal::Principal;
+use highwater_quorum::Applied;
 use highwater_replica::refusal::Refusal;
 
-use crate::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
-use crate::caller::Caller;
+use crate::auth::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
+use crate::auth::caller::Origin;
 use crate::mutant::{Mutant, is_on};
-use crate::quorum::Applied;
 use crate::shared::Shared;
 
 /// The kind of a resource, and its name.
@@ -57,15 +57,6 @@ pub(crate) type Guard<T> = Result<Option<Amend<T>>, Refusal>;
 
 /// Changes a response, with the rights that the caller has when it is sent.
 pub(crate) type Amend<T> = Box<dyn FnOnce(&Rights<'_>, &mut T) + Send>;
-
-/// The caller of a request, and its connection.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Origin {
-    pub(crate) caller: Arc<Caller>,
-    pub(crate) address: Option<SocketAddr>,
-    /// The node that Hello has named, unless the request is one that it forwards.
-    pub(crate) link: Option<NodeId>,
-}
 
 /// The rights of a caller at one moment, for one request.
 pub(crate) struct Rights<'a> {

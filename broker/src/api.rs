@@ -2,7 +2,7 @@
 //!
 //! The row of an API in `highwater_protocol::api_key` defines its permitted senders, its
 //! preconditions and the broker that answers; this module enforces them for all APIs. An API that
-//! the controller answers has a [`ControllerRequest`](crate::controller_client::ControllerRequest)
+//! the controller answers has a [`ControllerRequest`](crate::controller::client::ControllerRequest)
 //! instead of a handler, and an API that coordinators answer a `CoordinatorRequest`.
 //!
 //! The task that has read a request also handles it, if it need not wait: passing it to another
@@ -13,19 +13,21 @@ mod acknowledgement;
 mod acls;
 mod authenticate;
 pub(crate) mod cluster;
+pub(crate) mod cluster_client;
 #[cfg(test)]
 pub(crate) mod compacted_topic_tests;
 pub(crate) mod configs;
 pub(crate) mod controlled;
 pub(crate) mod coordinated;
+pub(crate) mod decisions;
 mod decompression;
 mod delete_records;
 mod discover;
-mod disk_turns;
 mod end_of_epoch;
 mod fetch;
 mod find_coordinator;
 mod forward;
+pub(crate) mod gaps;
 mod gate;
 pub(crate) mod groups;
 mod hello;
@@ -35,6 +37,7 @@ pub(crate) mod inspection;
 #[cfg(test)]
 mod kafka_fetch_tests;
 mod list_offsets;
+pub(crate) mod login;
 mod metadata;
 pub(crate) mod nodes;
 mod open_transactions;
@@ -51,6 +54,8 @@ mod response;
 mod restore_batches;
 #[cfg(test)]
 mod test_peer;
+#[cfg(test)]
+pub(crate) mod test_requests;
 pub(crate) mod transactions;
 mod verification;
 mod write_markers;
@@ -76,19 +81,18 @@ use highwater_replica::refusal::Refusal;
 use tokio::sync::{Notify, oneshot};
 
 use self::controlled::Asker;
-pub(crate) use self::disk_turns::DiskTurns;
+use self::gaps::Gaps;
+use self::login::Login;
 pub(crate) use self::metadata::reachable_host;
 pub(crate) use self::producer_turns::ProducerTurns;
 pub(crate) use self::reply::Reply;
 use self::reply::Sender;
 pub(crate) use self::response::{Repeatable, Response};
 pub(crate) use self::write_markers::write as write_markers;
-use crate::access::{Guarded, Origin, Rights};
-use crate::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
-use crate::caller::Caller;
-use crate::kafka;
-use crate::login::Login;
-use crate::quotas::Payers;
+use crate::access::{Guarded, Rights};
+use crate::auth::audit::{Event, NOT_LOGGED_IN, NOT_THIS_NODE, Outcome};
+use crate::auth::caller::{Caller, Origin};
+use crate::resources::quotas::Payers;
 use crate::shared::Shared;
 
 /// How a request is answered.
@@ -121,6 +125,8 @@ pub(crate) struct Peer {
     pub(crate) local: Option<SocketAddr>,
     /// The address of the client.
     pub(crate) remote: Option<SocketAddr>,
+    /// The number of the connection. Those that were opened later have higher ones.
+    pub(crate) connection: u64,
     /// The connection exceeds the limits: only another broker is accepted.
     pub(crate) is_beyond_limits: bool,
     /// What the other end has proved about itself.
@@ -133,6 +139,8 @@ pub(crate) struct Peer {
     pub(crate) payers: Payers,
     /// Set by Hello.
     pub(crate) client: Option<Client>,
+    /// Set by Hello: the client reads another layout of DescribeCluster.
+    pub(crate) is_legacy_client: bool,
     /// Its login, which sets `caller` when it is complete.
     pub(crate) login: Login,
     /// Every fetch that new records wake holds a clone. Notified when other connections need the memory of these
@@ -149,7 +157,7 @@ pub(crate) struct Peer {
     /// The name of the listener through which a client with Kafka's protocol came.
     pub(crate) kafka_listener: Option<Arc<str>>,
     /// The refused batches of such a client.
-    pub(crate) gaps: Arc<parking_lot::Mutex<kafka::gaps::Gaps>>,
+    pub(crate) gaps: Arc<parking_lot::Mutex<Gaps>>,
     /// The last request has batches that were refused, or may still be. The next request of a Kafka client waits for its
     /// response, which records the gaps.
     pub(crate) has_unappended: bool,
@@ -177,6 +185,7 @@ impl Peer {
         Self {
             local: self.local,
             remote: self.remote,
+            connection: self.connection,
             caller: Arc::clone(&self.caller),
             is_encrypted: self.is_encrypted,
             payers: self.payers.clone(),
@@ -271,7 +280,7 @@ pub(crate) fn dispatch(
     } = header;
     let api = ApiKey::from_code(api_code);
     if peer.client.is_none() && api.is_none_or(|api| api.needs() != Needs::Nothing) {
-        if let Some(remote) = peer.remote.filter(|_| kafka::is_first_request(api_code)) {
+        if let Some(remote) = peer.remote.filter(|_| begins_kafka(api_code)) {
             let listeners = shared.config.kafka.listeners.as_deref();
             let remedy = match listeners.unwrap_or_default() {
                 [] => "set kafka.listeners, which is off".to_owned(),
@@ -495,4 +504,9 @@ impl<R: Request + 'static> Call<'_, R> {
         };
         Answer::Later(Box::pin(answer), self.held)
     }
+}
+
+/// Whether clients of Kafka begin connections with this API. Highwater's own protocol has none with this number.
+fn begins_kafka(api: u16) -> bool {
+    i16::try_from(api) == Ok(highwater_kafka::api::ApiKey::ApiVersions.number())
 }

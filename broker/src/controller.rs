@@ -11,14 +11,15 @@
 
 mod acls;
 mod brokers;
+pub(crate) mod client;
 mod creation_rate;
 mod description;
-mod identities;
+pub(crate) mod identities;
 mod internal_topics;
 mod mandate;
 mod move_progress;
 mod partitions;
-pub(crate) mod quotas;
+mod quotas;
 mod topics;
 mod upkeep;
 
@@ -32,6 +33,7 @@ use highwater_coordination::controller::{ControllerError, Decision};
 use highwater_coordination::healing::HealingSettings;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{IncarnationId, NodeId};
+use highwater_quorum::{ProposeError, Quorum};
 use highwater_replica::refusal::Refusal;
 use highwater_replica::topic_settings::{TopicSettings, TopicSettingsError};
 use parking_lot::Mutex;
@@ -39,13 +41,13 @@ use thiserror::Error;
 use tokio::sync::Semaphore;
 use tracing::error;
 
-use crate::lease;
-use crate::load::Load;
-use crate::peers::Peers;
-use crate::quorum::{ProposeError, Quorum};
+use crate::cluster::lease;
+use crate::cluster::peers::Peers;
+use crate::resources::spawn::{self, Erased, erase, restore};
+use crate::telemetry::load::Load;
 
 pub(crate) use description::describe_cluster;
-pub(crate) use mandate::Mandate;
+pub(crate) use mandate::{IsAllowed, Mandate};
 
 /// Maximum number of requests that wait for their turn.
 const WAITING_MAX: usize = 4096;
@@ -121,7 +123,7 @@ pub(crate) struct ControllerSettings {
 }
 
 impl ControllerSettings {
-    fn for_policy(&self) -> PolicySettings {
+    fn for_policy(&self, topics: &TopicSettings) -> PolicySettings {
         PolicySettings {
             session_ms: millis(self.cluster.session_timeout),
             voters: self.cluster.voters,
@@ -132,9 +134,12 @@ impl ControllerSettings {
             },
             balance_on_add: self.healing.balance_on_add == Switch::On,
             leader_balance_ms: self.healing.leader_balance_interval.map(millis),
+            isr_min_default: topics.isr_min_default(),
         }
     }
 }
+
+type Decide = Box<dyn FnOnce(&Situation<'_>) -> Result<Decision<Erased>, ChangeError> + Send>;
 
 /// Makes decisions while this broker leads the metadata quorum.
 #[derive(Debug)]
@@ -166,7 +171,7 @@ impl Controller {
         settings: ControllerSettings,
         runtime: tokio::runtime::Handle,
     ) -> Arc<Self> {
-        let policy = ActiveController::new(me, incarnation, settings.for_policy());
+        let policy = ActiveController::new(me, incarnation, settings.for_policy(&topic_settings));
         Arc::new(Self {
             me,
             quorum,
@@ -231,16 +236,26 @@ impl Controller {
         R: Send + 'static,
         D: FnOnce(&Situation<'_>) -> Result<Decision<R>, ChangeError> + Send + 'static,
     {
+        let decide: Decide = Box::new(move |situation| {
+            let Decision { records, reply } = decide(situation)?;
+            let reply = erase(reply);
+            Ok(Decision { records, reply })
+        });
+        let (reply, index) = self.change_erased(decide).await?;
+        Ok((restore(reply), index))
+    }
+
+    async fn change_erased(self: &Arc<Self>, decide: Decide) -> Result<(Erased, u64), ChangeError> {
         let permit = Arc::clone(&self.waiting)
             .try_acquire_owned()
             .map_err(|_| ChangeError::Busy)?;
         let mandate = Mandate::present();
-        let decide = move |now: &Situation<'_>| {
+        let decide: Decide = Box::new(move |now| {
             mandate.map_or(Ok(()), |mandate| mandate.check(now.image))?;
             decide(now)
-        };
+        });
         let this = Arc::clone(self);
-        let turn = self.runtime.spawn(async move {
+        let turn = spawn::returning(&self.runtime, async move {
             let _permit = permit;
             this.take_turn(decide).await
         });
@@ -252,10 +267,7 @@ impl Controller {
         })
     }
 
-    async fn take_turn<R, D>(&self, decide: D) -> Result<(R, u64), ChangeError>
-    where
-        D: FnOnce(&Situation<'_>) -> Result<Decision<R>, ChangeError>,
-    {
+    async fn take_turn(&self, decide: Decide) -> Result<(Erased, u64), ChangeError> {
         let _turn = self.turn.lock().await;
         let term = self.term()?;
         // Read after the term, so that the image contains everything of earlier terms.

@@ -12,18 +12,16 @@
 //!
 //! A client may send requests without waiting for responses, and relies on the order of their effects. So the connection
 //! handles one request after the other, and sends the responses in order. Only produce requests overlap, and only behind one
-//! whose batches cannot be overtaken (`gaps.rs`).
+//! whose batches cannot be overtaken (`api/gaps.rs`).
 
 mod acls;
 mod cluster;
 mod configs;
 mod consumer_groups;
 mod fetch;
-pub(crate) mod gaps;
 mod group_offsets;
 mod groups;
 mod leader_hints;
-pub(crate) mod listeners;
 mod metadata;
 mod moves;
 mod offsets;
@@ -55,9 +53,10 @@ use tracing::debug;
 use uuid::Uuid;
 
 use self::rules::Guarded;
-use crate::access::{Origin, Rights};
+use crate::access::Rights;
 use crate::api::{Answer, Answered, Client, Peer, Response, carry_out, translated};
-use crate::audit::NOT_LOGGED_IN;
+use crate::auth::audit::NOT_LOGGED_IN;
+use crate::auth::caller::Origin;
 use crate::shared::Shared;
 
 /// Clients' names are cut to this length, because they are logged.
@@ -191,11 +190,6 @@ fn unsupported(api: i16, version: i16) -> String {
     )
 }
 
-/// Whether clients of Kafka begin connections with this API. Highwater's own protocol has none with this number.
-pub(crate) fn is_first_request(api: u16) -> bool {
-    i16::try_from(api) == Ok(ApiKey::ApiVersions.number())
-}
-
 /// Shortens a text of a client.
 fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned()
@@ -208,7 +202,7 @@ pub(crate) fn may_overlap(frame: &[u8]) -> bool {
 
 /// The client that waits for a response.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Recipient {
+struct Recipient {
     version: i16,
     correlation_id: i32,
     received: Instant,

@@ -1,101 +1,57 @@
 //! The broker of Highwater: sockets, tasks, time, and the admin endpoint, around the replicas
-//! of `highwater-replica` and the decisions of `highwater-coordination`.
+//! of `highwater-replica`, the decisions of `highwater-coordination` and the metadata log of `highwater-quorum`.
 //!
-//! - `server`: start and shutdown; `opening`: the data directory at the start; `embedded`,
-//!   `embedded_cluster`, `loopback`: brokers for tests
-//! - `formation`: the first start; `succession`: joining the quorum that replaced a lost one;
-//!   `joining`, `cluster_tasks`: becoming a member of the cluster; `life`: registration and
-//!   heartbeats; `lease`: the permission to serve that heartbeats renew
-//! - `listener` → `network_thread` → `connection` → `api`: the path of a request
-//! - `access`: what a caller may do; `audit`: the log of logins, refusals and changes;
-//!   `quotas`: how much callers have used
-//! - `producer_ids`: ids of idempotent producers
-//! - `replication`, `replica_fetcher`, `isr_proposer`: following leaders, and the ISR
-//! - `quorum`: the metadata log, with Raft; `controller`: decisions while this broker leads the
-//!   quorum; `controller_client`: requests to the controller; `metadata`: the metadata that
-//!   requests see
-//! - `coordinators`: the coordinators of consumer groups and transactions on this broker; `markers`: writes the ends of
-//!   transactions
-//! - `peers`, `addresses`: connections to other brokers
-//! - `certificates`: what TLS presents and trusts; `handshake`: TLS for accepted connections
-//! - `slots`: limits of connections; `admission`: memory limits; `housekeeping`: periodic work;
-//!   `scrubber`: search for damage; `compactor`: key compaction; `clock`: the only clock
-//! - `load`: the last hour of rates and latencies; `recent_log`: the last log lines
-//! - `admin`: the HTTP endpoint; `metrics`: its metrics; `mutant`: rules that tests break on
-//!   purpose
+//! Start a broker with [`Broker::start`], or in a test with [`EmbeddedBroker::start`].
 //!
-//! Start a broker with `Broker::start`, or in a test with `EmbeddedBroker::start`.
+//! The modules are rooms. Each imports only from those above it in this table.
+//!
+//! | room | has |
+//! |---|---|
+//! | `mutant` | rules that tests break on purpose |
+//! | `resources` | the clock, threads, and the limits of memory, disk and callers |
+//! | `telemetry` | metrics, the load of the last hour, the last log lines |
+//! | `auth` | certificates, passwords, the identity provider, the audit log |
+//! | `cluster` | this node's identity and lease, the metadata, connections to other brokers |
+//! | `controller` | the active controller, and the client for requests to it |
+//! | `shared` | `Shared`, the state that all tasks hold. The types in it do not import it |
+//! | `access` | authorization: a rule for each API |
+//! | `api` | a handler for each API of Highwater's own protocol; logins |
+//! | `kafka` | Kafka's protocol, translated into calls of these handlers |
+//! | `net` | listeners, network threads, connections |
+//! | `replication` | follower fetches and ISR proposals |
+//! | `tasks` | background work: coordinators, retention, compaction, scrubbing |
+//! | `membership` | forming or joining a cluster, registration, heartbeats, recovery of a lost quorum |
+//! | `admin` | the HTTP endpoint |
+//! | `server` | start and shutdown; embedded brokers |
 #![forbid(unsafe_code)]
 
 mod access;
-mod addresses;
 mod admin;
-mod admin_backend;
-mod admission;
 mod api;
-mod audit;
-mod caller;
-mod certificates;
-mod clock;
-mod cluster_client;
-mod cluster_tasks;
-mod compactor;
-mod connection;
+mod auth;
+mod cluster;
 mod controller;
-mod controller_client;
-mod coordinators;
-mod death_report;
-mod disk_space;
-mod embedded;
-mod embedded_cluster;
-mod foreign;
-mod formation;
-mod forwarding;
-mod group_watch;
-mod handshake;
-mod housekeeping;
-mod identity;
-mod isr_proposer;
-mod joining;
 mod kafka;
-mod lease;
-mod life;
-mod listener;
-mod load;
-mod login;
-mod loopback;
-mod machine;
-mod markers;
-mod metadata;
-mod metrics;
+mod membership;
 pub mod mutant;
-mod network_thread;
-mod opening;
-mod pace;
-mod peers;
-mod producer_ids;
-mod quorum;
-mod quotas;
-mod readiness;
-mod recent_log;
-mod replica_fetcher;
+mod net;
 mod replication;
-mod scrubber;
+mod resources;
 mod server;
 mod shared;
-mod slots;
-mod succession;
-#[cfg(test)]
-mod tls_tests;
+mod tasks;
+mod telemetry;
 
-pub use certificates::{CertificateError, EXPIRY_WARNING_DAYS, load_certificates};
-pub use embedded::{EmbeddedBroker, EmbeddedError};
-pub use embedded_cluster::EmbeddedCluster;
-pub use formation::FormationError;
+pub use auth::certificates::{CertificateError, EXPIRY_WARNING_DAYS, load_certificates};
+pub use cluster::identity::IdentityError;
+pub use highwater_quorum::RAFT_TOPIC;
 pub use highwater_replica::panics::abort_on_panic;
-pub use identity::IdentityError;
-pub use loopback::free_loopback_addresses;
-pub use quorum::{LostQuorum, QuorumRecoveryError, RAFT_TOPIC};
-pub use readiness::StartProgress;
-pub use recent_log::RecentLog;
+pub use highwater_transport::free_loopback_addresses;
+pub use membership::formation::FormationError;
+pub use membership::recovery::{LostQuorum, QuorumRecoveryError};
+pub use server::embedded::{EmbeddedBroker, EmbeddedError};
+pub use server::embedded_cluster::EmbeddedCluster;
+pub use server::opening::check_security_mode;
 pub use server::{Broker, RunningBroker, ShutdownError, StartError};
+pub use shared::readiness::StartProgress;
+pub use telemetry::recent_log::RecentLog;

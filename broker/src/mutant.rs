@@ -1,10 +1,8 @@
 //! Rules of the broker that tests can break on purpose ([`highwater_protocol::mutants`]).
 
 highwater_protocol::mutants! {
-    /// Messages of other quorum nodes reach openraft without validation, and invalid ones stop it.
-    PeersBelieved,
-    /// A leader that is cut off confirms its leadership by responses from before the question.
-    EarlierRoundConfirms,
+    /// The blocks that a file system reserves count as used.
+    ReserveCountsAsUsed,
     /// A closed broker serves clients that have not logged in.
     LoginNotRequired,
     /// A connection outlives the password or the token with which it has logged in.
@@ -24,9 +22,6 @@ highwater_protocol::mutants! {
     /// A connection that says Hello as one broker may send requests in the name of another. A
     /// client's fetch can then commit records in the name of a follower.
     SenderNotChecked,
-    /// A node gets a vote because it claims to be ready. Two nodes that do not exist then make the
-    /// quorum unavailable permanently.
-    VotesForTheAsking,
     /// A batch of a Kafka client is appended although the one before was refused, which the client then reports as delivered.
     RefusedBatchOvertaken,
     /// A client of a closed cluster is taken for a broker because its Hello says so.
@@ -37,6 +32,10 @@ highwater_protocol::mutants! {
     RemovedNodeHeard,
     /// A connection outlives the end or the revocation of its certificate.
     CertificateCheckedOnce,
+    /// A reload takes files that have lost a revocation.
+    RevocationsForgotten,
+    /// The keys of the identity provider stay in force when it publishes a set without any.
+    WithdrawnKeysKept,
     /// An operation for which there is no rule is allowed.
     AllowedWithoutRule,
     /// A client's request that a broker forwards without its principal has the rights of that broker.

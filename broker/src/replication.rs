@@ -1,6 +1,9 @@
 //! The tasks for replication: fetching from leaders, proposing in-sync replicas, and bringing the replicas of
 //! this broker into line with the metadata.
 
+mod isr_proposer;
+mod replica_fetcher;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,17 +11,18 @@ use std::time::Duration;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::partition_health::LeaderEvents;
 use highwater_protocol::ids::BrokerEpoch;
+use highwater_quorum::Applied;
 use highwater_replica::following::Following;
 use highwater_replica::reconcile::{OpenedPartition, Reconcile, ReconcileDeps};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
-use crate::identity::Stage;
-use crate::isr_proposer::IsrProposer;
-use crate::lease;
-use crate::quorum::Applied;
-use crate::replica_fetcher::{FetcherDeps, ReplicaFetchers};
+use self::isr_proposer::IsrProposer;
+use self::replica_fetcher::{FetcherDeps, ReplicaFetchers};
+use crate::cluster::identity::Stage;
+use crate::cluster::lease;
+use crate::resources::spawn;
 use crate::shared::Shared;
 
 /// Interval at which offline replicas are checked: whether they can be rebuilt now, or whether the
@@ -45,6 +49,7 @@ pub(crate) fn reconcile(shared: &Arc<Shared>) -> Reconcile {
         following: Arc::new(Following::default()),
         settings: Arc::clone(&shared.topic_settings),
         lag_time_max: shared.config.replication.lag_time_max,
+        session_timeout: shared.config.cluster.session_timeout,
         threads: ROLE_THREADS,
         // After a recovery the metadata may never learn of what was lost, so this holds for good.
         is_newcomer: shared.identity.stage != Stage::Member || shared.identity.quorum.number() > 0,
@@ -75,7 +80,7 @@ impl Replication {
             counters: Arc::clone(shared.metrics.replication()),
             stop: stop.clone(),
         };
-        runtime.spawn(proposer.run());
+        spawn::on(runtime, proposer.run());
         let deps = FetcherDeps {
             node: shared.node_id,
             broker_epoch,
@@ -103,7 +108,7 @@ impl Replication {
     pub(crate) async fn stop(mut self) {
         self.stop.cancel();
         if let Some(fetchers) = self.fetchers.take() {
-            let ended = tokio::task::spawn_blocking(move || fetchers.shutdown());
+            let ended = spawn::blocking(move || fetchers.shutdown());
             if ended.await.is_err() {
                 error!("a task of the fetchers panicked");
             }
@@ -141,7 +146,7 @@ async fn give_up_leaderships(shared: Arc<Shared>, reconcile: Arc<Reconcile>) {
         let now = Arc::clone(&applied.borrow_and_update());
         let (reconcile, after) = (Arc::clone(&reconcile), Arc::clone(&now.image));
         // This may wait for a partition whose log is being truncated.
-        let work = tokio::task::spawn_blocking(move || {
+        let work = spawn::blocking(move || {
             reconcile.give_up_leaderships(&before, &after);
             after
         });
@@ -173,7 +178,7 @@ async fn take_roles(shared: Arc<Shared>, reconcile: Arc<Reconcile>, opened: Vec<
             now: Arc::clone(&now),
             opened: opened.take(),
         };
-        if let Err(error) = tokio::task::spawn_blocking(move || step.run()).await {
+        if let Err(error) = spawn::blocking(move || step.run()).await {
             error!(%error, "the metadata can no longer be applied; this broker stops serving when its lease expires");
             shared.lease.end();
             return;
@@ -234,7 +239,8 @@ impl Step {
             }
         }
         let me = image.broker(self.shared.node_id);
-        if me.is_some_and(|own| own.fenced) {
+        // The controller waits for this position before it unfences the broker, or takes it out of the ISRs.
+        if me.is_some_and(|own| own.fenced || own.shutting_down) {
             self.shared.heartbeats.nudge();
         }
     }

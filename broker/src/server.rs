@@ -5,7 +5,7 @@
 //!   |          and keeps house
 //!   +- hw-net-0..n    one runtime each: connections (connection.rs), requests (api)
 //!   |    +- hw-net-i-block   short-lived: cold reads, changes of topics
-//!   +- hw-disk-turn   up to four threads: look-ups of timestamps, trims (api/disk_turns.rs)
+//!   +- hw-disk-turn   up to four threads: look-ups of timestamps, trims (resources/disk_turns.rs)
 //!   +- hw-cluster     one runtime: Raft, the controller, heartbeats, what images change here
 //!   |                 (cluster_tasks.rs)
 //!   +- hw-coordinate  one runtime: coordinators of groups; their logs are read by up to four more threads
@@ -23,6 +23,14 @@
 //! cluster's tasks and the network threads, writes checkpoints, flushes, marks the directory clean,
 //! and finally releases the lock.
 
+mod cluster_tasks;
+pub(crate) mod embedded;
+pub(crate) mod embedded_cluster;
+mod first_user;
+mod joining;
+mod kafka_listeners;
+pub(crate) mod opening;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,30 +47,32 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
+use self::cluster_tasks::ClusterTasks;
+use self::opening::{advertised, advertised_to_brokers, check_security_mode};
 use crate::admin;
-use crate::admin_backend::Backend;
-use crate::certificates::{CertificateError, Certificates};
-use crate::cluster_tasks::ClusterTasks;
-use crate::compactor::Compactor;
-use crate::connection::Dialect;
-use crate::controller::quotas::watch_storage;
-use crate::coordinators::CoordinatorTasks;
-use crate::formation::{Asked, FormationError};
-use crate::housekeeping::{self, checkpoint_high_watermarks};
-use crate::identity::IdentityError;
-use crate::joining;
-use crate::kafka;
-use crate::life::Wish;
-use crate::listener;
-use crate::load;
-use crate::login;
-use crate::machine::cores;
-use crate::metrics::Metrics;
-use crate::network_thread::NetworkThread;
-use crate::opening::{advertised, advertised_to_brokers};
-use crate::readiness::{Phase, StartProgress};
-use crate::scrubber;
+use crate::admin::backend::Backend;
+use crate::api::inspection::load;
+use crate::api::login;
+use crate::auth::certificates::{CertificateError, Certificates};
+use crate::cluster::identity::IdentityError;
+use crate::membership::formation::{Asked, FormationError};
+use crate::net::connection::Dialect;
+use crate::net::listener;
+use crate::net::network_thread::NetworkThread;
+use crate::resources::machine::cores;
+use crate::resources::spawn;
 use crate::shared::Shared;
+use crate::shared::heartbeats::Wish;
+use crate::shared::readiness::{Phase, StartProgress};
+use crate::tasks::compactor::Compactor;
+use crate::tasks::coordinators::CoordinatorTasks;
+use crate::tasks::housekeeping::{self, checkpoint_high_watermarks};
+use crate::tasks::scrubber;
+use crate::tasks::storage_quotas::watch_storage;
+use crate::telemetry::metrics::Metrics;
+
+/// A boxed future that is also `Sync`, as the public futures of a broker must be.
+type Boxed<T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + Sync>>;
 
 /// The reason why a broker did not start.
 #[derive(Debug, Error)]
@@ -242,27 +252,32 @@ impl Broker {
         .await
     }
 
-    async fn launch(launch: Launch) -> Result<RunningBroker, StartError> {
-        launch.config.validate()?;
-        launch.config.check_mode_is_chosen()?;
-        let (ending, ending_seen) = watch::channel(None);
-        let (report, reported) = oneshot::channel();
-        let control = std::thread::Builder::new()
-            .name("hw-control".to_owned())
-            .spawn(move || control_thread(launch, report, ending_seen))
-            .map_err(StartError::Thread)?;
-        match reported.await.unwrap_or(Err(StartError::Aborted)) {
-            Ok(started) => Ok(RunningBroker {
-                started,
-                ending,
-                control: Some(control),
-            }),
-            Err(error) => {
-                // The broker may hold the lock of its data directory until its thread has ended.
-                let _ = tokio::task::spawn_blocking(move || control.join()).await;
-                Err(error)
+    /// Boxed, because an `async fn` is compiled in every crate that awaits it.
+    fn launch(launch: Launch) -> Boxed<Result<RunningBroker, StartError>> {
+        Box::pin(async move {
+            launch.config.validate()?;
+            if let Some(warning) = check_security_mode(&launch.config)? {
+                warn!("{warning}");
             }
-        }
+            let (ending, ending_seen) = watch::channel(None);
+            let (report, reported) = oneshot::channel();
+            let control = std::thread::Builder::new()
+                .name("hw-control".to_owned())
+                .spawn(move || control_thread(launch, report, ending_seen))
+                .map_err(StartError::Thread)?;
+            match reported.await.unwrap_or(Err(StartError::Aborted)) {
+                Ok(started) => Ok(RunningBroker {
+                    started,
+                    ending,
+                    control: Some(control),
+                }),
+                Err(error) => {
+                    // The broker may hold the lock of its data directory until its thread has ended.
+                    let _ = spawn::blocking(move || control.join()).await;
+                    Err(error)
+                }
+            }
+        })
     }
 }
 
@@ -348,16 +363,18 @@ impl RunningBroker {
         self.end(Ending::Abrupt).await
     }
 
-    async fn end(&mut self, ending: Ending) -> Result<(), ShutdownError> {
+    fn end(&mut self, ending: Ending) -> Boxed<Result<(), ShutdownError>> {
         self.ending.send_replace(Some(ending));
-        let Some(control) = self.control.take() else {
-            return Ok(());
-        };
-        tokio::task::spawn_blocking(move || control.join())
-            .await
-            .map_or(Err(ShutdownError::Panicked), |joined| {
-                joined.unwrap_or(Err(ShutdownError::Panicked))
-            })
+        let control = self.control.take();
+        Box::pin(async move {
+            let Some(control) = control else {
+                return Ok(());
+            };
+            match spawn::blocking(move || control.join()).await {
+                Ok(Ok(outcome)) => outcome,
+                _ => Err(ShutdownError::Panicked),
+            }
+        })
     }
 }
 
@@ -453,7 +470,7 @@ impl Control {
         if let Some(certificates) = &certificates {
             config.node_id = Some(certificates.node());
             // It ends with this runtime.
-            tokio::spawn(Arc::clone(certificates).watch(config.tls.reload_interval));
+            spawn::here(Arc::clone(certificates).watch(config.tls.reload_interval));
         }
         // Bind the addresses first, so that a port in use is reported before a long recovery.
         let listener = listener::bind(&config.listen, config.network.accept_backlog)
@@ -467,7 +484,7 @@ impl Control {
             let listen = config.listen.clone();
             return Err(StartError::NotReachable { listen });
         }
-        let kafka = kafka::listeners::bind(&config).await;
+        let kafka = kafka_listeners::bind(&config).await;
         let kafka = kafka.map_err(|(address, source)| StartError::Listen {
             key: "kafka.listeners",
             address,
@@ -536,15 +553,15 @@ impl Control {
             admin,
         });
         control.cluster.join_cluster(&shared).await?;
-        login::first_user::wait(&shared).await?;
+        first_user::wait(&shared).await?;
         let coordinators = CoordinatorTasks::start(&shared).map_err(StartError::Thread)?;
         control.coordinators = Some(coordinators);
         control.chores = vec![
-            tokio::spawn(housekeeping::run(Arc::clone(&shared))),
-            tokio::spawn(load::run(Arc::clone(&shared))),
-            tokio::spawn(scrubber::run(Arc::clone(&shared))),
-            tokio::spawn(watch_storage(Arc::clone(&shared))),
-            tokio::spawn(login::provider::keep_keys(Arc::clone(&shared))),
+            spawn::here(housekeeping::run(Arc::clone(&shared))),
+            spawn::here(load::run(Arc::clone(&shared))),
+            spawn::here(scrubber::run(Arc::clone(&shared))),
+            spawn::here(watch_storage(Arc::clone(&shared))),
+            spawn::here(login::keep_keys(Arc::clone(&shared))),
         ];
         shared.readiness.set(Phase::Serving);
         log_limits(&shared);
@@ -590,9 +607,7 @@ impl Control {
             chore.abort();
         }
         if let Some(compactor) = compactor
-            && tokio::task::spawn_blocking(|| compactor.stop())
-                .await
-                .is_err()
+            && spawn::blocking(|| compactor.stop()).await.is_err()
         {
             error!("compaction could not be stopped");
         }
@@ -602,7 +617,7 @@ impl Control {
         cluster.stop(&shared).await;
         stop_network.cancel();
         let threads = acceptor.await.unwrap_or_default();
-        let joined = tokio::task::spawn_blocking(move || {
+        let joined = spawn::blocking(move || {
             for thread in threads {
                 thread.join();
             }
@@ -611,7 +626,7 @@ impl Control {
             error!("a network thread panicked");
         }
         let closing = Arc::clone(&shared);
-        let outcome = tokio::task::spawn_blocking(move || match ending {
+        let outcome = spawn::blocking(move || match ending {
             Ending::Orderly => {
                 checkpoint_high_watermarks(&closing);
                 closing.engine.close().map_err(ShutdownError::Storage)

@@ -1,5 +1,9 @@
 //! State that all tasks of a broker share.
 
+pub(crate) mod coordinators;
+pub(crate) mod heartbeats;
+pub(crate) mod readiness;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
@@ -9,8 +13,9 @@ use highwater_protocol::ids::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionId, TopicName,
 };
 use highwater_protocol::limits::BATCH_BYTES_MAX_LIMIT;
-use highwater_protocol::messages::Listener;
+use highwater_protocol::messages::{JoinClusterRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_quorum::Quorum;
 use highwater_replica::fetch::{FetchSessions, Fetches};
 use highwater_replica::key::Key;
 use highwater_replica::leaders::Leaders;
@@ -22,30 +27,29 @@ use highwater_storage::Engine;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use crate::addresses::Addresses;
-use crate::admission::Budgets;
-use crate::api::DiskTurns;
-use crate::audit::Audit;
-use crate::certificates::Certificates;
-use crate::clock::Clock;
+use self::coordinators::Coordinators;
+use self::heartbeats::{BrokerEpochCell, Heartbeats};
+use self::readiness::{Phase, Readiness};
+use crate::auth::audit::Audit;
+use crate::auth::certificates::Certificates;
+use crate::auth::logins::Logins;
+use crate::cluster::addresses::Addresses;
+use crate::cluster::identity::Identity;
+use crate::cluster::lease::Lease;
+use crate::cluster::metadata::Metadata;
+use crate::cluster::peers::{Dialing, Peers};
+use crate::cluster::producer_ids::ProducerIds;
 use crate::controller::Controller;
-use crate::controller_client::ControllerClient;
-use crate::coordinators::Coordinators;
-use crate::disk_space::{DiskSpace, Writers};
-use crate::foreign::ForeignPeers;
-use crate::identity::Identity;
-use crate::lease::Lease;
-use crate::life::{BrokerEpochCell, Heartbeats};
-use crate::load::Load;
-use crate::login::Logins;
-use crate::machine::Limits;
-use crate::metadata::Metadata;
-use crate::metrics::Metrics;
-use crate::peers::{Dialing, Peers};
-use crate::producer_ids::ProducerIds;
-use crate::quorum::Quorum;
-use crate::quotas::Accounts;
-use crate::readiness::{Phase, Readiness};
+use crate::controller::client::ControllerClient;
+use crate::resources::admission::Budgets;
+use crate::resources::clock::Clock;
+use crate::resources::disk_space::{DiskSpace, Writers};
+use crate::resources::disk_turns::DiskTurns;
+use crate::resources::machine::Limits;
+use crate::resources::quotas::Accounts;
+use crate::telemetry::foreign::ForeignPeers;
+use crate::telemetry::load::{Load, Sources};
+use crate::telemetry::metrics::Metrics;
 
 /// The state of a running broker.
 #[derive(Debug)]
@@ -64,6 +68,8 @@ pub(crate) struct Shared {
     pub(crate) metadata_versions: MetadataVersions,
     /// The identity at the start of this incarnation.
     pub(crate) identity: Identity,
+    /// The number of brokers for which this incarnation has formed the cluster; 0 if it has not formed one.
+    pub(crate) founders: usize,
     pub(crate) clock: Arc<Clock>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) quorum: Arc<Quorum>,
@@ -119,6 +125,25 @@ impl Shared {
     /// The broker epoch of this incarnation; zero before the registration.
     pub(crate) fn broker_epoch(&self) -> BrokerEpoch {
         self.broker_epoch.get()
+    }
+
+    /// The request with which this node joins its cluster under the id that it has.
+    pub(crate) fn join_request(&self) -> JoinClusterRequest {
+        JoinClusterRequest {
+            directory: self.directory,
+            node_id: Some(self.node_id),
+            listeners: self.listeners.clone(),
+            metadata_versions: self.metadata_versions.clone(),
+        }
+    }
+
+    /// The counters from which the load is computed.
+    pub(crate) fn load_sources(&self) -> Sources<'_> {
+        Sources {
+            metrics: &self.metrics,
+            engine: &self.engine,
+            disk: &self.disk,
+        }
     }
 
     /// Checks that clients are served already. They try again after this error.

@@ -4,7 +4,9 @@ mod acls;
 mod batches;
 mod brokers;
 mod cluster;
+mod descriptions;
 mod groups;
+mod handovers;
 mod identities;
 mod load;
 mod offsets;
@@ -24,25 +26,28 @@ use crate::client::ClientCore;
 use crate::error::AdminError;
 
 pub use brokers::PerBroker;
-pub use groups::{GroupDescription, GroupList, GroupMember, GroupPosition};
+pub use descriptions::{
+    AbsentNode, BalanceStatus, BrokerDescription, ClusterDescription, PartitionOutcome,
+    QuorumDescription,
+};
+pub use groups::GroupList;
 pub use highwater_protocol::messages::{
     GroupEngine, GroupState, ListedGroup, ListedTransaction, Listener, ListenerSecurity,
-    RaiseMetadataVersionResponse, ReloadCertificatesResponse,
+    RaiseMetadataVersionResponse, ReloadCertificatesResponse, SetReplicasResponse,
 };
 pub use highwater_protocol::transaction_record::TransactionState;
+pub use highwater_protocol::views::{
+    GroupDescription, GroupMember, GroupPosition, TransactionDescription,
+};
 pub use identities::UserChange;
 pub use load::{ClusterRates, LoadQuery, TopicTotals, sum_current, sum_history, sum_topics};
 pub use settings::{ClusterSettings, ComparedSetting, SettingValue};
-pub use transactions::{
-    OpenTransaction, OpenTransactions, TransactionDescription, TransactionList,
-};
+pub use transactions::{OpenTransaction, OpenTransactions, TransactionList};
 pub use types::{
-    AbsentNode, ApiLoad, BalanceStatus, BrokerDescription, BrokerDiagnostics, BrokerLoad,
-    CertificateExpiry, ClusterDescription, ConfigDescription, ConfigSource, CreatedTopic, Election,
-    FollowerLag, Latency, LoadPeriod, MetricValue, MoveProgress, MoveReason, NewTopic,
-    PartitionDescription, PartitionName, PartitionOffset, PartitionOutcome, PlannedMove,
-    QuorumDescription, QuorumMember, ReplicaLoad, ReplicaMove, TopicDescription, TopicLoad,
-    TrimmedPartition,
+    ApiLoad, BrokerDiagnostics, BrokerLoad, CertificateExpiry, ConfigDescription, ConfigSource,
+    CreatedTopic, Election, FollowerLag, Latency, LoadPeriod, MetricValue, MoveProgress,
+    MoveReason, NewTopic, PartitionDescription, PartitionName, PartitionOffset, PlannedMove,
+    QuorumMember, ReplicaLoad, ReplicaMove, TopicDescription, TopicLoad, TrimmedPartition,
 };
 
 /// The administrative calls of a [`Client`](crate::Client).

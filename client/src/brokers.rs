@@ -2,12 +2,12 @@
 //! failure.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_transport::{Connection, Dialer};
 use parking_lot::{Mutex, RwLock};
@@ -170,29 +170,34 @@ impl Brokers {
     /// for the backoff.
     ///
     /// Cancel safe: an attempt in progress is aborted.
-    pub(crate) async fn connection(&self, node: NodeId) -> Result<Arc<Connection>, ConnectError> {
-        let slot = self.slot(node);
-        if let Some(connection) = slot.live() {
-            return Ok(connection);
-        }
-        let mut attempts = slot.attempts.lock().await;
-        if let Some(connection) = slot.live() {
-            return Ok(connection);
-        }
-        if let Some(not_before) = attempts.not_before {
-            sleep_until(not_before).await;
-        }
-        let result = self.connect_to(node, &slot).await;
-        match &result {
-            Ok(_) => *attempts = Attempts::default(),
-            Err(error) => {
-                attempts.failures += 1;
-                let wait = self.backoff.wait(attempts.failures);
-                attempts.not_before = Some(Instant::now() + wait);
-                debug!(%node, %error, failures = attempts.failures, "cannot connect");
+    pub(crate) fn connection(
+        &self,
+        node: NodeId,
+    ) -> BoxFuture<'_, Result<Arc<Connection>, ConnectError>> {
+        Box::pin(async move {
+            let slot = self.slot(node);
+            if let Some(connection) = slot.live() {
+                return Ok(connection);
             }
-        }
-        result
+            let mut attempts = slot.attempts.lock().await;
+            if let Some(connection) = slot.live() {
+                return Ok(connection);
+            }
+            if let Some(not_before) = attempts.not_before {
+                sleep_until(not_before).await;
+            }
+            let result = self.connect_to(node, &slot).await;
+            match &result {
+                Ok(_) => *attempts = Attempts::default(),
+                Err(error) => {
+                    attempts.failures += 1;
+                    let wait = self.backoff.wait(attempts.failures);
+                    attempts.not_before = Some(Instant::now() + wait);
+                    debug!(%node, %error, failures = attempts.failures, "cannot connect");
+                }
+            }
+            result
+        })
     }
 
     /// Tries the broker's known address, then the seeds: one of them may be the same broker under
@@ -235,36 +240,41 @@ impl Brokers {
     /// responds. Brokers in `avoid` come last.
     ///
     /// Cancel safe: an attempt in progress is aborted.
-    pub(crate) async fn any(&self, avoid: &[NodeId]) -> Result<Arc<Connection>, ConnectError> {
-        if let Some(connection) = self.live_besides(avoid) {
-            return Ok(self.prefer(connection));
-        }
-        let mut addresses = self.seeds_besides(None);
-        {
-            let slots = self.slots.lock();
-            for (node, slot) in slots.iter() {
-                let address = slot.address.lock().clone();
-                if let Some(address) = address
-                    && slot.live().is_none()
-                    && !avoid.contains(node)
-                    && !addresses.contains(&address)
-                {
-                    addresses.push(address);
+    pub(crate) fn any<'a>(
+        &'a self,
+        avoid: &'a [NodeId],
+    ) -> BoxFuture<'a, Result<Arc<Connection>, ConnectError>> {
+        Box::pin(async move {
+            if let Some(connection) = self.live_besides(avoid) {
+                return Ok(self.prefer(connection));
+            }
+            let mut addresses = self.seeds_besides(None);
+            {
+                let slots = self.slots.lock();
+                for (node, slot) in slots.iter() {
+                    let address = slot.address.lock().clone();
+                    if let Some(address) = address
+                        && slot.live().is_none()
+                        && !avoid.contains(node)
+                        && !addresses.contains(&address)
+                    {
+                        addresses.push(address);
+                    }
                 }
             }
-        }
-        let opening = self.open_first(addresses);
-        let Some(avoided) = self.live_besides(&[]) else {
-            let connection = self.keep(opening.await?);
-            return Ok(self.prefer(connection));
-        };
-        match timeout(OTHERS_TIMEOUT, opening).await {
-            Ok(Ok(connection)) => {
-                let connection = self.keep(connection);
-                Ok(self.prefer(connection))
+            let opening = self.open_first(addresses);
+            let Some(avoided) = self.live_besides(&[]) else {
+                let connection = self.keep(opening.await?);
+                return Ok(self.prefer(connection));
+            };
+            match timeout(OTHERS_TIMEOUT, opening).await {
+                Ok(Ok(connection)) => {
+                    let connection = self.keep(connection);
+                    Ok(self.prefer(connection))
+                }
+                Ok(Err(_)) | Err(_) => Ok(avoided),
             }
-            Ok(Err(_)) | Err(_) => Ok(avoided),
-        }
+        })
     }
 
     fn prefer(&self, connection: Arc<Connection>) -> Arc<Connection> {
@@ -275,8 +285,7 @@ impl Brokers {
     /// Opens a connection to the first address that responds. The next address is tried as soon as
     /// one fails, and in parallel to slow ones.
     async fn open_first(&self, addresses: Vec<Arc<str>>) -> Result<Connection, ConnectError> {
-        type Attempt<'a> =
-            Pin<Box<dyn Future<Output = (usize, Result<Connection, ConnectError>)> + Send + 'a>>;
+        type Attempt<'a> = BoxFuture<'a, (usize, Result<Connection, ConnectError>)>;
         let mut waiting: VecDeque<(usize, Arc<str>)> = addresses.into_iter().enumerate().collect();
         let mut running: Vec<Attempt<'_>> = Vec::new();
         let mut errors: Vec<(usize, ConnectError)> = Vec::new();

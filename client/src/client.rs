@@ -4,13 +4,14 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use highwater_protocol::api_key::{Repeat, Request};
+use futures_util::future::BoxFuture;
+use highwater_protocol::api_key::{ApiKey, Repeat, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ClusterId, NodeId, TopicName};
 use highwater_protocol::limits::FRAME_BYTES_MAX_LIMIT;
 use highwater_protocol::messages::{BrokerEndpoint, MetadataRequest, MetadataResponse};
 use highwater_security::tls::ClientTls;
-use highwater_transport::{Credentials, Dialer};
+use highwater_transport::{Connection, Credentials, Dialer};
 use tokio::time::Instant;
 
 use crate::admin::Admin;
@@ -170,53 +171,59 @@ impl ClientBuilder {
     ///
     /// # Cancel safety
     /// Dropping the future aborts the attempt without side effects.
-    pub async fn connect(mut self) -> Result<Client, ConnectError> {
-        if self.seeds.is_empty() {
-            self.seeds = self.config.bootstrap;
-        }
-        if self.seeds.is_empty() {
-            return Err(ConnectError::NoSeeds);
-        }
-        for address in &self.seeds {
-            let port = address
-                .rsplit_once(':')
-                .filter(|(host, _)| !host.is_empty());
-            if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-                return Err(ConnectError::InvalidAddress {
-                    address: address.clone(),
-                });
+    pub async fn connect(self) -> Result<Client, ConnectError> {
+        self.connecting().await
+    }
+
+    fn connecting(mut self) -> BoxFuture<'static, Result<Client, ConnectError>> {
+        Box::pin(async move {
+            if self.seeds.is_empty() {
+                self.seeds = self.config.bootstrap;
             }
-        }
-        let seeds = self.seeds.into_iter().map(Arc::from).collect();
-        let core = Arc::new_cyclic(|core| {
-            let dialer = Dialer {
-                name: self.client_name.into(),
-                node_id: None,
-                credentials: self.config.credentials,
-                cluster_id: self.cluster,
-                connect_timeout: self.connect_timeout,
-                frame_bytes_max: FRAME_BYTES_MAX_LIMIT,
-                silence_max: SILENCE_MAX.min(self.request_timeout),
-                on_silence: Some(successor::search(Weak::clone(core))),
-                spins: self.spins,
-                tls: self
-                    .config
-                    .tls
-                    .map(|tls| Arc::new(move || tls.config()) as _),
-            };
-            ClientCore {
-                brokers: Brokers::new(seeds, dialer, self.backoff),
-                metadata: Metadata::default(),
-                coordinators: Coordinators::default(),
-                request_timeout: self.request_timeout,
-                backoff: self.backoff,
-                runtime: tokio::runtime::Handle::current(),
+            if self.seeds.is_empty() {
+                return Err(ConnectError::NoSeeds);
             }
-        });
-        let connection = core.brokers.any(&[]).await?;
-        let cluster_id = connection.cluster_id();
-        debug_assert_eq!(core.brokers.cluster(), Some(cluster_id));
-        Ok(Client { core })
+            for address in &self.seeds {
+                let port = address
+                    .rsplit_once(':')
+                    .filter(|(host, _)| !host.is_empty());
+                if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
+                    return Err(ConnectError::InvalidAddress {
+                        address: address.clone(),
+                    });
+                }
+            }
+            let seeds = self.seeds.into_iter().map(Arc::from).collect();
+            let core = Arc::new_cyclic(|core| {
+                let dialer = Dialer {
+                    name: self.client_name.into(),
+                    node_id: None,
+                    credentials: self.config.credentials,
+                    cluster_id: self.cluster,
+                    connect_timeout: self.connect_timeout,
+                    frame_bytes_max: FRAME_BYTES_MAX_LIMIT,
+                    silence_max: SILENCE_MAX.min(self.request_timeout),
+                    on_silence: Some(successor::search(Weak::clone(core))),
+                    spins: self.spins,
+                    tls: self
+                        .config
+                        .tls
+                        .map(|tls| Arc::new(move || tls.config()) as _),
+                };
+                ClientCore {
+                    brokers: Brokers::new(seeds, dialer, self.backoff),
+                    metadata: Metadata::default(),
+                    coordinators: Coordinators::default(),
+                    request_timeout: self.request_timeout,
+                    backoff: self.backoff,
+                    runtime: tokio::runtime::Handle::current(),
+                }
+            });
+            let connection = core.brokers.any(&[]).await?;
+            let cluster_id = connection.cluster_id();
+            debug_assert_eq!(core.brokers.cluster(), Some(cluster_id));
+            Ok(Client { core })
+        })
     }
 }
 
@@ -326,8 +333,7 @@ impl ClientCore {
         topics: &[TopicName],
         told: impl Fn(),
     ) -> Result<(), ConnectError> {
-        let connecting = self.brokers.connection(node);
-        tokio::pin!(connecting);
+        let mut connecting = self.brokers.connection(node);
         loop {
             if let Ok(result) = tokio::time::timeout(CONNECT_DELAY_MAX, &mut connecting).await {
                 return result.map(|_| ());
@@ -364,45 +370,25 @@ impl ClientCore {
         refused: impl Fn(&R::Response) -> bool,
         last: Vec<NodeId>,
     ) -> Result<(NodeId, R::Response), RequestError> {
-        let deadline = Instant::now() + self.request_timeout;
-        let mut failures = 0;
-        let mut avoid = last;
+        let mut turns = Turns::new(self, R::API, last);
         loop {
-            let attempt = async {
-                let connection = self.brokers.any(&avoid).await?;
-                let node = connection.node_id();
-                if avoid.contains(&node) {
-                    // All brokers were asked.
-                    avoid.clear();
+            let result = match turns.connection().await {
+                Ok(connection) => {
+                    let answer = connection.call(request, self.patience(R::API)).await;
+                    answer.map(|answer| (connection.node_id(), answer))
                 }
-                avoid.push(node);
-                let answer = connection.call(request, self.patience::<R>()).await?;
-                Ok((node, answer))
+                Err(error) => Err(error.into()),
             };
-            let answer: Result<_, RequestError> = attempt.await;
-            failures += 1;
-            let pause = self.backoff.wait(failures);
-            let over = Instant::now() + pause >= deadline;
-            match answer {
-                Ok((node, answer)) if over || !refused(&answer) => return Ok((node, answer)),
-                Ok(_) => {}
-                Err(error)
-                    if over
-                        || !error.is_retriable()
-                        || error.may_have_committed() && R::API.repeat() == Repeat::Never =>
-                {
-                    return Err(error);
-                }
-                Err(_) => {}
+            if !turns.goes_on(result.as_ref().map(|(_, answer)| refused(answer))) {
+                return result;
             }
-            tokio::time::sleep(pause).await;
         }
     }
 
     /// Time limit for one broker. A request that another broker can answer is not worth a long
     /// wait.
-    fn patience<R: Request>(&self) -> Duration {
-        if R::API.repeat() == Repeat::Freely && self.brokers.has_several() {
+    fn patience(&self, api: ApiKey) -> Duration {
+        if api.repeat() == Repeat::Freely && self.brokers.has_several() {
             self.request_timeout
                 .min(ANY_BROKER_TIMEOUT.max(self.request_timeout / 10))
         } else {
@@ -420,31 +406,33 @@ impl ClientCore {
 
     /// Requests the topic's metadata again, unless another task has done so since generation
     /// `seen`.
-    pub(crate) async fn refresh(
-        &self,
-        name: &TopicName,
+    pub(crate) fn refresh<'a>(
+        &'a self,
+        name: &'a TopicName,
         seen: Option<u64>,
-    ) -> Result<Arc<Topic>, LookupError> {
-        let asking = self.metadata.asking.lock().await;
-        if let Some(topic) = self.metadata.topic(name.as_str())
-            && seen.is_none_or(|seen| topic.generation > seen)
-        {
-            return Ok(topic);
-        }
-        let before = self.metadata.topic(name.as_str());
-        let (node, _) = self
-            .look_up_at(name.as_str(), self.brokers.asked_in_vain())
-            .await?;
-        let after = self.metadata.topic(name.as_str());
-        let was_news = match (&before, &after) {
-            (Some(before), Some(after)) => {
-                before.id != after.id || before.partitions != after.partitions
+    ) -> BoxFuture<'a, Result<Arc<Topic>, LookupError>> {
+        Box::pin(async move {
+            let asking = self.metadata.asking.lock().await;
+            if let Some(topic) = self.metadata.topic(name.as_str())
+                && seen.is_none_or(|seen| topic.generation > seen)
+            {
+                return Ok(topic);
             }
-            _ => true,
-        };
-        self.brokers.note_answer(node, was_news);
-        drop(asking);
-        after.ok_or(LookupError::Unknown)
+            let before = self.metadata.topic(name.as_str());
+            let (node, _) = self
+                .look_up_at(name.as_str(), self.brokers.asked_in_vain())
+                .await?;
+            let after = self.metadata.topic(name.as_str());
+            let was_news = match (&before, &after) {
+                (Some(before), Some(after)) => {
+                    before.id != after.id || before.partitions != after.partitions
+                }
+                _ => true,
+            };
+            self.brokers.note_answer(node, was_news);
+            drop(asking);
+            after.ok_or(LookupError::Unknown)
+        })
     }
 
     /// Requests the topic's metadata and stores it. If a broker does not know the topic, the
@@ -456,38 +444,42 @@ impl ClientCore {
 
     /// Like [`Self::look_up`]. Brokers in `last` are asked after the others. Also returns the
     /// broker that responded.
-    async fn look_up_at(
-        &self,
-        name: &str,
+    fn look_up_at<'a>(
+        &'a self,
+        name: &'a str,
         last: Vec<NodeId>,
-    ) -> Result<(NodeId, MetadataResponse), RequestError> {
-        let request = Metadata::request(name);
-        let (node, mut answer) = self.ask_until(&request, |_| false, last).await?;
-        let unknown = |answer: &MetadataResponse| {
-            let mut topics = answer.topics.iter();
-            topics.any(|topic| topic.error == ErrorCode::UnknownTopicOrPartition)
-        };
-        self.take_over_addresses(&answer);
-        if let Some(controller) = answer.controller.filter(|controller| *controller != node)
-            && unknown(&answer)
-            && let Ok(last_word) = self
-                .ask_within(controller, &request, ANY_BROKER_TIMEOUT)
-                .await
-        {
-            answer = last_word;
-        }
-        self.take_over(&answer);
-        Ok((node, answer))
+    ) -> BoxFuture<'a, Result<(NodeId, MetadataResponse), RequestError>> {
+        Box::pin(async move {
+            let request = Metadata::request(name);
+            let (node, mut answer) = self.ask_until(&request, |_| false, last).await?;
+            let unknown = |answer: &MetadataResponse| {
+                let mut topics = answer.topics.iter();
+                topics.any(|topic| topic.error == ErrorCode::UnknownTopicOrPartition)
+            };
+            self.take_over_addresses(&answer);
+            if let Some(controller) = answer.controller.filter(|controller| *controller != node)
+                && unknown(&answer)
+                && let Ok(last_word) = self
+                    .ask_within(controller, &request, ANY_BROKER_TIMEOUT)
+                    .await
+            {
+                answer = last_word;
+            }
+            self.take_over(&answer);
+            Ok((node, answer))
+        })
     }
 
     /// Requests the metadata of several topics, or of all, and stores it.
-    pub(crate) async fn look_up_topics(
+    pub(crate) fn look_up_topics(
         &self,
         topics: Option<Vec<String>>,
-    ) -> Result<MetadataResponse, RequestError> {
-        let answer = self.ask_any(&MetadataRequest { topics }).await?;
-        self.take_over(&answer);
-        Ok(answer)
+    ) -> BoxFuture<'_, Result<MetadataResponse, RequestError>> {
+        Box::pin(async move {
+            let answer = self.ask_any(&MetadataRequest { topics }).await?;
+            self.take_over(&answer);
+            Ok(answer)
+        })
     }
 
     /// Stores metadata from another request.
@@ -500,6 +492,56 @@ impl ClientCore {
         let brokers = answer.brokers.iter();
         self.brokers
             .set_addresses(brokers.map(|broker| (broker.node_id, address_of(broker))));
+    }
+}
+
+/// The attempts of a request that any broker can answer: the part of [`ClientCore::ask_until`] that is not generic.
+struct Turns<'a> {
+    core: &'a ClientCore,
+    api: ApiKey,
+    avoid: Vec<NodeId>,
+    deadline: Instant,
+    failures: u32,
+    pause: Option<Duration>,
+}
+
+impl<'a> Turns<'a> {
+    fn new(core: &'a ClientCore, api: ApiKey, avoid: Vec<NodeId>) -> Self {
+        Self {
+            core,
+            api,
+            avoid,
+            deadline: Instant::now() + core.request_timeout,
+            failures: 0,
+            pause: None,
+        }
+    }
+
+    /// Waits for the next attempt, and chooses its broker.
+    fn connection(&mut self) -> BoxFuture<'_, Result<Arc<Connection>, ConnectError>> {
+        Box::pin(async move {
+            if let Some(pause) = self.pause {
+                tokio::time::sleep(pause).await;
+            }
+            let connection = self.core.brokers.any(&self.avoid).await?;
+            if self.avoid.contains(&connection.node_id()) {
+                // All brokers were asked.
+                self.avoid.clear();
+            }
+            self.avoid.push(connection.node_id());
+            Ok(connection)
+        })
+    }
+
+    /// Whether another attempt follows. `Ok(true)` stands for a response with a temporary refusal.
+    fn goes_on(&mut self, outcome: Result<bool, &RequestError>) -> bool {
+        self.failures += 1;
+        let pause = *self.pause.insert(self.core.backoff.wait(self.failures));
+        let may_repeat = self.api.repeat() != Repeat::Never;
+        Instant::now() + pause < self.deadline
+            && outcome.unwrap_or_else(|error| {
+                error.is_retriable() && (may_repeat || !error.may_have_committed())
+            })
     }
 }
 

@@ -9,7 +9,7 @@ use highwater_security::{Secret, SecretFileError};
 use highwater_transport::Credentials;
 use parking_lot::RwLock;
 use thiserror::Error;
-use toml::{Table, Value};
+use toml::de::{DeTable, DeValue};
 
 static INSTALLED: RwLock<Option<ClientConfig>> = RwLock::new(None);
 
@@ -105,14 +105,15 @@ impl ClientSettings {
             |problem: &str| ClientConfigError::Invalid(format!("{}: {problem}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| invalid(&error.to_string()))?;
         // Without the quotation of the line: the path may lead to a secret by mistake.
-        let table = text
-            .parse::<Table>()
-            .map_err(|error| invalid(error.message()))?;
+        // Not a `toml::Table`, whose conversion overflows the stack on deeply nested keys.
+        let table = DeTable::parse(&text).map_err(|error| invalid(error.message()))?;
         let mut settings = Self::default();
-        let mut left: Vec<_> = table.into_iter().collect();
+        let mut left: Vec<_> = (table.into_inner().into_iter())
+            .map(|(name, value)| (name.to_string(), value))
+            .collect();
         while let Some((key, value)) = left.pop() {
-            let text = match value {
-                Value::Table(inner) => {
+            let text = match value.into_inner() {
+                DeValue::Table(inner) => {
                     left.extend(
                         inner
                             .into_iter()
@@ -120,13 +121,14 @@ impl ClientSettings {
                     );
                     continue;
                 }
-                Value::String(file) if key.ends_with(".file") => {
+                DeValue::String(file) if key.ends_with(".file") => {
                     let dir = path.parent().unwrap_or(Path::new(""));
-                    Some(dir.join(file).to_string_lossy().into_owned())
+                    Some(dir.join(&*file).to_string_lossy().into_owned())
                 }
-                Value::String(text) => Some(text),
-                Value::Array(items) => {
-                    let items: Option<Vec<_>> = items.iter().map(Value::as_str).collect();
+                DeValue::String(text) => Some(text.into_owned()),
+                DeValue::Array(items) => {
+                    let items: Option<Vec<_>> =
+                        items.iter().map(|item| item.get_ref().as_str()).collect();
                     items.map(|items| items.join(","))
                 }
                 _ => None,
@@ -257,6 +259,20 @@ mod tests {
             let error = read(&[(variable, "/missing")]).unwrap_err().to_string();
             assert!(!error.contains("not a setting"), "{error}");
         }
+    }
+
+    #[test]
+    fn deeply_nested_keys_are_refused() {
+        let key = ["a"; 80].join(".");
+        let text = format!(
+            "{key} = {}1{}",
+            format!("{{{key} = ").repeat(78),
+            "}".repeat(78)
+        );
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let error = ClientSettings::read(file.path()).unwrap_err().to_string();
+        assert!(error.ends_with("must be text"), "{error:.200}");
     }
 
     #[test]

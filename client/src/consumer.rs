@@ -374,7 +374,7 @@ impl Consumer {
         self.group.mark(batch.key(), Mark::behind(batch))
     }
 
-    /// Commits the position behind a batch, and everything that was marked before. To commit a part of a batch, use
+    /// Commits the position after a batch, and everything that was marked before. To commit a part of a batch, use
     /// [`ReadBatch::up_to`].
     ///
     /// # Errors
@@ -394,7 +394,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Commits the position behind a batch as a part of a transaction.
+    /// Commits the position after a batch as a part of a transaction.
     pub(crate) async fn commit_in(
         &self,
         transaction: &CommitInTransaction,

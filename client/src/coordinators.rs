@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::api_key::Request;
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{LeaderEpoch, NodeId};
@@ -201,36 +202,37 @@ impl ClientCore {
     }
 
     /// A connection to the coordinator. While connecting takes long, other brokers are asked whether it has moved.
-    async fn coordinator_connection(
-        &self,
-        subject: &Coordinated,
-    ) -> Result<Arc<Connection>, RequestError> {
-        'moved: loop {
-            let node = self.coordinator(subject).await?;
-            let connecting = self.brokers.connection(node);
-            tokio::pin!(connecting);
-            loop {
-                let connected = timeout(CONNECT_DELAY_MAX, &mut connecting).await;
-                let connected = match connected {
-                    Ok(connected) => connected,
-                    Err(_) if !self.brokers.has_live() => continue,
-                    Err(_) => {
-                        self.coordinators.doubt(subject);
-                        tokio::select! {
-                            connected = &mut connecting => connected,
-                            found = self.coordinator(subject) => match found {
-                                Ok(found) if found != node => continue 'moved,
-                                _ => continue,
-                            },
+    fn coordinator_connection<'a>(
+        &'a self,
+        subject: &'a Coordinated,
+    ) -> BoxFuture<'a, Result<Arc<Connection>, RequestError>> {
+        Box::pin(async move {
+            'moved: loop {
+                let node = self.coordinator(subject).await?;
+                let mut connecting = self.brokers.connection(node);
+                loop {
+                    let connected = timeout(CONNECT_DELAY_MAX, &mut connecting).await;
+                    let connected = match connected {
+                        Ok(connected) => connected,
+                        Err(_) if !self.brokers.has_live() => continue,
+                        Err(_) => {
+                            self.coordinators.doubt(subject);
+                            tokio::select! {
+                                connected = &mut connecting => connected,
+                                found = self.coordinator(subject) => match found {
+                                    Ok(found) if found != node => continue 'moved,
+                                    _ => continue,
+                                },
+                            }
                         }
-                    }
-                };
-                return connected.map_err(|error| {
-                    self.coordinators.doubt(subject);
-                    error.into()
-                });
+                    };
+                    return connected.map_err(|error| {
+                        self.coordinators.doubt(subject);
+                        error.into()
+                    });
+                }
             }
-        }
+        })
     }
 
     /// Sends a request to the coordinator once. If that fails, the next request may go to another broker.

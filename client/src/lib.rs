@@ -94,6 +94,9 @@
 //! on the runtime's blocking pool.
 #![forbid(unsafe_code)]
 
+// The body of an `async fn` is compiled again in every crate that awaits it. So the large futures off the path of a record
+// come from functions that are not generic and return a `BoxFuture`.
+
 mod admin;
 mod brokers;
 mod client;
@@ -124,8 +127,9 @@ pub use admin::{
     GroupPosition, GroupState, ListedGroup, ListedTransaction, Listener, ListenerSecurity,
     MoveReason, NewTopic, OpenTransaction, OpenTransactions, PartitionDescription, PartitionName,
     PartitionOffset, PartitionOutcome, PlannedMove, QuorumDescription, QuorumMember,
-    RaiseMetadataVersionResponse, ReloadCertificatesResponse, ReplicaMove, TopicDescription,
-    TransactionDescription, TransactionList, TransactionState, TrimmedPartition, UserChange,
+    RaiseMetadataVersionResponse, ReloadCertificatesResponse, ReplicaMove, SetReplicasResponse,
+    TopicDescription, TransactionDescription, TransactionList, TransactionState, TrimmedPartition,
+    UserChange,
 };
 pub use admin::{
     ApiLoad, BrokerDiagnostics, BrokerLoad, CertificateExpiry, ClusterRates, ClusterSettings,
@@ -150,7 +154,10 @@ pub use producer::{
     ProducerBuilder, ProducerRecord, RecordSlices, Settled, Transaction, TransactionalProducer,
     TransactionalProducerBuilder,
 };
-pub use reader::{OutOfRange, ReadBatch, ReadRecord, Reader, ReaderBuilder, Records, Start, Until};
+pub use reader::{
+    OutOfRange, PartitionSelector, ReadBatch, ReadRecord, Reader, ReaderBuilder, Records, Start,
+    Until,
+};
 #[cfg(feature = "serde")]
 pub use record_view::RecordView;
 pub use retry::Backoff;

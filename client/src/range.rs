@@ -3,14 +3,13 @@
 //! It is the grammar of `rpk topic consume`:
 //! `start`, `end`, `N`, `+N`, `-N`, `N:M`, `:M`, `:end`, `@TIME`, `@T1:T2`, `@:T2`, `@-1h:end`.
 
-mod reset;
 mod span;
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
 use crate::moment::Moment;
 
-pub use reset::{OutsideOfPartition, Reset};
+pub use highwater_protocol::views::{Bounds, OutsideOfPartition, Reset};
 pub use span::{PartitionFacts, Span};
 
 /// Reason why a text is not a range of offsets.
@@ -48,17 +47,8 @@ pub enum Place {
 pub struct OffsetRange {
     /// The first record.
     pub from: Place,
-    /// The position behind the last record; `None` reads without end.
+    /// The position after the last record; `None` reads without end.
     pub until: Option<Place>,
-}
-
-/// The offsets of a partition, to resolve a [`Place`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
-    /// First offset.
-    pub start: Offset,
-    /// Offset behind the last record.
-    pub end: Offset,
 }
 
 impl OffsetRange {

@@ -7,6 +7,7 @@ mod intake;
 mod leaders;
 mod options;
 mod positions;
+mod selector;
 mod state;
 mod turns;
 
@@ -32,6 +33,7 @@ pub use options::OutOfRange;
 pub(crate) use options::{ReaderOptions, reading_options};
 pub(crate) use positions::{Bounds, lookup_failed};
 pub use positions::{Start, Until};
+pub use selector::PartitionSelector;
 pub(crate) use state::{Assigned, Key};
 
 /// Reads the records of partitions of one or several topics, in order within each partition.
@@ -75,6 +77,8 @@ pub(crate) use state::{Assigned, Key};
 /// batch or an offset out of range is reported at every call until [`Reader::seek`] sets a new
 /// position. With [`ReaderBuilder::skip_damaged`] a damaged batch is reported once.
 pub struct Reader {
+    /// The topic of partitions that are named by their number alone.
+    topic: TopicName,
     topics: BTreeMap<TopicId, TopicName>,
     intake: Intake,
     /// The batch whose records `next` is returning.
@@ -102,12 +106,19 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    fn new(core: Arc<ReaderCore>, topics: BTreeMap<TopicId, TopicName>) -> Self {
+    fn new(core: Arc<ReaderCore>, topic: TopicName, topics: BTreeMap<TopicId, TopicName>) -> Self {
         Self {
+            topic,
             topics,
             intake: Intake::new(core),
             current: None,
         }
+    }
+
+    /// The topic that was given to [`Client::reader`](crate::Client::reader).
+    #[must_use]
+    pub fn topic(&self) -> &TopicName {
+        &self.topic
     }
 
     /// The next available batch of any partition; `None` when every partition has reached the end
@@ -231,10 +242,12 @@ impl Reader {
         named.collect()
     }
 
-    fn key(&self, partition: &TopicPartition) -> Option<Key> {
+    fn key(&self, partition: &impl PartitionSelector) -> Option<Key> {
+        let (topic, partition) = partition.selected();
+        let topic = topic.unwrap_or(self.topic.as_str());
         let mut topics = self.topics.iter();
-        let (id, _) = topics.find(|(_, name)| name.as_str() == partition.topic)?;
-        Some((*id, partition.partition))
+        let (id, _) = topics.find(|(_, name)| name.as_str() == topic)?;
+        Some((*id, partition))
     }
 
     /// Whether all records that could be read at the last response have been returned. Records of open transactions can be
@@ -250,15 +263,32 @@ impl Reader {
     /// Sets the position of a partition. Its prefetched batches are dropped.
     ///
     /// # Errors
-    /// [`ReadError::NotRead`] if the reader does not read that partition.
-    pub fn seek(&mut self, partition: &TopicPartition, offset: Offset) -> Result<(), ReadError> {
-        let key = self.key(partition);
+    /// If the reader does not read that partition: [`ReadError::NotRead`] for a name, and
+    /// [`ReadError::UnknownPartition`] for a number.
+    #[allow(clippy::needless_pass_by_value)] // Callers pass numbers, names and references to them.
+    pub fn seek(
+        &mut self,
+        partition: impl PartitionSelector,
+        offset: Offset,
+    ) -> Result<(), ReadError> {
+        let key = self.key(&partition);
         self.current.take_if(|current| Some(current.key) == key);
         if key.is_some_and(|key| self.intake.seek(key, offset)) {
             return Ok(());
         }
-        Err(ReadError::NotRead {
-            partition: partition.clone(),
+        Err(match partition.selected() {
+            (Some(topic), partition) => ReadError::NotRead {
+                partition: TopicPartition::new(topic, partition),
+            },
+            (None, partition) => {
+                let read = self.positions().into_keys();
+                let read = read.filter(|name| name.topic == self.topic.as_str());
+                ReadError::UnknownPartition {
+                    topic: self.topic.clone(),
+                    partition,
+                    partitions: u32::try_from(read.count()).unwrap_or(u32::MAX),
+                }
+            }
         })
     }
 
@@ -267,21 +297,21 @@ impl Reader {
     ///
     /// A batch that is being decompressed, or whose records [`Reader::next`] is returning, is still
     /// returned.
-    pub fn pause<'a>(&mut self, partitions: impl IntoIterator<Item = &'a TopicPartition>) {
+    pub fn pause(&mut self, partitions: impl IntoIterator<Item = impl PartitionSelector>) {
         self.set_paused(partitions, true);
     }
 
     /// Resumes paused partitions.
-    pub fn resume<'a>(&mut self, partitions: impl IntoIterator<Item = &'a TopicPartition>) {
+    pub fn resume(&mut self, partitions: impl IntoIterator<Item = impl PartitionSelector>) {
         self.set_paused(partitions, false);
     }
 
-    fn set_paused<'a>(
+    fn set_paused(
         &self,
-        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+        partitions: impl IntoIterator<Item = impl PartitionSelector>,
         paused: bool,
     ) {
-        let keys = partitions.into_iter().filter_map(|name| self.key(name));
+        let keys = partitions.into_iter().filter_map(|name| self.key(&name));
         self.intake.core.set_paused(keys, paused);
     }
 }

@@ -27,7 +27,7 @@ fn the_files_are_what_the_table_says() {
 /// Clients read and write these settings, and their authors read only the description of the protocol.
 #[test]
 fn the_protocol_lists_the_settings_of_topics() {
-    const PROTOCOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/PROTOCOL.md");
+    const MESSAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/MESSAGES.md");
     const HEAD: &str = "| setting | default | values |\n|---|---|---|\n";
     let rows = SETTINGS
         .iter()
@@ -37,16 +37,16 @@ fn the_protocol_lists_the_settings_of_topics() {
             format!("| `{}` | `{}` | {values} |\n", setting.key, setting.default)
         });
     let expected: String = rows.collect();
-    let document = std::fs::read_to_string(PROTOCOL).unwrap();
+    let document = std::fs::read_to_string(MESSAGES).unwrap();
     let (before, rest) = document.split_once(HEAD).unwrap();
     let (found, after) = rest.split_once("\n\n").unwrap();
     if std::env::var_os("HIGHWATER_TEST_BLESS").is_some() {
-        std::fs::write(PROTOCOL, format!("{before}{HEAD}{expected}\n{after}")).unwrap();
+        std::fs::write(MESSAGES, format!("{before}{HEAD}{expected}\n{after}")).unwrap();
         return;
     }
     assert!(
         format!("{found}\n") == expected,
-        "docs/PROTOCOL.md is out of date: HIGHWATER_TEST_BLESS=1 cargo test -p highwater-config"
+        "docs/reference/MESSAGES.md is out of date: HIGHWATER_TEST_BLESS=1 cargo test -p highwater-config"
     );
 }
 

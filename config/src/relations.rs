@@ -252,7 +252,7 @@ pub(crate) fn topic(config: &TopicConfig, frame_max: u32, faults: &mut Vec<Fault
 
 /// What is allowed but probably not meant, one sentence each.
 pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(security::unused_without_mode(config));
     let topic = &config.topic_defaults;
     let is_open = config.security_mode() != SecurityMode::On;
     if is_open && !is_loopback(&config.listen) {
@@ -318,6 +318,7 @@ pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
             format_size(topic.segment_bytes),
         ));
     }
+    warnings.extend(topic.segment_age_warning());
     if is_temporary(&config.data_dir) {
         warnings.push(format!(
             "`data.dir` is {}: it does not survive a reboot",

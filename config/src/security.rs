@@ -103,6 +103,26 @@ impl BrokerConfig {
         })))
     }
 
+    /// In Kafka, a listener's name such as `SASL_SSL` selects its protocol. Here only the mode does, so such a name needs
+    /// the mode `on`. Like [`Self::check_mode_is_chosen`], this is not part of [`load`](crate::load).
+    ///
+    /// # Errors
+    /// A listener whose name promises TLS or a login would serve plain text without one.
+    pub fn check_listener_names(&self) -> Result<(), ConfigErrors> {
+        let mode = self.security_mode();
+        let listeners = self.kafka.listeners.iter().flatten();
+        let names = listeners.map(|listener| KafkaConfig::split(listener).0);
+        let misleading = names.filter(|name| mode != SecurityMode::On && promises_security(name));
+        ConfigErrors::check(Vec::from_iter(misleading.map(|name| Fault::Relation {
+            keys: &["kafka.listeners", "security.mode"],
+            problem: format!(
+                "the listener {name} would serve plain text without a login, because the mode is {mode} and a name \
+                 selects no protocol. Either close the broker, with `highwater broker --secure` or, for a cluster, \
+                 `highwater security init`; or give the listener another name"
+            ),
+        })))
+    }
+
     /// The address of the listener for brokers. By default it has the host of `listen`, and any free port if that has.
     #[must_use]
     pub fn broker_listen(&self) -> String {
@@ -153,6 +173,41 @@ impl BrokerConfig {
         hosts.dedup();
         hosts
     }
+}
+
+/// Whether a word of the name begins or ends with SSL, TLS or SASL, and is not negated as in `NO_TLS`.
+fn promises_security(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    let mut is_negated = false;
+    name.split(|c: char| !c.is_ascii_alphabetic()).any(|word| {
+        let says = ["ssl", "tls", "sasl"].into_iter().any(|term| {
+            let before = word.strip_suffix(term);
+            word.starts_with(term) || before.is_some_and(|before| !matches!(before, "no" | "non"))
+        });
+        let follows_negation = std::mem::replace(&mut is_negated, matches!(word, "no" | "non"));
+        says && !follows_negation
+    })
+}
+
+/// A warning of settings that restrict or record access, and have no effect because no mode is set.
+pub(crate) fn unused_without_mode(config: &BrokerConfig) -> Option<String> {
+    let (tls, login) = (&config.tls, &config.login);
+    let is_demanded = tls.client_certificates == ClientCertificates::Demanded;
+    let settings = [
+        ("`tls.client.certificates`", is_demanded),
+        ("`tls.trust.file`", tls.user_trust.is_some()),
+        ("`tls.crl.file`", tls.revocations.is_some()),
+        ("`oidc.issuer`", login.oidc.issuer.is_some()),
+        ("`audit.file`", config.audit.file.is_some()),
+    ];
+    let set = settings.into_iter().filter(|(_, is_set)| *is_set);
+    let keys: Vec<_> = set.map(|(key, _)| key).collect();
+    (config.security.mode.is_none() && !keys.is_empty()).then(|| {
+        format!(
+            "`security.mode` is not set: the broker is open and keeps no audit log, in spite of {}",
+            keys.join(", ")
+        )
+    })
 }
 
 /// The mode has the files that it needs.

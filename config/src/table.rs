@@ -494,18 +494,18 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "retention.ms" => topic retention_ms, time(1, 1000 * YEAR), "7d", none "unlimited",
         aliases ["log.retention.ms"];
-    "Time for which records are kept. A segment is deleted as a whole, when its newest record is older than this. Does not apply with `cleanup.policy = compact`."
+    "Time for which records are kept, from their timestamp or, without one, from their append. A segment is deleted as a whole, when its newest record is older than this, so a record may stay for twice this time. Does not apply with `cleanup.policy = compact`."
 
     "retention.bytes" => topic retention_bytes, size(0, 1024 * TIB), "unlimited", none "unlimited",
         aliases ["log.retention.bytes"];
-    "Bytes of each partition that are kept. The oldest segments are deleted as long as the rest has at least this size. Does not apply with `cleanup.policy = compact`."
+    "Bytes of each partition that are kept. The oldest segments are deleted as long as the rest has at least this size; so is a part of a segment, if the partition has twice this size. Does not apply with `cleanup.policy = compact`."
 
     "segment.bytes" => topic segment_bytes, size(64 * KIB, 2 * GIB - KIB), "256MiB",
         aliases ["log.segment.bytes"];
     "Size of a segment file. Its address space is reserved at once, its disk space step by step as the segment grows. At least `max.message.bytes`."
 
-    "segment.ms" => topic segment_ms, time(SECOND, 1000 * YEAR), "7d", aliases ["log.roll.ms"];
-    "Age at which a segment is closed even if it is not full, so that retention can delete it."
+    "segment.ms" => topic segment_ms, time(1, 1000 * YEAR), "7d", aliases ["log.roll.ms"];
+    "Age at which a segment is closed even if it is not full, so that it can be compacted or expire. A shorter `retention.ms` closes it as well. Less than 1s counts as 1s."
 
     "index.interval.bytes" => topic index_interval_bytes, size(256, 16 * MIB), "4KiB",
         aliases ["log.index.interval.bytes"];
@@ -528,11 +528,11 @@ pub static SETTINGS: &[Setting] = settings! {
 
     "min.compaction.lag.ms" => topic compaction_lag_min, time(0, 1000 * YEAR), "0ms",
         aliases ["log.cleaner.min.compaction.lag.ms"], since COMPACTION;
-    "With compaction: time for which every record is kept, even if a newer one has its key. Consumers that read within this time see every record."
+    "With compaction: time for which every record is kept, even if a newer one has its key. It counts from the record's timestamp, or from its append if the timestamp is missing or in the future."
 
     "max.compaction.lag.ms" => topic compaction_lag_max, time(1, 1000 * YEAR), "unlimited", none "unlimited",
         aliases ["log.cleaner.max.compaction.lag.ms"], since COMPACTION;
-    "With compaction: time after which a record is subject to compaction, even if `min.cleanable.dirty.ratio` is not reached. It limits how long a deleted value can remain on disk. At least `min.compaction.lag.ms`."
+    "With compaction: time after which a record is subject to compaction, even if `min.cleanable.dirty.ratio` is not reached. It limits how long a deleted value can remain on disk, also if nothing more is written. At least `min.compaction.lag.ms`."
 
     "delete.retention.ms" => topic tombstone_retention, time(0, 1000 * YEAR), "1d",
         aliases ["log.cleaner.delete.retention.ms"], since COMPACTION;

@@ -14,14 +14,17 @@ use crate::relations;
 use crate::setting::{Setting, Value, ValueError};
 use crate::suggest;
 use crate::table::{Place, SETTINGS, find};
-use crate::units::Ratio;
+use crate::units::{Ratio, format_duration};
 
 /// The setting that marks a topic as being restored. It is not in the table of settings: it has no default, a topic can get it
 /// only when it is created, and requests that replace all settings must not remove it.
-pub const RESTORE_ID: &str = "restore.id";
+pub const RESTORE_ID: &str = highwater_protocol::messages::RESTORE_ID;
 
 const RESTORE_ID_DOC: &str = "The topic is being restored from a backup. Until this setting is removed, producers and \
     consumers have to wait, and retention and compaction pause.";
+
+/// The shortest `segment.ms` in force. With less, every batch could cost a segment with its files.
+const SEGMENT_AGE_MIN: Duration = Duration::from_secs(1);
 
 /// When a byte counts as written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -83,7 +86,7 @@ pub struct TopicConfig {
     pub retention_bytes: Option<u64>,
     /// `segment.bytes`
     pub segment_bytes: u64,
-    /// `segment.ms`
+    /// `segment.ms`, as it was set. [`Self::segment_age`] is in force.
     pub segment_ms: Duration,
     /// `max.message.bytes`: the largest batch, header included.
     pub max_message_bytes: u32,
@@ -157,6 +160,24 @@ impl Default for TopicConfig {
 }
 
 impl TopicConfig {
+    /// The age at which a segment is closed.
+    #[must_use]
+    pub fn segment_age(&self) -> Duration {
+        self.segment_ms.max(SEGMENT_AGE_MIN)
+    }
+
+    /// A warning if `segment.ms` is not used as it was set.
+    #[must_use]
+    pub fn segment_age_warning(&self) -> Option<String> {
+        (self.segment_ms < SEGMENT_AGE_MIN).then(|| {
+            format!(
+                "`segment.ms` is {}, which counts as {}",
+                format_duration(self.segment_ms),
+                format_duration(SEGMENT_AGE_MIN)
+            )
+        })
+    }
+
     /// The value of a setting as it is written, or `None` if no topic setting has this name or alias.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<String> {

@@ -1,8 +1,8 @@
 # A closed cluster of three brokers. docs/INSTALL.md has the commands; it needs the Secret `highwater` first.
 #
 # Tested: the schemas of Kubernetes, and that containers with this command, environment, Secret, user and probes form a
-# cluster and keep their data (tests/packages/test_kubernetes.py). Not tested: a real Kubernetes cluster, with its scheduler,
-# volumes, DNS and rolling updates.
+# cluster and keep their data (tests/packages/test_kubernetes.py); updates and evictions against its control plane
+# (test_kubernetes_updates.py). Not tested: a real Kubernetes cluster, with its scheduler, volumes and DNS.
 
 apiVersion: v1
 kind: Service
@@ -13,7 +13,7 @@ metadata:
 spec:
   # Clients connect to each broker by its own name, so there is no load balancer.
   clusterIP: None
-  # Brokers become ready only after they have found each other.
+  # Brokers become ready only after they have found each other, and serve clients while they catch up.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: highwater
@@ -30,6 +30,7 @@ metadata:
   labels:
     app.kubernetes.io/name: highwater
 spec:
+  # A pod is ready only when its broker has caught up, so no eviction stops a broker that the others depend on.
   maxUnavailable: 1
   selector:
     matchLabels:
@@ -46,8 +47,12 @@ spec:
   replicas: 3
   # The first start needs all seeds, and every later one a majority of the voters.
   podManagementPolicy: Parallel
-  # A ready broker may still be catching up. A rolling update gives it this long before it stops the next one.
-  minReadySeconds: 60
+  # With Parallel, a rolling update of Kubernetes stops a broker although another one is down, and ignores the budget. So a
+  # change here restarts no pod: kubernetes-update does that.
+  updateStrategy:
+    type: OnDelete
+    # Lets `kubectl apply` remove this from a StatefulSet that has had rolling updates.
+    rollingUpdate: null
   selector:
     matchLabels:
       app.kubernetes.io/name: highwater
@@ -130,9 +135,11 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /readyz, port: admin }
-            periodSeconds: 5
+            httpGet: { path: "/readyz?in_sync=true", port: admin }
+            periodSeconds: 2
             timeoutSeconds: 5
+            # Readiness routes no traffic here, and the budget must learn of a failure at once.
+            failureThreshold: 1
           # The broker derives its own limits from that of the memory. The rest of the memory caches records.
           resources:
             requests: { cpu: 500m, memory: 2Gi }

@@ -192,7 +192,7 @@ apis! {
     Hello = 0, versions 1..=1, HelloRequest => HelloResponse,
         asked by Both, answered by AnyBroker, repeat Freely, needs Nothing;
     /// Topics, partitions, leaders, brokers.
-    Metadata = 1, versions 1..=1, MetadataRequest => MetadataResponse,
+    Metadata = 1, versions 1..=2, MetadataRequest => MetadataResponse,
         asked by Clients, answered by AnyBroker, repeat Freely, needs Recovery;
     /// Append record batches.
     Produce = 2, versions 1..=3, ProduceRequest => ProduceResponse,
@@ -328,7 +328,7 @@ apis! {
     ReplicaLogs = 50, versions 1..=1, ReplicaLogsRequest => ReplicaLogsResponse,
         asked by Brokers(_), answered by AnyBroker, repeat Freely, needs Hello;
     /// Between brokers: the end of transactions.
-    WriteMarkers = 51, versions 1..=1, WriteMarkersRequest => WriteMarkersResponse,
+    WriteMarkers = 51, versions 1..=2, FencedMarkersRequest => WriteMarkersResponse,
         asked by Brokers(_), answered by Leader, repeat Harmless, needs Hello;
     /// Between brokers: whether partitions are part of a transaction.
     VerifyTransaction = 52, versions 1..=1, VerifyTransactionRequest => VerifyTransactionResponse,
@@ -412,4 +412,8 @@ apis! {
     /// Between brokers: the bytes of topics with a storage quota.
     MeasureStorage = 86, versions 1..=1, MeasureStorageRequest => MeasureStorageResponse,
         asked by Brokers(_), answered by AnyBroker, repeat Freely, needs Hello;
+
+    /// Change the replication factor of a topic.
+    SetReplicas = 90, versions 1..=1, SetReplicasRequest => SetReplicasResponse,
+        asked by Clients, answered by Controller, repeat Harmless, needs Recovery;
 }

@@ -1,6 +1,6 @@
 //! Makes record batches.
 //!
-//! Records are encoded straight behind a reserved header in one buffer, so that finishing an
+//! Records are encoded straight after a reserved header in one buffer, so that finishing an
 //! uncompressed batch copies nothing. The buffer goes on to the next batch: its memory is used again
 //! as soon as the batches that were cut from it are dropped.
 

@@ -36,8 +36,8 @@ pub enum DecodeError {
         /// Bytes that are there.
         left: usize,
     },
-    /// Bytes are left behind the last field.
-    #[error("{left} bytes left behind the last field")]
+    /// Bytes are left after the last field.
+    #[error("{left} bytes left after the last field")]
     TrailingBytes {
         /// How many.
         left: usize,

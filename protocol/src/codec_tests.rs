@@ -8,7 +8,8 @@ use crate::error_code::ErrorCode;
 use crate::frame::decode_body;
 use crate::ids::{Offset, Timestamp, TopicId, TopicName};
 use crate::messages as m;
-use crate::sample::{Sample, SampledVisitor, Source};
+use crate::random::Random;
+use crate::sample::{Sample, SampledVisitor};
 
 const V1: ApiVersion = ApiVersion(1);
 
@@ -56,7 +57,7 @@ fn round_trip<T: Wire + PartialEq + std::fmt::Debug>(
     assert_eq!(decode_body::<T>(Decoder::new(longer), version), trailing);
 }
 
-struct RoundTrip<'a>(&'a mut Source);
+struct RoundTrip<'a>(&'a mut Random);
 
 impl SampledVisitor for RoundTrip<'_> {
     fn visit<R: Request<Response: Sample> + Sample>(self) {
@@ -71,7 +72,7 @@ impl SampledVisitor for RoundTrip<'_> {
 proptest! {
     #[test]
     fn every_message_round_trips(seed: u64) {
-        let mut source = Source::new(seed);
+        let mut source = Random::new(seed);
         for api in ApiKey::ALL {
             api.visit_sampled(RoundTrip(&mut source));
         }
@@ -128,35 +129,15 @@ fn large_byte_strings_are_shared_and_come_back_as_slices() {
 
 #[test]
 fn invalid_values_are_told_apart() {
-    assert_eq!(
-        decoded::<bool>(&[2]),
-        Err(DecodeError::Invalid {
-            what: "bool",
-            value: 2
-        })
-    );
-    assert_eq!(
-        decoded::<Option<u8>>(&[9, 0]),
-        Err(DecodeError::Invalid {
-            what: "bool",
-            value: 9
-        })
-    );
+    let invalid = |what, value| DecodeError::Invalid { what, value };
+    assert_eq!(decoded::<bool>(&[2]), Err(invalid("bool", 2)));
+    assert_eq!(decoded::<Option<u8>>(&[9, 0]), Err(invalid("bool", 9)));
     assert_eq!(decoded::<String>(&[0, 1, 0xff]), Err(DecodeError::Utf8));
     assert_eq!(
         decoded::<Offset>(&[0xff; 8]),
-        Err(DecodeError::Invalid {
-            what: "offset",
-            value: u64::MAX
-        })
+        Err(invalid("offset", u64::MAX))
     );
-    assert_eq!(
-        decoded::<m::Acks>(&[3]),
-        Err(DecodeError::Invalid {
-            what: "Acks",
-            value: 3
-        })
-    );
+    assert_eq!(decoded::<m::Acks>(&[3]), Err(invalid("Acks", 3)));
     assert!(matches!(
         decoded::<TopicName>(&[0, 1, b'/']),
         Err(DecodeError::TopicName(_))

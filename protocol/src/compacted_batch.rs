@@ -177,7 +177,7 @@ mod tests {
     use crate::record_batch::{ProducerStamp, stamp, verify_batch, verify_producer_batch};
     use crate::transaction_record::TransactionResult;
 
-    /// Regression: a batch of 2 MB became one of 27 MB when it lost a record.
+    /// With a narrower window, a batch that loses a record could grow more than tenfold.
     #[test]
     fn a_batch_that_was_compressed_with_a_wide_window_does_not_grow() {
         let noise = (0..20_000_u32)

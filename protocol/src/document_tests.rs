@@ -1,4 +1,4 @@
-//! `docs/PROTOCOL.md` against the code: a client that is written from that file must be right.
+//! `docs/PROTOCOL.md` and `docs/reference/MESSAGES.md` against the code: a client that is written from them must be right.
 
 #[path = "schema_tests.rs"]
 mod schema_tests;
@@ -17,14 +17,17 @@ fn protocol() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// Both pages as one text.
 fn document() -> String {
-    std::fs::read_to_string(protocol().join("../docs/PROTOCOL.md")).unwrap()
+    let pages = ["../docs/PROTOCOL.md", "../docs/reference/MESSAGES.md"];
+    let read = |page| std::fs::read_to_string(protocol().join(page)).unwrap();
+    pages.map(read).join("\n")
 }
 
-/// The cells of the table rows behind the line `start`, without the two lines of its head.
+/// The cells of the table rows after the line `start`, without the two lines of its head.
 fn table<'a>(document: &'a str, start: &str) -> Vec<Vec<&'a str>> {
     let mut lines = document.lines().skip_while(|line| *line != start);
-    assert!(lines.next().is_some(), "PROTOCOL.md has no line {start:?}");
+    assert!(lines.next().is_some(), "the pages have no line {start:?}");
     let rows = lines
         .skip_while(|line| !line.starts_with('|'))
         .take_while(|l| l.starts_with('|'));
@@ -76,13 +79,13 @@ fn no_message_was_forgotten() {
             .and_then(|line| line.strip_suffix("**"));
         name.is_some_and(|name| name.chars().all(char::is_alphanumeric))
     });
-    assert_eq!(tables.count(), declared, "PROTOCOL.md has a table too many");
+    assert_eq!(tables.count(), declared, "MESSAGES.md has a table too many");
 }
 
 #[test]
 fn every_api_is_documented() {
     let document = document();
-    let rows = table(&document, "## 4. APIs");
+    let rows = table(&document, "## APIs");
     let documented: Vec<_> = rows
         .iter()
         .map(|row| (row[0].to_owned(), row[2].to_owned()))
@@ -111,7 +114,7 @@ fn every_api_is_documented() {
 #[test]
 fn the_error_table_is_the_enum() {
     let document = document();
-    let documented: Vec<_> = table(&document, "## 7. Errors")
+    let documented: Vec<_> = table(&document, "## Error codes")
         .into_iter()
         .map(|row| (row[0].to_owned(), row[1].to_owned(), row[2].to_owned()))
         .collect();

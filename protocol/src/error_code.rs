@@ -42,7 +42,7 @@ macro_rules! error_codes {
                 match code { $( $code => Self::$name, )* other => Self::Unrecognized(other) }
             }
 
-            /// Its name in the table of `docs/PROTOCOL.md`.
+            /// Its name in the table of `docs/reference/MESSAGES.md`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $( Self::$name => stringify!($name), )* Self::Unrecognized(_) => "Unrecognized" }

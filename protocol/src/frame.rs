@@ -142,10 +142,10 @@ pub fn decode_response_header(frame: &mut Decoder) -> Result<ResponseHeader, Dec
     })
 }
 
-/// The whole of a body: what is behind the header of a frame.
+/// The whole of a body: what follows the header of a frame.
 ///
 /// # Errors
-/// [`DecodeError`] when it is not a `T`, or something is left behind it.
+/// [`DecodeError`] when it is not a `T`, or something is left after it.
 pub fn decode_body<T: Wire>(mut input: Decoder, version: ApiVersion) -> Result<T, DecodeError> {
     let body = T::decode(&mut input, version)?;
     input.finish()?;

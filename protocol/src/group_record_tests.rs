@@ -1,8 +1,9 @@
 use super::*;
-use crate::sample::{Sample, Source};
+use crate::random::Random;
+use crate::sample::Sample;
 
 impl Sample for TopicPartition {
-    fn sample(source: &mut Source) -> Self {
+    fn sample(source: &mut Random) -> Self {
         Self {
             topic_id: TopicId::sample(source),
             partition: PartitionId::sample(source),
@@ -12,7 +13,7 @@ impl Sample for TopicPartition {
 
 /// A random record of every kind.
 fn samples(seed: u64) -> [GroupRecord; 5] {
-    let source = &mut Source::new(seed);
+    let source = &mut Random::new(seed);
     let group_id = ["billing", "ö", "x"][source.below(3)].to_owned();
     let member_id = String::sample(source);
     let mut member = Option::<MemberValue>::sample(source).map(Box::new);

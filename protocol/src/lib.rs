@@ -32,6 +32,7 @@ pub mod fuzzing;
 pub mod group_record;
 pub mod ids;
 pub mod internal_topics;
+pub mod legacy_cluster;
 pub mod limits;
 pub mod masked;
 pub mod messages;
@@ -41,6 +42,8 @@ pub mod mutants;
 pub mod partitioner;
 pub mod principal;
 pub mod producer_owner;
+#[doc(hidden)]
+pub mod random;
 pub mod record;
 pub mod record_batch;
 pub mod restored_batch;
@@ -49,5 +52,8 @@ mod sample;
 pub mod schema;
 pub mod shard_record;
 pub mod transaction_record;
+mod unfenced_markers;
 pub mod units;
 mod varint;
+#[doc(hidden)]
+pub mod views;

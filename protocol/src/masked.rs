@@ -57,7 +57,7 @@ impl Wire for Masked {
 
 #[cfg(test)]
 impl crate::sample::Sample for Masked {
-    fn sample(source: &mut crate::sample::Source) -> Self {
+    fn sample(source: &mut crate::random::Random) -> Self {
         Self(Bytes::sample(source))
     }
 }

@@ -48,6 +48,7 @@ mod remove_node;
 mod replica_logs;
 mod report_death;
 mod restore_batches;
+mod set_replicas;
 mod tokens;
 mod transaction_markers;
 mod transactions;
@@ -101,7 +102,14 @@ pub use remove_node::*;
 pub use replica_logs::*;
 pub use report_death::*;
 pub use restore_batches::*;
+pub use set_replicas::*;
 pub use tokens::*;
-pub use transaction_markers::*;
+pub use transaction_markers::{
+    FencedPartition, MarkerFence, TransactionMarker, TransactionMarkerResult,
+    VerifyTransactionRequest, VerifyTransactionResponse,
+    WriteMarkersRequest as FencedMarkersRequest, WriteMarkersResponse,
+};
 pub use transactions::*;
 pub use users::*;
+
+pub use crate::unfenced_markers::WriteMarkersRequest;

@@ -12,6 +12,8 @@
 //! cannot read. Each kind lists, for each of its versions, the version of the metadata that
 //! introduces it.
 
+mod first_release;
+
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -106,6 +108,15 @@ macro_rules! metadata_records {
             pub(crate) const LAYOUTS: &[RecordLayout] = &[$(
                 ($kind, stringify!($name), [$($since),+].len() as u16, &[$( (stringify!($field), crate::schema::type_of::<$ty>), )*]),
             )*];
+
+            /// A random record of a kind.
+            #[cfg(test)]
+            pub(crate) fn sample(kind: u16, source: &mut crate::random::Random) -> Self {
+                match kind {
+                    $( $kind => Self::$name { $( $field: crate::sample::Sample::sample(source), )* }, )*
+                    _ => panic!("there is no kind {kind}"),
+                }
+            }
 
             /// The record as the value of a log record, in the version that may be written while `in_force`
             /// is the version of the metadata.

@@ -3,134 +3,14 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::sample::{Sample, Source};
-
-fn sample(kind: u16, s: &mut Source) -> MetadataRecord {
-    match kind {
-        1 => MetadataRecord::TopicCreated {
-            id: Sample::sample(s),
-            name: Sample::sample(s),
-            partitions: Sample::sample(s),
-            replicas: Sample::sample(s),
-            isr_min: Sample::sample(s),
-            configs: Sample::sample(s),
-        },
-        2 => MetadataRecord::TopicDeleted {
-            id: Sample::sample(s),
-        },
-        3 => MetadataRecord::PartitionsAdded {
-            id: Sample::sample(s),
-            total: Sample::sample(s),
-        },
-        4 => MetadataRecord::TopicConfigChanged {
-            id: Sample::sample(s),
-            isr_min: Sample::sample(s),
-            changes: Sample::sample(s),
-        },
-        5 => MetadataRecord::BrokerRegistered {
-            node_id: Sample::sample(s),
-            broker_epoch: Sample::sample(s),
-            directory: Sample::sample(s),
-            incarnation: Sample::sample(s),
-            start: Sample::sample(s),
-            listeners: Sample::sample(s),
-            rack: Sample::sample(s),
-            version: Sample::sample(s),
-            metadata_versions: Sample::sample(s),
-        },
-        6 => MetadataRecord::PartitionChanged {
-            topic_id: Sample::sample(s),
-            partition: Sample::sample(s),
-            partition_epoch: Sample::sample(s),
-            leader: Sample::sample(s),
-            leader_epoch: Sample::sample(s),
-            recovering: Sample::sample(s),
-            replicas: Sample::sample(s),
-            isr: Sample::sample(s),
-            elr: Sample::sample(s),
-            last_known_elr: Sample::sample(s),
-            adding: Sample::sample(s),
-            removing: Sample::sample(s),
-        },
-        7 => MetadataRecord::ClusterCreated {
-            cluster_id: Sample::sample(s),
-        },
-        8 => MetadataRecord::NodeJoined {
-            node_id: Sample::sample(s),
-            directory: Sample::sample(s),
-            listeners: Sample::sample(s),
-            metadata_versions: Sample::sample(s),
-        },
-        9 => MetadataRecord::NodeRemoved {
-            node_id: Sample::sample(s),
-        },
-        10 => MetadataRecord::BrokerChanged {
-            node_id: Sample::sample(s),
-            broker_epoch: Sample::sample(s),
-            fenced: Sample::sample(s),
-            shutting_down: Sample::sample(s),
-            draining: Sample::sample(s),
-            last_active: Sample::sample(s),
-        },
-        11 => MetadataRecord::ProducerIdsAllocated {
-            next: Sample::sample(s),
-        },
-        12 => MetadataRecord::TopicSettled {
-            id: Sample::sample(s),
-            settled: Sample::sample(s),
-        },
-        13 => MetadataRecord::MetadataVersionRaised {
-            version: Sample::sample(s),
-        },
-        14 => MetadataRecord::NewcomerRemoved {
-            node_id: Sample::sample(s),
-            directory: Sample::sample(s),
-        },
-        15 => MetadataRecord::TopicReplicasChanged {
-            id: Sample::sample(s),
-            replicas: Sample::sample(s),
-            isr_min: Sample::sample(s),
-        },
-        16 => MetadataRecord::UserChanged {
-            name: Sample::sample(s),
-            administrator: Sample::sample(s),
-            passwords: Sample::sample(s),
-        },
-        17 => MetadataRecord::UserDeleted {
-            name: Sample::sample(s),
-        },
-        18 => MetadataRecord::TokenChanged {
-            name: Sample::sample(s),
-            user: Sample::sample(s),
-            digest: Sample::sample(s),
-            expires: Sample::sample(s),
-        },
-        19 => MetadataRecord::LoginSecretChosen {
-            secret: Sample::sample(s),
-        },
-        20 => MetadataRecord::AclAdded {
-            acl: Sample::sample(s),
-        },
-        21 => MetadataRecord::AclRemoved {
-            acl: Sample::sample(s),
-        },
-        22 => MetadataRecord::QuotaChanged {
-            quota: Sample::sample(s),
-        },
-        23 => MetadataRecord::StorageQuotaReached {
-            prefix: Sample::sample(s),
-            reached: Sample::sample(s),
-        },
-        other => panic!("no sample for kind {other}"),
-    }
-}
+use crate::random::Random;
 
 proptest! {
     #[test]
     fn every_kind_round_trips(seed: u64) {
-        let mut source = Source::new(seed);
+        let mut source = Random::new(seed);
         for (kind, name) in MetadataRecord::KINDS {
-            let record = sample(*kind, &mut source);
+            let record = MetadataRecord::sample(*kind, &mut source);
             let bytes = record.encode(MetadataVersions::KNOWN.highest).unwrap();
             prop_assert_eq!(&bytes[..4], &[0, *kind as u8, 0, 1][..], "{}", name);
             prop_assert_eq!(MetadataRecord::decode(bytes.clone()), Ok(record));
@@ -144,6 +24,7 @@ proptest! {
 mod next_build {
     //! What a later build may declare: a kind with one field more, and a new kind.
     #![expect(unreachable_pub, reason = "the macro declares a public type")]
+    #![expect(dead_code, reason = "no test needs samples of it")]
 
     use super::super::*;
 
@@ -193,7 +74,7 @@ fn only_what_the_version_in_force_has_is_written() {
 #[test]
 fn every_kind_begins_with_a_version_that_exists() {
     for (kind, name) in MetadataRecord::KINDS {
-        let record = sample(*kind, &mut Source::new(1));
+        let record = MetadataRecord::sample(*kind, &mut Random::new(1));
         assert!(
             record.encode(MetadataVersions::KNOWN.highest).is_ok(),
             "{name}"

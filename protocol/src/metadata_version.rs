@@ -43,6 +43,9 @@ pub const APPEND_TIME: MetadataVersion = MetadataVersion::new(2);
 /// would place them itself.
 pub const ASSIGNED_REPLICAS: MetadataVersion = MetadataVersion::new(2);
 
+/// The version from which on a topic's replication factor can be stored anew.
+pub const REPLICATION_FACTOR: MetadataVersion = MetadataVersion::new(2);
+
 /// The version that introduces users, tokens, access rules and quotas.
 pub const SECURITY: MetadataVersion = MetadataVersion::new(3);
 

@@ -1,11 +1,12 @@
 //! Rules that can be broken on purpose, to prove that the tests notice.
 //!
 //! This is here because the crates that have such rules depend on no other crate together. The code that the macro
-//! generates belongs to the crate that calls it, and so does the feature `mutants`, which only the mutation tests
-//! enable (`tests/tests/mutants.rs`, `tests/simulation/tests/mutants.rs`).
+//! generates belongs to the crate that calls it, and so do its conditions: the switch exists in that crate's unit
+//! tests, which `tests/mutants` runs, and with its feature `mutants`, which only the simulation enables.
 
-/// Defines the mutants of a crate: the enum `Mutant`, and `is_on`, which is `false` at compile time without the feature
-/// `mutants`. With it, the variable `HIGHWATER_MUTANT` or `switch_on` selects the rule that is broken in a process.
+/// Defines the mutants of a crate: the enum `Mutant`, and `is_on`, which is `false` at compile time except in the crate's
+/// unit tests and with its feature `mutants`. There, the variable `HIGHWATER_MUTANT` or `switch_on` selects the rule that
+/// is broken in a process.
 #[macro_export]
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident,)+) => {
@@ -21,16 +22,17 @@ macro_rules! mutants {
         }
 
         /// Whether a rule is broken in this process.
-        #[cfg(not(feature = "mutants"))]
+        #[cfg(not(any(test, feature = "mutants")))]
         pub(crate) const fn is_on(_mutant: Mutant) -> bool {
             false
         }
 
-        #[cfg(feature = "mutants")]
+        #[cfg(any(test, feature = "mutants"))]
         static ON: std::sync::atomic::AtomicUsize = std::sync::atomic::AtomicUsize::new(usize::MAX);
 
         /// Whether a rule is broken in this process.
-        #[cfg(feature = "mutants")]
+        #[cfg(any(test, feature = "mutants"))]
+        #[allow(clippy::disallowed_methods, reason = "only tests read the environment")]
         pub(crate) fn is_on(mutant: Mutant) -> bool {
             static OF_PROCESS: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
             let of_process = OF_PROCESS.get_or_init(|| std::env::var("HIGHWATER_MUTANT").ok());

@@ -13,6 +13,7 @@
 //! Producers keep their ids across upgrades of brokers: the layout and the hash must not change.
 
 use crate::ids::ProducerId;
+use crate::random::mix;
 
 const OF_USER: u64 = 1 << 62;
 const OF_TRANSACTIONAL_ID: u64 = 1 << 52;
@@ -29,13 +30,6 @@ pub enum ProducerOwner<'a> {
     User(&'a str),
     /// A transactional id. Its coordinator knows which one.
     TransactionalId,
-}
-
-/// The finalizer of `SplitMix64`.
-const fn mix(mut state: u64) -> u64 {
-    state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    state ^ (state >> 31)
 }
 
 /// The serial number comes first, so two names collide for single ids only.

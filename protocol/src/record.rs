@@ -1,7 +1,7 @@
 //! The records inside of a batch, as owned slices or borrowed.
 //!
 //! ```text
-//! varint   length            bytes behind this field
+//! varint   length            bytes after this field
 //! i8       attributes        unused
 //! varlong  timestamp delta   from the batch's base timestamp
 //! varint   offset delta      from the batch's base offset
@@ -59,7 +59,7 @@ pub enum RecordError {
         field: &'static str,
     },
     /// Fewer or more bytes than the counted records need.
-    #[error("{left} bytes are left behind the {record_count} records of the batch")]
+    #[error("{left} bytes are left after the {record_count} records of the batch")]
     TrailingBytes {
         /// How many.
         left: usize,
@@ -167,7 +167,7 @@ pub fn records_ref(batch: &[u8]) -> Result<RecordRefs<'_>, RecordError> {
 }
 
 /// Checks the plain records of a producer's batch: as many as the header counts, one for each offset, and
-/// nothing behind them. One pass, without a copy.
+/// nothing after them. One pass, without a copy.
 pub(crate) fn verify_records(header: &BatchHeader, records: &[u8]) -> Result<(), RecordError> {
     // Their offsets rise and end with the last one, so as many as there are offsets leave no gap.
     debug_assert!(header.has_every_offset());
@@ -296,8 +296,9 @@ impl Cursor {
         RecordError::Malformed { index, field }
     }
 
-    /// The record at the start of `rest`, and what is behind it. `fault` says what becomes of the
-    /// name of an invalid field: on the fast path nothing, which saves a third of the time.
+    /// The record at the start of `rest`, and what follows it. `fault` says what becomes of the
+    /// name of an invalid field: on the fast path nothing, which saves a third of the time. As a function
+    /// of its own it would make a leader's check of the records more than twice as slow.
     #[inline(always)]
     fn decode<'a, E>(
         &self,
@@ -341,7 +342,7 @@ impl Cursor {
     }
 }
 
-/// A length and that many bytes, `None` for the length -1, and what is behind.
+/// A length and that many bytes, `None` for the length -1, and what follows.
 #[inline]
 fn take_nullable(input: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
     let (length, input) = read_varint(input)?;
@@ -421,7 +422,7 @@ impl<'a> RecordRefs<'a> {
         })
     }
 
-    /// Bytes behind the last record.
+    /// Bytes after the last record.
     pub(crate) const fn bytes_left(&self) -> usize {
         self.rest.len()
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   0  i64  base offset             stamped by the leader
-//!   8  i32  batch length            bytes behind this field
+//!   8  i32  batch length            bytes after this field
 //!  12  i32  partition leader epoch  stamped by the leader; -1 unknown
 //!  16  i8   magic                   2
 //!  17  u32  CRC-32C                 of byte 21 to the end
@@ -46,7 +46,7 @@ const BASE_SEQUENCE_AT: usize = PRODUCER_EPOCH_AT + 2;
 const RECORD_COUNT_AT: usize = BASE_SEQUENCE_AT + 4;
 const RECORDS_AT: usize = RECORD_COUNT_AT + 4;
 
-/// Bytes of the header: the records start behind it.
+/// Bytes of the header: the records start after it.
 pub const BATCH_HEADER_BYTES: usize = 61;
 /// Bytes in front of what the length field counts: base offset and length.
 pub const LOG_OVERHEAD: usize = 12;
@@ -216,7 +216,7 @@ impl BatchHeader {
         Offset::new(self.base_offset.get() + self.last_offset_delta as u64)
     }
 
-    /// The offset behind the batch, where the next one starts unless compaction left a gap.
+    /// The offset after the batch, where the next one starts unless compaction left a gap.
     #[must_use]
     pub const fn next_offset(&self) -> Offset {
         Offset::new(self.base_offset.get() + self.last_offset_delta as u64 + 1)
@@ -285,7 +285,7 @@ fn producer_stamp(raw: &RawHeader) -> Result<Option<ProducerStamp>, BatchError> 
 }
 
 /// Checks the batch at the start of `bytes`: header, that all of it is there, checksum, and that it
-/// has no more records than offsets. Bytes behind the batch are not looked at.
+/// has no more records than offsets. Bytes after the batch are not looked at.
 ///
 /// # Errors
 /// [`BatchError`] names the first thing that is wrong.
@@ -402,6 +402,7 @@ const fn counts(header: &BatchHeader) -> BatchError {
 /// When `batch` is shorter than a header.
 #[must_use]
 pub fn batch_crc(batch: &[u8]) -> u32 {
+    // The crate `crc-fast` is faster only with AVX-512, and slower without.
     crc32c::crc32c(&batch[ATTRIBUTES_AT..])
 }
 
@@ -472,7 +473,7 @@ pub(crate) struct NewHeader {
 }
 
 /// Writes the header of a producer's batch over the first bytes of `batch`, whose records are
-/// already in place behind: base offset 0, no leader epoch, one record for each offset.
+/// already in place after it: base offset 0, no leader epoch, one record for each offset.
 pub(crate) fn write_header(batch: &mut [u8], new: &NewHeader) {
     let length = (batch.len() - LOG_OVERHEAD) as u32;
     let mut raw: RawHeader = [0; BATCH_HEADER_BYTES];

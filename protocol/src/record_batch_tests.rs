@@ -78,20 +78,9 @@ fn each_fault_has_its_error() {
     let good = batch();
     let size = good.len() as u32;
     let parse = |bytes: &[u8]| verify_batch(bytes).unwrap_err();
-    assert_eq!(
-        parse(&good[..60]),
-        BatchError::TooShort {
-            needed: 61,
-            have: 60
-        }
-    );
-    assert_eq!(
-        parse(&good[..good.len() - 1]),
-        BatchError::TooShort {
-            needed: good.len(),
-            have: good.len() - 1
-        }
-    );
+    for (needed, have) in [(61, 60), (good.len(), good.len() - 1)] {
+        assert_eq!(parse(&good[..have]), BatchError::TooShort { needed, have });
+    }
     for length in [i32::MIN, -1, 0, 48, i32::MAX] {
         let bad = changed(LENGTH_AT, &length.to_be_bytes());
         assert_eq!(parse(&bad), BatchError::Length { length });
@@ -372,7 +361,7 @@ fn records_that_contradict_their_header_are_refused() {
             "offset delta",
         ),
         (
-            "an offset behind the last",
+            "an offset after the last",
             changed(2 * record + 3, 6),
             "offset delta",
         ),

@@ -70,7 +70,7 @@ fn raw_batch(record_count: u32, last_offset_delta: u32, records: &[u8]) -> Bytes
     batch.into()
 }
 
-/// The error of a batch with one record of these bytes, behind its length.
+/// The error of a batch with one record of these bytes, after its length.
 fn fault(record: &[u8]) -> String {
     let records = [&[(record.len() * 2) as u8], record].concat();
     let batch = raw_batch(1, 0, &records);

@@ -1,4 +1,4 @@
-//! `protocol/schema.json`: everything that is in the tables of `docs/PROTOCOL.md`, for programs that make clients.
+//! `protocol/schema.json`: everything that is in the tables of `docs/reference/MESSAGES.md`, for programs that make clients.
 //! Made from the code here, and compared with the file that is checked in.
 
 use std::path::PathBuf;
@@ -92,7 +92,7 @@ fn enums(schema: &Schema) -> Vec<Value> {
 }
 
 fn apis(document: &str) -> Vec<Value> {
-    let rows = table(document, "## 4. APIs");
+    let rows = table(document, "## APIs");
     let apis = ApiKey::ALL.iter().zip(rows).map(|(api, row)| {
         let (lowest, highest) = api.versions();
         let (request, response) = api.visit(TypeNames);
@@ -114,7 +114,7 @@ fn apis(document: &str) -> Vec<Value> {
 }
 
 fn errors(document: &str) -> Vec<Value> {
-    let rows = table(document, "## 7. Errors");
+    let rows = table(document, "## Error codes");
     let errors = ErrorCode::ALL.iter().zip(rows).map(|(error, row)| {
         json!({
             "code": error.code(),

@@ -230,7 +230,8 @@ impl TransactionRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::{Sample, Source};
+    use crate::random::Random;
+    use crate::sample::Sample;
 
     fn record(transaction: Option<Transaction>) -> TransactionRecord {
         let transactional_id = "billing-7".to_owned();
@@ -243,7 +244,7 @@ mod tests {
     #[test]
     fn every_field_is_read_back() {
         for seed in 0..200 {
-            let mut transaction = Transaction::sample(&mut Source::new(seed));
+            let mut transaction = Transaction::sample(&mut Random::new(seed));
             transaction.topics.clear();
             for at in [3, 1, 2, 1] {
                 transaction.add(
@@ -266,7 +267,7 @@ mod tests {
 
     #[test]
     fn records_of_newer_builds_and_damaged_ones_are_told_apart() {
-        let record = record(Some(Transaction::sample(&mut Source::new(1))));
+        let record = record(Some(Transaction::sample(&mut Random::new(1))));
         let (key, value) = (record.key(), record.value().unwrap());
         let newer = |bytes: &Bytes| [&[0, 9], &bytes[2..]].concat().into();
         let read =
@@ -289,7 +290,7 @@ mod tests {
 
     #[test]
     fn partitions_out_of_order_are_damage() {
-        let mut transaction = Transaction::sample(&mut Source::new(1));
+        let mut transaction = Transaction::sample(&mut Random::new(1));
         let partitions = [2, 1].map(PartitionId::new).to_vec();
         let topic_id = TopicId::from_bytes([0; 16]);
         transaction.topics = vec![TransactionTopic {

@@ -89,7 +89,7 @@ pub(crate) const fn varint_in_register(value: i64) -> ShortBytes {
     }
 }
 
-/// A 32-bit value and what is behind it; `None` when the input ends inside of the value or it is
+/// A 32-bit value and what follows it; `None` when the input ends inside of the value or it is
 /// too long. Takes and gives the slice by value, so that it stays in registers.
 #[inline]
 pub(crate) fn read_varint(input: &[u8]) -> Option<(i32, &[u8])> {
@@ -116,7 +116,7 @@ pub(crate) fn read_varint(input: &[u8]) -> Option<(i32, &[u8])> {
     }
 }
 
-/// A 64-bit value and what is behind it; `None` when the input ends inside of the value or it is
+/// A 64-bit value and what follows it; `None` when the input ends inside of the value or it is
 /// too long.
 #[inline]
 pub(crate) fn read_varlong(input: &[u8]) -> Option<(i64, &[u8])> {

@@ -73,6 +73,14 @@ pub enum TokenError {
     /// It names no user.
     #[error("the token has no text in the claim oidc.principal.claim")]
     NoPrincipal,
+    /// The provider has left the groups out, and only says where to ask for them.
+    #[error(
+        "the token refers to its groups instead of listing them, so rules that deny a group cannot be applied; let the provider send fewer groups"
+    )]
+    GroupsOmitted,
+    /// The groups are not a name or a list of names.
+    #[error("the claim oidc.groups.claim of the token is not a name or a list of names")]
+    GroupsUnreadable,
 }
 
 /// Checks a token.
@@ -109,23 +117,63 @@ fn check_claims(
     if text(claims, "iss") != Some(expected.issuer) {
         return Err(TokenError::Issuer);
     }
-    if !texts(claims.get("aud")).any(|audience| audience == expected.audience) {
+    let mut audiences = values(claims.get("aud")).iter();
+    if !audiences.any(|audience| audience.as_str() == Some(expected.audience)) {
         return Err(TokenError::Audience);
     }
     // The cast saturates.
     let millis = |name| Some((claims.get(name)?.as_f64()? * 1000.0) as i64);
     let expires = millis("exp").filter(|end| now_ms.saturating_sub(CLOCK_SKEW_MS) < *end);
     let expires = expires.ok_or(TokenError::Expired)?;
+    if claims
+        .get("nbf")
+        .is_some_and(|start| !start.is_number() && !start.is_null())
+    {
+        return Err(TokenError::Malformed);
+    }
     if millis("nbf").max(millis("iat")) > Some(now_ms.saturating_add(CLOCK_SKEW_MS)) {
         return Err(TokenError::NotYet);
     }
     let user = text(claims, expected.principal_claim).ok_or(TokenError::NoPrincipal)?;
-    let groups = expected.groups_claim.and_then(|name| claims.get(name));
+    let groups = expected.groups_claim.map(|name| groups(claims, name));
     Ok(Claims {
         user: user.to_owned(),
-        groups: texts(groups).map(str::to_owned).collect(),
+        groups: groups.transpose()?.unwrap_or_default(),
         expires: Timestamp::from_millis(expires),
     })
+}
+
+/// All groups of the user, or an error: a rule that denies a group would miss a member whose list is incomplete.
+fn groups(claims: &Map<String, Value>, name: &str) -> Result<Vec<String>, TokenError> {
+    // A name with dots is a path into nested objects, unless a claim has this very name.
+    let mut path = name.split('.');
+    let outermost = path.next().unwrap_or_default();
+    let claim = match claims.get(name) {
+        Some(claim) => Some(claim),
+        None => path.try_fold(claims.get(outermost), |outer, key| match outer {
+            Some(Value::Object(members)) => Ok(members.get(key)),
+            None | Some(Value::Null) => Ok(None),
+            Some(_) => Err(TokenError::GroupsUnreadable),
+        })?,
+    };
+    let values = values(claim.filter(|claim| !claim.is_null()));
+    // Distributed claims (OpenID Connect Core 5.6.2), and the overage indicator of Entra ID.
+    let sources = claims.get("_claim_names");
+    let is_elsewhere = |name: &str| sources.is_some_and(|sources| sources.get(name).is_some());
+    let has_groups = claims.get("hasgroups");
+    let has_groups = has_groups.is_some_and(|has| *has != false && *has != "false");
+    if is_elsewhere(name)
+        || is_elsewhere(outermost)
+        || values.is_empty() && (has_groups || is_elsewhere("groups"))
+    {
+        return Err(TokenError::GroupsOmitted);
+    }
+    let names = values.iter().map(|value| match value {
+        Value::String(name) => Ok(name.clone()),
+        Value::Number(id) if !id.is_f64() => Ok(id.to_string()),
+        _ => Err(TokenError::GroupsUnreadable),
+    });
+    names.collect()
 }
 
 fn decode(part: &str) -> Option<Vec<u8>> {
@@ -141,12 +189,11 @@ fn text<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
     object.get(name)?.as_str()
 }
 
-/// A claim that is a text or a list of texts.
-fn texts(claim: Option<&Value>) -> impl Iterator<Item = &str> {
-    let values = match claim {
+/// A claim that is one value or a list of values.
+fn values(claim: Option<&Value>) -> &[Value] {
+    match claim {
         Some(Value::Array(values)) => values.as_slice(),
         Some(value) => std::slice::from_ref(value),
         None => &[],
-    };
-    values.iter().filter_map(Value::as_str)
+    }
 }

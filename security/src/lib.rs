@@ -7,6 +7,7 @@ pub mod failures;
 pub mod fuzzing;
 pub mod hosts;
 pub mod jwt;
+#[cfg(feature = "x509")]
 pub mod pki;
 pub mod random;
 pub mod sasl;

@@ -1,25 +1,38 @@
 //! From certificate files to configurations of rustls.
 //!
 //! ```text
-//! files     PEM files, read as one set
-//! facts     what a certificate says: its node or user, and its end
-//! nodes     the check of a node's certificate, the same in both directions
-//! broker    everything that a broker presents and trusts
-//! client    the same for a client; pinned: for the client inside a broker
-//! server    what the console presents
+//! pem          the sections of a file, all or none
+//! files        PEM files, read as one set
+//! facts        what a certificate says: its node or user, and its end
+//! revocations  the revocation lists that count
+//! nodes        the check of a node's certificate, the same in both directions
+//! broker       everything that a broker presents and trusts
+//! client       the same for a client; pinned: for the client inside a broker
+//! server       what the console presents
 //! ```
 //!
 //! TLS 1.3 and 1.2, with the ciphers that rustls offers. Sessions are never resumed: connections live long, and a resumed
 //! session would skip the check against the lists of revoked certificates.
 
+#[cfg(feature = "x509")]
 mod broker;
 mod client;
+#[cfg(feature = "x509")]
 mod facts;
 mod files;
+#[cfg(feature = "x509")]
 mod nodes;
+mod pem;
 mod pinned;
+#[cfg(test)]
+#[cfg(feature = "x509")]
+mod revocation_tests;
+#[cfg(feature = "x509")]
+mod revocations;
+#[cfg(feature = "x509")]
 mod server;
 #[cfg(test)]
+#[cfg(feature = "x509")]
 mod tests;
 
 use std::path::{Path, PathBuf};
@@ -29,10 +42,15 @@ use rustls::crypto::CryptoProvider;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use thiserror::Error;
 
+#[cfg(feature = "x509")]
 pub use self::broker::{BrokerFiles, BrokerTls, ClientCertificates, Expiry, UserName};
 pub use self::client::ClientTls;
+#[cfg(feature = "x509")]
 pub use self::facts::{Facts, NodeName};
 pub use self::files::KeyFiles;
+#[cfg(feature = "x509")]
+pub use self::revocations::RevocationList;
+#[cfg(feature = "x509")]
 pub use self::server::ServerTls;
 use crate::SecretFileError;
 
@@ -76,6 +94,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
+#[cfg(feature = "x509")]
 fn refusal(reason: String) -> rustls::Error {
     let reason: Box<dyn std::error::Error + Send + Sync> = reason.into();
     CertificateError::Other(rustls::OtherError(reason.into())).into()

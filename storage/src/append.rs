@@ -8,6 +8,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, Batches, stamp};
 
 use crate::background::{FlushReason, Maintenance};
+use crate::disk::Finish;
 use crate::error::{AppendError, IoError, OfflineReason};
 use crate::identity::COMPACTION_FORMAT;
 use crate::layout::SegmentFileKind;
@@ -158,7 +159,19 @@ impl Log {
 
         let start = active.position;
         active.tail.note_append(bytes);
-        if let Err(source) = active.tail.file.store(&mut active.writer, batches) {
+        let places = &writer.places;
+        let stamp_all = |copy: &mut [u8]| {
+            for place in places {
+                let at = to_usize(place.position);
+                stamp(
+                    &mut copy[at..at + BATCH_HEADER_BYTES],
+                    place.header.base_offset,
+                    place.header.leader_epoch.unwrap_or_default(),
+                );
+            }
+        };
+        let finish: Finish<'_> = if stamped { Some(&stamp_all) } else { None };
+        if let Err(source) = active.tail.file.store(&mut active.writer, batches, finish) {
             let path = active.segment.path(SegmentFileKind::Log);
             let error = IoError {
                 action: "append to",
@@ -168,26 +181,11 @@ impl Log {
             return Err(self.store_failed(error, bytes));
         }
         let unfinished = Unfinished { log: self };
-        let copy = active.writer.tail(batches.len());
         for place in &mut writer.places {
-            let at = to_usize(place.position);
-            if stamped {
-                let epoch = place.header.leader_epoch.unwrap_or_default();
-                stamp(
-                    &mut copy[at..at + BATCH_HEADER_BYTES],
-                    place.header.base_offset,
-                    epoch,
-                );
-            }
             place.position += start;
         }
         let position = start + bytes;
-        if start == 0 {
-            active
-                .segment
-                .first_append
-                .store(now.millis(), Ordering::Relaxed);
-        }
+        active.segment.note_append(&writer.places, now);
         active.writer.publish(to_usize(position));
         active.position = position;
         active.segment.publish(

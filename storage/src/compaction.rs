@@ -6,15 +6,15 @@
 //! replaces (`fate`), and puts each copy in place of its sources (`swap`).
 //!
 //! ```text
-//! log start              clean end                  end of the pass        log end
-//!     │ compacted before     │ keys are noted here       │ last batch │ active  │
-//!     ├──────────────────────┴───────────────────────────┼────────────┴─────────┤
-//!     │ records are removed here                         │ stays as it is       │
+//! log start              clean end           end of the pass    log end
+//!     │ compacted before     │ keys are noted here │ active         │
+//!     ├──────────────────────┴─────────────────────┼────────────────┤
+//!     │ records are removed here                   │ stays as it is │
 //! ```
 //!
 //! Offsets have no gaps: a batch keeps its first and last offset, whatever it loses, and an empty batch, a *filler*,
-//! covers the offsets of batches that are gone. The last batch of a pass stays whole, so that no reader waits at the end
-//! of the log for a record that is not there. The next pass therefore begins with it.
+//! covers the offsets of batches that are gone. The last record of a pass stays, so that no reader waits at the end of the
+//! log for a record that is not there.
 //!
 //! Nothing here waits or has a pace: the caller makes the steps.
 
@@ -24,8 +24,7 @@ use std::sync::atomic::Ordering;
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
-use crate::engine::Engine;
-use crate::error::{ReadError, StorageError};
+use crate::error::StorageError;
 use crate::identity::COMPACTION_FORMAT;
 use crate::log::Log;
 use crate::mutant::{Mutant, is_on};
@@ -43,6 +42,7 @@ mod known_batches;
 mod new_segment;
 mod outcomes;
 mod range;
+mod reclaim;
 mod swap;
 
 pub(crate) use cleaned::Cleaned;
@@ -104,9 +104,11 @@ pub struct CompactionReport {
 #[derive(Debug)]
 pub struct Compaction {
     log: Arc<Log>,
-    options: CompactionOptions,
+    tombstone_retention_ms: i64,
     /// The log's count of truncations and restarts when the pass began.
     history: u64,
+    /// The tombstones before this offset had expired when the pass began.
+    tombstones_end: Offset,
     /// The markers of all transactions with records before the end of the pass are before this offset.
     markers_known_to: Offset,
     rules: Rules,
@@ -142,35 +144,35 @@ impl Log {
     pub fn dirt(&self, now: Timestamp, stable_end: Offset) -> Option<Dirt> {
         let options = self.options().compaction?;
         self.check_online().ok()?;
-        let infos = self.segment_infos();
+        let infos = self.segment_infos(now);
         let eligible = range::eligible(&infos, &options, now, stable_end);
-        let (history, nothing_dirty) = *self.nothing_dirty.lock();
-        let is_same = history == self.history.load(Ordering::Acquire);
-        let known = if is_same { nothing_dirty } else { Offset::ZERO };
-        let from = self.clean_end().max(known);
-        Some(range::dirt(eligible, &options, now, from))
+        let mut dirt = range::dirt(eligible, &options, now, self.clean_end());
+        dirt.is_due |= self.has_only_tombstones_to_remove(eligible, &options, now);
+        Some(dirt)
     }
 
-    fn segment_infos(&self) -> Vec<SegmentInfo> {
-        let list = self.segment_list();
+    fn segment_infos(&self, now: Timestamp) -> Vec<SegmentInfo> {
+        let list = self.dated_segments(now);
         list.iter()
             .map(|segment| SegmentInfo::of(segment))
             .collect()
     }
 
-    /// The base offset of the last batch of some segments.
-    fn last_batch_before(&self, eligible: &[SegmentInfo]) -> Result<Option<Offset>, ReadError> {
-        let Some(info) = eligible.last() else {
-            return Ok(None);
+    /// Whether tombstones have expired in a log without new records, which no other pass would remove.
+    fn has_only_tombstones_to_remove(
+        &self,
+        eligible: &[SegmentInfo],
+        options: &CompactionOptions,
+        now: Timestamp,
+    ) -> bool {
+        let clean_end = self.clean_end();
+        let Some(last) = eligible.last().filter(|last| last.end <= clean_end) else {
+            return false;
         };
-        let list = self.segment_list();
-        let Some(segment) = list.iter().find(|segment| segment.base == info.base) else {
-            return Ok(None);
-        };
-        let map = self.map_of(segment)?;
-        let last = Offset::new(info.end.get() - 1);
-        let batch = self.find_batch(segment, &map, last, segment.log_bytes())?;
-        Ok(batch.map(|batch| batch.header.base_offset))
+        let range = self.log_start()..last.end;
+        let cleaned = self.cleaned.lock();
+        cleaned.has_expired_tombstones(range, now, options.tombstone_retention_ms)
+            && !is_on(Mutant::TombstonesAwaitRecords)
     }
 
     /// Finishes the active segment if its first record has been there for `max.compaction.lag.ms`, so that the next pass
@@ -183,14 +185,7 @@ impl Log {
         let Some(lag_max_ms) = options.and_then(|options| options.lag_max_ms) else {
             return Ok(());
         };
-        let last = self.segments.read().last().map(Arc::clone);
-        let is_due = last.is_some_and(|last| {
-            let first = last.first_append().filter(|_| last.log_bytes() > 0);
-            !last.is_sealed()
-                && first
-                    .is_some_and(|first| now.millis().saturating_sub(first.millis()) >= lag_max_ms)
-        });
-        if is_due { self.roll() } else { Ok(()) }
+        self.roll_if_older(lag_max_ms, now)
     }
 
     /// Begins a pass; `None` if there is nothing to compact. One pass at a time may work on a log.
@@ -209,12 +204,10 @@ impl Log {
             return Ok(None);
         }
         let history = self.history.load(Ordering::Acquire);
-        let infos = self.segment_infos();
+        let infos = self.segment_infos(input.now);
         let eligible = range::eligible(&infos, &options, input.now, input.stable_end);
-        let end = match self.last_batch_before(eligible) {
-            Ok(Some(end)) => end,
-            Ok(None) => return Ok(None),
-            Err(error) => return Err(self.cannot_read(error)),
+        let Some(end) = eligible.last().map(|last| last.end) else {
+            return Ok(None);
         };
         // A removed tombstone is gone for good. What justifies that becomes durable before anything is removed.
         let tombstones_end = self
@@ -222,9 +215,7 @@ impl Log {
             .lock()
             .tombstones_end(input.now, options.tombstone_retention_ms);
         let from = self.clean_end();
-        if from >= end {
-            let eligible_end = eligible.last().map_or(from, |last| last.end);
-            *self.nothing_dirty.lock() = (history, eligible_end);
+        if from >= end && !self.has_only_tombstones_to_remove(eligible, &options, input.now) {
             return Ok(None);
         }
         let keys = end.records_since(from);
@@ -238,16 +229,19 @@ impl Log {
         let retention_ms = options.tombstone_retention_ms;
         Ok(Some(Compaction {
             log,
-            options,
+            tombstone_retention_ms: retention_ms,
             history,
+            tombstones_end,
             markers_known_to: if has_transactions {
                 input.high_watermark
             } else {
                 Offset::ZERO
             },
             rules: Rules {
+                is_reclaim: false,
                 keys: KeyMap::new(from, keys, input.memory_bytes),
                 end,
+                last_record: Offset::new(end.get() - 1),
                 tombstones_end,
                 known_batches: HashSet::new(),
                 outcomes: Outcomes::new(input.now, retention_ms, (markers_end, horizons_end)),
@@ -265,23 +259,6 @@ impl Log {
         let saved = producer_snapshot::list(self.shared.disk(), &self.dir)?;
         let oldest = saved.first().copied().unwrap_or(Offset::MAX);
         Ok(self.settled_end().min(oldest))
-    }
-
-    fn cannot_read(&self, error: ReadError) -> StorageError {
-        match error {
-            ReadError::Io(error) => StorageError::Io(error),
-            ReadError::Damaged(damage) => StorageError::Offline(self.go_damaged(damage)),
-            ReadError::Offline(reason) => StorageError::Offline(reason),
-            ReadError::OutOfRange {
-                requested,
-                start,
-                end,
-            } => StorageError::OutOfRange {
-                requested,
-                start,
-                end,
-            },
-        }
     }
 }
 
@@ -337,7 +314,9 @@ impl Compaction {
                 if !self.copy(bytes_max)? {
                     return Ok(false);
                 }
-                self.complete(now)?;
+                if !self.rules.is_reclaim {
+                    self.complete(now)?;
+                }
                 Ok(true)
             }
         }
@@ -458,14 +437,15 @@ impl Compaction {
         self.report.records_without_key = counts.without_key;
         self.report.unreadable_batches = counts.unreadable_batches;
         self.report.map_used_percent = self.rules.keys.used_percent();
-        let mut clean_end = self.rules.end;
-        if is_on(Mutant::LastBatchClean) {
-            let list = self.log.segment_list();
-            let last = segment_of(&list, clean_end).map(|segment| segment.end());
-            clean_end = last.unwrap_or(clean_end);
-        }
-        let retention_ms = self.options.tombstone_retention_ms;
-        self.note(|cleaned| cleaned.on_pass(clean_end, now, retention_ms))
+        let clean_end = self.rules.end;
+        // Those that stay because of an unreadable batch are no reason for another pass.
+        let first_tombstone = counts.first_tombstone.unwrap_or(clean_end);
+        let first_tombstone = first_tombstone.max(self.tombstones_end).min(clean_end);
+        let retention_ms = self.tombstone_retention_ms;
+        self.note(|cleaned| {
+            cleaned.on_pass(clean_end, now, retention_ms);
+            cleaned.first_tombstone = first_tombstone;
+        })
     }
 
     /// Changes the file `cleaned`, unless the log was truncated or restarted since the pass began.
@@ -494,7 +474,8 @@ impl Drop for Compaction {
 fn note_batch(rules: &mut Rules, batch: &ReadBatch<'_>, at: Offset) -> Offset {
     let header = &batch.header;
     let next = header.next_offset();
-    if header.base_offset >= rules.end || !rules.has_keys(header) {
+    let is_skipped = next > rules.last_record && is_on(Mutant::LastBatchClean);
+    if header.base_offset >= rules.end || !rules.has_keys(header) || is_skipped {
         return next;
     }
     let Some(unpacked) = rules.open(header, batch.bytes) else {
@@ -523,14 +504,4 @@ fn note_batch(rules: &mut Rules, batch: &ReadBatch<'_>, at: Offset) -> Offset {
         }
     }
     next
-}
-
-impl Engine {
-    /// All open logs that are compacted.
-    #[must_use]
-    pub fn compacted_logs(&self) -> Vec<Arc<Log>> {
-        let mut logs = self.logs();
-        logs.retain(|log| log.options().compaction.is_some());
-        logs
-    }
 }

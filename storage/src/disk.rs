@@ -9,20 +9,31 @@
 use std::fmt;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::FallocateFlags;
 
 use crate::map::{Map, MapWriter};
+use crate::mutant::{Mutant, is_on};
 
 /// Appends of at least this size use `write` instead of copying into the map. A write of whole pages needs no zeroed
-/// pages, uses large folios and leaves no dirty mapped pages for a sync to clean: measured at 0.17 CPU seconds per GB,
-/// against 0.30 for prefaulting and copying. Below this size the system call and the partial pages cost more than a
+/// pages, uses large folios and leaves no dirty mapped pages for a sync to clean, so it needs less CPU than prefaulting
+/// and copying, or than several smaller writes. Below this size the system call and the partial pages cost more than a
 /// copy into prefaulted pages.
 pub(crate) const WRITE_BYTES_MIN: usize = 32 << 10;
+
+/// The file systems that overwrite allocated blocks in place, by their number in `statfs`: ext4, XFS and tmpfs. Only there
+/// do appends store into the map. btrfs and ZFS need new space whenever a page is written again, and an overlay may be
+/// on either.
+const IN_PLACE: [rustix::fs::FsWord; 3] = [0xEF53, 0x5846_5342, 0x0102_1994];
+
+/// Completes the copy of the bytes of an append, before they are published.
+pub type Finish<'a> = Option<&'a dyn Fn(&mut [u8])>;
 
 /// A directory entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +50,18 @@ pub struct Lock {
     pub(crate) _held: Box<dyn fmt::Debug + Send + Sync>,
     /// No earlier holder can still be running. Otherwise one may hold the lock of a file that was removed since.
     pub(crate) is_conclusive: bool,
+}
+
+/// Closing a file does not release its lock while another thread starts a program, because the child has a copy of every
+/// descriptor until its `exec`. An embedded broker that restarts at that moment would find its directory locked.
+#[derive(Debug)]
+struct LockedFile(File);
+
+impl Drop for LockedFile {
+    fn drop(&mut self) {
+        // If this fails, the last close releases the lock.
+        let _ = self.0.unlock();
+    }
 }
 
 /// Operations on file names.
@@ -66,13 +89,18 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// Takes the exclusive locks on a file, which is created if missing, and on its directory.
     /// [`io::ErrorKind::WouldBlock`] if another process holds one of them.
     fn lock(&self, path: &Path) -> io::Result<Lock>;
-    /// Id of the current boot of the operating system; the page cache lasts as long. `None` if unknown.
+    /// Id of the current boot of the operating system; the page cache lasts no longer. `None` if unknown.
     fn boot(&self) -> Option<[u8; 16]> {
         None
     }
     /// Identifies a directory by the number of its file system and its own number. A copy has others. `None` if
     /// unknown.
     fn place(&self, _dir: &Path) -> Option<(u64, u64)> {
+        None
+    }
+    /// Changes within a boot when the file system of a directory is unmounted and mounted again, which empties its page
+    /// cache. `None` if unknown.
+    fn mount(&self, _dir: &Path) -> Option<NonZeroU64> {
         None
     }
 }
@@ -90,8 +118,11 @@ pub trait DiskFile: fmt::Debug + Send + Sync {
     fn map_finished(&self, length: usize) -> io::Result<Arc<Map>>;
     /// Writes bytes after the published end of a map of this file, where space is allocated. They are invisible until
     /// they are published. After an error, a part of them may be there.
-    fn store(&self, writer: &mut MapWriter, bytes: &[u8]) -> io::Result<()> {
-        writer.stage(bytes);
+    fn store(&self, writer: &mut MapWriter, bytes: &[u8], finish: Finish<'_>) -> io::Result<()> {
+        let copy = writer.stage(bytes);
+        if let Some(finish) = finish {
+            finish(copy);
+        }
         Ok(())
     }
     /// Makes a range of a map of this file durable.
@@ -113,7 +144,11 @@ pub trait DiskFile: fmt::Debug + Send + Sync {
 pub struct FsDisk;
 
 #[derive(Debug)]
-struct FsFile(File);
+struct FsFile {
+    file: File,
+    /// The end of the bytes that a failed append has left after the published end; 0 if there are none.
+    leftover_end: AtomicU64,
+}
 
 impl Disk for FsDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -123,17 +158,16 @@ impl Disk for FsDisk {
             .create(true)
             .truncate(true)
             .open(path)?;
-        Ok(Arc::new(FsFile(file)))
+        Ok(FsFile::shared(file))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(FsFile(
-            OpenOptions::new().read(true).write(true).open(path)?,
-        )))
+        let file = OpenOptions::new().read(true).write(true).open(path)?;
+        Ok(FsFile::shared(file))
     }
 
     fn open_read_only(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(FsFile(File::open(path)?)))
+        Ok(FsFile::shared(File::open(path)?))
     }
 
     fn file_bytes(&self, path: &Path) -> io::Result<u64> {
@@ -179,7 +213,7 @@ impl Disk for FsDisk {
         // The file can be removed while it is locked; the directory cannot be replaced without changing its place.
         // Some file systems cannot lock directories, and older builds lock only the file.
         let dir = File::open(crate::small_file::parent(path)).map_err(TryLockError::Error);
-        let dir = match dir.and_then(|dir| dir.try_lock().map(|()| dir)) {
+        let dir = match dir.and_then(|dir| dir.try_lock().map(|()| LockedFile(dir))) {
             Ok(dir) => Some(dir),
             Err(TryLockError::WouldBlock) => return Err(io::ErrorKind::WouldBlock.into()),
             Err(TryLockError::Error(_)) => None,
@@ -194,7 +228,7 @@ impl Disk for FsDisk {
         match file.try_lock() {
             Ok(()) => Ok(Lock {
                 is_conclusive: existed && dir.is_some(),
-                _held: Box::new((file, dir)),
+                _held: Box::new((LockedFile(file), dir)),
             }),
             Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
             Err(TryLockError::Error(error)) => Err(error),
@@ -211,16 +245,85 @@ impl Disk for FsDisk {
         let metadata = std::fs::metadata(dir).ok()?;
         Some((metadata.dev(), metadata.ino()))
     }
+
+    fn mount(&self, dir: &Path) -> Option<NonZeroU64> {
+        crate::mount::number_of(dir)
+    }
 }
 
 impl FsFile {
-    /// For file systems without `fallocate`: writing zeros allocates the space as well.
+    fn shared(file: File) -> Arc<dyn DiskFile> {
+        Arc::new(Self {
+            file,
+            leftover_end: AtomicU64::new(0),
+        })
+    }
+
+    /// Writes the bytes of an append, and notes how far it got if it fails. File and map share the page cache: the map
+    /// shows what is written to the file.
+    fn write_tail(&self, bytes: &[u8], position: u64) -> io::Result<()> {
+        let mut done = 0;
+        while done < bytes.len() {
+            let at = position + done as u64;
+            let error = match self.file.write_at(&bytes[done..], at) {
+                Ok(0) => io::ErrorKind::WriteZero.into(),
+                Ok(written) => {
+                    done += written;
+                    continue;
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => error,
+            };
+            self.leftover_end.fetch_max(at, Ordering::Relaxed);
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    /// Overwrites what a failed append has left. Otherwise its batches could follow a shorter append, and recovery would
+    /// take them for part of the log.
+    fn clear_leftover(&self, position: u64) -> io::Result<()> {
+        let end = self.leftover_end.load(Ordering::Relaxed);
+        if end != 0 && !is_on(Mutant::LeftoverStays) {
+            self.write_zeros(position..end)?;
+            self.leftover_end.store(0, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Appends through the map. Returns `false` if the file system refused that.
+    fn store_mapped(
+        &self,
+        writer: &mut MapWriter,
+        bytes: &[u8],
+        finish: Finish<'_>,
+    ) -> io::Result<bool> {
+        let position = writer.position() as u64;
+        let is_large = bytes.len() >= WRITE_BYTES_MIN;
+        if is_large {
+            self.write_tail(bytes, position)?;
+        }
+        let is_stored = writer.try_store(&self.file, bytes.len(), |copy| {
+            if !is_large {
+                copy.copy_from_slice(bytes);
+            }
+            if let Some(finish) = finish {
+                finish(copy);
+            }
+        })?;
+        if !is_stored {
+            let end = position + bytes.len() as u64;
+            self.leftover_end.store(end, Ordering::Relaxed);
+        }
+        Ok(is_stored)
+    }
+
     fn write_zeros(&self, range: Range<u64>) -> io::Result<()> {
         static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
-        let mut position = range.start.max(self.0.metadata()?.len());
+        let mut position = range.start;
         while position < range.end {
             let step = (range.end - position).min(ZEROS.len() as u64);
-            self.0.write_all_at(
+            self.file.write_all_at(
                 &ZEROS[..usize::try_from(step).unwrap_or(ZEROS.len())],
                 position,
             )?;
@@ -232,7 +335,7 @@ impl FsFile {
 
 impl DiskFile for FsFile {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
@@ -241,49 +344,73 @@ impl DiskFile for FsFile {
         }
         loop {
             let length = range.end - range.start;
-            match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), range.start, length) {
+            match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), range.start, length) {
                 Ok(()) => return Ok(()),
                 Err(rustix::io::Errno::INTR) => {}
-                Err(rustix::io::Errno::OPNOTSUPP) => return self.write_zeros(range),
+                // Writing zeros allocates the space as well.
+                Err(rustix::io::Errno::OPNOTSUPP) => {
+                    return self.write_zeros(range.start.max(self.size()?)..range.end);
+                }
                 Err(error) => return Err(error.into()),
             }
         }
     }
 
     fn map(&self, length: usize, published: usize) -> io::Result<Arc<Map>> {
-        Map::of_file(&self.0, length, published)
+        let map = Map::of_file(&self.file, length, published)?;
+        if !rustix::fs::fstatfs(&self.file).is_ok_and(|found| IN_PLACE.contains(&found.f_type)) {
+            map.end_stores();
+        }
+        Ok(map)
     }
 
     fn map_finished(&self, length: usize) -> io::Result<Arc<Map>> {
-        Map::of_finished_file(&self.0, length)
+        Map::of_finished_file(&self.file, length)
     }
 
-    fn store(&self, writer: &mut MapWriter, bytes: &[u8]) -> io::Result<()> {
-        if bytes.len() < WRITE_BYTES_MIN {
-            writer.stage(bytes);
+    fn store(&self, writer: &mut MapWriter, bytes: &[u8], finish: Finish<'_>) -> io::Result<()> {
+        let position = writer.position() as u64;
+        self.clear_leftover(position)?;
+        if writer.takes_stores() && self.store_mapped(writer, bytes, finish)? {
             return Ok(());
         }
-        // File and map share the page cache: the map shows what is written to the file.
-        self.0.write_all_at(bytes, writer.position() as u64)
+        if let Some(finish) = finish {
+            let mut copy = bytes.to_vec();
+            finish(&mut copy);
+            self.write_tail(&copy, position)?;
+        } else {
+            self.write_tail(bytes, position)?;
+        }
+        // This has overwritten whatever a refused store had left.
+        self.leftover_end.store(0, Ordering::Relaxed);
+        Ok(())
     }
 
     fn sync_mapped(&self, map: &Map, range: Range<usize>) -> io::Result<()> {
-        map.sync_range(range)
+        if map.takes_stores() {
+            map.sync_range(range)?;
+        }
+        // A store may have been refused meanwhile.
+        if map.takes_stores() {
+            Ok(())
+        } else {
+            self.file.sync_data()
+        }
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        self.0.set_len(bytes)
+        self.file.set_len(bytes)
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
             match self
-                .0
+                .file
                 .read_at(&mut buffer[filled..], position + filled as u64)
             {
                 Ok(0) => break,
@@ -296,11 +423,44 @@ impl DiskFile for FsFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
-        self.0.write_all_at(bytes, position)
+        self.file.write_all_at(bytes, position)
     }
 
     fn drop_cache(&self) -> io::Result<()> {
-        rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed)?;
+        rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed)?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_of_its_descriptor_does_not_keep_a_lock() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let locked = LockedFile(file.reopen().unwrap());
+        locked.0.try_lock().unwrap();
+        let _of_a_child = locked.0.try_clone().unwrap();
+        drop(locked);
+        file.as_file().try_lock().unwrap();
+    }
+
+    #[test]
+    fn what_a_failed_append_left_is_cleared_before_the_next() {
+        let file = FsFile {
+            file: tempfile::tempfile().unwrap(),
+            leftover_end: AtomicU64::new(8),
+        };
+        file.allocate(0..4096).unwrap();
+        file.write_all_at(b"keptleft", 0).unwrap();
+        let map = file.map(4096, 4).unwrap();
+        map.set_writable(4096);
+        map.end_stores();
+        let mut writer = MapWriter::claim(&map).unwrap();
+        let finish = |copy: &mut [u8]| copy.make_ascii_uppercase();
+        file.store(&mut writer, b"ab", Some(&finish)).unwrap();
+        writer.publish(8);
+        assert_eq!(map.bytes(0..8), b"keptAB\0\0");
     }
 }

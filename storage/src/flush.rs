@@ -137,6 +137,7 @@ impl Log {
             self.write_epochs_before_checkpoint(sync)?;
         }
         if sync.checkpoint_dirty {
+            self.save_new_times(sync)?;
             self.write_checkpoint(sync, point)?;
         }
         sync.deferred_since = None;
@@ -430,7 +431,7 @@ impl Log {
         }
         let aborted = self
             .aborted_of(segment)
-            .map_err(|error| self.cannot_cut(error))?;
+            .map_err(|error| self.cannot_read(error))?;
         let path = segment.path(SegmentFileKind::Aborted);
         let (aborted_bytes, aborted_crc) = write_aborted(disk, &path, &aborted)?;
         let IndexBuilder { offsets, times } = IndexBuilder::resume(offsets, times);

@@ -22,6 +22,7 @@ use crate::options::{Background, EngineOptions, LogOptions};
 use crate::partition_meta::{self, PartitionMeta};
 use crate::producer_snapshot::ProducerSnapshot;
 use crate::seal::Seal;
+use crate::segment::SavedTime;
 use crate::session::LifeRecord;
 use crate::sim_disk::SimDisk;
 use crate::transactions::AbortedTransaction;
@@ -221,6 +222,9 @@ pub fn storage_small_file(data: &[u8]) {
     }
     if let Ok(cleaned) = Cleaned::decode(data) {
         assert_eq!(Cleaned::decode(&cleaned.encode()), Ok(cleaned));
+    }
+    if let Ok(time) = SavedTime::decode(data) {
+        assert_eq!(SavedTime::decode(&time.encode()), Ok(time));
     }
     if let Some(aborted) = AbortedTransaction::decode(data) {
         assert_eq!(AbortedTransaction::encode(&aborted), data);

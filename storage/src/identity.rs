@@ -31,6 +31,9 @@ const FIRST_FORMAT: u16 = 1;
 /// The version with compacted segments, seals of version 2 and transactions.
 pub(crate) const COMPACTION_FORMAT: u16 = 2;
 
+/// Length of the payload of `data-dir` in release 07874dc, which did not count starts.
+const WITHOUT_START_BYTES: usize = 32;
+
 /// Id of a data directory, chosen when the directory was created.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct DirId(Uuid);
@@ -87,10 +90,11 @@ impl Identity {
         let (format, payload) =
             small_file::unwrap_versioned(IDENTITY_KIND, COMPACTION_FORMAT, bytes)?;
         let mut fields = Fields::new(payload);
+        let has_start = format != FIRST_FORMAT || payload.len() != WITHOUT_START_BYTES;
         let identity = Self {
             dir: DirId::from_bytes(fields.bytes16()?),
             session: fields.bytes16()?,
-            start: StartNumber::new(fields.u64()?),
+            start: StartNumber::new(if has_start { fields.u64()? } else { 0 }),
             format,
         };
         fields.finish()?;
@@ -216,7 +220,7 @@ pub(crate) fn begin_session(
         Some(bytes) => Some(
             Identity::decode(&bytes).map_err(|error| OpenError::Identity {
                 path: identity_path.clone(),
-                reason: error.to_string(),
+                reason: refusal(&bytes, &error),
             })?,
         ),
     };
@@ -249,6 +253,26 @@ pub(crate) fn begin_session(
     // This syncs the directory, which also makes the removal of the marker durable.
     begun.identity.write(disk, dir)?;
     Ok(begun)
+}
+
+/// Why `data-dir` with these bytes cannot be used, and the remedy.
+fn refusal(bytes: &[u8], error: &SmallFileError) -> String {
+    let reason = match small_file::unwrap_versioned(IDENTITY_KIND, u16::MAX, bytes) {
+        Ok((version, _)) if version > COMPACTION_FORMAT => format!(
+            "the directory has version {version} of the formats, and this build reads {FIRST_FORMAT} to \
+             {COMPACTION_FORMAT}; start it with the build that used it last, or a later one"
+        ),
+        Ok((version, payload)) => format!(
+            "no release writes version {version} of this file with a payload of {} bytes; start the directory with \
+             the build that used it last",
+            payload.len()
+        ),
+        Err(_) => format!(
+            "the file is damaged ({error}); restore the whole directory from a copy, or remove this node from its \
+             cluster (`highwater node remove`) and start it with an empty data directory"
+        ),
+    };
+    format!("{reason}. Nothing was changed")
 }
 
 /// Writes the marker of an orderly close.
@@ -323,11 +347,15 @@ mod tests {
     use super::*;
     use crate::disk::FsDisk;
 
+    fn begin(dir: &Path) -> Result<Begun, OpenError> {
+        begin_session(&FsDisk, dir, |_| Ok(()))
+    }
+
     #[test]
     fn a_marker_is_believed_once_and_only_by_its_own_session() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path();
-        let first = begin_session(&FsDisk, path, |_| Ok(())).unwrap();
+        let first = begin(path).unwrap();
         assert_eq!(first.closed, None, "a new directory was not closed");
         let mut logs = ClosedLogs::default();
         logs.logs.insert(
@@ -341,7 +369,7 @@ mod tests {
         );
         mark_clean(&FsDisk, path, &first.identity, &logs).unwrap();
         let marker = std::fs::read(path.join(layout::CLEAN_SHUTDOWN)).unwrap();
-        let second = begin_session(&FsDisk, path, |_| Ok(())).unwrap();
+        let second = begin(path).unwrap();
         assert_eq!(second.closed, Some(logs));
         assert_eq!(second.before, Some(first.identity));
         assert_eq!(second.identity.dir, first.identity.dir);
@@ -352,22 +380,45 @@ mod tests {
         assert!(!path.join(layout::CLEAN_SHUTDOWN).exists());
         // Simulates a restored marker.
         std::fs::write(path.join(layout::CLEAN_SHUTDOWN), marker).unwrap();
-        assert_eq!(
-            begin_session(&FsDisk, path, |_| Ok(())).unwrap().closed,
-            None
-        );
-        assert_eq!(
-            begin_session(&FsDisk, path, |_| Ok(())).unwrap().closed,
-            None,
-            "and no marker at all"
-        );
+        assert_eq!(begin(path).unwrap().closed, None);
+        assert_eq!(begin(path).unwrap().closed, None, "and no marker at all");
     }
 
     #[test]
     fn a_damaged_identity_is_not_replaced() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join(layout::IDENTITY), b"something else").unwrap();
-        let error = begin_session(&FsDisk, dir.path(), |_| Ok(())).unwrap_err();
+        let error = begin(dir.path()).unwrap_err();
         assert!(matches!(error, OpenError::Identity { .. }), "{error}");
+    }
+
+    #[test]
+    fn an_identity_without_a_start_number_keeps_its_marker() {
+        let dir = tempfile::tempdir().unwrap();
+        let bytes = small_file::wrap(IDENTITY_KIND, 1, &[[7u8; 16], [8; 16]].concat());
+        let old = Identity::decode(&bytes).unwrap();
+        std::fs::write(dir.path().join(layout::IDENTITY), bytes).unwrap();
+        mark_clean(&FsDisk, dir.path(), &old, &ClosedLogs::default()).unwrap();
+        let begun = begin(dir.path()).unwrap();
+        assert_eq!(begun.identity.dir, DirId::from_bytes([7; 16]));
+        assert_eq!(begun.identity.start, StartNumber::FIRST);
+        assert_eq!(begun.closed, Some(ClosedLogs::default()));
+    }
+
+    #[test]
+    fn an_unknown_identity_is_refused_with_its_version() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(layout::IDENTITY);
+        for (version, length, expected) in [
+            (9, 40, "has version 9 of the formats"),
+            (1, 36, "version 1 of this file with a payload of 36 bytes"),
+            (2, 32, "version 2 of this file with a payload of 32 bytes"),
+        ] {
+            let bytes = small_file::wrap(IDENTITY_KIND, version, &vec![1; length]);
+            std::fs::write(&path, &bytes).unwrap();
+            let error = begin(dir.path()).unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+            assert_eq!(std::fs::read(&path).unwrap(), bytes);
+        }
     }
 }

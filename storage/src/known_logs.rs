@@ -200,32 +200,17 @@ impl Engine {
 mod tests {
     use std::sync::Arc;
 
-    use highwater_protocol::ids::{StartNumber, TopicName};
+    use highwater_protocol::ids::StartNumber;
 
     use super::*;
+    use crate::LogOptions;
     use crate::sim_disk::{Dice, SimDisk};
-    use crate::{Background, EngineOptions, LogOptions, PartitionMeta};
-
-    const DIR: &str = "/data";
-    const TOPIC: TopicId = TopicId::from_bytes([3; 16]);
+    use crate::testing::{self, TOPIC, partition};
 
     fn start(disk: &SimDisk) -> Arc<Engine> {
-        let options = EngineOptions {
-            disk: Arc::new(disk.clone()),
-            background: Background::Manual,
-            ..EngineOptions::default()
-        };
-        let engine = Engine::open(Path::new(DIR), options).unwrap();
+        let engine = testing::start(disk);
         engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
         engine
-    }
-
-    fn meta(partition: u32) -> PartitionMeta {
-        PartitionMeta {
-            topic_id: TOPIC,
-            topic: TopicName::new("orders").unwrap(),
-            partition: PartitionId::new(partition),
-        }
     }
 
     fn never_had(engine: &Engine, partition: u32) -> bool {
@@ -236,15 +221,16 @@ mod tests {
     /// never existed once it could receive appends, or while its directory exists.
     #[test]
     fn a_log_that_was_created_is_known_whenever_the_power_fails() {
+        let create = |engine: &Engine, n| engine.create_log(partition(n), LogOptions::default());
         let (mut known, mut unknown) = (0, 0);
         for step in 0..40 {
             for seed in 0..8 {
                 let disk = SimDisk::new();
                 let engine = start(&disk);
                 engine.begin_known_logs([]);
-                engine.create_log(meta(0), LogOptions::default()).unwrap();
+                create(&engine, 0).unwrap();
                 disk.lose_power_at(disk.operations() + step);
-                let created = engine.create_log(meta(1), LogOptions::default()).is_ok();
+                let created = create(&engine, 1).is_ok();
                 drop(engine);
                 disk.crash(&mut Dice::new(seed));
                 let engine = start(&disk);
@@ -252,9 +238,9 @@ mod tests {
                 assert!(never_had(&engine, 2), "what is known survives");
                 let never = never_had(&engine, 1);
                 assert!(!(created && never), "step {step}, seed {seed}");
-                assert!(!(engine.log(&meta(1)).is_some() && never));
+                assert!(!(engine.log(&partition(1)).is_some() && never));
                 if never {
-                    engine.create_log(meta(1), LogOptions::default()).unwrap();
+                    create(&engine, 1).unwrap();
                     unknown += 1;
                 } else {
                     known += 1;
@@ -276,7 +262,7 @@ mod tests {
         );
         engine.begin_known_logs([(TOPIC, PartitionId::new(7))]);
         assert!(never_had(&engine, 0) && !never_had(&engine, 7));
-        let path = Path::new(DIR).join(layout::KNOWN_LOGS);
+        let path = Path::new("/data").join(layout::KNOWN_LOGS);
         let old = disk.content(&path).unwrap();
         drop(engine);
         for _ in 0..2 {

@@ -21,6 +21,7 @@
 //!     <base offset>.index       offset -> position, every few KiB
 //!     <base offset>.timeindex   time -> offset, sparser
 //!     <base offset>.aborted     aborted transactions, if a finished segment has some
+//!     <base offset>.time        from when retention counts, if the timestamps do not tell
 //!     <base offset>.seal        of a finished segment: length, end offset, checksums
 //!     <base offset>-<n>.*       the same files of a compacted segment
 //!     prepared-N.next           allocated space for the next segment, without content
@@ -78,17 +79,20 @@ pub enum SegmentFileKind {
     TimeIndex,
     /// Aborted transactions.
     Aborted,
+    /// The time from which retention counts.
+    Time,
     /// Seal.
     Seal,
 }
 
 impl SegmentFileKind {
     /// All kinds.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Log,
         Self::Index,
         Self::TimeIndex,
         Self::Aborted,
+        Self::Time,
         Self::Seal,
     ];
 
@@ -98,6 +102,7 @@ impl SegmentFileKind {
             Self::Index => "index",
             Self::TimeIndex => "timeindex",
             Self::Aborted => "aborted",
+            Self::Time => "time",
             Self::Seal => "seal",
         }
     }

@@ -1,8 +1,8 @@
 //! The storage engine: the logs of a broker, in memory-mapped segment files.
 //!
 //! Synchronous, without network access and without a clock: times are passed in. The engine knows offsets, batches and
-//! files, but no brokers, replicas or protocols. `docs/STORAGE.md` specifies the file formats, and lists the invariants
-//! with the tests that check them.
+//! files, but no brokers, replicas or protocols. `docs/STORAGE.md` specifies the file formats, and
+//! `docs/reference/INVARIANTS.md` lists the invariants with the tests that check them.
 //!
 //! - `engine`: a data directory with its logs; `background`: its threads; `identity`: its ids and the clean-shutdown
 //!   marker; `session`: how its last incarnation ended; `known_logs`: which logs have existed in it; `set_aside`:
@@ -24,6 +24,7 @@
 mod aborted_index;
 mod append;
 mod background;
+pub mod ballast;
 pub mod checkpoint;
 mod compaction;
 mod creation;
@@ -43,6 +44,7 @@ mod known_logs;
 pub mod layout;
 mod log;
 pub mod map;
+mod mount;
 pub mod mutant;
 mod offset_index;
 mod options;
@@ -100,3 +102,5 @@ pub use trim::RetentionOutcome;
 
 #[cfg(test)]
 mod model_tests;
+#[cfg(test)]
+mod testing;

@@ -167,9 +167,6 @@ pub struct Log {
     pub(crate) transactions: Transactions,
     /// How far the log was compacted. Changed under `sync`; held only for a moment.
     pub(crate) cleaned: Mutex<Cleaned>,
-    /// Before this offset there is nothing to compact but the last batch of the previous pass, as long as `history` has
-    /// the first number.
-    pub(crate) nothing_dirty: Mutex<(u64, Offset)>,
     /// Counts truncations and restarts, so that a pass of compaction notices them.
     pub(crate) history: AtomicU64,
     pub(crate) offline: OnceLock<Arc<OfflineReason>>,
@@ -261,7 +258,6 @@ impl Log {
             }),
             transactions,
             cleaned: Mutex::new(parts.cleaned),
-            nothing_dirty: Mutex::new((0, Offset::ZERO)),
             history: AtomicU64::new(0),
             offline: OnceLock::new(),
             disk_full: AtomicBool::new(false),

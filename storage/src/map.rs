@@ -19,6 +19,8 @@
 //!   not corrupt memory.
 //! - **M4** `writable` is raised only after the file system has allocated the space, so that a store never meets a hole
 //!   on a full disk.
+//! - **M5** A store may be refused nevertheless, with `SIGBUS`: a block that is shared with a snapshot or a reflink copy
+//!   needs new space. So every store into the map of a file goes through [`MapWriter::try_store`], which survives that.
 
 #![allow(unsafe_code)]
 
@@ -26,9 +28,10 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
+use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::MetadataExt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicUsize, Ordering, compiler_fence};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use memmap2::{Advice, MmapOptions, MmapRaw};
@@ -40,6 +43,8 @@ pub struct Map {
     published: AtomicUsize,
     writable: AtomicUsize,
     has_writer: AtomicBool,
+    /// Whether stores into the map are in use and have never been refused.
+    takes_stores: AtomicBool,
     /// The numbers of the file system and of the file. No other file gets them while the map lives.
     file: Option<(u64, u64)>,
 }
@@ -51,6 +56,7 @@ impl Map {
     /// # Errors
     /// The error of the system call.
     pub fn of_file(file: &File, length: usize, published: usize) -> io::Result<Arc<Self>> {
+        install_handler();
         let raw = MmapOptions::new().len(length).map_raw(file)?;
         Ok(Self::over(raw, Some(file), length, published))
     }
@@ -93,6 +99,7 @@ impl Map {
             published: AtomicUsize::new(published),
             writable: AtomicUsize::new(published),
             has_writer: AtomicBool::new(false),
+            takes_stores: AtomicBool::new(true),
             file: file.and_then(numbers_of),
         })
     }
@@ -113,6 +120,17 @@ impl Map {
     #[must_use]
     pub const fn length(&self) -> usize {
         self.length
+    }
+
+    /// Whether appends may store into the map. Otherwise they write to the file.
+    #[must_use]
+    pub fn takes_stores(&self) -> bool {
+        self.takes_stores.load(Ordering::SeqCst)
+    }
+
+    /// From now on, appends write to the file.
+    pub fn end_stores(&self) {
+        self.takes_stores.store(false, Ordering::SeqCst);
     }
 
     /// Declares that the file has space up to `end`, so that it may be written. Never moves back.
@@ -196,8 +214,8 @@ impl Map {
     /// Whether all pages of a range are in memory right now. They may be evicted at any time.
     #[must_use]
     pub fn is_resident(&self, range: Range<usize>) -> bool {
-        const PAGE: usize = 4096;
-        let start = range.start / PAGE * PAGE;
+        let page_bytes = page_bytes();
+        let start = range.start / page_bytes * page_bytes;
         let end = range.end.min(self.length);
         if start >= end {
             return true;
@@ -205,7 +223,7 @@ impl Map {
         let mut pages = [0u8; 1024];
         let mut at = start;
         while at < end {
-            let step = (end - at).min(pages.len() * PAGE);
+            let step = (end - at).min(pages.len() * page_bytes);
             // SAFETY: `at` is page aligned (the mapping is, and `start` and the step are multiples of the page size),
             // the range is in the mapping, and `pages` has a byte for each page of it. The call only writes to `pages`.
             let answer = unsafe {
@@ -216,7 +234,7 @@ impl Map {
                 )
             };
             if answer != 0
-                || pages[..step.div_ceil(PAGE)]
+                || pages[..step.div_ceil(page_bytes)]
                     .iter()
                     .any(|page| page & 1 == 0)
             {
@@ -227,7 +245,8 @@ impl Map {
         true
     }
 
-    /// Makes a range durable, including the metadata that the file system needs to find it.
+    /// Makes a range durable, including the metadata that the file system needs to find it. This counts only if the map
+    /// still [takes stores](Self::takes_stores) afterwards: the call skips pages while a refused store has diverted them.
     ///
     /// # Errors
     /// The error of the disk. After an error nothing may be assumed about the range.
@@ -237,6 +256,13 @@ impl Map {
         }
         self.raw.flush_range(range.start, range.end - range.start)
     }
+}
+
+/// The size of a page: 4 KiB on x86, up to 64 KiB on ARM.
+fn page_bytes() -> usize {
+    // SAFETY: the call has no preconditions.
+    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    bytes.unsigned_abs() as usize
 }
 
 fn numbers_of(file: &File) -> Option<(u64, u64)> {
@@ -250,9 +276,7 @@ fn numbers_of(file: &File) -> Option<(u64, u64)> {
 /// # Errors
 /// The error of the disk; the bytes must not be accessed then.
 pub fn load_pages(bytes: &[u8]) -> io::Result<()> {
-    // SAFETY: the call has no preconditions.
-    let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    let lead = bytes.as_ptr().addr() % page.unsigned_abs() as usize;
+    let lead = bytes.as_ptr().addr() % page_bytes();
     let start = bytes.as_ptr().wrapping_sub(lead).cast_mut().cast();
     // SAFETY: this advice changes neither memory nor mappings, whatever the range is.
     if unsafe { libc::madvise(start, lead + bytes.len(), libc::MADV_POPULATE_READ) } == 0 {
@@ -307,18 +331,24 @@ impl MapWriter {
         self.map.published.load(Ordering::Relaxed)
     }
 
+    /// See [`Map::takes_stores`].
+    #[must_use]
+    pub fn takes_stores(&self) -> bool {
+        self.map.takes_stores()
+    }
+
     /// The next `length` bytes after the published end, to be filled.
     ///
     /// # Panics
     /// If the file has no space there yet.
-    pub fn tail(&mut self, length: usize) -> &mut [u8] {
+    fn tail(&mut self, length: usize) -> &mut [u8] {
         let start = self.map.published.load(Ordering::Relaxed);
         let writable = self.map.writable.load(Ordering::Acquire);
         assert!(
             writable
                 .checked_sub(start)
                 .is_some_and(|room| length <= room),
-            "M2: {length} bytes behind {start} are writable (end {writable})"
+            "M2: {length} bytes after {start} are writable (end {writable})"
         );
         // SAFETY: the range is in the mapping (M2) and after the published end, where no reader has access (M1); `&mut
         // self` of the only writer excludes other writers; the file has space there (M4). File pages are initialised
@@ -326,7 +356,8 @@ impl MapWriter {
         unsafe { std::slice::from_raw_parts_mut(self.map.raw.as_mut_ptr().add(start), length) }
     }
 
-    /// Copies bytes to the position after the published end. They are not readable until they are published.
+    /// Copies bytes to the position after the published end of a map without a file (M5). They are not readable until they
+    /// are published.
     ///
     /// # Panics
     /// If the file has no space there yet.
@@ -334,6 +365,41 @@ impl MapWriter {
         let tail = self.tail(bytes.len());
         tail.copy_from_slice(bytes);
         tail
+    }
+
+    /// Lets `fill` change the next `length` bytes after the published end; `file` is the file of the map. Returns `false`
+    /// if the file system refused that: any part of the change may be in the file, and the map takes no more stores.
+    ///
+    /// # Errors
+    /// The map could not be repaired after a refusal. Its published bytes stay readable, but no more may be published.
+    ///
+    /// # Panics
+    /// If the file has no space there yet.
+    pub fn try_store(
+        &mut self,
+        file: &File,
+        length: usize,
+        fill: impl FnOnce(&mut [u8]),
+    ) -> io::Result<bool> {
+        let start = self.position();
+        let store = Store {
+            base: self.map.raw.as_mut_ptr(),
+            range: start..start + length,
+            file: file.as_raw_fd(),
+            takes_stores: &raw const self.map.takes_stores,
+            is_diverted: AtomicBool::new(false),
+        };
+        let announced = Announced::new(&store);
+        fill(self.tail(length));
+        drop(announced);
+        if !store.is_diverted.load(Ordering::Relaxed) {
+            return Ok(true);
+        }
+        if store.remap(libc::MAP_SHARED) {
+            Ok(false)
+        } else {
+            Err(io::Error::last_os_error())
+        }
     }
 
     /// Makes everything before `end` readable.
@@ -359,6 +425,121 @@ impl fmt::Debug for MapWriter {
 impl Drop for MapWriter {
     fn drop(&mut self) {
         self.map.has_writer.store(false, Ordering::Release);
+    }
+}
+
+/// A store that is under way, for the handler of `SIGBUS`.
+///
+/// The handler cannot cancel the instruction, so it diverts it: it maps the same part of the file privately, which needs
+/// no disk space and shows readers the same published bytes. [`MapWriter::try_store`] then restores the shared mapping.
+struct Store {
+    /// The start of the map, which outlives the store.
+    base: *mut u8,
+    range: Range<usize>,
+    file: RawFd,
+    takes_stores: *const AtomicBool,
+    is_diverted: AtomicBool,
+}
+
+thread_local! {
+    /// The store of this thread, or null. Constant and without a destructor, so that a signal handler may read it.
+    static STORE: AtomicPtr<Store> = const { AtomicPtr::new(std::ptr::null_mut()) };
+}
+
+/// What `SIGBUS` did before the handler was installed.
+static PREVIOUS_ACTION: OnceLock<libc::sigaction> = OnceLock::new();
+
+/// Shows a store to the handler until it is dropped.
+struct Announced;
+
+impl Announced {
+    #[inline]
+    fn new(store: &Store) -> Self {
+        compiler_fence(Ordering::SeqCst);
+        STORE.with(|slot| slot.store(std::ptr::from_ref(store).cast_mut(), Ordering::Relaxed));
+        compiler_fence(Ordering::SeqCst);
+        Self
+    }
+}
+
+impl Drop for Announced {
+    #[inline]
+    fn drop(&mut self) {
+        compiler_fence(Ordering::SeqCst);
+        STORE.with(|slot| slot.store(std::ptr::null_mut(), Ordering::Relaxed));
+        compiler_fence(Ordering::SeqCst);
+    }
+}
+
+impl Store {
+    /// Returns whether the fault is the first of this store, and the instruction can be repeated. A second one means that
+    /// the page cannot even be read.
+    fn divert(&self, address: usize) -> bool {
+        let position = address.wrapping_sub(self.base.addr());
+        if !self.range.contains(&position) || self.is_diverted.swap(true, Ordering::Relaxed) {
+            return false;
+        }
+        // SAFETY: the writer that is storing keeps the map alive.
+        let takes_stores = unsafe { &*self.takes_stores };
+        // First, so that a concurrent sync which skips the private pages learns of it.
+        takes_stores.store(false, Ordering::SeqCst);
+        self.remap(libc::MAP_PRIVATE)
+    }
+
+    /// Maps the pages of the store again, at the same address. Returns whether that succeeded.
+    fn remap(&self, sharing: libc::c_int) -> bool {
+        let page_bytes = page_bytes();
+        let start = self.range.start / page_bytes * page_bytes;
+        // SAFETY: the pages belong to the map (M2), which starts at the start of the same file. The kernel replaces them
+        // atomically, with the same bytes before the published end (M1).
+        let mapped = unsafe {
+            libc::mmap(
+                self.base.wrapping_add(start).cast(),
+                self.range.end - start,
+                libc::PROT_READ | libc::PROT_WRITE,
+                sharing | libc::MAP_FIXED,
+                self.file,
+                start as libc::off_t,
+            )
+        };
+        mapped != libc::MAP_FAILED
+    }
+}
+
+type Handler = extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void);
+
+fn install_handler() {
+    PREVIOUS_ACTION.get_or_init(|| {
+        let handler: Handler = on_bus_error;
+        // SAFETY: zeros are a valid `sigaction`: the default action, without flags. The handler has the signature that
+        // `SA_SIGINFO` demands, takes no lock and allocates nothing.
+        unsafe {
+            let mut action: libc::sigaction = std::mem::zeroed();
+            let mut previous: libc::sigaction = std::mem::zeroed();
+            action.sa_sigaction = handler as libc::sighandler_t;
+            action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
+            libc::sigaction(libc::SIGBUS, &raw const action, &raw mut previous);
+            previous
+        }
+    });
+}
+
+extern "C" fn on_bus_error(signal: libc::c_int, info: *mut libc::siginfo_t, _: *mut libc::c_void) {
+    let store = STORE.with(|slot| slot.load(Ordering::Relaxed));
+    // SAFETY: the kernel passes a valid `info`. The slot is null, or points to the store that this thread has announced
+    // and is executing.
+    let (address, store) = unsafe { ((*info).si_addr().addr(), store.as_ref()) };
+    if store.is_some_and(|store| store.divert(address)) {
+        return;
+    }
+    // Not ours. The instruction is repeated and faults again, with the previous action.
+    // SAFETY: both calls are allowed in a signal handler, and the action came from the kernel.
+    unsafe {
+        if let Some(previous) = PREVIOUS_ACTION.get() {
+            libc::sigaction(signal, previous, std::ptr::null_mut());
+        } else {
+            libc::signal(signal, libc::SIG_DFL);
+        }
     }
 }
 
@@ -411,6 +592,43 @@ mod tests {
         assert_eq!(map.bytes(4990..5000), [7; 10]);
         map.populate_read(0..5000).unwrap();
         assert!(map.is_resident(0..5000));
+    }
+
+    #[test]
+    fn a_signal_outside_a_store_is_not_diverted() {
+        let takes_stores = AtomicBool::new(true);
+        let store = Store {
+            base: std::ptr::null_mut(),
+            range: 4096..8192,
+            file: -1,
+            takes_stores: &raw const takes_stores,
+            is_diverted: AtomicBool::new(false),
+        };
+        assert!(!store.divert(4095) && !store.divert(8192));
+        assert!(takes_stores.load(Ordering::SeqCst));
+    }
+
+    #[test]
+    fn a_diverted_store_leaves_the_file_and_the_readers_alone() {
+        let file = tempfile::tempfile().unwrap();
+        file.set_len(8192).unwrap();
+        let map = Map::of_file(&file, 1 << 20, 0).unwrap();
+        map.set_writable(8192);
+        let mut writer = MapWriter::claim(&map).unwrap();
+        assert!(writer.try_store(&file, 3, |copy| copy.fill(1)).unwrap());
+        writer.publish(3);
+        let refused = writer.try_store(&file, 5000, |copy| {
+            let store = STORE.with(|slot| slot.load(Ordering::Relaxed));
+            // SAFETY: the store is announced while this runs.
+            let store = unsafe { &*store };
+            assert!(store.divert(copy.as_ptr().addr()));
+            copy.fill(2);
+            assert_eq!(map.bytes(0..3), [1; 3]);
+        });
+        assert!(!refused.unwrap() && !map.takes_stores());
+        std::os::unix::fs::FileExt::write_all_at(&file, &[3], 3).unwrap();
+        writer.publish(5);
+        assert_eq!(map.bytes(0..5), [1, 1, 1, 3, 0]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Tests of the engine against a model, on a disk that loses power.
 //!
-//! Invariants checked here (`docs/STORAGE.md` has the list):
+//! Invariants checked here (`docs/reference/INVARIANTS.md` has the list):
 //! - S1 after a crash the log is a prefix of what was written, ends at a batch boundary, and includes everything before
 //!   the durable end
 //! - S2 recovery gives the same result if it is interrupted at any of its steps and repeated
@@ -18,7 +18,9 @@ mod crash_points;
 mod cuts;
 mod damage;
 mod deferred;
+mod expiry;
 mod failures;
+mod lifetimes;
 mod passes;
 mod producers;
 mod sync_counts;
@@ -30,8 +32,10 @@ use std::sync::Arc;
 
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
-use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp, verify_batch};
+use highwater_protocol::ids::{
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
+};
+use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp, stamp, verify_batch};
 use proptest::prelude::*;
 
 use crate::epoch_checkpoint::EpochCache;
@@ -39,20 +43,13 @@ use crate::error::{DamageKind, OpenError};
 use crate::layout::SegmentFileKind;
 use crate::producer_state::Producers;
 use crate::sim_disk::{Dice, SimDisk};
+use crate::testing::{self, meta};
 use crate::{
-    AppendError, Background, Durability, Engine, EngineOptions, IdempotentAppend, Log, LogOptions,
+    AppendError, Durability, Engine, EngineOptions, IdempotentAppend, Log, LogOptions,
     OfflineReason, PartitionMeta, RecoveryReport, StorageError,
 };
 
 const INTERVAL: u32 = 300;
-
-fn meta() -> PartitionMeta {
-    PartitionMeta {
-        topic_id: TopicId::from_bytes([1; 16]),
-        topic: TopicName::new("model").unwrap(),
-        partition: PartitionId::new(0),
-    }
-}
 
 fn dir() -> PathBuf {
     Path::new("/data").join(meta().dir_name())
@@ -86,6 +83,14 @@ fn batch_of(
         builder.push(Timestamp::from_millis(timestamp), None, Some(&value), &[]);
     }
     builder.build().to_vec()
+}
+
+fn producer_stamp(id: u64, epoch: u16, sequence: u32) -> ProducerStamp {
+    ProducerStamp {
+        id: ProducerId::new(id),
+        epoch: ProducerEpoch::new(epoch),
+        base_sequence: Some(Sequence::new(sequence)),
+    }
 }
 
 /// A batch as it must be in the log.
@@ -159,36 +164,36 @@ struct Harness {
 
 impl Harness {
     fn new() -> Self {
-        let mut harness = Self {
-            disk: SimDisk::new(),
-            engine: None,
-            log: None,
-            model: Model {
-                epoch: 1,
-                ..Model::default()
-            },
-        };
+        let mut harness = Self::stopped(SimDisk::new());
+        harness.model.epoch = 1;
         harness.start_engine().unwrap();
-        let engine = harness.engine.as_ref().unwrap();
-        harness.log = Some(engine.create_log(meta(), options()).unwrap());
+        harness.log = Some(harness.engine().create_log(meta(), options()).unwrap());
         harness
     }
 
-    fn engine_options(&self) -> EngineOptions {
-        EngineOptions {
-            disk: Arc::new(self.disk.clone()),
-            background: Background::Manual,
-            allocation_bytes_min: 4096,
-            allocation_bytes_max: 8192,
-            producer_snapshot_bytes: 5000,
-            mapped_segments_max: 2,
-            ..EngineOptions::default()
+    fn stopped(disk: SimDisk) -> Self {
+        Self {
+            disk,
+            engine: None,
+            log: None,
+            model: Model::default(),
         }
     }
 
     fn start_engine(&mut self) -> Result<(), OpenError> {
-        self.engine = Some(Engine::open(Path::new("/data"), self.engine_options())?);
+        let options = EngineOptions {
+            allocation_bytes_min: 4096,
+            allocation_bytes_max: 8192,
+            producer_snapshot_bytes: 5000,
+            mapped_segments_max: 2,
+            ..testing::simulated(&self.disk)
+        };
+        self.engine = Some(Engine::open(Path::new("/data"), options)?);
         Ok(())
+    }
+
+    fn engine(&self) -> &Arc<Engine> {
+        self.engine.as_ref().expect("the engine runs")
     }
 
     fn log(&self) -> &Arc<Log> {
@@ -202,11 +207,33 @@ impl Harness {
 
     fn open(&mut self) -> Result<RecoveryReport, OpenError> {
         self.start_engine()?;
-        let engine = self.engine.as_ref().unwrap();
-        let mut opened = engine.open_logs(&|_| Some(options()), &|_| {});
+        let mut opened = self.engine().open_logs(&|_| Some(options()), &|_| {});
         let (log, report) = opened.pop().expect("the directory is there").result?;
         self.log = Some(log);
         Ok(report)
+    }
+
+    /// Opens the log, and checks it against the model.
+    #[track_caller]
+    fn recover(&mut self, context: &str) -> RecoveryReport {
+        let report = self.open().expect(context);
+        self.check_recovered(context);
+        report
+    }
+
+    /// The process ends, and the page cache stays.
+    fn kill(&mut self) {
+        self.stop();
+        self.disk.restart();
+    }
+
+    /// Fills the disk except for these bytes.
+    fn leave_free(&self, bytes: u64) {
+        self.disk.set_capacity(Some(self.disk.used_bytes() + bytes));
+    }
+
+    fn note_durable(&mut self) {
+        self.model.durable = self.model.durable.max(self.log().durable_end().get());
     }
 
     fn crash(&mut self, dice: &mut Dice) {
@@ -224,29 +251,39 @@ impl Harness {
             let tag = self.model.tag;
             let timestamp = i64::try_from(tag).unwrap();
             let producer = producers::stamp_of(tag, &producers);
-            let mut one = batch_of(producer, records, bytes, timestamp, tag);
+            let one = batch_of(producer, records, bytes, timestamp, tag);
             input.extend_from_slice(&one);
-            let base = next;
+            let one = self.written(one, next);
             next += records as u64;
-            let epoch = LeaderEpoch::new(self.model.epoch);
-            highwater_protocol::record_batch::stamp(&mut one, Offset::new(base), epoch);
-            producers.record(&BatchHeader::parse(&one).unwrap(), None);
-            written.push(Written {
-                base,
-                next,
-                bytes: one,
-                epoch: self.model.epoch,
-            });
+            assert_eq!(one.next, next);
+            producers.record(&BatchHeader::parse(&one.bytes).unwrap(), None);
+            written.push(one);
         }
         self.append_written(&input, written)
+    }
+
+    /// A batch as it must be in the log if it is appended at `base`.
+    fn written(&self, mut bytes: Vec<u8>, base: u64) -> Written {
+        let epoch = self.model.epoch;
+        stamp(&mut bytes, Offset::new(base), LeaderEpoch::new(epoch));
+        let next = BatchHeader::parse(&bytes).unwrap().next_offset().get();
+        Written {
+            base,
+            next,
+            bytes,
+            epoch,
+        }
+    }
+
+    fn now(&self) -> Timestamp {
+        Timestamp::from_millis(i64::try_from(self.model.tag).unwrap())
     }
 
     /// Appends batches; `written` has them as they must be in the log.
     fn append_written(&mut self, input: &[u8], written: Vec<Written>) -> Result<(), AppendError> {
         let next = written.last().map_or(self.model.end(), |last| last.next);
-        let now = Timestamp::from_millis(i64::try_from(self.model.tag).unwrap());
         let epoch = LeaderEpoch::new(self.model.epoch);
-        let appended = match self.log().append_idempotent(input, epoch, now)? {
+        let appended = match self.log().append_idempotent(input, epoch, self.now())? {
             IdempotentAppend::Appended(appended) => appended,
             duplicate => panic!("{duplicate:?}"),
         };
@@ -268,7 +305,7 @@ impl Harness {
 
     fn on_synced(&mut self, answer: Result<Offset, StorageError>) -> Result<(), StorageError> {
         // Holds after a failure too: the durable end is true.
-        self.model.durable = self.model.durable.max(self.log().durable_end().get());
+        self.note_durable();
         let end = answer?;
         assert_eq!(end.get(), self.model.end());
         Ok(())
@@ -347,7 +384,7 @@ impl Harness {
             self.model.end(),
             "{context}: S1 batch boundaries of {written:?}"
         );
-        self.model.durable = self.model.durable.max(log.durable_end().get());
+        self.note_durable();
         self.check(context);
     }
 

@@ -32,6 +32,11 @@ highwater_protocol::mutants! {
     /// A start stores its own boot id in the record of the last incarnation: at the second attempt a power loss passes
     /// for a process crash, and a replica that lost its tail counts as complete.
     BootOfTheStart,
+    /// A file system that was mounted again counts as having kept its page cache: a replica that lost its tail counts as
+    /// complete.
+    RemountIgnored,
+    /// What a failed append has written stays in the file: after a shorter append, recovery finds refused batches.
+    LeftoverStays,
     /// A copy of a data directory proves that the last incarnation has ended: a running broker is fenced within its lease.
     CopyProvesDeath,
     /// Recovery does not record evidence against a clean end of the last incarnation before it removes that evidence.
@@ -56,8 +61,39 @@ highwater_protocol::mutants! {
     SealBeforeSync,
     /// A filler covers batches of two leader epochs: followers then take records of one epoch for records of the other.
     FillerOverEpochs,
-    /// The clean end moves past the last batch of a pass, which is kept whole: a value in it survives its tombstone.
+    /// The last batch of a pass counts as clean although its keys were not noted: a value survives its tombstone.
     LastBatchClean,
+    /// Compaction removes the last record of a log: a reader waits at the end for a record that is not there.
+    LastRecordGoes,
+    /// A record without a timestamp counts as one from before 1970: the next check deletes it.
+    UntimedIsAncient,
+    /// A checkpoint passes a record without a timestamp before its segment has a file for the time: after a start it
+    /// expires with older records.
+    FloorNotSynced,
+    /// The time of a segment is not saved again when it grows: each start extends its retention.
+    FloorNotUpdated,
+    /// A compacted segment has the age of the records that are left: the log start overtakes consumers early.
+    CompactionForgetsTime,
+    /// On a new replica, offsets whose records the leader has removed expire with older records, or at once.
+    CopiedGapIsAncient,
+    /// Retention never deletes the last segment.
+    LastSegmentStays,
+    /// The last segment of a log that has expired takes its space for ever if a crash brings it back.
+    TrimmedSegmentStays,
+    /// The active segment stays open for longer than the retention time: new records keep the old ones from expiring.
+    TrickleKeepsSegment,
+    /// Compaction merges segments of any age: new records keep the old ones from expiring.
+    MergedBeyondRetention,
+    /// `min.compaction.lag.ms` counts from a timestamp in the future, whatever `max.compaction.lag.ms` says.
+    FutureDelaysCompaction,
+    /// After a start, a timestamp in the future counts as the time of the first append: the segment is never finished.
+    FirstAppendInFuture,
+    /// Expired tombstones stay until new records make the log due.
+    TombstonesAwaitRecords,
+    /// `retention.bytes` deletes only whole segments: it frees nothing of a log that is one large segment.
+    LargeSegmentExceedsSize,
+    /// The batches before the log start are removed from their segment although no snapshot has their producers.
+    ReclaimForgetsProducers,
     /// A log that restarts keeps its clean end: it vouches for records that it has not compacted.
     CleanEndOutlivesRestart,
     /// A compacted log is truncated below its clean end: it lacks records that were replaced by truncated ones.
@@ -90,4 +126,7 @@ highwater_protocol::mutants! {
     /// An aborted transaction stays listed when its marker is removed: readers leave out what its producer has written
     /// since.
     EntryOutlivesMarker,
+    /// A marker of version 1 that finds no open transaction is acknowledged without a write, also by a former leader that lacks
+    /// the transaction: the new leader never gets the marker.
+    MarkerNotRepeated,
 }

@@ -96,6 +96,18 @@ impl ProducerSnapshot {
     /// Decodes the file.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
         let (version, payload) = small_file::unwrap_versioned(KIND, VERSION, bytes)?;
+        // Release 07874dc wrote version 1 without the checksums of the records. A layout must use up the payload.
+        match Self::decode_payload(payload, version, true) {
+            Err(_) if version == 1 => Self::decode_payload(payload, version, false),
+            decoded => decoded,
+        }
+    }
+
+    fn decode_payload(
+        payload: &[u8],
+        version: u16,
+        has_checksums: bool,
+    ) -> Result<Self, SmallFileError> {
         let mut fields = Fields::new(payload);
         let offset = offset(&mut fields)?;
         let mut snapshot = Self {
@@ -112,7 +124,7 @@ impl ProducerSnapshot {
         let mut previous = None;
         // Every entry consumes bytes that exist: no memory is reserved for a false count.
         for _ in 0..count {
-            let (id, producer) = decode_producer(&mut fields, version)?;
+            let (id, producer) = decode_producer(&mut fields, version, has_checksums)?;
             if previous.is_some_and(|previous| previous >= id) || producer.last_offset >= offset {
                 return Err(SmallFileError::Content);
             }
@@ -154,6 +166,14 @@ fn sequence(fields: &mut Fields<'_>) -> Result<Sequence, SmallFileError> {
     Ok(Sequence::new(number))
 }
 
+fn records_crc(fields: &mut Fields<'_>) -> Result<Option<u32>, SmallFileError> {
+    match (fields.u32()?, fields.u32()?) {
+        (0, 0) => Ok(None),
+        (1, crc) => Ok(Some(crc)),
+        _ => Err(SmallFileError::Content),
+    }
+}
+
 fn decode_transactions(
     fields: &mut Fields<'_>,
     end: Offset,
@@ -186,6 +206,7 @@ fn decode_transactions(
 fn decode_producer(
     fields: &mut Fields<'_>,
     version: u16,
+    has_checksums: bool,
 ) -> Result<(ProducerId, Producer), SmallFileError> {
     let id = fields.u64()?;
     let epoch = fields.u32()?;
@@ -204,10 +225,10 @@ fn decode_producer(
             first_offset: offset(fields)?,
             last_offset: offset(fields)?,
             timestamp: Timestamp::from_millis(fields.i64()?),
-            records_crc: match (fields.u32()?, fields.u32()?) {
-                (0, 0) => None,
-                (1, crc) => Some(crc),
-                _ => return Err(SmallFileError::Content),
+            records_crc: if has_checksums {
+                records_crc(fields)?
+            } else {
+                None
             },
         };
         let follows = n == 0 || batches[n - 1].last_offset < batch.first_offset;
@@ -395,5 +416,37 @@ mod tests {
             one.batches[0].last_sequence = Sequence::new(1 << 31);
             bad.producers.insert(ProducerId::new(5), one);
         });
+    }
+
+    #[test]
+    fn a_snapshot_without_checksums_of_the_records_is_read() {
+        let (long, short) = (
+            |n: u64| n.to_le_bytes().to_vec(),
+            |n: u32| n.to_le_bytes().to_vec(),
+        );
+        let mut fields = vec![long(20), long(0), long(900), short(1)];
+        fields.extend([long(4), short(0), long(20), long(19), short(2)]);
+        for first in [0u32, 10] {
+            let last = first + 9;
+            fields.extend([
+                short(first),
+                short(last),
+                long(first.into()),
+                long(last.into()),
+                long(77),
+            ]);
+        }
+        let bytes = small_file::wrap(KIND, 1, &fields.concat());
+        let snapshot = ProducerSnapshot::decode(&bytes).unwrap();
+        let batches = snapshot
+            .producers
+            .get(ProducerId::new(4))
+            .unwrap()
+            .batches();
+        let found: Vec<_> = batches
+            .iter()
+            .map(|batch| (batch.last_offset.get(), batch.records_crc))
+            .collect();
+        assert_eq!(found, [(9, None), (19, None)]);
     }
 }

@@ -315,8 +315,8 @@ fn producers_are_forgotten_after_a_day_of_silence_by_a_steady_clock() {
     assert_eq!(producers.len(), 0);
 }
 
-/// Regression: another client used the next sequence numbers of a producer. The producer's own batch was acknowledged,
-/// but dropped.
+/// If another client uses the next sequence numbers of a producer, the producer's own batch must not be acknowledged
+/// and dropped.
 #[test]
 fn the_same_numbers_with_other_records_are_no_repetition() {
     let mut producers = Producers::default();
@@ -346,8 +346,8 @@ fn known(producers: &Producers) -> Vec<u64> {
     producers.sorted().iter().map(|(id, _)| id.get()).collect()
 }
 
-/// Regression: one request with ten thousand invented ids displaced an honest producer from the table, and its retry
-/// was appended a second time.
+/// A request with ten thousand invented ids must not displace an honest producer, whose retry would be appended a
+/// second time.
 #[test]
 fn invented_ids_push_out_each_other() {
     let budget = Arc::new(ProducerBudget::new(1600));
@@ -373,7 +373,7 @@ fn invented_ids_push_out_each_other() {
     assert_eq!(allocated[45..], (1_004_990..1_004_995).collect::<Vec<_>>());
 }
 
-/// Regression: the first batch of a transaction was reported as written, and was lost.
+/// Otherwise the first batch of a transaction would be reported as written, and be lost.
 #[test]
 fn plain_batches_of_others_are_not_taken_for_those_of_a_transaction() {
     let transactional = |sequence: u64, offset: u64| {
@@ -399,7 +399,8 @@ fn plain_batches_of_others_are_not_taken_for_those_of_a_transaction() {
     );
 }
 
-/// Regression: only the others could be removed, so they displaced each other, and their retries were appended twice.
+/// Producers with open transactions cannot be removed. The others must not displace each other for that, or their
+/// retries are appended twice.
 #[test]
 fn open_transactions_leave_room_for_other_producers() {
     let mut producers = Producers::with_max(50);
@@ -525,7 +526,7 @@ fn an_active_producer_is_forgotten_last() {
     assert_eq!(budget.active_removed(), 10);
 }
 
-/// `EngineOptions::producers_max` and docs/OPERATIONS.md say how much memory a producer takes: a hash table is
+/// `EngineOptions::producers_max` and docs/STORAGE.md say how much memory a producer takes: a hash table is
 /// about two thirds full on average.
 #[test]
 fn a_producer_takes_no_more_memory_than_documented() {

@@ -378,13 +378,13 @@ impl Recovery<'_> {
     /// Newest first, so that an interruption leaves no gap in the log.
     fn remove_rest(&self, rest: &[Found], progress: &mut Progress) -> Result<(), OpenError> {
         if !rest.is_empty() {
-            self.note_doubt("segments lay behind the end of the valid batches");
+            self.note_doubt("there were segments after the end of the valid batches");
         }
         for segment in rest.iter().rev() {
             tracing::warn!(
                 path = %self.path(segment.name, SegmentFileKind::Log).display(),
                 bytes = segment.file_bytes,
-                "removing a segment behind the end of the valid log; it had not been synced"
+                "removing a segment after the end of the valid log; it had not been synced"
             );
             progress.report.cut_bytes += segment.file_bytes;
             progress.report.removed_segments += 1;

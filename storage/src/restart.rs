@@ -210,29 +210,12 @@ impl Log {
 mod tests {
     use highwater_protocol::batch_builder::BatchBuilder;
     use highwater_protocol::compression::Compression;
-    use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicId, TopicName};
+    use highwater_protocol::ids::{LeaderEpoch, Timestamp};
     use highwater_protocol::record_batch::stamp;
 
     use super::*;
-    use crate::{
-        AppendError, Background, Engine, EngineOptions, LogOptions, OpenError, PartitionMeta,
-    };
-
-    fn meta() -> PartitionMeta {
-        PartitionMeta {
-            topic_id: TopicId::from_bytes([7; 16]),
-            topic: TopicName::new("restarted").unwrap(),
-            partition: PartitionId::new(3),
-        }
-    }
-
-    fn engine(dir: &Path) -> Arc<Engine> {
-        let options = EngineOptions {
-            background: Background::Manual,
-            ..EngineOptions::default()
-        };
-        Engine::open(dir, options).unwrap()
-    }
+    use crate::testing::{partition, start_in};
+    use crate::{AppendError, LogOptions};
 
     fn replicated(base: u64, epoch: u32) -> Vec<u8> {
         let mut builder = BatchBuilder::new(Compression::None, None);
@@ -249,8 +232,10 @@ mod tests {
     #[test]
     fn a_follower_goes_on_at_any_offset_and_epoch_and_finds_it_again() {
         let dir = tempfile::tempdir().unwrap();
-        let begun = engine(dir.path());
-        let log = begun.create_log(meta(), LogOptions::default()).unwrap();
+        let begun = start_in(dir.path());
+        let log = begun
+            .create_log(partition(3), LogOptions::default())
+            .unwrap();
         for base in 0..3 {
             log.append_replicated(&replicated(base, 5), now()).unwrap();
         }
@@ -268,7 +253,7 @@ mod tests {
         begun.close().unwrap();
         drop((log, begun));
 
-        let again = engine(dir.path());
+        let again = start_in(dir.path());
         let mut opened = again.open_logs(&|_| Some(LogOptions::default()), &|_| {});
         let (log, report) = opened.pop().unwrap().result.unwrap();
         assert!(report.clean);
@@ -285,13 +270,15 @@ mod tests {
     #[test]
     fn a_damaged_note_is_damage() {
         let dir = tempfile::tempdir().unwrap();
-        let begun = engine(dir.path());
-        let log = begun.create_log(meta(), LogOptions::default()).unwrap();
+        let begun = start_in(dir.path());
+        let log = begun
+            .create_log(partition(3), LogOptions::default())
+            .unwrap();
         let mut note = encode(Offset::new(3));
         note[14] ^= 1;
         std::fs::write(log.dir().join(layout::RESTART), note).unwrap();
         drop((log, begun));
-        let again = engine(dir.path());
+        let again = start_in(dir.path());
         let mut opened = again.open_logs(&|_| Some(LogOptions::default()), &|_| {});
         let error = opened.pop().unwrap().result.unwrap_err();
         assert!(matches!(error, OpenError::Damaged(_)), "{error}");

@@ -2,6 +2,7 @@
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
+use crate::mutant::{Mutant, is_on};
 use crate::segment::Segment;
 
 /// The properties of a segment that matter for retention.
@@ -13,7 +14,8 @@ pub struct SegmentInfo {
     pub end: Offset,
     /// Bytes of the batches.
     pub bytes: u64,
-    /// Maximal timestamp.
+    /// The time from which retention counts: the newest timestamp, or the time of the append where there is none. Records
+    /// that compaction has removed count as well. `None`: not known.
     pub max_timestamp_ms: Option<i64>,
 }
 
@@ -21,9 +23,10 @@ impl SegmentInfo {
     pub(crate) fn of(segment: &Segment) -> Self {
         Self {
             base: segment.base,
+            // Read first: an append publishes it last, so the time covers all records before it.
             end: segment.end(),
             bytes: segment.log_bytes(),
-            max_timestamp_ms: segment.max_timestamp_ms(),
+            max_timestamp_ms: Some(segment.time_ms()),
         }
     }
 }
@@ -37,7 +40,7 @@ pub struct Policy {
     pub retention_bytes: Option<u64>,
 }
 
-/// The offset up to which to trim, if any. The oldest segments go first and without gap; never the last one, and never
+/// The offset up to which to trim, if any. The oldest segments go first and without gap, also the last one, but never
 /// one that extends past the high watermark.
 #[must_use]
 pub fn plan(
@@ -48,14 +51,13 @@ pub fn plan(
 ) -> Option<Offset> {
     let mut left: u64 = segments.iter().map(|segment| segment.bytes).sum();
     let mut to = None;
-    let (_, deletable) = segments.split_last()?;
-    for segment in deletable {
-        let too_old = policy.retention_ms.is_some_and(|keep| {
-            // Compaction may have left a segment without records.
-            segment
-                .max_timestamp_ms
-                .is_none_or(|newest| now.millis().saturating_sub(newest) > keep)
-        });
+    let spared = usize::from(is_on(Mutant::LastSegmentStays));
+    let deletable = &segments[..segments.len().saturating_sub(spared)];
+    for segment in deletable.iter().filter(|segment| segment.bytes > 0) {
+        let too_old = policy
+            .retention_ms
+            .zip(segment.max_timestamp_ms)
+            .is_some_and(|(keep, newest)| now.millis().saturating_sub(newest) > keep);
         let too_much = policy
             .retention_bytes
             .is_some_and(|keep| left.saturating_sub(segment.bytes) >= keep);
@@ -111,7 +113,7 @@ mod tests {
             Some(10),
             "the second holds newer records"
         );
-        assert_eq!(at(by_time, &list, 1000, 40), Some(30), "the last one stays");
+        assert_eq!(at(by_time, &list, 1000, 40), Some(40), "the last one too");
         assert_eq!(
             at(by_time, &list, 1000, 25),
             Some(20),
@@ -130,9 +132,10 @@ mod tests {
             retention_bytes: Some(0),
             ..KEEP_ALL
         };
-        assert_eq!(at(by_size, &list, 0, 40), Some(30));
+        assert_eq!(at(by_size, &list, 0, 40), Some(40));
+        assert_eq!(at(by_size, &list, 0, 39), Some(30));
         assert_eq!(at(by_size, &[], 0, 40), None);
-        assert_eq!(at(by_size, &[(1, 1)], 0, 40), None);
+        assert_eq!(at(by_size, &[(0, 1)], 0, 40), None);
     }
 
     proptest! {
@@ -147,7 +150,7 @@ mod tests {
             let policy = Policy { retention_ms, retention_bytes };
             if let Some(to) = at(policy, &list, now, high_watermark) {
                 prop_assert!(to <= high_watermark);
-                prop_assert!(to <= (list.len() as u64 - 1) * 10);
+                prop_assert!(to <= list.len() as u64 * 10);
                 prop_assert!(to > 0 && to % 10 == 0);
             }
         }

@@ -4,12 +4,14 @@ use std::path::Path;
 
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{LeaderEpoch, TopicName};
+use highwater_protocol::ids::LeaderEpoch;
 use proptest::prelude::*;
 
+use super::ScrubNext::{Scrub, WaitUntil};
 use super::*;
 use crate::sim_disk::SimDisk;
-use crate::{Background, EngineOptions, LogHealth, LogOptions, PartitionMeta};
+use crate::testing::{self, meta};
+use crate::{LogHealth, LogOptions};
 
 fn ms(millis: i64) -> Timestamp {
     Timestamp::from_millis(millis)
@@ -31,40 +33,25 @@ fn a_round_is_spread_over_its_interval_by_bytes() {
     let segments = [sealed(0, 0, 100), sealed(0, 9, 300), sealed(2, 0, 600)];
     let mut round = ScrubRound::begin(ms(5000));
     let mut next = |now| round.next(&segments, ms(now), 1000);
-    assert_eq!(next(5000), ScrubNext::Scrub(segments[0]));
-    assert_eq!(next(5000), ScrubNext::Scrub(segments[0]), "not done yet");
+    assert_eq!(next(5000), Scrub(segments[0]));
+    assert_eq!(next(5000), Scrub(segments[0]), "not done yet");
     round.on_done(segments[0].key);
     let mut next = |now| round.next(&segments, ms(now), 1000);
-    assert_eq!(next(5001), ScrubNext::WaitUntil(ms(5100)));
-    assert_eq!(next(5100), ScrubNext::Scrub(segments[1]));
+    assert_eq!(next(5001), WaitUntil(ms(5100)));
+    assert_eq!(next(5100), Scrub(segments[1]));
     round.on_done(segments[1].key);
-    assert_eq!(
-        round.next(&segments, ms(5200), 1000),
-        ScrubNext::WaitUntil(ms(5400))
-    );
+    assert_eq!(round.next(&segments, ms(5200), 1000), WaitUntil(ms(5400)));
     // Overdue segments are due at once. The next round begins when the interval is over.
-    assert_eq!(
-        round.next(&segments, ms(5900), 1000),
-        ScrubNext::Scrub(segments[2])
-    );
+    assert_eq!(round.next(&segments, ms(5900), 1000), Scrub(segments[2]));
     round.on_done(segments[2].key);
-    assert_eq!(
-        round.next(&segments, ms(5950), 1000),
-        ScrubNext::WaitUntil(ms(6000))
-    );
-    assert_eq!(
-        round.next(&segments, ms(6000), 1000),
-        ScrubNext::Scrub(segments[0])
-    );
+    assert_eq!(round.next(&segments, ms(5950), 1000), WaitUntil(ms(6000)));
+    assert_eq!(round.next(&segments, ms(6000), 1000), Scrub(segments[0]));
     // A clock that was set back does not stop scrubbing for years.
     let mut ahead = ScrubRound::begin(ms(i64::MAX));
-    assert_eq!(
-        ahead.next(&segments, ms(7), 1000),
-        ScrubNext::Scrub(segments[0])
-    );
+    assert_eq!(ahead.next(&segments, ms(7), 1000), Scrub(segments[0]));
     assert_eq!(
         ahead.next(&[], ms(7), 1000),
-        ScrubNext::WaitUntil(ms(1007)),
+        WaitUntil(ms(1007)),
         "nothing is there"
     );
 }
@@ -88,14 +75,14 @@ proptest! {
         let mut done = Vec::new();
         while done.len() < segments.len() * 2 {
             match round.next(&segments, ms(now), interval) {
-                ScrubNext::Scrub(segment) => {
+                Scrub(segment) => {
                     done.push(segment);
                     round.on_done(segment.key);
                     if done.len() == segments.len() {
                         prop_assert!(now < 50 + interval);
                     }
                 }
-                ScrubNext::WaitUntil(then) => {
+                WaitUntil(then) => {
                     prop_assert!(then.millis() > now, "waiting ends");
                     now = then.millis();
                 }
@@ -110,22 +97,9 @@ proptest! {
     }
 }
 
-fn meta() -> PartitionMeta {
-    PartitionMeta {
-        topic_id: TopicId::from_bytes([4; 16]),
-        topic: TopicName::new("old").unwrap(),
-        partition: PartitionId::new(0),
-    }
-}
-
 /// A log with three sealed segments and an active one.
 fn old_log(disk: &SimDisk) -> (Arc<Engine>, Arc<Log>) {
-    let options = EngineOptions {
-        disk: Arc::new(disk.clone()),
-        background: Background::Manual,
-        ..EngineOptions::default()
-    };
-    let engine = Engine::open(Path::new("/data"), options).unwrap();
+    let engine = testing::start(disk);
     let log = engine.create_log(meta(), LogOptions::default()).unwrap();
     for n in 0..4u8 {
         for m in 0..5 {
@@ -217,12 +191,7 @@ fn damage_that_was_found_is_known_to_later_starts() {
         drop((log, engine));
         let start = || {
             disk.restart();
-            let options = EngineOptions {
-                disk: Arc::new(disk.clone()),
-                background: Background::Manual,
-                ..EngineOptions::default()
-            };
-            let engine = Engine::open(Path::new("/data"), options).unwrap();
+            let engine = testing::start(&disk);
             let mut opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
             (engine, opened.pop().unwrap().result)
         };
@@ -295,12 +264,7 @@ fn a_round_goes_on_after_a_restart() {
     engine.keep_scrub_round(&round).unwrap();
     drop((log, engine));
     disk.restart();
-    let options = EngineOptions {
-        disk: Arc::new(disk.clone()),
-        background: Background::Manual,
-        ..EngineOptions::default()
-    };
-    let engine = Engine::open(Path::new("/data"), options).unwrap();
+    let engine = testing::start(&disk);
     assert_eq!(engine.scrub_round(ms(99)), round);
     disk.corrupt(Path::new("/data/scrub"), 14, 1).unwrap();
     assert_eq!(engine.scrub_round(ms(99)), ScrubRound::begin(ms(99)));

@@ -20,6 +20,11 @@ use crate::seal::Seal;
 use crate::tail::{Tail, to_usize};
 use crate::time_index::{self, IndexBuilder};
 
+mod times;
+
+use times::Times;
+pub(crate) use times::{SavedTime, is_untimed};
+
 /// No record so far.
 const NO_TIMESTAMP: i64 = i64::MIN;
 
@@ -34,6 +39,20 @@ pub(crate) struct SegmentState {
     pub(crate) last_epoch: Option<LeaderEpoch>,
     pub(crate) synced_bytes: u64,
     pub(crate) index: SegmentIndex,
+}
+
+impl SegmentState {
+    pub(crate) fn sealed(seal: &Seal) -> Self {
+        Self {
+            end_offset: seal.end_offset,
+            log_bytes: seal.log_bytes,
+            max_timestamp_ms: seal.max_timestamp_ms,
+            first_append: seal.first_append_ms.map(Timestamp::from_millis),
+            last_epoch: Some(seal.last_epoch),
+            synced_bytes: seal.log_bytes,
+            index: SegmentIndex::Sealed(*seal, None),
+        }
+    }
 }
 
 /// Location of a segment's index.
@@ -90,7 +109,8 @@ pub(crate) struct Segment {
     /// Bytes covered by a sync.
     pub(crate) synced_bytes: AtomicU64,
     max_timestamp_ms: AtomicI64,
-    pub(crate) first_append: AtomicI64,
+    first_append: AtomicI64,
+    times: Times,
     pub(crate) last_epoch: AtomicU32,
     index: RwLock<SegmentIndex>,
     content: RwLock<Option<Arc<Map>>>,
@@ -157,6 +177,7 @@ impl Segment {
             first_append: AtomicI64::new(
                 state.first_append.map_or(NO_TIMESTAMP, Timestamp::millis),
             ),
+            times: Times::default(),
             last_epoch: AtomicU32::new(state.last_epoch.map_or(0, LeaderEpoch::get)),
             index: RwLock::new(state.index),
             content: RwLock::new(None),

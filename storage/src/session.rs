@@ -6,9 +6,10 @@
 //!
 //! - **Clean**: closed in order, and every log is exactly as it was then.
 //! - **ProcessCrash**: the process died and the machine did not, so the page cache still has everything, and nothing
-//!   that was acknowledged is lost. All of these are required: the same boot; the same directory, not a copy of it; no
-//!   failed file operation; every log could be opened; recovery truncated at most one unfinished batch at the end of a
-//!   log (a kill can interrupt a large write); and everything recovered was then synced without error.
+//!   that was acknowledged is lost. All of these are required: the same boot; the same mount of the file system; the
+//!   same directory, not a copy of it; no failed file operation; every log could be opened; recovery truncated at most
+//!   one unfinished batch at the end of a log (a kill can interrupt a large write); and everything recovered was then
+//!   synced without error.
 //! - **Unclean**: everything else.
 //!
 //! # Recording a failure on a failed disk
@@ -21,8 +22,8 @@
 //! removed if that fails as well. A file system that allows neither has become read-only or has shut down. Then no
 //! engine can open the directory, because that writes to it, before the file system is mounted again.
 //!
-//! One assumption remains, for the operator: within one boot, the file system of the directory is not detached without
-//! an orderly unmount and then attached again.
+//! The next start sees that remount ([`Disk::mount`]). Where mounts cannot be told apart, one assumption remains for the
+//! operator: within one boot, the file system is not detached without an orderly unmount and then attached again.
 //!
 //! # Starts that end before `begin_life`
 //!
@@ -41,6 +42,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -59,6 +61,11 @@ use crate::{layout, parallel};
 
 const KIND: Kind = *b"HWbe";
 const VERSION: u16 = 1;
+/// Length of the payload of the first release, which has the same version. Later payloads are longer.
+const SHORT_PAYLOAD_BYTES: usize = 72;
+/// A second envelope in the file, with the mount. Builds that do not know it ignore it, so they can still take over.
+const MOUNT_KIND: Kind = *b"HWmt";
+const MOUNT_VERSION: u16 = 1;
 
 /// Why the end of the last incarnation counts as unclean.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -67,19 +74,22 @@ pub enum Doubt {
     #[error("the logs were not opened yet")]
     NotOpened,
     /// No incarnation ever began here, or its record is unreadable.
-    #[error("there is no record of a life in this directory")]
+    #[error("there is no record of a previous run in this directory")]
     NoLife,
     /// The record belongs to another directory: it was copied.
-    #[error("the record of the last life belongs to another directory")]
+    #[error("the record of the previous run belongs to another directory")]
     OtherDirectory,
     /// The record does not belong to the previous engine session: a file was lost or restored.
-    #[error("the record of the last life was not passed on to the session before this one")]
+    #[error("the record of the previous run was not passed on to the last start")]
     LifeNotLast,
     /// The operating system was restarted since.
     #[error("the machine was started since")]
     OtherBoot,
+    /// The file system was unmounted since, possibly without writing its page cache.
+    #[error("the file system was mounted again since")]
+    OtherMount,
     /// A sync failed in a log.
-    #[error("a sync had failed in the last life")]
+    #[error("a sync failed in the previous run")]
     IoFailed,
     /// The last incarnation, or a start since, left a note: a file operation failed, or recovery truncated too much.
     #[error("there is a note about it: {0}")]
@@ -127,6 +137,8 @@ pub(crate) struct LifeRecord {
     sessions: [[u8; 16]; 2],
     broker_epoch: u64,
     life_in: Surroundings,
+    /// The mount of the file system during the incarnation, if it is known.
+    mount: Option<NonZeroU64>,
     /// Everything that the incarnation wrote is on disk, so a later power loss loses nothing.
     on_disk: bool,
     /// Boot and directory of the starts that followed. A snapshot of the directory that was made during such a start
@@ -179,6 +191,7 @@ impl LifeRecord {
             sessions: [identity.session; 2],
             broker_epoch: epoch.get(),
             life_in: Surroundings::of(disk, dir),
+            mount: disk.mount(dir),
             on_disk: false,
             starts_in: Surroundings::default(),
             abandoned_starts: Vec::new(),
@@ -196,17 +209,27 @@ impl LifeRecord {
         self.starts_in.put(&mut payload);
         payload.extend_from_slice(&(self.abandoned_starts.len() as u32).to_le_bytes());
         payload.extend_from_slice(self.abandoned_starts.as_flattened());
-        small_file::wrap(KIND, VERSION, &payload)
+        let mut bytes = small_file::wrap(KIND, VERSION, &payload);
+        if let Some(mount) = self.mount {
+            let mount = mount.get().to_le_bytes();
+            bytes.extend(small_file::wrap(MOUNT_KIND, MOUNT_VERSION, &mount));
+        }
+        bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
-        let mut fields = Fields::new(small_file::unwrap(KIND, VERSION, bytes)?);
+        let payload = small_file::unwrap(KIND, VERSION, bytes)?;
+        let mut fields = Fields::new(payload);
+        if payload.len() == SHORT_PAYLOAD_BYTES {
+            return Self::decode_short(&mut fields);
+        }
         let mut record = Self {
             directory: fields.bytes16()?,
             life: fields.bytes16()?,
             sessions: [fields.bytes16()?, fields.bytes16()?],
             broker_epoch: fields.u64()?,
             life_in: Surroundings::take(&mut fields)?,
+            mount: decode_mount(&bytes[small_file::ENVELOPE_BYTES + payload.len()..]),
             on_disk: match fields.u32()? {
                 0 => false,
                 1 => true,
@@ -224,6 +247,22 @@ impl LifeRecord {
         }
         fields.finish()?;
         Ok(record)
+    }
+
+    /// The short layout names one session, and knows nothing of later starts.
+    fn decode_short(fields: &mut Fields<'_>) -> Result<Self, SmallFileError> {
+        let (directory, session) = (fields.bytes16()?, fields.bytes16()?);
+        Ok(Self {
+            directory,
+            life: session,
+            sessions: [session; 2],
+            broker_epoch: fields.u64()?,
+            life_in: Surroundings::take(fields)?,
+            mount: None,
+            on_disk: false,
+            starts_in: Surroundings::default(),
+            abandoned_starts: Vec::new(),
+        })
     }
 
     fn proves_anything(&self) -> bool {
@@ -244,7 +283,7 @@ impl LifeRecord {
         match Self::decode(&bytes) {
             Ok(record) => Ok(Some(record)),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "the record of the last life is unreadable");
+                tracing::warn!(path = %path.display(), %error, "the record of the previous run is unreadable");
                 Ok(None)
             }
         }
@@ -253,6 +292,16 @@ impl LifeRecord {
     fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), IoError> {
         small_file::replace_and_reserve(disk, &dir.join(layout::BROKER_EPOCH), &self.encode())
     }
+}
+
+/// Reads what follows the record. If that is unreadable, the result matches no mount.
+fn decode_mount(bytes: &[u8]) -> Option<NonZeroU64> {
+    if bytes.is_empty() {
+        return None;
+    }
+    let mount = small_file::unwrap(MOUNT_KIND, MOUNT_VERSION, bytes)
+        .and_then(|payload| Fields::new(payload).u64());
+    NonZeroU64::new(mount.unwrap_or(u64::MAX))
 }
 
 /// What was found before the logs were opened, and since.
@@ -491,7 +540,7 @@ impl Engine {
                 ..record.clone()
             };
             if let Err(error) = proved.write(self.disk(), self.dir()) {
-                tracing::warn!(%error, "cannot keep what is known of the last life for another start");
+                tracing::warn!(%error, "cannot keep what is known of the previous run for another start");
             }
         }
         findings.evidence = Some(evidence.clone());
@@ -542,6 +591,10 @@ impl Engine {
             }
             if here != record.life_in {
                 return Err(Doubt::OtherDirectory);
+            }
+            let mounts = record.mount.zip(self.disk().mount(self.dir()));
+            if mounts.is_some_and(|(then, now)| then != now) && !is_on(Mutant::RemountIgnored) {
+                return Err(Doubt::OtherMount);
             }
         }
         let unsynced: Vec<_> = self

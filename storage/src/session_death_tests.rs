@@ -3,22 +3,12 @@
 use std::fs::File;
 use std::sync::Arc;
 
-use highwater_protocol::ids::TopicName;
-
 use super::*;
 use crate::sim_disk::{Dice, SimDisk};
-use crate::{Background, EngineOptions, LogOptions, PartitionMeta};
+use crate::testing::{partition, start};
+use crate::{EngineOptions, LogOptions};
 
 const EPOCH: BrokerEpoch = BrokerEpoch::new(7);
-
-fn start(disk: &SimDisk) -> Arc<Engine> {
-    let options = EngineOptions {
-        disk: Arc::new(disk.clone()),
-        background: Background::Manual,
-        ..EngineOptions::default()
-    };
-    Engine::open(Path::new("/data"), options).unwrap()
-}
 
 fn start_in(dir: &Path) -> Result<Arc<Engine>, OpenError> {
     Engine::open(dir, EngineOptions::default())
@@ -98,24 +88,20 @@ fn an_older_build_whose_lock_file_was_removed_is_not_taken_for_dead() {
 /// The metadata log is opened like this, so the report does not wait for the directories of the partitions.
 #[test]
 fn opening_one_log_costs_the_same_beside_any_number_of_others() {
-    let meta = |partition| PartitionMeta {
-        topic_id: TopicId::from_bytes([9; 16]),
-        topic: TopicName::new("lives").unwrap(),
-        partition: PartitionId::new(partition),
-    };
     let options = LogOptions::default();
     let operations_with = |logs| {
         let disk = SimDisk::new();
         let engine = live(start(&disk));
-        let all = (0..logs).map(|partition| (meta(partition), options.clone()));
+        let all = (0..logs).map(|n| (partition(n), options.clone()));
         engine.create_logs(all.collect()).unwrap();
         drop(engine);
         let before = disk.operations();
         let engine = start(&disk);
-        engine.open_log(&meta(0), &options).unwrap().result.unwrap();
+        let opened = engine.open_log(&partition(0), &options).unwrap();
+        opened.result.unwrap();
         let operations = disk.operations() - before;
-        assert!(engine.log(&meta(0)).is_some());
-        assert!(engine.open_log(&meta(logs), &options).is_none());
+        assert!(engine.log(&partition(0)).is_some());
+        assert!(engine.open_log(&partition(logs), &options).is_none());
         operations
     };
     assert_eq!(operations_with(2), operations_with(50));

@@ -5,27 +5,16 @@ use std::sync::Arc;
 
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{
-    BrokerEpoch, LeaderEpoch, Offset, PartitionId, StartNumber, Timestamp, TopicId, TopicName,
-};
+use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, StartNumber, Timestamp};
 
 use super::*;
 use crate::disk::FsDisk;
 use crate::sim_disk::{Dice, SimDisk};
-use crate::{
-    Background, Durability, Engine, EngineOptions, Log, LogOptions, PartitionMeta, RecoveryReport,
-};
+use crate::testing::{meta, simulated, start, start_in};
+use crate::{Durability, Engine, Log, LogOptions, RecoveryReport};
 
 fn data() -> &'static Path {
     Path::new("/data")
-}
-
-fn meta() -> PartitionMeta {
-    PartitionMeta {
-        topic_id: TopicId::from_bytes([9; 16]),
-        topic: TopicName::new("lives").unwrap(),
-        partition: PartitionId::new(0),
-    }
 }
 
 fn options() -> LogOptions {
@@ -33,15 +22,6 @@ fn options() -> LogOptions {
         durability: Durability::Replicated,
         ..LogOptions::default()
     }
-}
-
-fn start(disk: &SimDisk) -> Arc<Engine> {
-    let options = EngineOptions {
-        disk: Arc::new(disk.clone()),
-        background: Background::Manual,
-        ..EngineOptions::default()
-    };
-    Engine::open(data(), options).unwrap()
 }
 
 /// Opens all logs and returns the evidence about the last incarnation.
@@ -77,13 +57,37 @@ fn lived(disk: &SimDisk) -> (Arc<Engine>, Arc<Log>) {
     (engine, log)
 }
 
+/// The disk of that broker after it has ended without a close.
+fn left_open() -> SimDisk {
+    let disk = SimDisk::new();
+    drop(lived(&disk));
+    disk
+}
+
+/// The same after an orderly close.
+fn left_closed() -> SimDisk {
+    let disk = SimDisk::new();
+    lived(&disk).0.close().unwrap();
+    disk
+}
+
+/// The same after a kill, with these bytes after the records.
+fn killed_with_tail(tail: &[u8]) -> SimDisk {
+    let disk = SimDisk::new();
+    let (engine, log) = lived(&disk);
+    let end = log.size_bytes();
+    let path = layout::segment_path(log.dir(), Offset::ZERO, layout::SegmentFileKind::Log);
+    drop((log, engine));
+    disk.restart();
+    disk.open(&path).unwrap().write_all_at(tail, end).unwrap();
+    disk
+}
+
 /// The cluster knows a later start than that of this directory, so the directory is a copy or a backup. Neither this
 /// start nor the next one may vouch for what the directory lacks.
 #[test]
 fn a_directory_that_was_restored_has_no_last_life() {
-    let disk = SimDisk::new();
-    let (engine, log) = lived(&disk);
-    drop((engine, log));
+    let disk = left_open();
     let engine = start(&disk);
     assert_eq!(look(&engine).0.last_broker_epoch, epoch(7));
     let next = engine.take_start_after(StartNumber::new(40)).unwrap();
@@ -113,10 +117,7 @@ fn the_first_start_has_nothing_to_tell() {
 
 #[test]
 fn an_orderly_close_is_clean() {
-    let disk = SimDisk::new();
-    let (engine, log) = lived(&disk);
-    engine.close().unwrap();
-    drop((log, engine));
+    let disk = left_closed();
     disk.crash(&mut Dice::new(1));
     let engine = start(&disk);
     let (evidence, _) = look(&engine);
@@ -127,9 +128,7 @@ fn an_orderly_close_is_clean() {
 
 #[test]
 fn a_kill_is_a_process_crash_and_what_it_left_is_made_durable() {
-    let disk = SimDisk::new();
-    let (engine, log) = lived(&disk);
-    drop((log, engine));
+    let disk = left_open();
     disk.restart();
     let engine = start(&disk);
     let (evidence, log) = look(&engine);
@@ -148,12 +147,41 @@ fn a_kill_is_a_process_crash_and_what_it_left_is_made_durable() {
     }
 }
 
+/// Rewrites `broker-epoch` in the layout of the first release: directory, session, broker epoch, boot and place.
+fn shorten_record(disk: &SimDisk) {
+    let path = data().join(layout::BROKER_EPOCH);
+    let record = LifeRecord::decode(&disk.content(&path).unwrap()).unwrap();
+    let mut payload = [record.directory, record.life].concat();
+    payload.extend_from_slice(&record.broker_epoch.to_le_bytes());
+    record.life_in.put(&mut payload);
+    assert_eq!(payload.len(), SHORT_PAYLOAD_BYTES);
+    disk.plant(&path, &small_file::wrap(KIND, 1, &payload));
+}
+
+#[test]
+fn the_record_of_the_first_release_keeps_its_meaning() {
+    for end in [
+        SessionEnd::Clean,
+        SessionEnd::ProcessCrash,
+        SessionEnd::Unclean,
+    ] {
+        let clean = end == SessionEnd::Clean;
+        let disk = if clean { left_closed() } else { left_open() };
+        if end == SessionEnd::ProcessCrash {
+            disk.restart();
+        } else {
+            disk.crash(&mut Dice::new(1));
+        }
+        shorten_record(&disk);
+        let evidence = start_and_look(&disk);
+        assert_eq!((evidence.end, evidence.last_broker_epoch), (end, epoch(7)));
+    }
+}
+
 #[test]
 fn a_power_loss_is_unclean() {
     for seed in 0..20 {
-        let disk = SimDisk::new();
-        let (engine, log) = lived(&disk);
-        drop((log, engine));
+        let disk = left_open();
         disk.crash(&mut Dice::new(seed));
         let engine = start(&disk);
         let (evidence, _) = look(&engine);
@@ -163,15 +191,51 @@ fn a_power_loss_is_unclean() {
     }
 }
 
+#[test]
+fn a_remount_is_no_process_crash_however_many_starts_follow() {
+    let ended = || {
+        let disk = left_open();
+        disk.remount(&mut Dice::new(5));
+        disk
+    };
+    kill_two_starts(&ended, &|evidence, _, context| {
+        assert_eq!(evidence.end, SessionEnd::Unclean, "{context}");
+        assert_eq!(evidence.doubt, Some(Doubt::OtherMount), "{context}");
+        assert_eq!(evidence.last_broker_epoch, epoch(7), "{context}");
+    });
+    assert_eq!(start(&ended()).ended_incarnation(), epoch(7));
+}
+
+#[test]
+fn a_remount_after_an_orderly_close_loses_nothing() {
+    let disk = left_closed();
+    disk.remount(&mut Dice::new(5));
+    assert_eq!(start_and_look(&disk).end, SessionEnd::Clean);
+}
+
+/// Earlier builds write no mount, and read only the first envelope.
+#[test]
+fn a_missing_mount_is_no_doubt_and_a_damaged_one_is() {
+    let path = data().join(layout::BROKER_EPOCH);
+    for (kept, doubt) in [(0, None), (20, Some(Doubt::OtherMount))] {
+        let disk = left_open();
+        disk.restart();
+        let bytes = disk.content(&path).unwrap();
+        let payload = small_file::unwrap(KIND, 1, &bytes).unwrap();
+        assert_eq!(payload.len(), 144);
+        disk.plant(&path, &bytes[..160 + kept]);
+        let evidence = start_and_look(&disk);
+        assert_eq!(evidence.doubt, doubt);
+        assert_eq!(evidence.last_broker_epoch, epoch(7));
+    }
+}
+
 /// A marker that was restored, or whose removal was lost, describes an earlier incarnation than the last one.
 #[test]
 fn a_marker_of_an_earlier_close_proves_nothing_about_a_later_life() {
     let marker = data().join(crate::layout::CLEAN_SHUTDOWN);
     for seed in 0..20 {
-        let disk = SimDisk::new();
-        let (engine, log) = lived(&disk);
-        engine.close().unwrap();
-        drop((log, engine));
+        let disk = left_closed();
         disk.restart();
         let old = disk.content(&marker).unwrap();
         let engine = start(&disk);
@@ -194,12 +258,7 @@ fn a_marker_of_an_earlier_close_proves_nothing_about_a_later_life() {
 #[test]
 fn a_start_without_a_life_passes_on_what_it_found_and_nothing_better() {
     for clean in [true, false] {
-        let disk = SimDisk::new();
-        let (engine, log) = lived(&disk);
-        if clean {
-            engine.close().unwrap();
-        }
-        drop((log, engine));
+        let disk = if clean { left_closed() } else { left_open() };
         disk.restart();
         let first = look(&start(&disk)).0.end;
         disk.restart();
@@ -218,9 +277,7 @@ fn a_start_without_a_life_passes_on_what_it_found_and_nothing_better() {
         assert_eq!(third.end, SessionEnd::ProcessCrash, "{third:?}");
         assert_eq!(third.last_broker_epoch, epoch(7));
     }
-    let disk = SimDisk::new();
-    let (engine, log) = lived(&disk);
-    drop((log, engine));
+    let disk = left_open();
     disk.crash(&mut Dice::new(3));
     let engine = start(&disk);
     assert_eq!(look(&engine).0.end, SessionEnd::Unclean);
@@ -234,12 +291,7 @@ fn a_start_without_a_life_passes_on_what_it_found_and_nothing_better() {
 
 /// Does what a start does until it registers, as far as it gets.
 fn start_until_it_registers(disk: &SimDisk) {
-    let options = EngineOptions {
-        disk: Arc::new(disk.clone()),
-        background: Background::Manual,
-        ..EngineOptions::default()
-    };
-    if let Ok(engine) = Engine::open(data(), options) {
+    if let Ok(engine) = Engine::open(data(), simulated(disk)) {
         look(&engine);
     }
 }
@@ -272,16 +324,12 @@ fn kill_two_starts(
 #[test]
 fn starts_that_are_killed_prove_as_much_as_the_first() {
     let killed = || {
-        let disk = SimDisk::new();
-        drop(lived(&disk));
+        let disk = left_open();
         disk.restart();
         disk
     };
     let rebooted = || {
-        let disk = SimDisk::new();
-        let (engine, log) = lived(&disk);
-        engine.close().unwrap();
-        drop((log, engine));
+        let disk = left_closed();
         disk.crash(&mut Dice::new(1));
         disk
     };
@@ -299,8 +347,7 @@ fn starts_that_are_killed_prove_as_much_as_the_first() {
 #[test]
 fn starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash() {
     let ended = || {
-        let disk = SimDisk::new();
-        drop(lived(&disk));
+        let disk = left_open();
         disk.crash(&mut Dice::new(5));
         disk
     };
@@ -314,19 +361,7 @@ fn starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash() {
 #[test]
 fn what_recovery_cut_is_remembered_when_it_is_killed() {
     let ended = || {
-        let disk = SimDisk::new();
-        let (engine, log) = lived(&disk);
-        let end = log.size_bytes();
-        let path = crate::layout::segment_path(
-            log.dir(),
-            Offset::ZERO,
-            crate::layout::SegmentFileKind::Log,
-        );
-        drop((log, engine));
-        disk.restart();
-        let file = disk.open(&path).unwrap();
-        file.write_all_at(&batch(3).repeat(2), end).unwrap();
-        drop(file);
+        let disk = killed_with_tail(&batch(3).repeat(2));
         disk.restart();
         disk
     };
@@ -339,8 +374,7 @@ fn what_recovery_cut_is_remembered_when_it_is_killed() {
 /// was appended under it.
 #[test]
 fn registrations_that_never_led_to_a_life_are_named() {
-    let disk = SimDisk::new();
-    drop(lived(&disk));
+    let disk = left_open();
     let mut registered = Vec::new();
     for _ in 0..ABANDONED_STARTS_MAX + 3 {
         disk.restart();
@@ -435,18 +469,7 @@ fn one_unfinished_batch_is_what_a_kill_leaves_and_more_is_not() {
         ("something else", vec![0xa5; 200], false),
     ];
     for (what, tail, is_crash) in cases {
-        let disk = SimDisk::new();
-        let (engine, log) = lived(&disk);
-        let end = log.size_bytes();
-        let path = crate::layout::segment_path(
-            log.dir(),
-            Offset::ZERO,
-            crate::layout::SegmentFileKind::Log,
-        );
-        drop((log, engine));
-        disk.restart();
-        let file = disk.open(&path).unwrap();
-        file.write_all_at(&tail, end).unwrap();
+        let disk = killed_with_tail(&tail);
         let engine = start(&disk);
         let (evidence, log) = look(&engine);
         let (log, report) = log.unwrap();
@@ -463,25 +486,16 @@ fn one_unfinished_batch_is_what_a_kill_leaves_and_more_is_not() {
 
 #[test]
 fn a_log_that_cannot_be_opened_or_is_gone_is_no_orderly_end() {
+    let dir = data().join(meta().dir_name());
     for close in [true, false] {
-        let disk = SimDisk::new();
-        let (engine, log) = lived(&disk);
-        let dir = log.dir().to_owned();
-        if close {
-            engine.close().unwrap();
-        }
-        drop((log, engine));
+        let disk = if close { left_closed() } else { left_open() };
         disk.restart();
         disk.lose_file(&dir.join(crate::layout::PARTITION_META));
         let (evidence, log) = look(&start(&disk));
         assert!(log.is_none());
         assert_eq!(evidence.end, SessionEnd::Unclean, "closed: {close}");
     }
-    let disk = SimDisk::new();
-    let (engine, log) = lived(&disk);
-    let dir = log.dir().to_owned();
-    engine.close().unwrap();
-    drop((log, engine));
+    let disk = left_closed();
     disk.restart();
     disk.rename(&dir, Path::new("/data/elsewhere")).unwrap();
     let (evidence, _) = look(&start(&disk));
@@ -493,15 +507,8 @@ fn a_log_that_cannot_be_opened_or_is_gone_is_no_orderly_end() {
 fn on_a_real_disk_a_kill_is_a_process_crash_and_a_copy_is_not() {
     let parent = tempfile::tempdir().unwrap();
     let (real, copy) = (parent.path().join("real"), parent.path().join("copy"));
-    let start = |dir: &Path| {
-        let options = EngineOptions {
-            background: Background::Manual,
-            ..EngineOptions::default()
-        };
-        Engine::open(dir, options).unwrap()
-    };
     assert!(FsDisk.boot().is_some(), "the kernel says which boot it is");
-    let engine = start(&real);
+    let engine = start_in(&real);
     engine.open_logs(&|_| Some(options()), &|_| {});
     engine.begin_life(BrokerEpoch::new(4)).unwrap();
     let log = engine.create_log(meta(), options()).unwrap();
@@ -512,19 +519,17 @@ fn on_a_real_disk_a_kill_is_a_process_crash_and_a_copy_is_not() {
         std::fs::create_dir_all(&copy).unwrap();
         std::fs::copy(real.join(name), copy.join(name)).unwrap();
     }
-    let evidence = look(&start(&copy)).0;
+    let evidence = look(&start_in(&copy)).0;
     assert_eq!(evidence.end, SessionEnd::Unclean);
     assert_eq!(evidence.doubt, Some(Doubt::OtherDirectory));
 
-    let engine = start(&real);
+    let engine = start_in(&real);
     let evidence = look(&engine).0;
     assert_eq!(evidence.end, SessionEnd::ProcessCrash, "{evidence:?}");
     assert_eq!(evidence.last_broker_epoch, epoch(4));
-    assert_eq!(
-        engine.dir_id(),
-        start_again(engine, &real).dir_id(),
-        "the identity stays"
-    );
+    let id = engine.dir_id();
+    drop(engine);
+    assert_eq!(id, start_in(&real).dir_id(), "the identity stays");
 }
 
 /// A backup from the incarnation that the controller knows looks like the directory of that incarnation, but lacks
@@ -532,13 +537,7 @@ fn on_a_real_disk_a_kill_is_a_process_crash_and_a_copy_is_not() {
 #[test]
 fn a_backup_of_the_last_life_vouches_for_nothing_without_its_record() {
     let dir = tempfile::tempdir().unwrap();
-    let start = || {
-        let options = EngineOptions {
-            background: Background::Manual,
-            ..EngineOptions::default()
-        };
-        Engine::open(dir.path(), options).unwrap()
-    };
+    let start = || start_in(dir.path());
     let engine = start();
     engine.open_logs(&|_| Some(options()), &|_| {});
     engine.begin_life(BrokerEpoch::new(4)).unwrap();
@@ -565,22 +564,11 @@ fn a_backup_of_the_last_life_vouches_for_nothing_without_its_record() {
     assert_eq!(evidence.end, SessionEnd::Unclean);
 }
 
-fn start_again(engine: Arc<Engine>, dir: &Path) -> Arc<Engine> {
-    drop(engine);
-    let options = EngineOptions {
-        background: Background::Manual,
-        ..EngineOptions::default()
-    };
-    Engine::open(dir, options).unwrap()
-}
-
 /// Producers or other programs have filled the disk to its last byte, and then the broker is restarted: only a running
 /// broker can delete records.
 #[test]
 fn a_start_needs_no_free_space() {
-    let disk = SimDisk::new();
-    let (engine, log) = lived(&disk);
-    drop((log, engine));
+    let disk = left_open();
     for life in 8..12 {
         disk.restart();
         disk.set_capacity(Some(disk.used_bytes()));

@@ -140,35 +140,19 @@ fn records_in(shared: &Shared, dir: &Path) -> Result<u64, IoError> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-    use std::sync::Arc;
 
     use highwater_protocol::batch_builder::BatchBuilder;
     use highwater_protocol::compression::Compression;
-    use highwater_protocol::ids::{
-        LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName,
-    };
+    use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 
     use super::*;
     use crate::disk::Disk;
     use crate::sim_disk::{Dice, SimDisk};
-    use crate::{Background, EngineOptions, Log, LogHealth, LogOptions, OpenError};
+    use crate::testing::{partition, start};
+    use crate::{Log, LogHealth, LogOptions, OpenError};
 
     fn meta() -> PartitionMeta {
-        PartitionMeta {
-            topic_id: TopicId::from_bytes([3; 16]),
-            topic: TopicName::new("kept").unwrap(),
-            partition: PartitionId::new(1),
-        }
-    }
-
-    fn start(disk: &SimDisk) -> Arc<Engine> {
-        let options = EngineOptions {
-            disk: Arc::new(disk.clone()),
-            background: Background::Manual,
-            ..EngineOptions::default()
-        };
-        Engine::open(Path::new("/data"), options).unwrap()
+        partition(1)
     }
 
     fn append(log: &Log, tag: u8) {
@@ -216,10 +200,7 @@ mod tests {
         assert!(engine.log(&meta()).is_none());
         let fresh = engine.create_log(meta(), LogOptions::default()).unwrap();
         append(&fresh, 3);
-        let again = engine.set_aside_log(&PartitionMeta {
-            partition: PartitionId::new(9),
-            ..meta()
-        });
+        let again = engine.set_aside_log(&partition(9));
         assert!(matches!(again, Err(StorageError::NotFound { .. })));
         drop((fresh, log));
 

@@ -18,6 +18,7 @@ mod names;
 use std::collections::HashSet;
 use std::fmt;
 use std::io;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,6 +46,7 @@ struct Sim {
     locks: HashSet<PathBuf>,
     generation: u64,
     power_losses: u64,
+    remounts: u64,
     /// Tells a copy that is mounted beside its original from the original.
     file_system: u64,
     operations: u64,
@@ -178,6 +180,17 @@ impl SimDisk {
 
     /// Loses power and restarts: of the unsynced data, only a part is left. Open files and locks are gone.
     pub fn crash(&self, dice: &mut Dice) {
+        self.lose_cache(dice);
+        self.0.lock().power_losses += 1;
+    }
+
+    /// The file system shuts down and is mounted again: like [`Self::crash`], but in the same boot.
+    pub fn remount(&self, dice: &mut Dice) {
+        self.lose_cache(dice);
+        self.0.lock().remounts += 1;
+    }
+
+    fn lose_cache(&self, dice: &mut Dice) {
         let mut sim = self.0.lock();
         let surviving = dice.below(sim.journal.len() as u64 + 1) as usize;
         let journal: Vec<_> = sim.journal.drain(..).take(surviving).collect();
@@ -190,7 +203,6 @@ impl SimDisk {
         }
         sim.locks.clear();
         sim.generation += 1;
-        sim.power_losses += 1;
         sim.come_back();
     }
 
@@ -218,6 +230,7 @@ impl SimDisk {
             durable_names: sim.durable_names.clone(),
             journal: sim.journal.clone(),
             power_losses: sim.power_losses,
+            remounts: sim.remounts,
             file_system: sim.file_system,
             operations: sim.operations,
             capacity_bytes: sim.capacity_bytes,
@@ -546,6 +559,10 @@ impl Disk for SimDisk {
 
     fn place(&self, _dir: &Path) -> Option<(u64, u64)> {
         Some((1 + self.0.lock().file_system, 1))
+    }
+
+    fn mount(&self, _dir: &Path) -> Option<NonZeroU64> {
+        NonZeroU64::new(1 + self.0.lock().remounts)
     }
 }
 

@@ -20,6 +20,8 @@ use crate::layout::TMP_SUFFIX;
 const HEADER_BYTES: usize = 12;
 /// Length of the checksum after the payload.
 const CRC_BYTES: usize = 4;
+/// What an envelope adds to its payload.
+pub(crate) const ENVELOPE_BYTES: usize = HEADER_BYTES + CRC_BYTES;
 /// Maximal size of a small file; a larger one is damaged.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
@@ -36,13 +38,15 @@ pub enum SmallFileError {
     #[error("not this kind of file")]
     Kind,
     /// Written by a newer version.
-    #[error("version {0} is newer than this program")]
+    #[error("version {0} is newer than this program; use the build that wrote it, or a later one")]
     Version(u16),
     /// The checksum does not match the content.
     #[error("the checksum does not match")]
     Checksum,
     /// The checksum matches, but the content is invalid.
-    #[error("the content is not valid")]
+    #[error(
+        "the checksum matches, but the fields are not those of its version, or belong to another directory or start"
+    )]
     Content,
 }
 

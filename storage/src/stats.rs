@@ -37,6 +37,8 @@ pub struct EngineStats {
     pub segments_deleted: u64,
     /// Segments replaced by compaction.
     pub segments_compacted: u64,
+    /// Trims after which a log may be [reclaimable](crate::Log::reclaimable).
+    pub trims_to_reclaim: u64,
     /// Sealed segments that are mapped right now.
     pub mapped_segments: u64,
 }
@@ -74,7 +76,8 @@ counters!(
     disk_full_refusals,
     segments_sealed,
     segments_deleted,
-    segments_compacted
+    segments_compacted,
+    trims_to_reclaim
 );
 
 /// Increments a counter.

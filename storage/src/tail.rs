@@ -126,7 +126,7 @@ impl Tail {
 
     /// How far beyond `position` to prefault pages.
     fn prefault_window(&self, position: u64) -> u64 {
-        if self.has_large_appends() {
+        if !self.needs_prefaults() {
             return 0;
         }
         let most = self.sizes.prefault_ahead;
@@ -146,6 +146,10 @@ impl Tail {
     /// Whether recent appends used `write` instead of copying into the map.
     pub(crate) fn has_large_appends(&self) -> bool {
         self.large_appends.load(Ordering::Relaxed)
+    }
+
+    fn needs_prefaults(&self) -> bool {
+        !self.has_large_appends() && self.map.takes_stores()
     }
 
     /// Records the size of an append. The first small append after large ones wakes the background thread, so that the
@@ -227,7 +231,7 @@ impl Tail {
         if allocated < self.capacity() {
             next = next.min(allocated.saturating_sub(self.allocation_ahead(published) / 2));
         }
-        if prefaulted < allocated && !self.has_large_appends() {
+        if prefaulted < allocated && self.needs_prefaults() {
             next = next.min(prefaulted.saturating_sub(self.prefault_window(published) / 2));
         }
         // At least one page further, so that appends to a full disk do not each wake the thread.
@@ -251,6 +255,11 @@ impl Tail {
             }
             match self.map.populate_write(to_usize(from)..to_usize(to)) {
                 Ok(()) => {}
+                // A store would be refused. A `write` tells why: the disk may only be full.
+                Err(error) if error.raw_os_error() == Some(libc::EFAULT) => {
+                    self.map.end_stores();
+                    return Ok(false);
+                }
                 Err(error) if is_harmless(&error) => return Ok(false),
                 Err(error) => return Err(IoError::on("prefault", path)(error)),
             }

@@ -292,6 +292,12 @@ impl Log {
     /// transaction.
     #[must_use]
     pub fn last_stable(&self, high_watermark: Offset) -> Offset {
+        if self.transactions.is_unstable() {
+            // The next snapshot lacks the transactions that end before it. With a lower high watermark after a restart they
+            // would count as stable too early, and a new follower would take their markers for lost.
+            self.high_watermark
+                .fetch_max(high_watermark.get(), Ordering::AcqRel);
+        }
         let stable = self.transactions.last_stable(high_watermark);
         // An open transaction may be older than the log start.
         stable.max(self.log_start().min(high_watermark))

@@ -3,6 +3,9 @@
 //! Bytes that a reader may have mapped are never rewritten or truncated. Whole segments are unlinked, which leaves
 //! their maps intact. A segment that is truncated in the middle keeps its file: its seal records the shorter length,
 //! and appends continue in a new segment.
+//!
+//! Expired segments are never reused, although overwriting them is cheaper than getting fresh pages: producers choose
+//! the old bytes, so recovery could take them for a batch.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,6 +21,7 @@ use crate::error::{IoError, OfflineReason, ReadError, StorageError};
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{IndexWritten, Log, SyncState, Writer};
 use crate::mutant::{Mutant, is_on};
+use crate::offset_index;
 use crate::retention::{self, SegmentInfo};
 use crate::seal::Seal;
 use crate::segment::{Segment, SegmentIndex, SegmentState, Walk, newest_ms};
@@ -89,6 +93,10 @@ impl Log {
             if to == self.end() {
                 // The last segment has no records left either, so its space is freed.
                 drop(writer.active.take());
+                if let Some(prepared) = writer.prepared.take() {
+                    // If this fails, recovery removes the file with other leftovers.
+                    let _ = self.shared.disk().remove_file(&prepared.path);
+                }
             }
             let removed = self.remove_from_list(&mut writer, |segment| segment.end() <= to);
             // The next append begins a segment with the name of the empty one, so remove that file first.
@@ -102,6 +110,9 @@ impl Log {
         }
         if !removed.is_empty() {
             self.remove_trimmed_producers();
+        }
+        if self.large_trimmed_segment().is_some() {
+            count(&self.shared.counters.trims_to_reclaim);
         }
         if removed.iter().any(|segment| segment.base == point.segment) {
             // The segment with the recovery point was removed.
@@ -217,7 +228,7 @@ impl Log {
         }
         // A seal states that all bytes of the segment are durable, and truncation writes a seal.
         self.sync_locked(&mut sync, FlushReason::Timer)?;
-        let cut = self.find_cut(to).map_err(|error| self.cannot_cut(error))?;
+        let cut = self.find_cut(to).map_err(|error| self.cannot_read(error))?;
         // Compaction has removed records because of newer ones that would be truncated.
         let cut_min = self.cleaned.lock().cut_min();
         let loses_both = cut.end < cut_min && !is_on(Mutant::CutBelowCleanEnd);
@@ -230,7 +241,7 @@ impl Log {
         }
         let producers = self
             .producers_before(cut.end)
-            .map_err(|error| self.cannot_cut(error))?;
+            .map_err(|error| self.cannot_read(error))?;
         let has_written_epochs = self.prepare_cut(&mut sync, &cut)?;
         self.history.fetch_add(1, Ordering::AcqRel);
         let mut writer = self.writer.lock();
@@ -379,7 +390,7 @@ impl Log {
         Ok(())
     }
 
-    pub(crate) fn cannot_cut(&self, error: ReadError) -> StorageError {
+    pub(crate) fn cannot_read(&self, error: ReadError) -> StorageError {
         match error {
             ReadError::Io(error) => StorageError::Io(error),
             ReadError::Offline(reason) => StorageError::Offline(reason),
@@ -444,9 +455,12 @@ impl Log {
         })
     }
 
-    /// Deletes segments that exceed the retention time or size, but never records at or past `high_watermark`, and
-    /// never the active segment. An active segment with expired records is finished first, so that the next call can
-    /// delete it.
+    /// Deletes segments that exceed the retention time or size, also the active one, but never records at or past
+    /// `high_watermark`. That needs no free space. A log that is still twice as large as it should be is trimmed within its
+    /// first segment.
+    ///
+    /// Then finishes the active segment if it is older than `segment_ms` or the retention time: otherwise a trickle of new
+    /// records would keep the old ones from expiring.
     ///
     /// # Errors
     /// The log is offline; the disk is full or failing.
@@ -456,31 +470,90 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<RetentionOutcome, StorageError> {
         self.check_online().map_err(StorageError::Offline)?;
-        let (policy, aged) = {
-            let mut writer = self.writer.lock();
-            writer.producers.state.forget_idle(now);
-            let policy = retention::Policy {
-                retention_ms: writer.options.retention_ms,
-                retention_bytes: writer.options.retention_bytes,
-            };
-            let last = self.segments.read().last().map(Arc::clone);
-            let aged = last.is_some_and(|last| {
-                last.log_bytes() > 0
-                    && !last.is_sealed()
-                    && last.first_append().is_some_and(|first| {
-                        now.millis().saturating_sub(first.millis()) >= writer.options.segment_ms
-                    })
-            });
-            (policy, aged)
+        self.writer.lock().producers.state.forget_idle(now);
+        self.finish_trim()?;
+        let options = self.options();
+        let policy = retention::Policy {
+            retention_ms: options.retention_ms,
+            retention_bytes: options.retention_bytes,
         };
-        if aged && let Err(error) = self.roll() {
+        let mut outcome =
+            self.delete_by(&self.dated_segments(now), &policy, now, high_watermark)?;
+        if let Some(keep) = options.retention_bytes
+            && let Some(to) = self
+                .start_for_size(keep)
+                .map_err(|error| self.cannot_read(error))?
+        {
+            outcome.log_start = self.trim_prefix(to.min(high_watermark))?;
+        }
+        let retention_ms = options
+            .retention_ms
+            .filter(|_| !is_on(Mutant::TrickleKeepsSegment));
+        let age_max_ms = options.segment_ms.min(retention_ms.unwrap_or(i64::MAX));
+        if self.has_unsealed_segments() {
+            // After a full disk, a quiet log has no roll that would try again.
+            self.queue_seal();
+        }
+        if let Err(error) = self.roll_if_older(age_max_ms, now) {
             if !error.is_transient() {
                 return Err(error);
             }
-            // Deleting older segments frees the space for the next one.
             tracing::warn!(log = %self.dir.display(), %error, "cannot finish a segment of old records; the next retention tries again");
         }
-        self.delete_by(&policy, now, high_watermark)
+        self.save_times()?;
+        Ok(outcome)
+    }
+
+    /// A crash during the trim of a whole log may bring its last segment back. Recovery keeps that one for further appends.
+    fn finish_trim(&self) -> Result<(), StorageError> {
+        let is_left = || {
+            let list = self.segment_list();
+            let first = list.first().filter(|first| first.log_bytes() > 0);
+            first.is_some_and(|first| first.end() <= self.log_start())
+        };
+        if is_left() && !is_on(Mutant::TrimmedSegmentStays) {
+            let mut sync = self.sync.lock();
+            self.check_online().map_err(StorageError::Offline)?;
+            self.trim_locked(&mut sync, self.log_start())?;
+        }
+        Ok(())
+    }
+
+    /// An offset within the first segment from which on the log has at least `keep` bytes, if it has twice as many now.
+    /// [`Self::begin_reclaim`] then frees the space.
+    fn start_for_size(&self, keep: u64) -> Result<Option<Offset>, ReadError> {
+        let list = self.segment_list();
+        let bytes: u64 = list.iter().map(|segment| segment.log_bytes()).sum();
+        let excess = bytes.saturating_sub(keep);
+        let is_due = self.is_worth_a_copy(excess) && !is_on(Mutant::LargeSegmentExceedsSize);
+        let Some(first) = list.first().filter(|_| is_due) else {
+            return Ok(None);
+        };
+        let position = u32::try_from(excess).unwrap_or(u32::MAX);
+        let entry = first.with_index(self.shared.disk(), &self.map_of(first)?, |offsets, _| {
+            offset_index::floor_of_position(offsets, position)
+        })?;
+        let to = Offset::new(first.base.get() + u64::from(entry.relative_offset));
+        Ok(self.is_worth_a_copy(entry.position.into()).then_some(to))
+    }
+
+    /// Whether a finished segment waits for its seal.
+    fn has_unsealed_segments(&self) -> bool {
+        let list = self.segment_list();
+        let last_finished = list.iter().rev().nth(1);
+        last_finished.is_some_and(|segment| !segment.is_sealed())
+    }
+
+    /// Finishes the active segment if its first record was appended at least `age_ms` ago.
+    pub(crate) fn roll_if_older(&self, age_ms: i64, now: Timestamp) -> Result<(), StorageError> {
+        let list = self.dated_segments(now);
+        let active = list
+            .last()
+            .filter(|last| last.log_bytes() > 0 && !last.is_sealed());
+        let first = active.and_then(|active| active.first_append());
+        let is_due =
+            first.is_some_and(|first| now.millis().saturating_sub(first.millis()) >= age_ms);
+        if is_due { self.roll() } else { Ok(()) }
     }
 
     /// Like [`Log::apply_retention`] for the size alone, which needs no clock.
@@ -496,16 +569,17 @@ impl Log {
             retention_ms: None,
             retention_bytes: self.writer.lock().options.retention_bytes,
         };
-        self.delete_by(&policy, Timestamp::default(), high_watermark)
+        let list = self.segment_list();
+        self.delete_by(&list, &policy, Timestamp::default(), high_watermark)
     }
 
     fn delete_by(
         &self,
+        list: &[Arc<Segment>],
         policy: &retention::Policy,
         now: Timestamp,
         high_watermark: Offset,
     ) -> Result<RetentionOutcome, StorageError> {
-        let list = self.segment_list();
         let infos: Vec<_> = list
             .iter()
             .map(|segment| SegmentInfo::of(segment))
@@ -518,7 +592,7 @@ impl Log {
         };
         if let Some(to) = to.filter(|to| *to > outcome.log_start) {
             outcome.log_start = self.trim_prefix(to)?;
-            // Keeps an empty last segment.
+            // An empty last segment does not count.
             let is_deleted = |info: &&SegmentInfo| info.base < to && info.end <= to;
             outcome.segments = infos.iter().filter(is_deleted).count();
             outcome.bytes = before.saturating_sub(self.size_bytes());

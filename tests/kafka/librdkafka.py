@@ -41,7 +41,8 @@ def listed():
 
 def start(data, host, *settings):
     command = [highwater, "broker", "--data-dir", data / host, "--listen", f"{host}:7171", "--admin", "off"]
-    for setting in (f"kafka.listeners={host}:9092", "num.partitions=4", "log.level=warn", *settings):
+    # 0054_offset_time writes timestamps of 1970 and 2001, which the next retention check would delete.
+    for setting in (f"kafka.listeners={host}:9092", "num.partitions=4", "retention.ms=unlimited", "log.level=warn", *settings):
         command += ["--set", setting]
     with open(logs / f"broker-{host}.txt", "wb") as log:
         return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log)

@@ -50,6 +50,11 @@ class Binary(Case):
         unknown = attempt(*highwater, "topic", "list", "-b", "other.example:7171")
         self.assertEqual(unknown.returncode, 1, unknown)
 
+    def test_the_demo_runs_outside_the_checkout(self):
+        unpacked = self.directory()
+        run("tar", "-xf", f"{BINARY}.tar.gz", "-C", unpacked, "--strip-components=1")
+        self.assertIn("PASSED", run("./highwater", "demo", "--duration=3s", cwd=unpacked, env={}))
+
     def test_every_file_has_a_checksum(self):
         checked = run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=FOLDER)
         names = {line.removesuffix(": OK") for line in checked.splitlines()}

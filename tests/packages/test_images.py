@@ -1,4 +1,4 @@
-"""The archives of both images. tests/tests/containers has the longer tests of the one on Debian."""
+"""The archives of both images. tests/external/containers has the longer tests of the one on Debian."""
 
 import http.client
 import ssl

@@ -1,7 +1,7 @@
 """The manifests, without Kubernetes: they follow its schemas, and containers that are started as they say form a cluster.
 
-The test does what the kubelet and the cluster's DNS would do. It cannot show that they do it: scheduling, the binding of
-volumes, the disruption budget and rolling updates are not tested.
+The test does what the kubelet and the cluster's DNS would do. It cannot show that they do it: scheduling and the binding of
+volumes are not tested. test_kubernetes_updates.py has the disruption budget and updates.
 """
 
 import base64
@@ -134,7 +134,8 @@ class Kubernetes(Case):
         self.follow_document("highwater security revoke")
         self.mount_secret()
         pods[2] = self.start_pod(PODS[2], network)
-        wait_until("the new pod is ready", lambda: passes(pods[2], "readinessProbe"))
+        wait_until("the new broker serves", lambda: pods[2].attempt("highwater", "health").returncode == 0)
+        self.assertFalse(passes(pods[2], "readinessProbe"), "the old node still has a replica")
         wait_until("the old node is removed",
                    lambda: first.attempt("highwater", "node", "remove", "3", "--force", "-y").returncode == 0)
 
@@ -143,4 +144,5 @@ class Kubernetes(Case):
             return sorted(topic["partitions"][0]["isr"]) == [1, 2, 4]
 
         wait_until("the new node has the replica", in_sync)
+        wait_until("the new pod is ready", lambda: passes(pods[2], "readinessProbe"))
         self.assertEqual(pods[2].run("highwater", "consume", "orders", "-e"), "first\n")

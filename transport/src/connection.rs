@@ -210,6 +210,12 @@ impl Connection {
         self.inner.greeting.cluster_id
     }
 
+    /// The version in which requests of this API are sent; `None` if the broker has none in common with this build.
+    #[must_use]
+    pub fn version_of(&self, api: ApiKey) -> Option<ApiVersion> {
+        self.inner.greeting.version_of(api)
+    }
+
     /// Whether requests are still accepted.
     #[must_use]
     pub fn is_live(&self) -> bool {
@@ -304,10 +310,21 @@ impl Connection {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
-        let inner = &*self.inner;
-        let (api, after) = (R::API, timeout);
         let deadline = Instant::now() + timeout;
-        let encoded = inner.encode(request)?;
+        let encoded = self.inner.encode(request)?;
+        let answer = self.exchange(R::API, encoded, timeout, deadline).await?;
+        answer.decode::<R>()
+    }
+
+    /// The part of [`Self::call`] that is the same for all APIs.
+    async fn exchange(
+        &self,
+        api: ApiKey,
+        encoded: Encoded,
+        timeout: Duration,
+        deadline: Instant,
+    ) -> Result<Answer, RequestError> {
+        let (inner, after) = (&*self.inner, timeout);
         let (place, memory) = match timeout_at(deadline, inner.room(encoded.bytes)).await {
             Ok(room) => room?,
             Err(_) => {
@@ -338,7 +355,7 @@ impl Connection {
             .send(encoded, entry, Some(Box::new(move |_| drop(memory))))
             .map_err(|turned_away| turned_away.error)?;
         match timeout_at(deadline, receiver).await {
-            Ok(Ok(answer)) => answer?.decode::<R>(),
+            Ok(Ok(answer)) => answer,
             // The completion was dropped without a call, because the runtime of its task was shut
             // down.
             Ok(Err(_)) => Err(inner.lost("its runtime was shut down", true)),

@@ -1,5 +1,6 @@
 //! TLS after its handshake, for both ends of a connection. It behaves like the socket below it, so the code that reads and
-//! writes frames is the same with and without it.
+//! writes frames is the same with and without it. The buffered interface of rustls copies every received byte three
+//! times, which costs about as much as the cipher.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -26,6 +26,7 @@ mod dialer;
 mod encryption;
 mod error;
 mod login;
+mod loopback;
 mod pending;
 mod reader;
 mod receiver;
@@ -43,5 +44,7 @@ pub use dialer::{Dialer, OnSilence, Tls, ask};
 pub use encryption::{CIPHERTEXT_BYTES_MAX, Encryption, tls_failure};
 pub use error::{ConnectError, RequestError};
 pub use login::Credentials;
+#[doc(hidden)]
+pub use loopback::free_loopback_addresses;
 pub use spin::Activity;
 pub use timed_stream::TimedStream;

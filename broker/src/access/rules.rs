@@ -1,4 +1,4 @@
-//! The rule of every API of Highwater's own protocol. `docs/SECURITY.md` has them as a table.
+//! The rule of every API of Highwater's own protocol. `docs/reference/PERMISSIONS.md` has them as a table.
 //!
 //! Here are the requests that are allowed or refused as a whole. Those with a result for each part are in `topics` and
 //! `coordinators`.
@@ -57,7 +57,7 @@ whole! {
     };
     AlterVotersRequest, DrainNodeRequest, RemoveNodeRequest, MoveReplicasRequest, ElectLeadersRequest,
     RaiseMetadataVersionRequest, AbortHangingTransactionRequest, CreateAclsRequest, DeleteAclsRequest,
-    AlterQuotasRequest
+    AlterQuotasRequest, SetReplicasRequest
         => |request, rights| rights.check_change(&Json(request));
     DeleteUserRequest, RevokeTokenRequest, ReloadCertificatesRequest => |request, rights| rights.check_change(&Json(request));
     CreateTokenRequest => |request, rights| {
@@ -66,7 +66,7 @@ whole! {
 
     JoinClusterRequest => |request, rights| rights.check_joining(request.node_id);
     DiscoverRequest, RegisterBrokerRequest, BrokerHeartbeatRequest, AlterPartitionRequest, AllocateProducerIdsRequest,
-    RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, WriteMarkersRequest,
+    RaftAppendRequest, RaftVoteRequest, RaftSnapshotRequest, RaftProbeRequest, ReplicaLogsRequest, FencedMarkersRequest,
     VerifyTransactionRequest, CreateInternalTopicRequest, ForwardRequest, MeasureStorageRequest, ReportDeathRequest,
     RaftResignRequest
         => |_, rights| rights.check_node(None);

@@ -25,7 +25,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::EmbeddedBroker;
-use crate::api::{Answer, Client, Peer, dispatch};
+use crate::api::{Answer, Client, Peer, dispatch, test_requests as requests};
+use crate::auth::caller::Caller;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -77,7 +78,7 @@ pub(crate) fn user(name: &str) -> Caller {
     }
 }
 
-fn node(id: NodeId) -> Caller {
+pub(crate) fn node(id: NodeId) -> Caller {
     Caller {
         principal: Principal::Node(id),
         ..Caller::default()
@@ -129,18 +130,17 @@ pub(crate) fn decoded<R: Request>(response: Bytes) -> Result<R::Response, (Error
     }
 }
 
+fn send<R: Request>(shared: &Arc<Shared>, caller: Caller, request: &R) -> Answer {
+    let mut peer = peer(caller, None);
+    dispatch(shared, &mut peer, frame(request), Instant::now())
+}
+
 pub(crate) async fn ask<R: Request>(
     shared: &Arc<Shared>,
     caller: Caller,
     request: &R,
 ) -> Result<R::Response, (ErrorCode, String)> {
-    let answer = dispatch(
-        shared,
-        &mut peer(caller, None),
-        frame(request),
-        Instant::now(),
-    );
-    decoded::<R>(awaited(answer).await)
+    decoded::<R>(awaited(send(shared, caller, request)).await)
 }
 
 pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
@@ -255,43 +255,16 @@ impl World {
     }
 
     pub(crate) fn produce(&self, transactional_id: Option<&str>) -> m::ProduceRequest {
-        let partition = m::ProducePartition {
-            partition: PartitionId::ZERO,
-            leader_epoch: None,
-            records: self.batch(),
-        };
         m::ProduceRequest {
-            acks: m::Acks::All,
-            timeout_ms: 30_000,
-            topics: vec![m::ProduceTopic {
-                topic_id: self.topic_id,
-                partitions: vec![partition],
-            }],
             transactional_id: transactional_id.map(str::to_owned),
+            ..requests::produce(self.topic_id, m::Acks::All, 30_000, self.batch())
         }
     }
 
     pub(crate) fn fetch(&self, offset: u64, wait_ms_max: u32) -> m::FetchRequest {
-        let partition = m::FetchPartition {
-            partition: PartitionId::ZERO,
-            leader_epoch: None,
-            offset: Offset::new(offset),
-            last_epoch: None,
-            durable_end: None,
-            log_start: None,
-            bytes_max: 1 << 20,
-            clean_end: None,
-        };
         m::FetchRequest {
-            replica: None,
             wait_ms_max,
-            bytes_min: 1,
-            bytes_max: 1 << 20,
-            isolation: m::Isolation::ReadUncommitted,
-            topics: vec![m::FetchTopic {
-                topic_id: self.topic_id,
-                partitions: vec![partition],
-            }],
+            ..requests::fetch(self.topic_id, offset, 1 << 20)
         }
     }
 
@@ -367,7 +340,7 @@ fn initialize(names: Names) -> m::InitTransactionsRequest {
 trait Protocol {
     type Api: Copy + Debug + 'static;
     const APIS: &[Self::Api];
-    /// The line of `docs/SECURITY.md` before its table.
+    /// The line of `docs/reference/PERMISSIONS.md` before its table.
     const TABLE: &str;
 
     /// The requests of an API, one for each rule that it has.
@@ -426,7 +399,7 @@ fn rules_of(case: &str, needs: &[Need]) -> Vec<Acl> {
 }
 
 fn assert_documented<P: Protocol>(api: P::Api, rule: &Rule) {
-    let document = include_str!("../../../docs/SECURITY.md");
+    let document = include_str!("../../../docs/reference/PERMISSIONS.md");
     let table = document
         .lines()
         .skip_while(|line| *line != P::TABLE)
@@ -436,7 +409,7 @@ fn assert_documented<P: Protocol>(api: P::Api, rule: &Rule) {
         .filter_map(|row| row[1..].split_once('|'));
     let name = format!("{api:?}");
     let row = rows.find(|(apis, _)| apis.split(',').any(|api| api.trim() == name));
-    let (_, text) = row.unwrap_or_else(|| panic!("docs/SECURITY.md has no rule for {name}"));
+    let (_, text) = row.unwrap_or_else(|| panic!("PERMISSIONS.md has no rule for {name}"));
     let phrases = match rule {
         Rule::Everybody => vec!["nothing".to_owned()],
         Rule::LoggedIn => vec!["a login".to_owned()],
@@ -449,7 +422,7 @@ fn assert_documented<P: Protocol>(api: P::Api, rule: &Rule) {
     for phrase in phrases {
         assert!(
             text.contains(&phrase),
-            "docs/SECURITY.md does not say that {name} needs {phrase}"
+            "PERMISSIONS.md does not say that {name} needs {phrase}"
         );
     }
 }
@@ -491,13 +464,8 @@ async fn check_every_api<P: Protocol>() {
         let before = cases.len();
         for ((rule, frame), (_, of_absent)) in both {
             assert_documented::<P>(*api, &rule);
-            cases.push((
-                format!("{api:?}{}", cases.len()),
-                *api,
-                rule,
-                frame,
-                of_absent,
-            ));
+            let case = format!("{api:?}{}", cases.len());
+            cases.push((case, *api, rule, frame, of_absent));
         }
         assert!(cases.len() > before, "{api:?} has no case");
     }
@@ -507,10 +475,8 @@ async fn check_every_api<P: Protocol>() {
     });
     world.add(acls.collect()).await;
     let shown = async |api, caller, link, frame: &Bytes| {
-        P::shown(
-            api,
-            awaited(P::dispatch(&world, peer(caller, link), frame.clone())).await,
-        )
+        let answer = P::dispatch(&world, peer(caller, link), frame.clone());
+        P::shown(api, awaited(answer).await)
     };
 
     let before = world.state();
@@ -557,13 +523,7 @@ async fn check_every_api<P: Protocol>() {
         };
         assert!(!P::refuses(&response, None), "{case}: {response}");
     }
-    assert!(
-        world
-            .shared()
-            .metadata
-            .image()
-            .topic(PRESENT.topic)
-            .is_none()
-    );
+    let image = world.shared().metadata.image();
+    assert!(image.topic(PRESENT.topic).is_none());
     world.broker.shutdown().await.unwrap();
 }

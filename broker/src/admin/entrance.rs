@@ -15,8 +15,8 @@ use tokio_util::either::Either;
 use tracing::debug;
 
 use super::AdminError;
-use crate::certificates::{Certificates, Credential};
-use crate::handshake::{self, Failure, Port};
+use crate::auth::certificates::{Certificates, Credential};
+use crate::net::handshake::{self, Failure, Port};
 
 pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 

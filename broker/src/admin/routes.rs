@@ -8,7 +8,7 @@ use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::rejection::{BytesRejection, PathRejection};
 use axum::extract::{DefaultBodyLimit, FromRequest, Path, Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, post, put};
@@ -20,9 +20,10 @@ use highwater_protocol::messages::AclOperation::{
     Alter, Delete, Describe, DescribeConfigs, Read, Write,
 };
 use highwater_protocol::messages::ResourceKind::{Group, Topic, TransactionalId};
+use highwater_protocol::messages::SetReplicasRequest;
 use highwater_security::hosts::AllowedHosts;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::visit::{Need, admit};
@@ -31,7 +32,7 @@ use super::{
     quotas, transactions,
 };
 use crate::access::CLUSTER;
-use crate::metrics;
+use crate::telemetry::metrics;
 
 /// Number of potentially large responses that are generated at the same time.
 const LARGE_RESPONSES_MAX: usize = 2;
@@ -91,6 +92,7 @@ pub(super) const ROUTES: &[Route] = routes! {
     post "/v1/topics" => create_topic, needs Need::Login;
     get "/v1/topics/{name}" => topic, needs Need::Named(Describe, Topic);
     delete "/v1/topics/{name}" => delete_topic, needs Need::Named(Delete, Topic);
+    put "/v1/topics/{name}/replicas" => set_replicas, needs Need::Cluster(Alter);
     get "/v1/groups" => groups::list, needs Need::Login;
     get "/v1/groups/{name}" => groups::one, needs Need::Named(Describe, Group);
     delete "/v1/groups/{name}" => groups::delete, needs Need::Named(Delete, Group);
@@ -158,7 +160,7 @@ impl App {
     pub(super) fn check_serving(&self) -> Result<(), AdminError> {
         match self.backend.readiness().status {
             // A broker's view of the cluster is needed most when the broker is cut off.
-            Status::Serving | Status::Fenced => Ok(()),
+            Status::Serving | Status::CatchingUp | Status::Fenced => Ok(()),
             Status::Starting | Status::Joining | Status::Recovering => Err(not_ready()),
             Status::Stopping => Err(AdminError::of_broker(
                 ErrorCode::ShuttingDown,
@@ -246,13 +248,29 @@ async fn health() -> Response {
     Json(Health { status: "ok" }).into_response()
 }
 
-async fn ready(State(app): State<Arc<App>>, Extension(visit): Extension<Visit>) -> Response {
-    let readiness = app.backend.readiness();
+/// With `?in_sync=true`, a broker is ready only when it has caught up. Other parameters are ignored, as health checkers add
+/// their own.
+async fn ready(
+    State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
+    uri: Uri,
+) -> Response {
+    let mut readiness = app.backend.readiness();
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    let needs_sync =
+        parameters.any(|one| one.split('=').next() == Some("in_sync") && one != "in_sync=false");
+    if needs_sync
+        && readiness.status == Status::Serving
+        && let Some(reason) = app.backend.behind()
+    {
+        (readiness.status, readiness.waits_for) = (Status::CatchingUp, Some(reason));
+    }
     let status = match readiness.status {
         Status::Serving => StatusCode::OK,
         Status::Starting
         | Status::Joining
         | Status::Recovering
+        | Status::CatchingUp
         | Status::Fenced
         | Status::Stopping => StatusCode::SERVICE_UNAVAILABLE,
     };
@@ -357,6 +375,43 @@ async fn delete_topic(
     app.check_serving()?;
     app.backend.delete_topic(visit.origin(), name?.0).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// The body of `PUT /v1/topics/{name}/replicas`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewReplicas {
+    replicas: u16,
+    #[serde(default)]
+    validate_only: bool,
+}
+
+async fn set_replicas(
+    State(app): State<Arc<App>>,
+    Extension(visit): Extension<Visit>,
+    name: TopicPath,
+    body: Result<JsonBody<NewReplicas>, AdminError>,
+) -> Result<Response, AdminError> {
+    app.check_serving()?;
+    let (name, JsonBody(new)) = (name?.0, body?);
+    let request = SetReplicasRequest {
+        topic: name.clone(),
+        replicas: new.replicas,
+        validate_only: new.validate_only,
+    };
+    let set = app.backend.set_replicas(visit.origin(), request).await?;
+    let status = if set.partitions > 0 && !new.validate_only {
+        StatusCode::ACCEPTED
+    } else {
+        StatusCode::OK
+    };
+    let change = serde_json::json!({
+        "name": name,
+        "replicas_before": set.before,
+        "replicas": new.replicas,
+        "partitions_left": set.partitions,
+    });
+    Ok((status, Json(change)).into_response())
 }
 
 async fn not_found(request: Request) -> AdminError {

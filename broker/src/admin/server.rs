@@ -25,7 +25,7 @@ use super::AdminBackend;
 use super::entrance::Entrance;
 use super::routes;
 use super::slots::Slots;
-use crate::certificates::Certificates;
+use crate::auth::certificates::Certificates;
 
 /// Maximum size of a request head.
 const HEAD_BYTES_MAX: usize = 16 << 10;

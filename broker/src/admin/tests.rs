@@ -21,6 +21,8 @@ use super::{AdminServer, ReadinessView, RecoveryView, Status};
 /// Nothing here takes a fraction of it; it keeps a fault from hanging the tests.
 const DEADLINE: Duration = Duration::from_secs(60);
 
+const HEALTH: &str = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
+
 /// A server, and what it talks to.
 struct Served {
     server: AdminServer,
@@ -53,15 +55,13 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    fn error_code(&self) -> String {
+    /// The status and the code of an error, which must have a message.
+    fn error(&self) -> String {
         let json = self.json();
-        assert!(
-            json["error"]["message"]
-                .as_str()
-                .is_some_and(|m| !m.is_empty()),
-            "{json}"
-        );
-        json["error"]["code"].as_str().unwrap().to_owned()
+        let message = json["error"]["message"].as_str();
+        assert!(message.is_some_and(|text| !text.is_empty()), "{json}");
+        let code = json["error"]["code"].as_str().unwrap();
+        format!("{} {code}", self.status)
     }
 }
 
@@ -88,6 +88,13 @@ impl Served {
         TcpStream::connect(self.address()).await.unwrap()
     }
 
+    /// Opens a connection, and sends the text on it.
+    async fn begin(&self, text: &str) -> TcpStream {
+        let mut stream = self.connect().await;
+        stream.write_all(text.as_bytes()).await.unwrap();
+        stream
+    }
+
     /// Sends bytes as they are and reads until the other side closes.
     async fn raw(&self, bytes: &[u8]) -> String {
         let mut stream = self.connect().await;
@@ -106,6 +113,18 @@ impl Served {
 
     async fn get(&self, path: &str) -> Answer {
         self.request("GET", path, "", "").await
+    }
+
+    /// Begins to create a topic, and returns the connection when the backend has the request.
+    async fn begin_creation(&self, body: &str) -> TcpStream {
+        let request = format!(
+            "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let stream = self.begin(&request).await;
+        let began = timeout(DEADLINE, self.backend.creation_began());
+        began.await.unwrap();
+        stream
     }
 
     async fn create(&self, body: &Value) -> Answer {
@@ -161,11 +180,7 @@ async fn health_and_readiness() {
     assert_eq!(served.get("/metrics").await.status, 200);
     for path in ["/v1/cluster", "/v1/topics", "/v1/topics/a"] {
         let answer = served.get(path).await;
-        assert_eq!(
-            (answer.status, answer.error_code().as_str()),
-            (503, "NotReady"),
-            "{path}"
-        );
+        assert_eq!(answer.error(), "503 NotReady", "{path}");
     }
     assert_eq!(served.create(&json!({"name": "a"})).await.status, 503);
 
@@ -177,7 +192,7 @@ async fn health_and_readiness() {
         disk_is_low: false,
     });
     assert_eq!(served.get("/readyz").await.status, 503);
-    assert_eq!(served.get("/v1/topics").await.error_code(), "ShuttingDown");
+    assert_eq!(served.get("/v1/topics").await.error(), "503 ShuttingDown");
 }
 
 /// A load balancer takes a broker out that must not answer clients; its operator can still look at it.
@@ -210,10 +225,7 @@ async fn without_a_controller_the_answer_says_so() {
     assert_eq!(served.get("/v1/cluster/moves").await.status, 200);
     served.backend.lose_controller();
     let answer = served.get("/v1/cluster/moves").await;
-    assert_eq!(
-        (answer.status, answer.error_code().as_str()),
-        (503, "NotController")
-    );
+    assert_eq!(answer.error(), "503 NotController");
     assert!(answer.json()["error"]["hint"].is_string());
 }
 
@@ -222,12 +234,8 @@ async fn metrics_say_what_they_are() {
     let served = Served::start().await;
     let metrics = served.get("/metrics").await;
     assert_eq!(metrics.status, 200);
-    assert!(
-        metrics
-            .head
-            .contains("content-type: application/openmetrics-text"),
-        "{metrics:?}"
-    );
+    let content_type = "content-type: application/openmetrics-text";
+    assert!(metrics.head.contains(content_type), "{metrics:?}");
     assert_eq!(metrics.body, "fake 1\n# EOF\n");
 }
 
@@ -247,10 +255,7 @@ async fn topics_come_and_go() {
     assert_eq!(created.json()["partitions"], 3);
 
     let again = served.create(&json!({"name": "orders"})).await;
-    assert_eq!(
-        (again.status, again.error_code().as_str()),
-        (409, "TopicAlreadyExists")
-    );
+    assert_eq!(again.error(), "409 TopicAlreadyExists");
     assert!(again.json()["error"]["hint"].is_string());
 
     let listed = served.get("/v1/topics").await.json();
@@ -263,10 +268,7 @@ async fn topics_come_and_go() {
     let deleted = served.request("DELETE", "/v1/topics/orders", "", "").await;
     assert_eq!((deleted.status, deleted.body.as_str()), (204, ""));
     let gone = served.request("DELETE", "/v1/topics/orders", "", "").await;
-    assert_eq!(
-        (gone.status, gone.error_code().as_str()),
-        (404, "UnknownTopicOrPartition")
-    );
+    assert_eq!(gone.error(), "404 UnknownTopicOrPartition");
     assert_eq!(served.get("/v1/topics/orders").await.status, 404);
 }
 
@@ -293,10 +295,7 @@ async fn groups_are_reset_and_deleted() {
         200
     );
     let refused = reset(json!({"topics": ["t"], "to": "begin"})).await;
-    assert_eq!(
-        (refused.status, refused.error_code().as_str()),
-        (400, "MalformedBody")
-    );
+    assert_eq!(refused.error(), "400 MalformedBody");
     let message = refused.json()["error"]["message"].to_string();
     assert!(
         message.contains("`start`, `end`, `offset`, `time`"),
@@ -365,38 +364,23 @@ async fn bodies_that_are_no_topic_are_refused() {
     ] {
         let json = "Content-Type: application/json; charset=utf-8\r\n";
         let answer = served.request("POST", "/v1/topics", json, body).await;
-        assert_eq!(
-            (answer.status, answer.error_code().as_str()),
-            (400, "MalformedBody"),
-            "{body}"
-        );
+        assert_eq!(answer.error(), "400 MalformedBody", "{body}");
         let message = answer.json()["error"]["message"].to_string();
         assert!(message.contains(expected), "{body}: {message}");
     }
     let deep = "[".repeat(100_000);
     let json = "Content-Type: application/json\r\n";
-    assert_eq!(
-        served
-            .request("POST", "/v1/topics", json, &deep)
-            .await
-            .status,
-        400
-    );
+    let answer = served.request("POST", "/v1/topics", json, &deep).await;
+    assert_eq!(answer.status, 400);
 }
 
 #[tokio::test]
 async fn errors_of_the_broker_keep_their_code() {
     let served = Served::start().await;
     let answer = served.create(&json!({"name": "a b"})).await;
-    assert_eq!(
-        (answer.status, answer.error_code().as_str()),
-        (400, "InvalidTopic")
-    );
+    assert_eq!(answer.error(), "400 InvalidTopic");
     let answer = served.create(&json!({"name": "full"})).await;
-    assert_eq!(
-        (answer.status, answer.error_code().as_str()),
-        (507, "DiskFull")
-    );
+    assert_eq!(answer.error(), "507 DiskFull");
 }
 
 #[tokio::test]
@@ -411,11 +395,7 @@ async fn what_is_not_there_says_so_in_json() {
         "//healthz",
     ] {
         let answer = served.get(path).await;
-        assert_eq!(
-            (answer.status, answer.error_code().as_str()),
-            (404, "NotFound"),
-            "{path}"
-        );
+        assert_eq!(answer.error(), "404 NotFound", "{path}");
     }
     for (method, path) in [
         ("PUT", "/v1/topics"),
@@ -423,19 +403,12 @@ async fn what_is_not_there_says_so_in_json() {
         ("BREW", "/v1/cluster"),
     ] {
         let answer = served.request(method, path, "", "").await;
-        assert_eq!(
-            (answer.status, answer.error_code().as_str()),
-            (405, "MethodNotAllowed")
-        );
+        assert_eq!(answer.error(), "405 MethodNotAllowed");
         assert!(answer.head.contains("allow: "), "{answer:?}");
     }
     for name in ["%20", "a%2Fb", "..", "%ff", "a%00", &"x".repeat(250)] {
         let answer = served.get(&format!("/v1/topics/{name}")).await;
-        assert_eq!(
-            (answer.status, answer.error_code().as_str()),
-            (400, "InvalidTopic"),
-            "{name}"
-        );
+        assert_eq!(answer.error(), "400 InvalidTopic", "{name}");
     }
 }
 
@@ -451,10 +424,7 @@ async fn a_connection_serves_many_requests() {
     let served = Served::start().await;
     let mut stream = served.connect().await;
     for _ in 0..3 {
-        stream
-            .write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            .await
-            .unwrap();
+        stream.write_all(HEALTH.as_bytes()).await.unwrap();
         let mut buffer = vec![0; 4096];
         let read = timeout(DEADLINE, stream.read(&mut buffer))
             .await
@@ -472,30 +442,12 @@ async fn shutdown_finishes_what_is_under_way_and_frees_the_port() {
     let served = Served::start().await;
     let address = served.address();
     let mut idle = served.connect().await;
-    let mut asked_before = served.connect().await;
-    asked_before
-        .write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        .await
-        .unwrap();
+    let mut asked_before = served.begin(HEALTH).await;
     let mut buffer = [0; 1024];
-    assert!(
-        timeout(DEADLINE, asked_before.read(&mut buffer))
-            .await
-            .unwrap()
-            .unwrap()
-            > 0
-    );
+    let read = timeout(DEADLINE, asked_before.read(&mut buffer)).await;
+    assert!(read.unwrap().unwrap() > 0);
     let gate = served.backend.hold_creations();
-    let mut waiting = served.connect().await;
-    let body = r#"{"name": "late"}"#;
-    let request = format!(
-        "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    waiting.write_all(request.as_bytes()).await.unwrap();
-    timeout(DEADLINE, served.backend.creation_began())
-        .await
-        .unwrap();
+    let mut waiting = served.begin_creation(r#"{"name": "late"}"#).await;
 
     let shutdown = tokio::spawn(served.server.shutdown());
     // The port is closed first.

@@ -8,9 +8,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicName};
 use highwater_protocol::messages::ResourceKind::{Topic, TransactionalId};
-use highwater_protocol::transaction_record::TransactionState;
+use highwater_protocol::views::{HangingTransaction, TransactionSummary};
 use serde::{Deserialize, Serialize};
 
 use super::routes::{App, JsonBody, shown};
@@ -25,37 +24,6 @@ pub(crate) struct TransactionsView {
     pub(crate) loading: u32,
 }
 
-/// A transaction in a list.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct TransactionSummary {
-    /// The transactional id.
-    pub(crate) transactional_id: String,
-    /// Its state.
-    pub(crate) state: TransactionState,
-    /// Its producer.
-    pub(crate) producer_id: ProducerId,
-    /// When the transaction began, in ms since 1970.
-    pub(crate) begun_at: Option<i64>,
-    /// For how long it has been open.
-    pub(crate) open_seconds: Option<f64>,
-}
-
-/// A transactional id, with its open transaction.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct TransactionView {
-    /// What a list has.
-    #[serde(flatten)]
-    pub(crate) summary: TransactionSummary,
-    /// The epoch of its producer.
-    pub(crate) producer_epoch: ProducerEpoch,
-    /// The broker that coordinates it.
-    pub(crate) coordinator: Option<NodeId>,
-    /// The coordinator aborts a transaction that has not ended after this time.
-    pub(crate) timeout_seconds: f64,
-    /// The partitions of the transaction, as `topic/number`.
-    pub(crate) partitions: Vec<String>,
-}
-
 /// Open transactions that no coordinator will end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct HangingView {
@@ -63,23 +31,6 @@ pub(crate) struct HangingView {
     pub(crate) transactions: Vec<HangingTransaction>,
     /// Partitions whose leader does not respond, as `topic/number`.
     pub(crate) unavailable: Vec<String>,
-}
-
-/// An open transaction that no coordinator will end.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct HangingTransaction {
-    /// The topic.
-    pub(crate) topic: TopicName,
-    /// The partition.
-    pub(crate) partition: PartitionId,
-    /// Its producer.
-    pub(crate) producer_id: ProducerId,
-    /// The epoch of its producer.
-    pub(crate) producer_epoch: ProducerEpoch,
-    /// Offset of its first record.
-    pub(crate) first_offset: Offset,
-    /// Time of its last record, in ms since 1970.
-    pub(crate) last_written_at: i64,
 }
 
 /// The body of `POST /v1/hanging-transactions/abort`.

@@ -19,9 +19,9 @@ use highwater_replica::refusal::Refusal;
 
 use super::routes::{App, Route, not_ready};
 use super::{AdminError, Visitor};
-use crate::access::{CLUSTER, Origin, Resource, Rights};
+use crate::access::{CLUSTER, Resource, Rights};
 use crate::api::{Answered, Peer, carry_out};
-use crate::caller::Caller;
+use crate::auth::caller::{Caller, Origin};
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 

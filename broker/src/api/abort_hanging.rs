@@ -136,7 +136,7 @@ async fn known_as(
     if timeout(ANSWER_MAX, caught_up).await.is_err() {
         return Err(unavailable());
     }
-    let leaders = transactions::leaders(&shared.metadata.image());
+    let leaders = transactions::leaders(&shared.metadata.image(), m::CoordinatorKind::Transaction);
     let brokers = leaders.iter().flatten().map(|(leader, _)| *leader);
     let mut answered = Vec::new();
     for broker in brokers.collect::<BTreeSet<NodeId>>() {
@@ -187,8 +187,7 @@ async fn known_as(
 mod tests {
     use super::*;
 
-    /// Regression: a transaction was aborted although a new coordinator knew it, because only the coordinators before it
-    /// had answered.
+    /// A new coordinator may know a transaction that its predecessors do not, so their responses do not count.
     #[test]
     fn every_coordinator_must_have_answered_in_its_epoch() {
         let epoch = LeaderEpoch::new;

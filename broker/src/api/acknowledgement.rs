@@ -96,13 +96,10 @@ impl<P> Wait<P> {
             return Some(Ok(()));
         }
         let failed = |code, message: String| Some(Err(Refusal { code, message }));
-        if self.partition.is_retired() {
-            return failed(
-                ErrorCode::UnknownTopicId,
-                "the topic was deleted".to_owned(),
-            );
-        }
-        if let Some(reason) = self.partition.offline_reason() {
+        // A retired replica may have moved to another broker with the records, so it only says that it does not lead.
+        if let Some(reason) = self.partition.offline_reason()
+            && !self.partition.is_retired()
+        {
             return failed(ErrorCode::PartitionOffline, reason);
         }
         match acknowledgement {

@@ -7,6 +7,7 @@ use highwater_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call, Handle};
+use crate::resources::spawn;
 
 impl Handle for DescribeAclsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
@@ -17,7 +18,7 @@ impl Handle for DescribeAclsRequest {
         call.later(async move {
             // 100,000 rules would hold up a network thread. One list at a time for each connection.
             let _turn = turn.lock().await;
-            let listed = tokio::task::spawn_blocking(move || {
+            let listed = spawn::blocking(move || {
                 let acls = image.security().acls().iter();
                 acls.filter(|acl| self.filter.selects(acl)).collect()
             });

@@ -7,7 +7,7 @@ use highwater_protocol::messages::AuthenticateRequest;
 use highwater_protocol::principal::Principal;
 
 use super::{Answer, Call, Handle};
-use crate::login;
+use crate::api::login;
 
 impl Handle for AuthenticateRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {

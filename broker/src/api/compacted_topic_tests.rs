@@ -7,11 +7,7 @@ use std::time::Duration;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
-use highwater_protocol::messages::{
-    Acks, AlterConfigsRequest, ConfigChange, ConfigEntry, CreateTopicsRequest,
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, NewTopic, ProducePartition,
-    ProducePartitionResult, ProduceRequest, ProduceTopic, TopicConfigChanges,
-};
+use highwater_protocol::messages::{Acks, ProducePartitionResult};
 use highwater_protocol::record_batch::Batches;
 use highwater_replica::partition::Partition;
 use highwater_storage::layout::{SegmentFileKind, segment_path};
@@ -19,7 +15,8 @@ use highwater_storage::layout::{SegmentFileKind, segment_path};
 use super::test_peer::call;
 use super::*;
 use crate::EmbeddedBroker;
-use crate::metrics::Scrape;
+use crate::api::test_requests as requests;
+use crate::telemetry::metrics::Scrape;
 
 pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
@@ -36,21 +33,7 @@ pub(crate) async fn create(shared: &Arc<Shared>, policy: &str) -> (TopicId, Vec<
         ("durability", "replicated"),
         ("segment.bytes", "2MiB"),
     ];
-    let configs = configs.map(|(key, value)| ConfigEntry {
-        key: key.to_owned(),
-        value: value.to_owned(),
-    });
-    let topic = NewTopic {
-        name: "prices".to_owned(),
-        partitions: Some(2),
-        replicas: None,
-        configs: configs.into(),
-        assigned: Vec::new(),
-    };
-    let request = CreateTopicsRequest {
-        topics: vec![topic],
-        validate_only: false,
-    };
+    let request = requests::create_topic("prices", 2, &configs);
     let topic_id = call(shared, &request).await.topics[0].topic_id.unwrap();
     let led = || {
         let partitions = [0, 1].map(|partition| {
@@ -84,19 +67,7 @@ pub(super) async fn produce(
     topic_id: TopicId,
     records: Bytes,
 ) -> ProducePartitionResult {
-    let request = ProduceRequest {
-        transactional_id: None,
-        acks: Acks::All,
-        timeout_ms: 10_000,
-        topics: vec![ProduceTopic {
-            topic_id,
-            partitions: vec![ProducePartition {
-                partition: PartitionId::ZERO,
-                leader_epoch: None,
-                records,
-            }],
-        }],
-    };
+    let request = requests::produce(topic_id, Acks::All, 10_000, records);
     call(shared, &request).await.topics[0].partitions.remove(0)
 }
 
@@ -118,12 +89,8 @@ async fn records_without_a_key_are_refused() {
         assert!(message.contains("cleanup.policy=delete"), "{message}");
     }
     // The keys of compressed records cost the work that `verify.compressed.batches` costs, and have its limits.
-    let bomb = batch(
-        shared,
-        Compression::Zstd,
-        &[Some("tea")],
-        &vec![0; 40 << 20],
-    );
+    let zeros = vec![0; 40 << 20];
+    let bomb = batch(shared, Compression::Zstd, &[Some("tea")], &zeros);
     assert!(bomb.len() < 100_000);
     let answer = produce(shared, topic_id, bomb).await;
     assert_eq!(answer.error, ErrorCode::CorruptBatch, "{answer:?}");
@@ -139,15 +106,7 @@ async fn only_a_policy_that_deletes_lets_clients_delete_records() {
         let broker = EmbeddedBroker::start().await.unwrap();
         let shared = broker.running().shared();
         let (topic_id, _) = create(shared, policy).await;
-        let request = DeleteRecordsRequest {
-            topics: vec![DeleteRecordsTopic {
-                topic_id,
-                partitions: vec![DeleteRecordsPartition {
-                    partition: PartitionId::ZERO,
-                    before: Some(Offset::ZERO),
-                }],
-            }],
-        };
+        let request = requests::delete_records(topic_id, Some(Offset::ZERO));
         let answer = call(shared, &request).await;
         let answer = &answer.topics[0].partitions[0];
         assert_eq!(answer.error, expected, "{answer:?}");
@@ -170,12 +129,8 @@ async fn a_log_that_cannot_be_compacted_does_not_keep_the_others_from_it() {
             .append_as_leader(&keyless, Acks::Leader, now)
             .unwrap();
         for _ in 0..ROUNDS {
-            let prices = batch(
-                shared,
-                Compression::None,
-                &[Some("tea"), Some("coffee")],
-                &[7; 9000],
-            );
+            let keys = [Some("tea"), Some("coffee")];
+            let prices = batch(shared, Compression::None, &keys, &[7; 9000]);
             partition
                 .append_as_leader(&prices, Acks::Leader, now)
                 .unwrap();
@@ -194,16 +149,7 @@ async fn a_log_that_cannot_be_compacted_does_not_keep_the_others_from_it() {
     let path = segment_path(damaged.log().dir(), Offset::ZERO, SegmentFileKind::Log);
     let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
     file.write_all_at(b"?", 1000).unwrap();
-    let change = AlterConfigsRequest {
-        topics: vec![TopicConfigChanges {
-            name: "prices".to_owned(),
-            changes: vec![ConfigChange {
-                key: "cleanup.policy".to_owned(),
-                value: Some("compact".to_owned()),
-            }],
-        }],
-        validate_only: false,
-    };
+    let change = requests::alter_config("prices", "cleanup.policy", Some("compact"));
     let altered = call(shared, &change).await;
     assert_eq!(altered.topics[0].error, ErrorCode::None);
 
@@ -217,11 +163,8 @@ async fn a_log_that_cannot_be_compacted_does_not_keep_the_others_from_it() {
     })
     .await;
     assert!(damaged.offline_reason().is_some());
-    assert!(
-        healthy.log().size_bytes() < 3 * 18_100,
-        "{}",
-        healthy.log().size_bytes()
-    );
+    let size = healthy.log().size_bytes();
+    assert!(size < 3 * 18_100, "{size}");
     let kept = healthy
         .log()
         .read(Offset::ZERO, healthy.log().end(), 1 << 20)

@@ -9,13 +9,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_config::SecurityMode;
+use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::ControllerError;
+use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call};
-use crate::access::{Guarded, Origin};
-use crate::controller::Mandate;
-use crate::controller_client::ControllerRequest;
+use crate::access::{Guarded, Rights};
+use crate::auth::caller::Origin;
+use crate::controller::client::ControllerRequest;
+use crate::controller::{IsAllowed, Mandate};
 use crate::shared::Shared;
 
 /// Time limit for the controller and its quorum to make a change.
@@ -63,23 +68,23 @@ pub(crate) fn pass_on_for<R: ControllerRequest + Guarded>(
 where
     R::Response: Send + Sync,
 {
-    let mandate = Mandate::new(&shared, &origin, &request);
+    let is_restricted = shared.config.security_mode() == SecurityMode::On
+        && matches!(origin.caller.principal, Principal::User(_));
+    let is_allowed = is_restricted.then(|| {
+        // Weak: a turn outlives its request, and must not keep the broker open.
+        let (shared, origin, request) = (Arc::downgrade(&shared), origin.clone(), request.clone());
+        Box::new(move || {
+            let shared = shared.upgrade();
+            shared.is_some_and(|shared| Rights::still_allow(&shared, &origin, request.clone()))
+        }) as IsAllowed
+    });
+    let caller = Arc::clone(&origin.caller);
+    let mandate = Mandate::new(caller, &shared.quorum.applied().image, is_allowed);
     mandate.govern(call_controller(shared, request, asker, Some(origin)))
 }
 
-/// Forwards a request for which this broker vouches to the controller.
-pub(crate) async fn pass_on<R: ControllerRequest>(
-    shared: Arc<Shared>,
-    request: R,
-    asker: Asker,
-) -> Result<R::Response, Refusal>
-where
-    R::Response: Send + Sync,
-{
-    call_controller(shared, request, asker, None).await
-}
-
-async fn call_controller<R: ControllerRequest>(
+/// Forwards a request to the controller. Without an origin, this broker vouches for it.
+pub(super) async fn call_controller<R: ControllerRequest>(
     shared: Arc<Shared>,
     request: R,
     asker: Asker,
@@ -89,7 +94,26 @@ where
     R::Response: Send + Sync,
 {
     let image = shared.metadata.image();
-    let (since, in_force) = (request.since(), image.metadata_version());
+    check_in_force(request.since(), &image)?;
+    let is_visible = request.is_visible(&image);
+    let response = match asker {
+        Asker::Broker => shared.controller_client.here(request).await?,
+        Asker::Client => {
+            let client = &shared.controller_client;
+            client
+                .call_for(origin.as_ref(), request, CHANGE_TIMEOUT)
+                .await?
+        }
+    };
+    if let Some(is_visible) = is_visible {
+        let is_applied = |image: &ClusterImage| is_visible(&response, image);
+        until_applied(&shared, &is_applied).await;
+    }
+    Ok(response)
+}
+
+fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), Refusal> {
+    let in_force = image.metadata_version();
     if in_force < since {
         let what = "requests that name replicas";
         let refused = ControllerError::NotInForce {
@@ -102,25 +126,15 @@ where
             message: refused.to_string(),
         });
     }
-    let is_visible = request.is_visible(&image);
-    let response = match asker {
-        Asker::Broker => shared.controller_client.here(request).await?,
-        Asker::Client => {
-            let client = &shared.controller_client;
-            client
-                .call_for(origin.as_ref(), request, CHANGE_TIMEOUT)
-                .await?
-        }
-    };
+    Ok(())
+}
+
+async fn until_applied(shared: &Shared, is_applied: &(dyn Fn(&ClusterImage) -> bool + Sync)) {
     // A broker that does not serve clients yet does not wait for the change.
-    if let Some(is_visible) = is_visible
-        && shared.check_serves_clients().is_ok()
+    if shared.check_serves_clients().is_ok()
+        && !shared.metadata.wait_for(is_applied, APPLY_TIMEOUT).await
     {
-        let applied = |image: &_| is_visible(&response, image);
-        if !shared.metadata.wait_for(applied, APPLY_TIMEOUT).await {
-            // The change is committed. This client's next request waits for it.
-            tracing::warn!("this broker has not applied a committed metadata change in time");
-        }
+        // The change is committed. This client's next request waits for it.
+        tracing::warn!("this broker has not applied a committed metadata change in time");
     }
-    Ok(response)
 }

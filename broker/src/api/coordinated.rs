@@ -7,6 +7,7 @@
 //!
 //! Another broker may be the coordinator of some parts: then only these are refused.
 
+use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +27,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::verification::check_partitions;
 use super::{Answer, Call, Peer};
-use crate::coordinators::{Coordinators, Now, ask};
+use crate::api::decisions::{Now, ask};
 use crate::shared::Shared;
+use crate::shared::coordinators::Coordinators;
 
 /// Time limit for a change to be committed. The client repeats the request afterwards.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -197,7 +199,7 @@ where
 }
 
 /// Refuses a request that asks for too much at once.
-fn in_parts(reason: &str) -> Refusal {
+pub(super) fn in_parts(reason: &str) -> Refusal {
     Refusal {
         code: ErrorCode::InvalidRequest,
         message: format!("{reason}: send several requests"),
@@ -206,16 +208,11 @@ fn in_parts(reason: &str) -> Refusal {
 
 /// The outcome of a request with one part.
 pub(super) fn only<T>(outcomes: Vec<(String, Result<T, Refusal>)>) -> Result<T, Refusal> {
-    let first = outcomes.into_iter().next();
-    first.map_or_else(
-        || {
-            Err(Refusal {
-                code: ErrorCode::Internal,
-                message: "the request has no part".to_owned(),
-            })
-        },
-        |(_, outcome)| outcome,
-    )
+    let (_, outcome) = outcomes.into_iter().next().ok_or_else(|| Refusal {
+        code: ErrorCode::Internal,
+        message: "the request has no part".to_owned(),
+    })?;
+    outcome
 }
 
 /// Waits for the outcomes of accepted requests, and checks the lease last.
@@ -263,4 +260,12 @@ pub(super) fn check_not_internal(topic: &TopicName) -> Result<(), Refusal> {
         });
     }
     Ok(())
+}
+
+/// A coordinator's reply does not belong to the kind of the request.
+pub(super) fn unexpected(reply: &dyn fmt::Debug) -> Refusal {
+    Refusal {
+        code: ErrorCode::Internal,
+        message: format!("unexpected response from the coordinator: {reply:?}"),
+    }
 }

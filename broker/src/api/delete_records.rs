@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use highwater_coordination::partition_leader::AckState;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
@@ -17,7 +18,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::coordinated::check_not_internal;
-use super::{Answer, Call, Handle, disk_turns};
+use super::{Answer, Call, Handle};
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -28,13 +29,14 @@ const FOLLOWERS_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval at which their log starts are checked.
 const FOLLOWERS_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A partition and its new log start; `None` means the high watermark.
-type Trim = (Key, Option<Offset>);
+/// A partition, its new log start, and whether the sender may be a restore. `None` means the high watermark.
+type Trim = (Key, Option<Offset>, bool);
 
 impl Handle for DeleteRecordsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let (shared, own) = (Arc::clone(call.shared), Arc::clone(&call.peer.disk_turn));
-        call.later(delete(shared, own, self))
+        let may_restore = call.peer.kafka_listener.is_none();
+        call.later(delete(shared, own, self, may_restore))
     }
 }
 
@@ -42,16 +44,20 @@ async fn delete(
     shared: Arc<Shared>,
     own: Arc<Mutex<()>>,
     request: DeleteRecordsRequest,
+    may_restore: bool,
 ) -> Result<DeleteRecordsResponse, Refusal> {
     let trims = request.topics.iter().flat_map(|topic| {
-        let of_topic = |asked: &DeleteRecordsPartition| -> Trim {
-            ((topic.topic_id, asked.partition), asked.before)
+        let of_topic = move |asked: &DeleteRecordsPartition| -> Trim {
+            ((topic.topic_id, asked.partition), asked.before, may_restore)
         };
         topic.partitions.iter().map(of_topic)
     });
-    let mut results = disk_turns::run_all(&shared, &own, trims.clone(), one).await?;
+    let mut results = shared
+        .disk_turns
+        .run_all(&shared, &own, trims.clone(), one)
+        .await?;
     let deadline = Instant::now() + FOLLOWERS_TIMEOUT;
-    for ((key, _), result) in trims.zip(&mut results) {
+    for ((key, ..), result) in trims.zip(&mut results) {
         if let Some(start) = result.log_start
             && let Err(refusal) = followed(&shared, key, start, deadline).await
         {
@@ -68,8 +74,8 @@ async fn delete(
     })
 }
 
-fn one(shared: &Shared, (key, before): &Trim) -> DeleteRecordsPartitionResult {
-    match trim(shared, *key, *before) {
+fn one(shared: &Shared, (key, before, may_restore): &Trim) -> DeleteRecordsPartitionResult {
+    match trim(shared, *key, *before, *may_restore) {
         Ok(log_start) => DeleteRecordsPartitionResult {
             partition: key.1,
             error: ErrorCode::None,
@@ -89,7 +95,7 @@ fn refused(key: Key, refusal: Refusal) -> DeleteRecordsPartitionResult {
     }
 }
 
-/// Waits until the in-sync followers have the new log start.
+/// Waits until all replicas that may be elected have the new log start.
 async fn followed(
     shared: &Shared,
     key: Key,
@@ -98,11 +104,19 @@ async fn followed(
 ) -> Result<(), Refusal> {
     let partition = shared.leader(key, None)?;
     loop {
-        match partition.followers_start_at(start) {
-            Some(true) => return Ok(()),
-            Some(false) if is_on(Mutant::TrimmedByLeaderAlone) => return Ok(()),
-            Some(false) if Instant::now() < deadline => sleep(FOLLOWERS_INTERVAL).await,
-            Some(false) => {
+        match partition.trim_state(start) {
+            Some(AckState::Done) => return Ok(()),
+            Some(_) if is_on(Mutant::TrimmedByLeaderAlone) => return Ok(()),
+            Some(AckState::NotEnoughReplicas) => {
+                let message = "the leader has deleted the records, but fewer replicas than min.insync.replicas are in sync: \
+                               the records return if one of the others is elected; try again when they are back";
+                return Err(Refusal {
+                    code: ErrorCode::NotEnoughReplicasAfterAppend,
+                    message: message.to_owned(),
+                });
+            }
+            Some(AckState::Waiting) if Instant::now() < deadline => sleep(FOLLOWERS_INTERVAL).await,
+            Some(AckState::Waiting) => {
                 let message = "the leader has deleted the records, but an in-sync replica has not yet; try again";
                 return Err(Refusal {
                     code: ErrorCode::RequestTimedOut,
@@ -114,9 +128,18 @@ async fn followed(
     }
 }
 
-fn trim(shared: &Shared, key: Key, before: Option<Offset>) -> Result<Offset, Refusal> {
+fn trim(
+    shared: &Shared,
+    key: Key,
+    before: Option<Offset>,
+    may_restore: bool,
+) -> Result<Offset, Refusal> {
     let partition = shared.leader(key, None)?;
     check_not_internal(partition.topic())?;
+    // Kafka Streams deletes what its group has read, whose offsets are restored first. The restore could not verify the log.
+    if !may_restore {
+        partition.check_live(ErrorCode::Busy)?;
+    }
     let config = partition.config();
     // A restore sets the log start, which a compacted topic may have from an earlier policy.
     if !config.cleanup_policy.deletes() && config.restore_id.is_none() {
@@ -165,20 +188,20 @@ mod tests {
     use highwater_protocol::batch_builder::BatchBuilder;
     use highwater_protocol::compression::Compression;
     use highwater_protocol::ids::PartitionId;
-    use highwater_protocol::messages::{Acks, DeleteRecordsTopic};
+    use highwater_protocol::messages::Acks;
 
     use super::super::compacted_topic_tests::until;
     use super::super::test_peer::call;
     use super::*;
     use crate::EmbeddedCluster;
-    use crate::access::tests::new_topics;
+    use crate::api::test_requests as requests;
 
     #[tokio::test]
     async fn records_are_deleted_on_all_in_sync_replicas_before_the_response() {
         let cluster = EmbeddedCluster::start(3).await.unwrap();
         let brokers = [0, 1, 2].map(|index| cluster.broker(index).running().shared());
-        let mut create = new_topics(&["orders"]);
-        (create.topics[0].partitions, create.topics[0].replicas) = (Some(1), Some(3));
+        let mut create = requests::create_topic("orders", 1, &[]);
+        create.topics[0].replicas = Some(3);
         let topic_id = call(brokers[0], &create).await.topics[0].topic_id.unwrap();
         let key = (topic_id, PartitionId::ZERO);
         let find_leader = || {
@@ -201,15 +224,7 @@ mod tests {
         .await;
 
         for before in (1..=10).map(Offset::new) {
-            let partitions = vec![DeleteRecordsPartition {
-                partition: key.1,
-                before: Some(before),
-            }];
-            let topics = vec![DeleteRecordsTopic {
-                topic_id,
-                partitions,
-            }];
-            let response = call(shared, &DeleteRecordsRequest { topics }).await;
+            let response = call(shared, &requests::delete_records(topic_id, Some(before))).await;
             assert_eq!(response.topics[0].partitions[0].log_start, Some(before));
             let replicas = brokers.map(|shared| shared.partitions.online_one(key).unwrap());
             assert_eq!(replicas.map(|one| one.log().log_start()), [before; 3]);

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Answer, Call, Handle, Peer, Reply, Response};
-use crate::lease;
+use crate::cluster::lease;
 use crate::shared::Shared;
 
 /// Longest time in ms for which a fetch may wait. Clients wait for seconds, and a wrong value must not keep a

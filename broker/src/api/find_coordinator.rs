@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use highwater_coordination::cluster_image::{ClusterImage, TopicImage};
+use highwater_coordination::controller::internal_topics::internal_topic;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
 use highwater_protocol::internal_topics::partition_of_id;
@@ -12,7 +13,8 @@ use highwater_protocol::messages::{
 };
 use highwater_replica::refusal::Refusal;
 
-use super::controlled::{Asker, pass_on};
+use super::controlled::{Asker, call_controller};
+use super::coordinated::in_parts;
 use super::metadata::reachable_host;
 use super::{Answer, Call, Handle};
 
@@ -24,16 +26,13 @@ impl Handle for FindCoordinatorRequest {
         let (shared, local) = (Arc::clone(call.shared), call.peer.local);
         call.later(async move {
             if self.ids.len() > IDS_MAX {
-                return Err(Refusal {
-                    code: ErrorCode::InvalidRequest,
-                    message: format!("more than {IDS_MAX} ids: send several requests"),
-                });
+                return Err(in_parts(&format!("more than {IDS_MAX} ids")));
             }
-            let name = self.kind.topic();
-            if !self.ids.is_empty() && shared.metadata.image().topic(name).is_none() {
+            let exists = internal_topic(&shared.metadata.image(), self.kind).is_some();
+            if !self.ids.is_empty() && !exists {
                 // The first use of a coordinator in this cluster.
                 let create = CreateInternalTopicRequest { kind: self.kind };
-                pass_on(Arc::clone(&shared), create, Asker::Client).await?;
+                call_controller(Arc::clone(&shared), create, Asker::Client, None).await?;
             }
             let image = shared.metadata.image();
             let host = |endpoint: &BrokerEndpoint| {

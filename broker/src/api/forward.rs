@@ -13,8 +13,8 @@ use highwater_protocol::messages::{ForwardRequest, ForwardResponse};
 use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call, Handle, Peer, dispatch};
-use crate::caller::Caller;
-use crate::forwarding::is_wrapped;
+use crate::auth::caller::Caller;
+use crate::cluster::forwarding::is_wrapped;
 
 fn invalid(message: impl Into<String>) -> Refusal {
     Refusal {

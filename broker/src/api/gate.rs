@@ -11,7 +11,7 @@ use highwater_protocol::ids::NodeId;
 use highwater_replica::refusal::Refusal;
 
 use super::Peer;
-use crate::login;
+use crate::api::login;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 

@@ -1,16 +1,16 @@
 //! Who is answered while a broker recovers, and who is refused.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
-use highwater_protocol::ids::{BrokerEpoch, Offset, PartitionId, TopicId};
+use highwater_protocol::ids::{BrokerEpoch, TopicId};
 use highwater_protocol::messages::{
-    CreateTopicsRequest, DescribeQuorumRequest, FetchPartition, FetchReplica, FetchRequest,
-    FetchTopic, Isolation, MetadataRequest, NewTopic, ReplicaLogsRequest,
+    DescribeQuorumRequest, FetchReplica, FetchRequest, MetadataRequest, ReplicaLogsRequest,
 };
 
 use super::super::test_peer::{FOLLOWER, call_as};
 use super::*;
 use crate::EmbeddedBroker;
-use crate::readiness::Phase;
+use crate::api::test_requests as requests;
+use crate::shared::readiness::Phase;
 
 fn fetch(replica: Option<NodeId>) -> FetchRequest {
     FetchRequest {
@@ -19,23 +19,7 @@ fn fetch(replica: Option<NodeId>) -> FetchRequest {
             broker_epoch: BrokerEpoch::new(1),
             session: None,
         }),
-        wait_ms_max: 0,
-        bytes_min: 1,
-        bytes_max: 1,
-        isolation: Isolation::ReadUncommitted,
-        topics: vec![FetchTopic {
-            topic_id: TopicId::from_bytes([7; 16]),
-            partitions: vec![FetchPartition {
-                partition: PartitionId::ZERO,
-                leader_epoch: None,
-                offset: Offset::ZERO,
-                last_epoch: None,
-                durable_end: None,
-                log_start: None,
-                bytes_max: 1,
-                clean_end: None,
-            }],
-        }],
+        ..requests::fetch(TopicId::from_bytes([7; 16]), 0, 1)
     }
 }
 
@@ -59,16 +43,7 @@ async fn while_a_broker_recovers_clients_wait_and_brokers_and_administrators_do_
     let quorum = DescribeQuorumRequest { reserved: false };
     assert!(call_as(None, shared, &quorum).await.is_ok());
     // Passed on to this broker, which is the controller.
-    let create = CreateTopicsRequest {
-        topics: vec![NewTopic {
-            name: "orders".to_owned(),
-            partitions: Some(1),
-            replicas: None,
-            configs: Vec::new(),
-            assigned: Vec::new(),
-        }],
-        validate_only: false,
-    };
+    let create = requests::create_topic("orders", 1, &[]);
     assert_eq!(call_as(None, shared, &create).await.err(), busy);
     let created = call_as(Some(FOLLOWER), shared, &create).await.unwrap();
     assert_eq!(created.topics[0].error, ErrorCode::None);

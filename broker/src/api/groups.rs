@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages as m;
 use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Outcome, not_coordinator};
 use highwater_replica::shards::Shards;
 
-use super::coordinated::{CoordinatorRequest, REPLY_BYTES_MAX, only, outcomes};
+use super::coordinated::{CoordinatorRequest, REPLY_BYTES_MAX, only, outcomes, unexpected};
+use super::transactions::{leaders, not_begun};
 use super::{Answer, Call, Handle, Peer};
-use crate::coordinators::{Coordinators, Now, ask};
+use crate::access::undescribed::undescribed_group;
+use crate::api::decisions::{Now, ask};
 use crate::shared::Shared;
+use crate::shared::coordinators::Coordinators;
 
 /// The reply of the expected kind, or the refusal.
 macro_rules! reply {
@@ -25,10 +27,7 @@ macro_rules! reply {
                 code: refusal.code,
                 message: refusal.message,
             }),
-            Ok(other) => Err(Refusal {
-                code: ErrorCode::Internal,
-                message: format!("the coordinator answered another question: {other:?}"),
-            }),
+            Ok(other) => Err(unexpected(&other)),
             Err(refusal) => Err(refusal),
         }
     };
@@ -142,26 +141,11 @@ impl CoordinatorRequest for m::DescribeGroupsRequest {
         outcomes: Vec<(String, Outcome<Groups>)>,
     ) -> Result<m::DescribeGroupsResponse, Refusal> {
         let groups = outcomes.into_iter().map(|(group_id, outcome)| {
-            reply!(outcome, Describe).unwrap_or_else(|refusal| undescribed(group_id, refusal))
+            reply!(outcome, Describe).unwrap_or_else(|refusal| undescribed_group(group_id, refusal))
         });
         Ok(m::DescribeGroupsResponse {
             groups: groups.collect(),
         })
-    }
-}
-
-/// The entry of a group that cannot be described.
-pub(crate) fn undescribed(group_id: String, refusal: Refusal) -> m::GroupDescription {
-    m::GroupDescription {
-        group_id,
-        error: refusal.code,
-        message: Some(refusal.message),
-        engine: m::GroupEngine::Consumer,
-        state: m::GroupState::Empty,
-        epoch: GroupEpoch::ZERO,
-        assignment_epoch: GroupEpoch::ZERO,
-        assignor: String::new(),
-        members: Vec::new(),
     }
 }
 
@@ -211,11 +195,18 @@ impl CoordinatorRequest for m::OffsetDeleteRequest {
 impl Handle for m::ListGroupsRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let now = Now::of(call.shared);
-        let (mut accepted, mut loading, mut reply_bytes) = (Vec::new(), 0, 0);
+        let shards = call.shared.coordinators.groups().all();
+        let begun: Vec<_> = shards
+            .iter()
+            .map(|one| (one.index(), one.epoch()))
+            .collect();
+        let leaders = leaders(now.image(), m::CoordinatorKind::Group);
+        let mut loading = not_begun(&leaders, call.shared.node_id, &begun);
+        let (mut accepted, mut reply_bytes) = (Vec::new(), 0);
         let mut wanted = self.states;
         wanted.sort_unstable_by_key(|state| *state as u8);
         wanted.dedup();
-        for shard in call.shared.coordinators.groups().all() {
+        for shard in shards {
             let states = wanted.clone();
             match ask(call.shared, &shard, GroupRequest::List { states }, &now) {
                 Err(refusal) if refusal.code == ErrorCode::CoordinatorLoading => loading += 1,

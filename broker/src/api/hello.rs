@@ -2,11 +2,12 @@
 
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::legacy_cluster::is_legacy_client;
 use highwater_protocol::messages::{ApiRange, HELLO_MAGIC, HelloRequest, HelloResponse};
 
 use super::{Answer, Call, Client, Handle, Peer, Reply};
-use crate::audit::NOT_THIS_NODE;
-use crate::login;
+use crate::api::login;
+use crate::auth::audit::NOT_THIS_NODE;
 use crate::shared::Shared;
 
 /// Clients' names and versions are cut to this length, because they are logged.
@@ -66,6 +67,8 @@ fn greet(
     if let Some(node) = request.node_id {
         shared.peers.heard_from(node);
     }
+    let correlation = reply.correlation();
+    peer.is_legacy_client = correlation.is_some_and(|id| is_legacy_client(request, id));
     peer.client = Some(Client {
         name: cut(&request.client_name).to_owned(),
         version: cut(&request.client_version).to_owned(),

@@ -2,33 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use highwater_coordination::identities::{Token, User};
 use highwater_protocol::messages::{
     DescribeTokensRequest, DescribeTokensResponse, DescribeUsersRequest, DescribeUsersResponse,
-    PasswordDescription, TokenDescription, UserDescription,
 };
 
 use super::{Answer, Call, Handle};
-
-pub(crate) fn describe_user(name: &str, user: &User) -> UserDescription {
-    let passwords = user.passwords.iter().map(|keys| PasswordDescription {
-        hash: keys.hash,
-        iterations: keys.iterations,
-    });
-    UserDescription {
-        name: name.to_owned(),
-        administrator: user.administrator,
-        passwords: passwords.collect(),
-    }
-}
-
-pub(crate) fn describe_token(name: &str, token: &Token) -> TokenDescription {
-    TokenDescription {
-        name: name.to_owned(),
-        user: token.user.to_string(),
-        expires: token.expires,
-    }
-}
+use crate::controller::identities::{describe_token, describe_user};
 
 impl Handle for DescribeUsersRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {

@@ -13,7 +13,7 @@ use highwater_replica::refusal::Refusal;
 use tokio::time::timeout;
 
 use super::{Answer, Call, Handle};
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::shared::Shared;
 
 /// Longest wait for an id. The producer repeats the request afterwards.

@@ -1,15 +1,17 @@
 //! DescribeLoad, DescribeSettings and DumpDiagnostics: what one broker reports about itself. All of it is in memory.
 
+pub(crate) mod load;
+pub(crate) mod scrape;
+
 use highwater_config::{BrokerConfig, Kind, Origin, Origins, SETTINGS, Setting};
 use highwater_protocol::messages::{
     BrokerSetting, DescribeLoadRequest, DescribeSettingsRequest, DescribeSettingsResponse,
     DumpDiagnosticsRequest, DumpDiagnosticsResponse,
 };
 
+use self::scrape::scrape;
 use super::{Answer, Call, Handle};
-use crate::admin_backend::scrape::scrape;
-use crate::load;
-use crate::recent_log::RecentLog;
+use crate::telemetry::recent_log::RecentLog;
 
 impl Handle for DescribeLoadRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {

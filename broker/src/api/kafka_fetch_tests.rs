@@ -9,7 +9,7 @@ use highwater_protocol::record_batch::BatchHeader;
 
 use super::compacted_topic_tests::{batch, create, produce, until};
 use super::*;
-use crate::EmbeddedBroker;
+use crate::{EmbeddedBroker, kafka};
 
 const VERSION: i16 = 12;
 
@@ -43,12 +43,8 @@ async fn fetched_records_are_not_copied() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partitions) = create(shared, "delete").await;
-    produce(
-        shared,
-        topic_id,
-        batch(shared, Compression::None, &[None], &[7; 16 << 10]),
-    )
-    .await;
+    let records = batch(shared, Compression::None, &[None], &[7; 16 << 10]);
+    produce(shared, topic_id, records).await;
     let stored = partitions[0]
         .log()
         .read(Offset::ZERO, Offset::MAX, 1)
@@ -65,12 +61,8 @@ async fn a_fetch_begins_behind_empty_batches() {
     let shared = broker.running().shared();
     let (topic_id, partitions) = create(shared, "compact").await;
     for key in ["tea", "tea", "tea", "coffee"] {
-        produce(
-            shared,
-            topic_id,
-            batch(shared, Compression::None, &[Some(key)], b"3.20"),
-        )
-        .await;
+        let records = batch(shared, Compression::None, &[Some(key)], b"3.20");
+        produce(shared, topic_id, records).await;
     }
     let log = partitions[0].log();
     log.roll().unwrap();

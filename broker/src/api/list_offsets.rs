@@ -17,7 +17,7 @@ use highwater_replica::refusal::Refusal;
 use highwater_replica::storage_error;
 use tokio::sync::Mutex;
 
-use super::{Answer, Call, Handle, disk_turns};
+use super::{Answer, Call, Handle};
 use crate::shared::Shared;
 
 /// Maximum number of different offsets of one partition that a request may look up. Clients need
@@ -49,7 +49,10 @@ async fn list(
     request: ListOffsetsRequest,
 ) -> Result<ListOffsetsResponse, Refusal> {
     check(&request)?;
-    let results = disk_turns::run_all(&shared, &own, lookups(&request), one).await?;
+    let results = shared
+        .disk_turns
+        .run_all(&shared, &own, lookups(&request), one)
+        .await?;
     Ok(respond(&request, results.into_iter()))
 }
 

@@ -84,6 +84,7 @@ pub(crate) fn reachable_host(
 }
 
 fn described(shared: &Shared, topic: &TopicImage) -> TopicMetadata {
+    let replication_factor = Some(topic.replication_factor());
     let partitions = topic
         .partitions
         .iter()
@@ -113,6 +114,7 @@ fn described(shared: &Shared, topic: &TopicImage) -> TopicMetadata {
                 elr: partition.elr.clone(),
                 adding: partition.adding.clone(),
                 removing: partition.removing.clone(),
+                replication_factor,
             }
         });
     TopicMetadata {

@@ -32,7 +32,7 @@ impl Handle for RaftSnapshotRequest {
 impl Handle for RaftProbeRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let quorum = Arc::clone(&call.shared.quorum);
-        call.later(async move { quorum.on_probe(self).await })
+        call.later(async move { quorum.on_probe(&self) })
     }
 }
 

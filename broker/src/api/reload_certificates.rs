@@ -6,7 +6,8 @@ use highwater_protocol::messages::{ReloadCertificatesRequest, ReloadCertificates
 use highwater_replica::refusal::Refusal;
 
 use super::{Answer, Call, Handle};
-use crate::certificates::{CertificateError, Certificates};
+use crate::auth::certificates::{CertificateError, Certificates};
+use crate::resources::spawn;
 
 impl Handle for ReloadCertificatesRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
@@ -15,7 +16,7 @@ impl Handle for ReloadCertificatesRequest {
         call.later(async move {
             // One connection occupies one thread at most.
             let _turn = turn.lock().await;
-            let reloaded = tokio::task::spawn_blocking(move || reload(certificates.as_deref()));
+            let reloaded = spawn::blocking(move || reload(certificates.as_deref()));
             let refusal = |code, error: &dyn std::error::Error| Refusal {
                 code,
                 message: error.to_string(),

@@ -3,32 +3,32 @@
 
 use std::time::Duration;
 
-use highwater_coordination::partition_leader::{PartitionView, ReplicaView};
+use highwater_coordination::partition_leader::{
+    Departure, FollowerFetch, PartitionView, ReplicaView,
+};
 use highwater_protocol::ids::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId,
-    ProducerEpoch, ProducerId, StartNumber, TopicId,
+    ProducerEpoch, StartNumber, TopicId,
 };
 use highwater_protocol::messages::{
-    Acks, ConfigEntry, CreateTopicsRequest, FetchPartition, FetchPartitionResult, FetchReplica,
-    FetchRequest, FetchResponse, FetchSession, FetchTopic, Isolation, JoinClusterRequest,
-    ListOffsetsPartition, ListOffsetsPartitionResult, ListOffsetsRequest, ListOffsetsTopic,
-    Listener, NewTopic, OffsetSpec, OpenTransactionsRequest, PartitionsOfTopic, ProducePartition,
-    ProducePartitionResult, ProduceRequest, ProduceTopic, ProducerIdentity, RegisterBrokerRequest,
-    SessionEnd, TransactionMarker, WriteMarkersRequest,
+    Acks, FetchPartitionResult, FetchReplica, FetchRequest, FetchResponse, FetchSession, Isolation,
+    JoinClusterRequest, ListOffsetsPartitionResult, Listener, OffsetSpec, OpenTransactionsRequest,
+    PartitionsOfTopic, ProducePartitionResult, RegisterBrokerRequest, SessionEnd,
+    WriteMarkersRequest,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_protocol::transaction_record::{
-    TransactionResult, TransactionTopic, TransactionVersion,
-};
+use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 use highwater_replica::partition::{Lead, Partition, written_means};
 use highwater_replica::test_replica::{
     batch, begin_transaction, end_transaction, guard_for, transactional,
 };
 
+use super::compacted_topic_tests::until;
 use super::test_peer::{FOLLOWER, call, call_as};
 use super::*;
 use crate::EmbeddedBroker;
-use crate::lease;
+use crate::api::test_requests as requests;
+use crate::cluster::lease;
 
 /// As the leader knows it: earlier than any that the controller gives.
 const REGISTRATION: BrokerEpoch = BrokerEpoch::new(2);
@@ -42,27 +42,12 @@ struct Broker {
 impl Broker {
     async fn start() -> Self {
         let broker = EmbeddedBroker::start().await.unwrap();
-        let request = CreateTopicsRequest {
-            topics: vec![NewTopic {
-                name: "orders".to_owned(),
-                partitions: Some(1),
-                replicas: None,
-                configs: vec![ConfigEntry {
-                    key: "durability".to_owned(),
-                    value: "replicated".to_owned(),
-                }],
-                assigned: Vec::new(),
-            }],
-            validate_only: false,
-        };
+        let request = requests::create_topic("orders", 1, &[("durability", "replicated")]);
         let created = call(broker.running().shared(), &request).await;
         let topic_id = created.topics[0].topic_id.unwrap();
         let this = Self { broker, topic_id };
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while this.find().is_none_or(|found| found.leads_in().is_none()) {
-            assert!(Instant::now() < deadline, "the partition is led");
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        let is_led = || this.find().is_some_and(|found| found.leads_in().is_some());
+        until("the partition is led", is_led).await;
         this
     }
 
@@ -92,12 +77,14 @@ impl Broker {
             view: PartitionView {
                 partition_epoch: 1000,
                 recovering: false,
+                departure: Departure::default(),
                 isr: [me, FOLLOWER].into(),
                 isr_min: 1,
                 written_means: written_means(partition.log().options().durability),
                 replicas: replicas.into(),
             },
             lag_ms_max: 60_000,
+            session_ms: 0,
         };
         partition.become_leader(lead, lease::now()).unwrap();
         partition
@@ -144,34 +131,13 @@ impl Broker {
     }
 
     async fn produce(&self, acks: Acks, timeout_ms: u32) -> ProducePartitionResult {
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks,
-            timeout_ms,
-            topics: vec![ProduceTopic {
-                topic_id: self.topic_id,
-                partitions: vec![ProducePartition {
-                    partition: PartitionId::new(0),
-                    leader_epoch: None,
-                    records: batch(1, "x"),
-                }],
-            }],
-        };
+        let request = requests::produce(self.topic_id, acks, timeout_ms, batch(1, "x"));
         let mut answer = call(self.shared(), &request).await;
         answer.topics[0].partitions.remove(0)
     }
 
     async fn list(&self, spec: OffsetSpec) -> ListOffsetsPartitionResult {
-        let request = ListOffsetsRequest {
-            topics: vec![ListOffsetsTopic {
-                topic_id: self.topic_id,
-                partitions: vec![ListOffsetsPartition {
-                    partition: PartitionId::new(0),
-                    leader_epoch: None,
-                    spec,
-                }],
-            }],
-        };
+        let request = requests::list_offsets(self.topic_id, spec);
         let mut answer = call(self.shared(), &request).await;
         answer.topics[0].partitions.remove(0)
     }
@@ -183,26 +149,7 @@ impl Broker {
     }
 
     fn consumer(&self, offset: u64) -> FetchRequest {
-        FetchRequest {
-            replica: None,
-            wait_ms_max: 0,
-            bytes_min: 1,
-            bytes_max: 1 << 20,
-            isolation: Isolation::ReadUncommitted,
-            topics: vec![FetchTopic {
-                topic_id: self.topic_id,
-                partitions: vec![FetchPartition {
-                    partition: PartitionId::new(0),
-                    leader_epoch: None,
-                    offset: Offset::new(offset),
-                    last_epoch: None,
-                    durable_end: None,
-                    log_start: None,
-                    bytes_max: 1 << 20,
-                    clean_end: None,
-                }],
-            }],
-        }
+        requests::fetch(self.topic_id, offset, 1 << 20)
     }
 
     fn follower(&self, offset: u64) -> FetchRequest {
@@ -223,14 +170,10 @@ impl Broker {
 #[tokio::test]
 async fn without_a_lease_clients_are_sent_elsewhere() {
     let broker = Broker::start().await;
-    assert_eq!(
-        broker.produce(Acks::Leader, 1000).await.error,
-        ErrorCode::None
-    );
-    assert_eq!(
-        broker.fetch(broker.consumer(0)).await.error,
-        ErrorCode::None
-    );
+    let produced = broker.produce(Acks::Leader, 1000).await;
+    assert_eq!(produced.error, ErrorCode::None);
+    let fetched = broker.fetch(broker.consumer(0)).await;
+    assert_eq!(fetched.error, ErrorCode::None);
     let lease = &broker.shared().lease;
     // Heartbeats give it back now and then.
     let mut refused = [false; 3];
@@ -251,16 +194,28 @@ async fn without_a_lease_clients_are_sent_elsewhere() {
     broker.broker.shutdown().await.unwrap();
 }
 
+/// The new leader may have the records, so the error must not mean "not stored".
+#[tokio::test]
+async fn a_producer_that_waits_while_the_replica_moves_away_is_sent_elsewhere() {
+    let broker = Broker::start().await;
+    let partition = broker.lead_with_follower();
+    let moves_away = async {
+        let is_appended = || partition.log().end() > Offset::ZERO;
+        until("the records are appended", is_appended).await;
+        partition.retire();
+    };
+    let (waited, ()) = tokio::join!(broker.produce(Acks::All, 60_000), moves_away);
+    assert_eq!(waited.error, ErrorCode::NotLeader);
+}
+
 #[tokio::test]
 async fn what_is_not_committed_is_for_followers_only() {
     let broker = Broker::start().await;
     assert_eq!(broker.produce(Acks::All, 1000).await.error, ErrorCode::None);
     let partition = broker.lead_with_follower();
     // The follower was not heard in this epoch: what is committed is known up to here, as it happens.
-    assert_eq!(
-        broker.produce(Acks::Leader, 1000).await.error,
-        ErrorCode::None
-    );
+    let produced = broker.produce(Acks::Leader, 1000).await;
+    assert_eq!(produced.error, ErrorCode::None);
     let waits = broker.produce(Acks::All, 20).await;
     assert_eq!(waits.error, ErrorCode::RequestTimedOut);
     assert_eq!(partition.log().end(), Offset::new(3));
@@ -268,10 +223,8 @@ async fn what_is_not_committed_is_for_followers_only() {
     let beyond = broker.fetch(broker.consumer(2)).await;
     assert_eq!((beyond.error, beyond.records.len()), (ErrorCode::None, 0));
     assert_eq!(beyond.high_watermark, Offset::new(1));
-    assert_eq!(
-        broker.fetch(broker.consumer(4)).await.error,
-        ErrorCode::OffsetOutOfRange
-    );
+    let fetched = broker.fetch(broker.consumer(4)).await;
+    assert_eq!(fetched.error, ErrorCode::OffsetOutOfRange);
 
     let all = broker.fetch(broker.follower(0)).await;
     assert_eq!(all.error, ErrorCode::None, "{:?}", all.message);
@@ -470,10 +423,8 @@ async fn a_follower_that_lies_commits_nothing_beyond_what_is_there() {
     assert_eq!(broker.fetch(durable).await.error, ErrorCode::None);
     assert_eq!(partition.high_watermark(), Offset::new(1));
     // Backwards: what was committed stays so.
-    assert_eq!(
-        broker.fetch(broker.follower(0)).await.error,
-        ErrorCode::None
-    );
+    let fetched = broker.fetch(broker.follower(0)).await;
+    assert_eq!(fetched.error, ErrorCode::None);
     assert_eq!(partition.high_watermark(), Offset::new(1));
     broker.broker.shutdown().await.unwrap();
 }
@@ -534,7 +485,7 @@ async fn open_transactions_are_listed() {
     broker.broker.shutdown().await.unwrap();
 }
 
-/// Regression: a partition that could not commit its marker held up the transactions in all others.
+/// A partition that cannot commit its marker must not hold up the transactions in all others.
 #[tokio::test]
 async fn a_marker_that_is_not_committed_is_reported_soon() {
     let broker = Broker::start().await;
@@ -542,21 +493,10 @@ async fn a_marker_that_is_not_committed_is_reported_soon() {
     let batch = transactional(7, 0, 1);
     let guard = guard_for(&partition, &batch);
     begin_transaction(&partition, &batch, guard).unwrap();
+    let (version, result) = (TransactionVersion::Two, TransactionResult::Commit);
     let request = WriteMarkersRequest {
         coordinator: PartitionId::ZERO,
-        markers: vec![TransactionMarker {
-            identity: ProducerIdentity {
-                producer_id: ProducerId::new(7),
-                producer_epoch: ProducerEpoch::new(1),
-            },
-            coordinator_epoch: EPOCH,
-            version: TransactionVersion::Two,
-            result: TransactionResult::Commit,
-            topics: vec![TransactionTopic {
-                topic_id: broker.topic_id,
-                partitions: vec![PartitionId::new(0)],
-            }],
-        }],
+        markers: vec![requests::marker(broker.topic_id, 7, EPOCH, version, result)],
     };
     let began = Instant::now();
     for _ in 0..2 {
@@ -569,26 +509,55 @@ async fn a_marker_that_is_not_committed_is_reported_soon() {
     broker.broker.shutdown().await.unwrap();
 }
 
-/// Regression: a marker with an epoch that no coordinator can have stopped the broker.
+/// Its repetition would be written again, and would need as long.
+#[tokio::test]
+async fn a_marker_of_version_one_waits_for_a_slow_follower() {
+    let broker = Broker::start().await;
+    let partition = broker.lead_with_follower();
+    let (version, result) = (TransactionVersion::One, TransactionResult::Commit);
+    let markers = [7, 8].map(|producer| {
+        let mut marker = requests::marker(broker.topic_id, producer, EPOCH, version, result);
+        marker.identity.producer_epoch = ProducerEpoch::ZERO;
+        marker
+    });
+    let request = WriteMarkersRequest {
+        coordinator: PartitionId::ZERO,
+        markers: markers.to_vec(),
+    };
+    let fetch_first_marker = async {
+        tokio::time::sleep(Duration::from_millis(600)).await;
+        let fetch = FollowerFetch {
+            follower: FOLLOWER,
+            broker_epoch: REGISTRATION,
+            leader_epoch: EPOCH,
+            offset: Offset::new(1),
+            last_epoch: Some(EPOCH),
+            durable_end: Offset::new(1),
+            clean_end: None,
+            is_report: false,
+        };
+        let fetched = partition.on_follower_fetch(&fetch, true, lease::now());
+        assert!(fetched.is_ok());
+    };
+    let began = Instant::now();
+    let (written, ()) = tokio::join!(call(broker.shared(), &request), fetch_first_marker);
+    let errors = [0, 1].map(|index: usize| written.markers[index].topics[0].partitions[0].error);
+    assert_eq!(errors, [ErrorCode::None, ErrorCode::RequestTimedOut]);
+    assert!(began.elapsed() < Duration::from_secs(5));
+    broker.broker.shutdown().await.unwrap();
+}
+
+/// A marker with an epoch that no coordinator can have must not stop the broker.
 #[tokio::test]
 async fn a_marker_of_an_invented_coordinator_is_refused() {
     let broker = Broker::start().await;
     let partition = broker.lead_with_follower();
+    let invented = LeaderEpoch::new(1 << 31);
+    let (version, result) = (TransactionVersion::Two, TransactionResult::Abort);
+    let marker = requests::marker(broker.topic_id, 7, invented, version, result);
     let request = WriteMarkersRequest {
         coordinator: PartitionId::ZERO,
-        markers: vec![TransactionMarker {
-            identity: ProducerIdentity {
-                producer_id: ProducerId::new(7),
-                producer_epoch: ProducerEpoch::new(1),
-            },
-            coordinator_epoch: LeaderEpoch::new(1 << 31),
-            version: TransactionVersion::Two,
-            result: TransactionResult::Abort,
-            topics: vec![TransactionTopic {
-                topic_id: broker.topic_id,
-                partitions: vec![PartitionId::new(0)],
-            }],
-        }],
+        markers: vec![marker],
     };
     let written = call(broker.shared(), &request).await;
     let result = &written.markers[0].topics[0].partitions[0];

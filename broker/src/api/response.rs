@@ -8,8 +8,6 @@ use highwater_protocol::frame::encode_error_response;
 use highwater_protocol::ids::CorrelationId;
 use highwater_storage::FileRange;
 
-use crate::kafka::Recipient;
-
 /// Memory overhead of a slice.
 const SLICE_BYTES: usize = 64;
 
@@ -30,7 +28,12 @@ pub(crate) struct Response {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Repeatable {
     Native(CorrelationId),
-    KafkaFetch(Recipient),
+    KafkaFetch {
+        version: i16,
+        correlation_id: i32,
+        /// Makes the replacement from the two.
+        throttled: fn(i16, i32) -> Response,
+    },
 }
 
 impl Response {
@@ -111,7 +114,11 @@ impl Response {
             "the broker has not enough memory for a response of this size; try again later";
         self.repeatable.map(|request| match request {
             Repeatable::Native(correlation) => Self::error(ErrorCode::Busy, message, correlation),
-            Repeatable::KafkaFetch(to) => to.throttled_fetch(),
+            Repeatable::KafkaFetch {
+                version,
+                correlation_id,
+                throttled,
+            } => throttled(version, correlation_id),
         })
     }
 

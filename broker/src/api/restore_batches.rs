@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::acknowledgement::{Wait, acknowledged};
 use super::produce::{append_refusal, check_disk, check_lease, check_storage};
-use super::{Answer, Call, Handle, disk_turns};
+use super::{Answer, Call, Handle};
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -45,8 +45,10 @@ impl Handle for RestoreBatchesRequest {
             if let Some(((), refusal)) = acknowledged(&shared, vec![wait], deadline).await.pop() {
                 return Err(refusal);
             }
-            let mut stored =
-                disk_turns::run_all(&shared, &own, read.into_iter(), read_back).await?;
+            let mut stored = shared
+                .disk_turns
+                .run_all(&shared, &own, read.into_iter(), read_back)
+                .await?;
             let stored = stored.pop().transpose()?.unwrap_or_default();
             if !shared.lease.is_valid() {
                 return Err(Refusal {

@@ -10,31 +10,19 @@ use highwater_protocol::ids::{
 };
 use highwater_protocol::messages as m;
 use highwater_protocol::record_batch::{ProducerStamp, batch_crc, set_producer, stamp};
-use highwater_protocol::transaction_record::TransactionResult;
+use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
 use super::*;
 use crate::EmbeddedBroker;
 use crate::api::compacted_topic_tests::{batch, produce, until};
 use crate::api::test_peer::{call, call_as};
+use crate::api::test_requests as requests;
 
 const ID: u64 = 7;
 
 async fn create(shared: &Arc<Shared>) -> (TopicId, Arc<Partition>) {
     let configs = [(RESTORE_ID, "7"), ("cleanup.policy", "delete,compact")];
-    let configs = configs.map(|(key, value)| m::ConfigEntry {
-        key: key.to_owned(),
-        value: value.to_owned(),
-    });
-    let request = m::CreateTopicsRequest {
-        topics: vec![m::NewTopic {
-            name: "orders".to_owned(),
-            partitions: Some(1),
-            replicas: None,
-            configs: configs.into(),
-            assigned: Vec::new(),
-        }],
-        validate_only: false,
-    };
+    let request = requests::create_topic("orders", 1, &configs);
     let topic_id = call(shared, &request).await.topics[0].topic_id.unwrap();
     let led = || shared.leader((topic_id, PartitionId::ZERO), None).ok();
     until("the partition is led", || led().is_some()).await;
@@ -42,15 +30,7 @@ async fn create(shared: &Arc<Shared>) -> (TopicId, Arc<Partition>) {
 }
 
 async fn set_id(shared: &Arc<Shared>, value: Option<&str>) -> ErrorCode {
-    let changes = vec![m::ConfigChange {
-        key: RESTORE_ID.to_owned(),
-        value: value.map(str::to_owned),
-    }];
-    let name = "orders".to_owned();
-    let request = m::AlterConfigsRequest {
-        topics: vec![m::TopicConfigChanges { name, changes }],
-        validate_only: false,
-    };
+    let request = requests::alter_config("orders", RESTORE_ID, value);
     call(shared, &request).await.topics[0].error
 }
 
@@ -134,31 +114,63 @@ async fn a_restore_writes_no_producer_state_and_no_damage() {
     assert_eq!(partition.log().end(), Offset::ZERO);
 }
 
+/// A marker would take the offset of a record in the backup, and the restore could never finish.
+#[tokio::test]
+async fn a_marker_waits_for_the_end_of_a_restore() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shared = broker.running().shared();
+    let (topic_id, partition) = create(shared).await;
+    let (version, result) = (TransactionVersion::One, TransactionResult::Abort);
+    let marker = requests::marker(topic_id, 1, LeaderEpoch::ZERO, version, result);
+    let request = m::FencedMarkersRequest {
+        coordinator: PartitionId::ZERO,
+        markers: vec![marker],
+        fence: None,
+    };
+    let write = async || {
+        let written = crate::api::write_markers(shared, &request).await;
+        written.markers[0].topics[0].partitions[0].error
+    };
+    assert_eq!(write().await, ErrorCode::Busy);
+    assert_eq!(restore(shared, (topic_id, ID), at(shared, 0)).await, Ok(1));
+
+    assert_eq!(set_id(shared, None).await, ErrorCode::None);
+    until("the topic is live", || {
+        partition.config().restore_id.is_none()
+    })
+    .await;
+    assert_ne!(write().await, ErrorCode::Busy);
+    assert_eq!(partition.log().end(), Offset::new(2));
+}
+
+#[tokio::test]
+async fn kafka_clients_delete_no_records_during_a_restore() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let shared = broker.running().shared();
+    let (topic_id, partition) = create(shared).await;
+    assert_eq!(restore(shared, (topic_id, ID), at(shared, 0)).await, Ok(1));
+    let request = requests::delete_records(topic_id, None);
+    for (listener, error, start) in [
+        (Some("kafka"), ErrorCode::Busy, 0),
+        (None, ErrorCode::None, 1),
+    ] {
+        let peer = crate::api::Peer {
+            kafka_listener: listener.map(Arc::from),
+            ..crate::api::Peer::default()
+        };
+        let deleted = crate::api::carry_out(shared, peer, request.clone()).await;
+        assert_eq!(deleted.unwrap().topics[0].partitions[0].error, error);
+        assert_eq!(partition.log().log_start(), Offset::new(start));
+    }
+}
+
 #[tokio::test]
 async fn a_topic_is_either_restored_or_live() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let shared = broker.running().shared();
     let (topic_id, partition) = create(shared).await;
-    let fetch = m::FetchRequest {
-        replica: None,
-        wait_ms_max: 0,
-        bytes_min: 0,
-        bytes_max: 1000,
-        isolation: m::Isolation::ReadUncommitted,
-        topics: vec![m::FetchTopic {
-            topic_id,
-            partitions: vec![m::FetchPartition {
-                partition: PartitionId::ZERO,
-                leader_epoch: None,
-                offset: Offset::ZERO,
-                last_epoch: None,
-                durable_end: None,
-                log_start: None,
-                bytes_max: 1000,
-                clean_end: None,
-            }],
-        }],
-    };
+    let mut fetch = requests::fetch(topic_id, 0, 1000);
+    fetch.bytes_min = 0;
     let of_clients = async || {
         let fetched = call_as(None, shared, &fetch).await.unwrap();
         let produced = produce(shared, topic_id, Bytes::from(at(shared, 0))).await;

@@ -1,7 +1,6 @@
 //! A peer that asks a broker of the same process, without a connection.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
-use bytes::BytesMut;
 use highwater_protocol::api_key::AskedBy;
 use highwater_protocol::frame::{decode_response_header, encode_request};
 
@@ -26,10 +25,6 @@ pub(super) async fn call_as<R: Request>(
     request: &R,
 ) -> Result<R::Response, ErrorCode> {
     let version = R::API.versions().1;
-    let mut frame = BytesMut::new();
-    for slice in encode_request(request, version, CorrelationId::ZERO) {
-        frame.extend_from_slice(&slice);
-    }
     let mut peer = Peer {
         client: Some(Client {
             name: "test".to_owned(),
@@ -38,7 +33,8 @@ pub(super) async fn call_as<R: Request>(
         }),
         ..Peer::default()
     };
-    let frame = frame.freeze().slice(4..);
+    let frame =
+        Bytes::from(encode_request(request, version, CorrelationId::ZERO).concat()).slice(4..);
     let answer = match dispatch(shared, &mut peer, frame, Instant::now()) {
         Answer::Now(answer) => answer,
         Answer::Later(answer, _) => answer.await,

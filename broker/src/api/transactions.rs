@@ -8,22 +8,21 @@ use highwater_coordination::transactions::{
     Identity, Listed, ProducerRequest, Reply, Request, TopicPartition, Transactions,
 };
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{
-    LeaderEpoch, NodeId, PartitionId, ProducerEpoch, ProducerId, Timestamp,
-};
+use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, Timestamp};
 use highwater_protocol::messages as m;
-use highwater_protocol::transaction_record::{
-    Transaction, TransactionState, TransactionTopic, TransactionVersion,
-};
+use highwater_protocol::transaction_record::{Transaction, TransactionTopic, TransactionVersion};
 use highwater_replica::refusal::Refusal;
 use highwater_replica::shard::{Outcome, not_coordinator};
 use highwater_replica::shards::Shards;
 
-use super::coordinated::{CoordinatorRequest, only, outcomes};
+use super::coordinated::{CoordinatorRequest, only, outcomes, unexpected};
 use super::{Answer, Call, Handle, Peer};
-use crate::access::{Origin, Rights};
-use crate::coordinators::{Coordinators, Now, ask};
+use crate::access::Rights;
+use crate::access::undescribed::undescribed_transaction;
+use crate::api::decisions::{Now, ask};
+use crate::auth::caller::Origin;
 use crate::shared::Shared;
+use crate::shared::coordinators::Coordinators;
 
 /// The longest time for which a request waits until the last transaction of its producer has ended.
 const HELD_MAX: Duration = Duration::from_secs(10);
@@ -32,20 +31,13 @@ const HELD_MAX: Duration = Duration::from_secs(10);
 const LISTED_MAX: usize = 1000;
 
 /// The reply of a coordinator that has carried out the request.
-fn done(outcome: Outcome<Transactions>) -> Result<Reply, Refusal> {
+pub(crate) fn done(outcome: Outcome<Transactions>) -> Result<Reply, Refusal> {
     match outcome? {
         Reply::Refused(refusal) => Err(Refusal {
             code: refusal.code,
             message: refusal.message,
         }),
         reply => Ok(reply),
-    }
-}
-
-fn another_question(reply: &Reply) -> Refusal {
-    Refusal {
-        code: ErrorCode::Internal,
-        message: format!("the coordinator answered another question: {reply:?}"),
     }
 }
 
@@ -58,11 +50,11 @@ fn new_identity(
             producer_id: identity.producer_id,
             producer_epoch: identity.epoch,
         }),
-        other => Err(another_question(&other)),
+        other => Err(unexpected(&other)),
     }
 }
 
-fn identity(of: &m::ProducerIdentity) -> Identity {
+pub(crate) fn identity(of: &m::ProducerIdentity) -> Identity {
     Identity {
         producer_id: of.producer_id,
         epoch: of.producer_epoch,
@@ -161,7 +153,7 @@ impl CoordinatorRequest for m::AbortTransactionRequest {
     ) -> Result<m::AbortTransactionResponse, Refusal> {
         match done(only(outcomes))? {
             Reply::Done => Ok(m::AbortTransactionResponse { reserved: false }),
-            other => Err(another_question(&other)),
+            other => Err(unexpected(&other)),
         }
     }
 }
@@ -198,7 +190,7 @@ impl CoordinatorRequest for m::VerifyTransactionRequest {
             Reply::Done => Ok(m::VerifyTransactionResponse {
                 error: ErrorCode::None,
             }),
-            other => Err(another_question(&other)),
+            other => Err(unexpected(&other)),
         }
     }
 }
@@ -227,7 +219,7 @@ impl CoordinatorRequest for m::DescribeTransactionsRequest {
                         message: "no producer has this transactional id, or it has expired"
                             .to_owned(),
                     }),
-                other => Err(another_question(&other)),
+                other => Err(unexpected(&other)),
             });
             describe(id, described)
         });
@@ -237,7 +229,7 @@ impl CoordinatorRequest for m::DescribeTransactionsRequest {
     }
 }
 
-pub(crate) fn describe(
+fn describe(
     transactional_id: String,
     described: Result<Transaction, Refusal>,
 ) -> m::TransactionDescription {
@@ -255,19 +247,7 @@ pub(crate) fn describe(
             begun: state.begun,
             topics: state.topics,
         },
-        Err(refusal) => m::TransactionDescription {
-            transactional_id,
-            error: refusal.code,
-            message: Some(refusal.message),
-            identity: m::ProducerIdentity {
-                producer_id: ProducerId::new(0),
-                producer_epoch: ProducerEpoch::ZERO,
-            },
-            state: TransactionState::Empty,
-            timeout_ms: 0,
-            begun: None,
-            topics: Vec::new(),
-        },
+        Err(refusal) => undescribed_transaction(transactional_id, refusal),
     }
 }
 
@@ -310,8 +290,8 @@ async fn list_visible(
 pub(super) type Leader = (NodeId, LeaderEpoch);
 
 /// The coordinators of all shards; `None` for a shard without one.
-pub(super) fn leaders(image: &ClusterImage) -> Vec<Option<Leader>> {
-    let topic = image.topic(m::CoordinatorKind::Transaction.topic());
+pub(super) fn leaders(image: &ClusterImage, kind: m::CoordinatorKind) -> Vec<Option<Leader>> {
+    let topic = image.topic(kind.topic());
     let partitions = topic.map_or(&[][..], |topic| &topic.partitions);
     let leaders = partitions.iter().map(|partition| {
         let leader = partition.leader;
@@ -321,7 +301,7 @@ pub(super) fn leaders(image: &ClusterImage) -> Vec<Option<Leader>> {
 }
 
 /// The number of coordinators that this broker should be and has not begun to be.
-fn not_begun(
+pub(super) fn not_begun(
     leaders: &[Option<Leader>],
     this: NodeId,
     begun: &[(PartitionId, LeaderEpoch)],
@@ -347,7 +327,11 @@ pub(super) async fn list(
     let shards = shared.coordinators.transactions().all();
     let begun = shards.iter().map(|shard| (shard.index(), shard.epoch()));
     let begun: Vec<_> = begun.collect();
-    let mut unavailable = not_begun(&leaders(now.image()), shared.node_id, &begun);
+    let mut unavailable = not_begun(
+        &leaders(now.image(), m::CoordinatorKind::Transaction),
+        shared.node_id,
+        &begun,
+    );
     // One after the other, so that a list never holds more than the ids of two coordinators.
     for shard in shards {
         let part = Request::List {
@@ -366,7 +350,7 @@ pub(super) async fn list(
                     epoch: shard.epoch(),
                 });
             }
-            Some(Ok(other)) => return Err(another_question(&other)),
+            Some(Ok(other)) => return Err(unexpected(&other)),
             // Another broker is loading them, or they cannot be read now. The others are listed.
             Some(Err(Refusal {
                 code:
@@ -404,7 +388,7 @@ pub(super) async fn list(
 mod tests {
     use super::*;
 
-    /// Regression: the live transactions of such a coordinator passed for hanging ones.
+    /// The live transactions of such a coordinator must not pass for hanging ones.
     #[test]
     fn coordinators_that_have_not_begun_are_counted() {
         let (this, other) = (NodeId::new(1), NodeId::new(2));

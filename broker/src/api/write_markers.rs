@@ -1,33 +1,40 @@
-//! WriteMarkers: ends transactions in the partitions that this broker leads. `replica/src/markers/write.rs` has the
+//! WriteMarkers: ends transactions in the partitions that this broker leads. `broker/replica/src/markers/write.rs` has the
 //! decisions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::StreamExt;
+use futures_util::future::Either;
+use futures_util::stream::FuturesUnordered;
 use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::Timestamp;
-use highwater_protocol::messages::{WriteMarkersRequest, WriteMarkersResponse};
+use highwater_protocol::ids::{LeaderEpoch, Timestamp};
+use highwater_protocol::messages::{FencedMarkersRequest, WriteMarkersResponse};
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::key::Key;
 use highwater_replica::markers::write::{self as markers, MarkerWrite, Place};
 use highwater_replica::refusal::Refusal;
-use highwater_replica::shard::{Outcome, not_coordinator};
+use highwater_replica::shard::{Accepted, Outcome, not_coordinator};
 use tokio::time::{Instant, timeout_at};
 
 use super::acknowledgement::{OVER_AFTER_APPEND, Wait, acknowledged};
-use super::coordinated::check_not_internal;
+use super::coordinated::{check_not_internal, unexpected};
 use super::{Answer, Call, Handle};
-use crate::coordinators::{Now, ask};
+use crate::api::decisions::{Now, ask};
 use crate::shared::Shared;
 
-/// Time limit for markers to be committed. The coordinator sends the others again, and such a repetition waits for the same
-/// commit. Short, because the transactions whose markers are committed wait for the response too.
+/// Time limit for markers to be committed. The coordinator sends the others again. Short, because the transactions whose
+/// markers are committed wait for the response too.
 const COMMIT_TIMEOUT: Duration = Duration::from_millis(250);
 
-impl Handle for WriteMarkersRequest {
+/// Time limit for the first commit of a request with markers of version 1 or for offsets. Their repetitions are written again
+/// and wait for a new commit, so with [`COMMIT_TIMEOUT`] they would never succeed in a partition that commits more slowly.
+const FIRST_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Handle for FencedMarkersRequest {
     fn handle(self, call: Call<'_, Self>) -> Answer {
         let response = write(call.shared, &self);
         call.later(async move { Ok(response.await) })
@@ -37,38 +44,38 @@ impl Handle for WriteMarkersRequest {
 /// Writes markers at once. The future completes when they are committed.
 pub(crate) fn write(
     shared: &Arc<Shared>,
-    request: &WriteMarkersRequest,
+    request: &FencedMarkersRequest,
 ) -> impl Future<Output = WriteMarkersResponse> + Send + use<> {
     let now = Now::of(shared);
     let wall = shared.clock.now();
     let (mut waits, mut of_groups) = (Vec::new(), Vec::new());
-    let mut response = markers::write_all(request, now.image(), |place, key, write| {
-        match write {
-            MarkerWrite::Batch(marker, version) => {
-                waits.push(append(shared, key, &marker, version, wall, place)?);
+    let mut timeout = COMMIT_TIMEOUT;
+    let arrivals = &shared.coordinators.arrivals;
+    let mut response = markers::write_all(
+        request,
+        now.image(),
+        arrivals,
+        |place, key, epoch, write| {
+            if !matches!(write, MarkerWrite::Batch(_, TransactionVersion::Two)) {
+                timeout = FIRST_COMMIT_TIMEOUT;
             }
-            MarkerWrite::Offsets(end) => {
-                let shard = shared.coordinators.groups().get(key.1)?;
-                let end = GroupRequest::EndTransaction(end);
-                of_groups.push((place, ask(shared, &shard, end, &now)?));
+            match write {
+                MarkerWrite::Batch(marker, version) => {
+                    waits.push(append(shared, key, epoch, &marker, version, wall, place)?);
+                }
+                MarkerWrite::Offsets(end) => {
+                    let shard = shared.coordinators.groups().in_epoch(key.1, epoch)?;
+                    let end = GroupRequest::EndTransaction(end);
+                    of_groups.push((place, ask(shared, &shard, end, &now)?));
+                }
             }
-        }
-        Ok(())
-    });
+            Ok(())
+        },
+    );
     let shared = Arc::clone(shared);
     async move {
-        let deadline = Instant::now() + COMMIT_TIMEOUT;
-        let of_groups = of_groups.into_iter().map(|(place, accepted)| async move {
-            let ended = timeout_at(deadline, accepted.outcome).await;
-            let ended = ended.map(|outcome| outcome.unwrap_or_else(|_| Err(not_coordinator())));
-            (place, ended.unwrap_or_else(|_| Err(not_in_time())))
-        });
-        let (failed, of_groups) =
-            join(acknowledged(&shared, waits, deadline), join_all(of_groups)).await;
-        let of_groups = of_groups
-            .into_iter()
-            .filter_map(|(place, outcome)| refused(outcome).map(|refusal| (place, refusal)));
-        for (place, refusal) in failed.into_iter().chain(of_groups) {
+        let deadline = Instant::now() + timeout;
+        for (place, refusal) in not_committed(&shared, waits, of_groups, deadline).await {
             markers::fail(&mut response, place, refusal);
         }
         if !shared.lease.is_valid() {
@@ -82,23 +89,62 @@ pub(crate) fn write(
     }
 }
 
+/// Waits for the commits of markers until the deadline, or until [`COMMIT_TIMEOUT`] after the first. Returns what has failed.
+async fn not_committed(
+    shared: &Shared,
+    waits: Vec<Wait<Place>>,
+    of_groups: Vec<(Place, Accepted<Groups>)>,
+    mut deadline: Instant,
+) -> Vec<(Place, Refusal)> {
+    let mut open = BTreeSet::new();
+    let mut commits = FuturesUnordered::new();
+    for wait in waits {
+        let place = wait.place;
+        open.insert(place);
+        commits.push(Either::Left(async move {
+            let failed = acknowledged(shared, vec![wait], deadline).await.pop();
+            (place, failed.map(|(_, refusal)| refusal))
+        }));
+    }
+    for (place, Accepted { outcome, .. }) in of_groups {
+        open.insert(place);
+        commits.push(Either::Right(async move {
+            let outcome = outcome.await.unwrap_or_else(|_| Err(not_coordinator()));
+            (place, refused(outcome))
+        }));
+    }
+    let mut failed = Vec::new();
+    while let Ok(Some((place, refusal))) = timeout_at(deadline, commits.next()).await {
+        open.remove(&place);
+        match refusal {
+            Some(refusal) => failed.push((place, refusal)),
+            None => deadline = deadline.min(Instant::now() + COMMIT_TIMEOUT),
+        }
+    }
+    failed.extend(open.into_iter().map(|place| (place, not_in_time())));
+    failed
+}
+
 fn append(
     shared: &Shared,
     key: Key,
+    epoch: Option<LeaderEpoch>,
     marker: &Marker,
     version: TransactionVersion,
     now: Timestamp,
     place: Place,
 ) -> Result<Wait<Place>, Refusal> {
-    let partition = shared.leader(key, None)?;
+    let partition = shared.leader(key, epoch)?;
     check_not_internal(partition.topic())?;
+    // A marker would take an offset that belongs to a record of the backup.
+    partition.check_live(ErrorCode::Busy)?;
     if !shared.lease.is_valid() {
         return Err(Refusal {
             code: ErrorCode::NotLeader,
             message: "this broker's lease has expired".to_owned(),
         });
     }
-    match partition.append_marker(marker, version, now) {
+    match partition.append_marker_in(epoch, marker, version, now) {
         Ok(appended) => Ok(Wait {
             partition,
             epoch: appended.epoch,
@@ -119,10 +165,7 @@ fn refused(outcome: Outcome<Groups>) -> Option<Refusal> {
             code: refusal.code,
             message: refusal.message,
         }),
-        Ok(other) => Some(Refusal {
-            code: ErrorCode::Internal,
-            message: format!("the coordinator answered another question: {other:?}"),
-        }),
+        Ok(other) => Some(unexpected(&other)),
         Err(refusal) => Some(refusal),
     }
 }
@@ -130,6 +173,6 @@ fn refused(outcome: Outcome<Groups>) -> Option<Refusal> {
 fn not_in_time() -> Refusal {
     Refusal {
         code: ErrorCode::RequestTimedOut,
-        message: "the offsets were not committed in time".to_owned(),
+        message: "the marker was not committed in time".to_owned(),
     }
 }

@@ -10,7 +10,7 @@ use highwater_protocol::messages::{
 use highwater_replica::refusal::Refusal;
 
 use super::Controller;
-use crate::controller_client::{ControllerRequest, IsVisible};
+use crate::controller::client::{ControllerRequest, IsVisible};
 
 impl ControllerRequest for CreateAclsRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Result<CreateAclsResponse, Refusal> {

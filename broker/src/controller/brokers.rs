@@ -7,7 +7,7 @@ use std::time::Duration;
 use highwater_coordination::cluster_image::{BrokerImage, TopicImage};
 use highwater_coordination::controller as decide;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{BrokerEpoch, DirectoryId, NodeId};
+use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use highwater_protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse, DrainNodeRequest, DrainNodeResponse, JoinClusterRequest,
@@ -19,19 +19,15 @@ use highwater_replica::refusal::Refusal;
 use tracing::{info, warn};
 
 use super::{ChangeError, Controller, now_ms, or_not_controller};
-use crate::controller_client::ControllerRequest;
-use crate::shared::Shared;
+use crate::controller::client::ControllerRequest;
 
 impl Controller {
     /// Writes the first records of a cluster that this broker founds.
-    pub(crate) async fn found(self: &Arc<Self>, shared: &Shared) -> Result<(), ChangeError> {
-        let cluster_id = shared.cluster_id;
-        let first = JoinClusterRequest {
-            directory: shared.directory,
-            node_id: Some(shared.node_id),
-            listeners: shared.listeners.clone(),
-            metadata_versions: shared.metadata_versions.clone(),
-        };
+    pub(crate) async fn found(
+        self: &Arc<Self>,
+        cluster_id: ClusterId,
+        first: JoinClusterRequest,
+    ) -> Result<(), ChangeError> {
         self.change(move |situation| {
             Ok(decide::create_cluster(situation.image, cluster_id, &first)?)
         })
@@ -108,17 +104,25 @@ impl ControllerRequest for RegisterBrokerRequest {
         controller.check_newcomer(self.node_id)?;
         let settings = Arc::clone(&controller.topic_settings);
         let (this, request) = (Arc::clone(controller), self.clone());
-        let (registered, metadata_index) = controller
+        let decided = controller
             .change(move |now| {
                 let is_synced = |topic: &TopicImage| settings.is_synced(topic);
                 let mut policy = this.policy.lock();
                 Ok(policy.decide_registration(now, &request, &is_synced)?)
             })
-            .await?;
+            .await;
+        if let Err(ChangeError::Refused(decide::ControllerError::DuplicateBroker { .. })) = &decided
+        {
+            let (this, request) = (Arc::clone(controller), self.clone());
+            controller
+                .change(move |now| Ok(this.policy.lock().decide_claim(now, &request)?))
+                .await?;
+        }
+        let (registered, metadata_index) = decided?;
         let broker_epoch = match registered {
             decide::Registered::As(epoch) => epoch,
             decide::Registered::Outdated { by } => {
-                info!(node = %self.node_id, start = %self.start, registered = %by, "a registration of an earlier start was refused");
+                info!(node = %self.node_id, start = %self.start, registered = %by, "a registration of an earlier start, or from a copied directory, was refused");
                 return Ok(RegisterBrokerResponse {
                     broker_epoch: None,
                     metadata_index,

@@ -14,14 +14,14 @@ use highwater_protocol::messages::{
     BrokerDescription, DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
     DescribeQuorumResponse,
 };
+use highwater_quorum::ProposeError;
 use highwater_replica::refusal::Refusal;
 use tokio::time::Instant;
 use tracing::info;
 
 use super::{ChangeError, Controller, or_not_controller};
-use crate::controller_client::ControllerRequest;
-use crate::metrics::ControllerScrape;
-use crate::quorum::ProposeError;
+use crate::controller::client::ControllerRequest;
+use crate::telemetry::metrics::ControllerScrape;
 
 /// Describes the cluster by its image and by the brokers' heartbeats.
 pub(crate) fn describe_cluster(
@@ -197,6 +197,25 @@ impl Controller {
             moves_waiting: moves.waiting.into(),
             brokers_fenced: brokers_fenced.count() as u64,
         })
+    }
+
+    /// Whether this is the active controller, and active brokers are still to get their votes.
+    pub(crate) fn lacks_voters(&self) -> bool {
+        if self.term().is_err() {
+            return false;
+        }
+        let mut members = self.members();
+        if self.quorum.is_changing_voters() || !self.quorum.are_members_committed() {
+            return true;
+        }
+        let plan = self.ask_copy(|policy, now| {
+            members
+                .learners
+                .extend(now.image.brokers().map(|(node, _)| node));
+            policy.plan_members(now, &members, |_| true)
+        });
+        plan.voters
+            .is_some_and(|voters| voters.len() > members.voters.len())
     }
 
     /// Waits for a node that has just joined to prove that it stores the metadata log.

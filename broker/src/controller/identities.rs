@@ -1,5 +1,6 @@
 //! Changes of users and tokens, and the first administrator.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use highwater_coordination::cluster_image::ClusterImage;
@@ -7,19 +8,20 @@ use highwater_coordination::controller::identities::{
     FIRST_USER, alter_user, check_login_remains, create_first_user, create_token, delete_user,
     lacks_first_user, revoke_token,
 };
+use highwater_coordination::identities::{Token, User};
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{
     AlterUserRequest, AlterUserResponse, CreateTokenRequest, CreateTokenResponse,
-    DeleteUserRequest, DeleteUserResponse, RevokeTokenRequest, RevokeTokenResponse,
+    DeleteUserRequest, DeleteUserResponse, PasswordDescription, RevokeTokenRequest,
+    RevokeTokenResponse, TokenDescription, UserDescription,
 };
 use highwater_replica::refusal::Refusal;
-use highwater_security::{random, scram};
+use highwater_security::{Secret, random, scram};
 use tracing::{debug, info};
 
 use super::{Controller, Mandate};
-use crate::api::identities::{describe_token, describe_user};
-use crate::controller_client::{ControllerRequest, IsVisible};
-use crate::login::first_user::read_password;
+use crate::controller::client::{ControllerRequest, IsVisible};
+use crate::resources::spawn;
 
 fn new_secret() -> Masked {
     Masked::new(random::bytes::<32>())
@@ -37,7 +39,7 @@ impl Controller {
             Ok(password) => password,
             Err(error) => return debug!(error, "the first user is not created yet"),
         };
-        let Ok(keys) = tokio::task::spawn_blocking(move || scram::new_keys(&password)).await else {
+        let Ok(keys) = spawn::blocking(move || scram::new_keys(&password)).await else {
             return;
         };
         let created =
@@ -138,5 +140,33 @@ impl ControllerRequest for RevokeTokenRequest {
         Some(Box::new(move |_, image| {
             image.security().identities().token(&name).is_none()
         }))
+    }
+}
+
+pub(crate) fn describe_user(name: &str, user: &User) -> UserDescription {
+    let passwords = user.passwords.iter().map(|keys| PasswordDescription {
+        hash: keys.hash,
+        iterations: keys.iterations,
+    });
+    UserDescription {
+        name: name.to_owned(),
+        administrator: user.administrator,
+        passwords: passwords.collect(),
+    }
+}
+
+pub(crate) fn describe_token(name: &str, token: &Token) -> TokenDescription {
+    TokenDescription {
+        name: name.to_owned(),
+        user: token.user.to_string(),
+        expires: token.expires,
+    }
+}
+
+/// Reads the password on a blocking thread.
+pub(crate) async fn read_password(path: PathBuf) -> Result<Secret, String> {
+    match spawn::blocking(move || Secret::read(&path)).await {
+        Ok(read) => read.map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
     }
 }

@@ -11,7 +11,7 @@ use highwater_protocol::messages::{
 use highwater_replica::refusal::Refusal;
 
 use super::Controller;
-use crate::controller_client::{ControllerRequest, IsVisible};
+use crate::controller::client::{ControllerRequest, IsVisible};
 
 /// Size of a batch that has all changes of a coordinator's decision. Smaller frames only change the setting, which has to be
 /// valid, and not what coordinators write: replicas fetch batches of any size.

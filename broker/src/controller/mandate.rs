@@ -5,56 +5,43 @@
 
 use std::sync::Arc;
 
-use highwater_config::SecurityMode;
 use highwater_coordination::authorizer::Acls;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::principal::Principal;
 use parking_lot::Mutex;
 
 use super::ChangeError;
-use crate::access::{Guarded, Origin, Rights};
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::mutant::{Mutant, is_on};
-use crate::shared::Shared;
 
 tokio::task_local! {
     /// Not an argument of each request's `carry_out`, so that none can forget to pass it on.
     static PRESENT: Arc<Mandate>;
 }
 
+/// Asks the rules that are applied now.
+pub(crate) type IsAllowed = Box<dyn Fn() -> bool + Send + Sync>;
+
 /// The client on whose behalf the controller decides.
 pub(crate) struct Mandate {
     caller: Arc<Caller>,
     was_administrator: bool,
-    /// Asks the rules that are applied now; `None` if rules do not restrict the caller.
-    is_allowed: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// `None` if rules do not restrict the caller.
+    is_allowed: Option<IsAllowed>,
     /// The rules that have last allowed the request. A request with many parts has as many turns.
     allowed_by: Mutex<Option<Acls>>,
 }
 
 impl Mandate {
-    pub(crate) fn new<R: Guarded + Clone + Send + Sync + 'static>(
-        shared: &Arc<Shared>,
-        origin: &Origin,
-        request: &R,
+    /// `image` is the one with which the request was admitted.
+    pub(crate) fn new(
+        caller: Arc<Caller>,
+        image: &ClusterImage,
+        is_allowed: Option<IsAllowed>,
     ) -> Self {
-        let is_restricted = shared.config.security_mode() == SecurityMode::On
-            && matches!(origin.caller.principal, Principal::User(_));
-        let is_allowed = is_restricted.then(|| {
-            // Weak: a turn outlives its request, and must not keep the broker open.
-            let (shared, origin, request) =
-                (Arc::downgrade(shared), origin.clone(), request.clone());
-            let is_allowed = move || {
-                let shared = shared.upgrade();
-                shared.is_some_and(|shared| Rights::still_allow(&shared, &origin, request.clone()))
-            };
-            Box::new(is_allowed) as Box<dyn Fn() -> bool + Send + Sync>
-        });
         Self {
-            caller: Arc::clone(&origin.caller),
-            was_administrator: origin
-                .caller
-                .is_administrator(&shared.quorum.applied().image),
+            was_administrator: caller.is_administrator(image),
+            caller,
             is_allowed,
             allowed_by: Mutex::default(),
         }

@@ -17,7 +17,7 @@ use highwater_replica::refusal::Refusal;
 use tracing::{error, info, warn};
 
 use super::Controller;
-use crate::controller_client::ControllerRequest;
+use crate::controller::client::ControllerRequest;
 
 /// Longest time for a replica to report its log end.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,8 +40,9 @@ impl ControllerRequest for MoveReplicasRequest {
         controller: &Arc<Controller>,
     ) -> Result<MoveReplicasResponse, Refusal> {
         let moves = self.moves.clone();
+        let isr_min = controller.topic_settings.isr_min_default();
         let (results, _) = controller
-            .change(move |situation| Ok(decide::move_replicas(situation.image, &moves)))
+            .change(move |situation| Ok(decide::move_replicas(situation.image, &moves, isr_min)))
             .await?;
         let image = controller.image();
         for (wanted, result) in self.moves.iter().zip(&results) {

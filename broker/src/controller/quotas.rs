@@ -1,28 +1,15 @@
-//! The controller sets quotas, and measures the storage of the topics that have one.
+//! The controller sets quotas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::controller::quotas::{alter_quotas, checked_quota, judge_storage};
-use highwater_protocol::messages::{
-    AlterQuotasRequest, AlterQuotasResponse, MeasureStorageRequest,
-};
+use highwater_coordination::controller::quotas::{alter_quotas, checked_quota};
+use highwater_protocol::messages::{AlterQuotasRequest, AlterQuotasResponse};
 use highwater_replica::refusal::Refusal;
-use tracing::{debug, info, warn};
 
 use super::Controller;
-use crate::api::quotas::measure;
-use crate::controller_client::{ControllerRequest, IsVisible};
-use crate::shared::Shared;
-
-/// Interval at which storage is measured.
-const MEASURE_EVERY: Duration = Duration::from_secs(10);
-
-/// Time limit for a broker's response.
-const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::controller::client::{ControllerRequest, IsVisible};
 
 impl ControllerRequest for AlterQuotasRequest {
     async fn carry_out(self, controller: &Arc<Controller>) -> Result<AlterQuotasResponse, Refusal> {
@@ -49,73 +36,5 @@ impl ControllerRequest for AlterQuotasRequest {
                 .values()
                 .all(|quota| image.security().quotas().stored(quota) == quota.value)
         }))
-    }
-}
-
-/// Runs until its runtime ends, and works while this broker is the active controller.
-pub(crate) async fn watch_storage(shared: Arc<Shared>) {
-    loop {
-        let known = Arc::clone(shared.metadata.image().security().quotas());
-        measure_storage(&shared).await;
-        // A new quota is looked at without delay.
-        let has_changed = |image: &ClusterImage| !Arc::ptr_eq(image.security().quotas(), &known);
-        shared.metadata.wait_for(has_changed, MEASURE_EVERY).await;
-    }
-}
-
-/// Asks all brokers for their bytes, and stops or resumes the writes to topics with a storage quota.
-pub(crate) async fn measure_storage(shared: &Shared) {
-    let (controller, image) = (&shared.controller, shared.controller.image());
-    let prefixes = image
-        .security()
-        .quotas()
-        .storage()
-        .map(|(prefix, _)| prefix.clone());
-    let request = &MeasureStorageRequest {
-        prefixes: prefixes.collect(),
-    };
-    if request.prefixes.is_empty() || controller.term().is_err() {
-        return;
-    }
-    let brokers = image
-        .brokers()
-        .filter(|(_, broker)| broker.registration.is_some() && !broker.fenced);
-    let asked = brokers.map(|(node, _)| async move {
-        match node == controller.me {
-            true => Some(measure(shared, request)),
-            false => controller
-                .peers
-                .call(node, request, MEASURE_TIMEOUT)
-                .await
-                .ok(),
-        }
-    });
-    let answers = join_all(asked).await;
-    let mut used = BTreeMap::<String, u64>::new();
-    for (prefix, bytes) in answers
-        .iter()
-        .flatten()
-        .flat_map(|answer| request.prefixes.iter().zip(&answer.bytes))
-    {
-        let sum = used.entry(prefix.clone()).or_default();
-        *sum = sum.saturating_add(*bytes);
-    }
-    let is_complete = answers.iter().all(Option::is_some);
-    match controller
-        .change(move |situation| Ok(judge_storage(situation.image, &used, is_complete)))
-        .await
-    {
-        Ok((changes, _)) => {
-            for (prefix, is_full) in changes {
-                match is_full {
-                    true => warn!(
-                        prefix,
-                        "topics have used up their storage quota: writes are refused"
-                    ),
-                    false => info!(prefix, "topics are within their storage quota again"),
-                }
-            }
-        }
-        Err(error) => debug!(%error, "storage quotas are not judged this time"),
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use highwater_config::Durability;
 use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::controller::internal_topics::ISR_MIN_KEY;
 use highwater_coordination::controller::{self as decide, ControllerError, CreateTopic};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId, TopicId};
@@ -11,7 +12,8 @@ use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, ConfigChange, CreatePartitionsRequest,
     CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
-    DeleteTopicsResponse, MorePartitions, NewTopic, NewTopicResult, TopicResult,
+    DeleteTopicsResponse, MorePartitions, MoveReason, NewTopic, NewTopicResult, SetReplicasRequest,
+    SetReplicasResponse, TopicResult,
 };
 use highwater_protocol::metadata_version::ASSIGNED_REPLICAS;
 use highwater_replica::refusal::Refusal;
@@ -19,7 +21,7 @@ use highwater_replica::topic_settings::WITH_STORED_DEFAULT;
 use tracing::info;
 
 use super::{ChangeError, Controller};
-use crate::controller_client::{ControllerRequest, IsVisible};
+use crate::controller::client::{ControllerRequest, IsVisible};
 
 /// The response for a created topic.
 #[derive(Debug, Clone, Copy)]
@@ -126,7 +128,7 @@ impl Controller {
             let decision = decide::add_partitions(situation.image, name, total, &asked.assigned)?;
             if !validate_only && let Ok(topic) = known(situation.image, name) {
                 let added = number((total as usize).saturating_sub(topic.partitions.len()));
-                this.limit_creation_rate(added, topic.replicas, situation.now_ms)?;
+                this.limit_creation_rate(added, topic.replication_factor(), situation.now_ms)?;
             }
             Ok(validated(decision, validate_only))
         })
@@ -155,8 +157,16 @@ impl Controller {
             let mut changes = changes;
             let in_force = situation.image.metadata_version();
             let config = settings.complete_changes(&topic.configs, &mut changes, in_force)?;
-            settings.check_replicas(&config, topic.replicas)?;
-            let isr_min = settings.isr_min(&config, topic.replicas);
+            let replicas = topic.replication_factor();
+            let mut isr_min = settings.isr_min(&config, replicas);
+            if changes.iter().any(|change| change.key == ISR_MIN_KEY) {
+                settings.check_replicas(&config, replicas)?;
+            } else if isr_min > replicas
+                || topic.partitions.iter().any(|one| topic.lacks_replicas(one))
+            {
+                // A change of another setting must not bring a default that the partitions cannot meet.
+                isr_min = isr_min.min(topic.isr_min);
+            }
             let becomes_synced =
                 config.durability == Durability::Synced && !settings.is_synced(topic);
             let durability = if becomes_synced {
@@ -339,6 +349,73 @@ impl ControllerRequest for CreatePartitionsRequest {
                     .topic(&wanted.name)
                     .is_none_or(|topic| topic.partitions.len() >= wanted.total as usize)
             })
+        }))
+    }
+}
+
+impl ControllerRequest for SetReplicasRequest {
+    const IS_OPTIONAL: bool = true;
+
+    async fn carry_out(self, controller: &Arc<Controller>) -> Result<SetReplicasResponse, Refusal> {
+        let (asked, this) = (self.clone(), Arc::clone(controller));
+        let outcome = controller
+            .change(move |situation| {
+                let (image, default) = (situation.image, this.topic_settings.isr_min_default());
+                let decision =
+                    decide::set_replication_factor(image, &asked.topic, asked.replicas, default)?;
+                if !asked.validate_only {
+                    // Healing and balancing must not cancel these moves as their own.
+                    let id = known(image, &asked.topic)?.id;
+                    let mut policy = this.policy.lock();
+                    for partition in &decision.reply.moved {
+                        policy.move_begun(id, *partition, Some(MoveReason::Operator));
+                    }
+                }
+                Ok(validated(decision, asked.validate_only))
+            })
+            .await;
+        let set = match outcome {
+            Ok((set, _)) => set,
+            Err(error) => {
+                let code = error.code();
+                // A refusal of the whole request is repeated if its code allows that.
+                if code.is_retriable() && code != ErrorCode::UnknownTopicOrPartition {
+                    return Err(error.into());
+                }
+                return Ok(SetReplicasResponse {
+                    error: code,
+                    message: Some(error.to_string()),
+                    before: 0,
+                    partitions: 0,
+                });
+            }
+        };
+        if !self.validate_only {
+            info!(
+                topic = self.topic,
+                before = set.before,
+                replicas = self.replicas,
+                "replication factor set"
+            );
+            controller.upkeep_soon();
+        }
+        Ok(SetReplicasResponse {
+            error: ErrorCode::None,
+            message: None,
+            before: set.before,
+            partitions: set.partitions,
+        })
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<SetReplicasResponse>> {
+        if self.validate_only {
+            return None;
+        }
+        let wanted = self.clone();
+        Some(Box::new(move |response, image| {
+            let topic = image.topic(&wanted.topic);
+            response.error != ErrorCode::None
+                || topic.is_none_or(|topic| topic.replication_factor() == wanted.replicas)
         }))
     }
 }

@@ -1,5 +1,5 @@
-//! Runs the upkeep of the active controller: `coordination/src/active_controller/upkeep.rs` decides about
-//! sessions, healing and balancing, and `coordination/src/quorum_members.rs` about the members of the quorum.
+//! Runs the upkeep of the active controller: `broker/coordination/src/active_controller/upkeep.rs` decides about
+//! sessions, healing and balancing, and `broker/coordination/src/quorum_members.rs` about the members of the quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,7 +106,7 @@ impl Controller {
         &self,
         image: &ClusterImage,
         plan: MembersPlan,
-    ) -> Result<(), crate::quorum::ProposeError> {
+    ) -> Result<(), highwater_quorum::ProposeError> {
         for node in plan.learn {
             if let Some(broker) = image.broker(node) {
                 let at = broker.for_clients();
@@ -137,7 +137,7 @@ fn log(event: &Event) {
             info!(topics, "topics that became synced are on all disks");
         }
         Event::TopicGrows { topic } => {
-            info!(%topic, "an internal topic gets more replicas, or must have more of them in sync");
+            info!(%topic, "the replication factor or min.insync.replicas of a topic follows its brokers and replicas");
         }
         Event::NewcomerRemoved { node } => {
             info!(%node, "removed a node that joined and never registered");

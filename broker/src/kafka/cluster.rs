@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use highwater_kafka::error::codes::NONE;
 use highwater_kafka::messages::describe_cluster::{
@@ -47,8 +48,19 @@ impl Entrance {
 
 /// All active brokers that have the client's listener.
 pub(super) fn endpoints(shared: &Shared, entrance: &Entrance) -> Vec<Endpoint> {
+    endpoints_with_failed(shared, entrance, Duration::ZERO)
+}
+
+/// The same, and the brokers that have failed less than this time ago.
+pub(super) fn endpoints_with_failed(
+    shared: &Shared,
+    entrance: &Entrance,
+    within: Duration,
+) -> Vec<Endpoint> {
     let image = shared.metadata.image();
-    let brokers = image.brokers().filter(|(_, broker)| broker.is_active());
+    let brokers = image.brokers().filter(|(node_id, broker)| {
+        broker.is_active() || shared.metadata.has_failed_within(*node_id, within)
+    });
     let endpoints = brokers.filter_map(|(node_id, broker)| {
         let mut listeners = broker.listeners().iter();
         let listener =

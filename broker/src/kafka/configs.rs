@@ -478,14 +478,14 @@ mod tests {
             assert_eq!(value, ours);
         }
         assert_eq!(inbound("segment.index.bytes", "1"), Ok(None));
-        // Regression: Connect and MirrorMaker could not create their topics.
+        // Connect and MirrorMaker create their topics with such settings.
         assert_eq!(inbound("compression.type", "lz4"), Ok(None));
         let kept = inbound("compression.type", "producer").unwrap();
         assert_eq!(kept.unwrap().value, "producer");
         assert!(inbound("no.such.setting", "1").is_err());
     }
 
-    /// Regression: every topic seemed to have a durability of its own, which tools tried to remove for ever.
+    /// Tools try for ever to remove a setting that a topic seems to have of its own.
     #[test]
     fn a_stored_default_is_shown_as_a_default() {
         let source = |key: &str, value: &str| {

@@ -112,23 +112,25 @@ impl Translate for FetchRequest {
                 let moved = moved(&mut response.responses);
                 response.node_endpoints = name_leaders(shared, &entrance, moved);
                 to.respond::<Self>(shared, &response)
-                    .repeatable(Repeatable::KafkaFetch(to))
+                    .repeatable(Repeatable::KafkaFetch {
+                        version: to.version,
+                        correlation_id: to.correlation_id,
+                        throttled,
+                    })
             },
         )
     }
 }
 
-impl Recipient {
-    /// Replaces a response for which there is no memory. Kafka throttles a consumer in the same way: no partitions, and a
-    /// time. Without the time, Java's client would miss the partitions.
-    pub(crate) fn throttled_fetch(self) -> Response {
-        let response = FetchResponse {
-            throttle_time_ms: NO_MEMORY_THROTTLE_MS,
-            ..FetchResponse::default()
-        };
-        let slices = encode_response(ApiKey::Fetch, self.version, self.correlation_id, &response);
-        Response::new(slices)
-    }
+/// Replaces a response for which there is no memory. Kafka throttles a consumer in the same way: no partitions, and a
+/// time. Without the time, Java's client would miss the partitions.
+fn throttled(version: i16, correlation_id: i32) -> Response {
+    let response = FetchResponse {
+        throttle_time_ms: NO_MEMORY_THROTTLE_MS,
+        ..FetchResponse::default()
+    };
+    let slices = encode_response(ApiKey::Fetch, version, correlation_id, &response);
+    Response::new(slices)
 }
 
 /// The partitions that this broker does not lead any more.

@@ -29,8 +29,8 @@ use super::partitions::{Plan, Topic, Use};
 use super::{Call, Handlers, Translate, epoch_number, known, offset_number, uuid};
 use crate::api::Answer;
 use crate::api::coordinated::ask_one_in_transaction;
-use crate::coordinators::Coordinators;
-use crate::lease;
+use crate::cluster::lease;
+use crate::shared::coordinators::Coordinators;
 
 /// Longest text beside a committed offset, in bytes.
 const METADATA_BYTES_MAX: usize = 4096;
@@ -301,25 +301,10 @@ async fn fetch(
             };
             (named, partitions.map(|index| (index, ())))
         });
-        Plan::new(
-            &image,
-            (
-                &handlers.rights(),
-                Use::Translated(m::AclOperation::Describe),
-            ),
-            topics,
-        )
-        .once()
+        let used = Use::Translated(m::AclOperation::Describe);
+        Plan::new(&image, (&handlers.rights(), used), topics).once()
     });
-    let wanted = plan.as_ref().map(|plan| {
-        plan.request(
-            |partition, ()| partition,
-            |topic_id, partitions| m::PartitionsOfTopic {
-                topic_id,
-                partitions,
-            },
-        )
-    });
+    let wanted = plan.as_ref().map(Plan::partitions);
     let asked = m::OffsetFetchGroup {
         group_id: group.group_id.clone(),
         topics: wanted.clone(),
@@ -443,13 +428,7 @@ impl Translate for OffsetDeleteRequest {
         );
         let request = m::OffsetDeleteRequest {
             group_id: self.group_id,
-            topics: plan.request(
-                |partition, ()| partition,
-                |topic_id, partitions| m::PartitionsOfTopic {
-                    topic_id,
-                    partitions,
-                },
-            ),
+            topics: plan.partitions(),
         };
         call.translated::<Self, _>(request, move |result| {
             let results = result.map(|response| {

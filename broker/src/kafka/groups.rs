@@ -1,7 +1,7 @@
 //! Groups: finding the coordinator, the classic protocol (JoinGroup, SyncGroup), and administration.
 //!
 //! Highwater's own clients use consumer groups alone. The coordinator has an engine for each of the two protocols
-//! (`coordination/src/groups.rs`), and the same offsets for both.
+//! (`broker/coordination/src/groups.rs`), and the same offsets for both.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -45,7 +45,7 @@ use super::consumer_groups::leaving;
 use super::{Call, Handlers, Translate, epoch_number, known};
 use crate::api::Answer;
 use crate::api::coordinated::ask_one;
-use crate::coordinators::Coordinators;
+use crate::shared::coordinators::Coordinators;
 
 /// Time for a response on its way, besides the time for which it is held.
 const MARGIN: Duration = Duration::from_secs(5);
@@ -289,7 +289,7 @@ fn joined_response(joined: ClassicJoined) -> JoinGroupResponse {
 pub(super) fn wrong_reply() -> Refusal {
     Refusal {
         code: WRONG_REPLY,
-        message: "the coordinator answered another question".to_owned(),
+        message: "unexpected response from the coordinator".to_owned(),
     }
 }
 
@@ -464,21 +464,16 @@ async fn leave(handlers: &Handlers, request: LeaveGroupRequest) -> LeaveGroupRes
         Ok(_) => Ok(vec![WRONG_REPLY; members.len()]),
         Err(refusal) => Err(refusal),
     };
+    let without_members = |error| LeaveGroupResponse {
+        error_code: code(error),
+        ..LeaveGroupResponse::default()
+    };
     let results = match results {
         Ok(results) => results,
-        Err(refusal) => {
-            return LeaveGroupResponse {
-                error_code: code(refusal.code),
-                ..LeaveGroupResponse::default()
-            };
-        }
+        Err(refusal) => return without_members(refusal.code),
     };
     if is_single {
-        let error = results.first().copied().unwrap_or(ErrorCode::None);
-        return LeaveGroupResponse {
-            error_code: code(error),
-            ..LeaveGroupResponse::default()
-        };
+        return without_members(results.first().copied().unwrap_or(ErrorCode::None));
     }
     let members = members.into_iter().zip(results);
     let members = members.map(|(member, error)| MemberResponse {
@@ -653,21 +648,15 @@ impl Translate for ListGroupsRequest {
             states: states_with_names(&states),
         };
         call.translated::<Self, _>(request, move |result| {
+            let failed = |error| ListGroupsResponse {
+                error_code: to.code::<Self>(error),
+                ..ListGroupsResponse::default()
+            };
             let listed = match result {
                 Ok(listed) if listed.loading == 0 => listed,
                 // The list would lack groups.
-                Ok(_) => {
-                    return ListGroupsResponse {
-                        error_code: to.code::<Self>(ErrorCode::CoordinatorLoading),
-                        ..ListGroupsResponse::default()
-                    };
-                }
-                Err(refusal) => {
-                    return ListGroupsResponse {
-                        error_code: to.code::<Self>(refusal.code),
-                        ..ListGroupsResponse::default()
-                    };
-                }
+                Ok(_) => return failed(ErrorCode::CoordinatorLoading),
+                Err(refusal) => return failed(refusal.code),
             };
             let groups = listed.groups.into_iter().map(|group| {
                 // Kafka counts groups that never had members among the classic ones.
@@ -699,24 +688,18 @@ impl Translate for DeleteGroupsRequest {
         let to = call.to;
         let groups = self.groups_names.clone();
         call.translated::<Self, _>(m::DeleteGroupsRequest { groups }, move |result| {
+            let of = |group_id, error| DeletableGroupResult {
+                group_id,
+                error_code: to.code::<Self>(error),
+            };
             let results = match result {
                 Ok(deleted) => {
-                    let deleted = deleted.groups.into_iter();
-                    deleted
-                        .map(|group| DeletableGroupResult {
-                            group_id: group.group_id,
-                            error_code: to.code::<Self>(group.error),
-                        })
-                        .collect()
+                    let groups = deleted.groups.into_iter();
+                    groups.map(|one| of(one.group_id, one.error)).collect()
                 }
                 Err(refusal) => {
                     let groups = self.groups_names.into_iter();
-                    groups
-                        .map(|group_id| DeletableGroupResult {
-                            group_id,
-                            error_code: to.code::<Self>(refusal.code),
-                        })
-                        .collect()
+                    groups.map(|id| of(id, refusal.code)).collect()
                 }
             };
             DeleteGroupsResponse {

@@ -19,7 +19,7 @@ use highwater_replica::refusal::Refusal;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::cluster::{Entrance, cluster_id, endpoints, node_number};
+use super::cluster::{Entrance, cluster_id, endpoints, endpoints_with_failed, node_number};
 use super::{Call, Handlers, Translate};
 use crate::api::Answer;
 use crate::shared::Shared;
@@ -36,6 +36,11 @@ impl Translate for MetadataRequest {
         call.later::<Self>(async move { respond(&handlers, self).await })
     }
 }
+
+/// A broker that has failed stays in the list of brokers for this time, so that a quick restart never removes it. librdkafka 2.16
+/// drops a broker that is missing, but keeps it as the coordinator of a group, and then hangs in
+/// `send_offsets_to_transaction` (confluentinc/librdkafka#5511).
+const FAILED_LISTED: Duration = Duration::from_secs(5);
 
 /// A topic that a client asked for.
 enum Asked {
@@ -76,8 +81,12 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
         Some(names) if request.allow_auto_topic_creation => create_missing(handlers, names).await,
         _ => Vec::new(),
     };
-    let brokers = endpoints(shared, &Entrance::of(&handlers.peer));
-    let nodes: HashSet<i32> = brokers.iter().map(|broker| broker.node_id).collect();
+    let entrance = Entrance::of(&handlers.peer);
+    let active = endpoints(shared, &entrance);
+    let nodes: HashSet<i32> = active.iter().map(|broker| broker.node_id).collect();
+    let failed_ones = endpoints_with_failed(shared, &entrance, FAILED_LISTED).into_iter();
+    let failed_ones = failed_ones.filter(|broker| !nodes.contains(&broker.node_id));
+    let brokers: Vec<_> = active.into_iter().chain(failed_ones).collect();
     let found = handlers.ask(m::MetadataRequest { topics: names }).await;
     let topics = match found {
         Ok(mut found) => {
@@ -257,9 +266,7 @@ fn described(topic: m::TopicMetadata, nodes: &HashSet<i32>) -> MetadataResponseT
         error_code,
         is_internal: highwater_protocol::internal_topics::is_internal(&topic.name),
         name: Some(topic.name),
-        topic_id: topic
-            .topic_id
-            .map_or(Uuid::nil(), |id| Uuid::from_bytes(id.into_bytes())),
+        topic_id: topic.topic_id.map_or(Uuid::nil(), super::uuid),
         partitions: partitions.collect(),
         ..MetadataResponseTopic::default()
     }
@@ -274,13 +281,49 @@ mod tests {
     use futures_util::FutureExt;
     use highwater_kafka::api::{encode_request, read_response};
     use highwater_kafka::messages::metadata::MetadataRequestTopic;
+    use highwater_protocol::metadata_record::MetadataRecord;
 
     use super::*;
     use crate::EmbeddedBroker;
     use crate::api::Peer;
     use crate::api::compacted_topic_tests::create;
 
-    /// Regression: the leader of a classic group assigned no partitions, and the group stayed idle without an error.
+    /// Otherwise librdkafka's transactions with offsets stand still after a quick restart of the group's coordinator.
+    #[tokio::test]
+    async fn a_broker_that_has_just_failed_is_still_listed() {
+        let broker = EmbeddedBroker::start().await.unwrap();
+        let shared = broker.running().shared();
+        let (index, image) = shared.metadata.with_index();
+        let entrance = Entrance::of(&Peer {
+            kafka_listener: Some(Arc::from("kafka")),
+            ..Peer::default()
+        });
+        let change = |fenced, shutting_down| {
+            let broker_epoch = image.broker(shared.node_id).unwrap().epoch().unwrap();
+            let changed = MetadataRecord::BrokerChanged {
+                node_id: shared.node_id,
+                broker_epoch,
+                fenced,
+                shutting_down,
+                draining: false,
+                last_active: Some(broker_epoch),
+            };
+            let mut next = (*image).clone();
+            next.apply(&changed).unwrap();
+            shared.metadata.publish(index, Arc::new(next));
+            [Duration::ZERO, Duration::MAX]
+                .map(|within| endpoints_with_failed(shared, &entrance, within).len())
+        };
+        assert_eq!(change(false, true), [0, 0]);
+        assert_eq!(change(true, false), [0, 0], "after a controlled shutdown");
+        assert_eq!(change(false, false), [1, 1]);
+        assert_eq!(change(true, false), [0, 1]);
+        shared.metadata.publish(index, image);
+        broker.shutdown().await.unwrap();
+    }
+
+    /// For an unknown topic the leader of a classic group assigns no partitions, and the group stays idle without an
+    /// error.
     #[tokio::test]
     async fn a_topic_whose_logs_are_being_created_is_not_unknown() {
         let broker = EmbeddedBroker::start().await.unwrap();

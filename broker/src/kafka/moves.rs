@@ -1,7 +1,8 @@
 //! Leaders are elected, and replicas moved.
 
 use highwater_kafka::error::codes::{
-    ELECTION_NOT_NEEDED, INVALID_REQUEST, NO_REASSIGNMENT_IN_PROGRESS, NONE, UNKNOWN_SERVER_ERROR,
+    ELECTION_NOT_NEEDED, INVALID_REPLICATION_FACTOR, INVALID_REQUEST, NO_REASSIGNMENT_IN_PROGRESS,
+    NONE, UNKNOWN_SERVER_ERROR,
 };
 use highwater_kafka::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -123,14 +124,35 @@ impl Translate for AlterPartitionReassignmentsRequest {
                 }
             })
         });
+        let image = call.shared.metadata.image();
+        let changes_count = |wanted: &m::ReplicaMove| {
+            let now = image.topic(&wanted.topic)?.partition(wanted.partition)?;
+            Some(wanted.replicas.as_ref()?.len() != now.target().len())
+        };
+        let mut forbidden = Vec::new();
+        let moves = moves.filter(|wanted| {
+            let is_forbidden =
+                !self.allow_replication_factor_change && changes_count(wanted) == Some(true);
+            forbidden.push(is_forbidden);
+            !is_forbidden
+        });
         let moves = moves.collect();
         call.translated::<Self, _>(m::MoveReplicasRequest { moves }, move |result| {
             let (mut results, error) = match result {
                 Ok(response) => (response.results.into_iter(), ErrorCode::None),
                 Err(refusal) => (Vec::new().into_iter(), refusal.code),
             };
+            let mut forbidden = forbidden.into_iter();
             let responses = self.topics.into_iter().map(|topic| {
                 let partitions = topic.partitions.into_iter().map(|asked| {
+                    if forbidden.next() == Some(true) && error == ErrorCode::None {
+                        let message = "the request does not allow another number of replicas";
+                        return ReassignablePartitionResponse {
+                            partition_index: asked.partition_index,
+                            error_code: INVALID_REPLICATION_FACTOR,
+                            error_message: Some(message.to_owned()),
+                        };
+                    }
                     let result = results.next();
                     let failed = result.as_ref().map_or(error, |result| result.error);
                     let is_cancelled = asked.replicas.is_none();
@@ -151,6 +173,7 @@ impl Translate for AlterPartitionReassignmentsRequest {
                 }
             });
             AlterPartitionReassignmentsResponse {
+                allow_replication_factor_change: self.allow_replication_factor_change,
                 error_code: to.code::<Self>(error),
                 responses: responses.collect(),
                 ..AlterPartitionReassignmentsResponse::default()

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
-use highwater_protocol::messages::{AclOperation, ResourceKind};
+use highwater_protocol::messages::{AclOperation, PartitionsOfTopic, ResourceKind};
 use uuid::Uuid;
 
 use crate::access::Rights;
@@ -20,6 +20,10 @@ pub(super) struct Topic {
 }
 
 impl Topic {
+    pub(super) fn key(&self) -> (&str, Uuid) {
+        (&self.name, self.id)
+    }
+
     pub(super) const fn named(name: String) -> Self {
         Self {
             name,
@@ -192,6 +196,17 @@ impl<P> Plan<P> {
         topics.collect()
     }
 
+    /// The request to the handlers, if it only names partitions.
+    pub(super) fn partitions(&self) -> Vec<PartitionsOfTopic> {
+        self.request(
+            |partition, _| partition,
+            |topic_id, partitions| PartitionsOfTopic {
+                topic_id,
+                partitions,
+            },
+        )
+    }
+
     /// The response to the client, from the results of each topic in the order of the request, or from an error of the
     /// whole request.
     pub(super) fn respond<N, K, T>(
@@ -205,11 +220,10 @@ impl<P> Plan<P> {
             Err(error) => (None, error),
         };
         let topics = self.topics.into_iter().map(|planned| {
-            let of_topic = planned.found.and_then(|_| {
+            let mut of_topic = planned.found.and_then(|_| {
                 let results = results.as_mut().and_then(Iterator::next);
                 results.map(Vec::into_iter).ok_or(failed)
             });
-            let mut of_topic = of_topic;
             let partitions = planned.partitions.into_iter().map(|(index, asked)| {
                 let result = match &mut of_topic {
                     Err(error) => Err(*error),
@@ -230,7 +244,7 @@ mod tests {
     use super::*;
 
     /// Two topics that do not exist, and partitions that cannot.
-    /// Regression: 32 KiB that named a partition 1,400 times kept a network thread busy for seconds.
+    /// Repeating a partition in a small request must not keep a network thread busy.
     #[test]
     fn a_partition_counts_once() {
         let planned = |id, partitions: &[i32]| PlannedTopic {

@@ -21,10 +21,10 @@ use highwater_replica::refusal::Refusal;
 use parking_lot::Mutex;
 
 use super::cluster::Entrance;
-use super::gaps::Gaps;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic, Use};
 use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
+use crate::api::gaps::Gaps;
 use crate::api::{Answer, Response, translated};
 use crate::shared::Shared;
 
@@ -150,7 +150,7 @@ fn hold_back(shared: &Shared, plan: &mut Plan<Bytes>, gaps: &mut Gaps) -> Vec<(u
     }
     let image = shared.metadata.image();
     plan.remove(|topic, index, records| {
-        if !producer(records).is_some_and(|batch| gaps.holds_back(topic, index, batch)) {
+        if !producer(records).is_some_and(|batch| gaps.holds_back(topic.key(), index, batch)) {
             return false;
         }
         let key = topic
@@ -226,12 +226,12 @@ fn translate(
                     return response;
                 };
                 if response.error_code == NONE {
-                    gaps.close(&topic, index, batch);
+                    gaps.close(topic.key(), index, batch);
                     return response;
                 }
                 let is_behind_gap = response.error_code == OUT_OF_ORDER_SEQUENCE_NUMBER
-                    && gaps.is_open(&topic, index, batch);
-                gaps.open(&topic, index, batch);
+                    && gaps.is_open(topic.key(), index, batch);
+                gaps.open(topic.key(), index, batch);
                 match is_behind_gap {
                     true => behind_gap(index),
                     false => response,

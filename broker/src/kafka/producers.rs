@@ -42,13 +42,7 @@ impl Translate for DescribeProducersRequest {
             topics,
         );
         let request = m::OpenTransactionsRequest {
-            topics: plan.request(
-                |partition, ()| partition,
-                |topic_id, partitions| m::PartitionsOfTopic {
-                    topic_id,
-                    partitions,
-                },
-            ),
+            topics: plan.partitions(),
         };
         call.translated::<Self, _>(request, move |result| {
             let (results, message) = match result {

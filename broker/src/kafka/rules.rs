@@ -1,4 +1,4 @@
-//! The rule of every API of Kafka's protocol. `docs/SECURITY.md` has them as a table.
+//! The rule of every API of Kafka's protocol. `docs/reference/PERMISSIONS.md` has them as a table.
 //!
 //! A request that is translated meets the rule of Highwater's own API (`access/rules.rs`). Checked here is what goes to a
 //! coordinator directly or is answered in this module, and what Kafka's clients expect another error code for. Topics with

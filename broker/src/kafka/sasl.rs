@@ -18,8 +18,8 @@ use highwater_protocol::masked::Masked;
 use highwater_security::sasl::Mechanism;
 
 use super::{Call, Translate};
+use crate::api::login::{self, Handshake};
 use crate::api::{Answer, Peer, Response};
-use crate::login::{self, Handshake};
 use crate::shared::Shared;
 
 /// Whether the state of the client's login allows a request. Kafka's protocol has no error for one that it does not allow.

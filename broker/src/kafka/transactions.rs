@@ -4,9 +4,13 @@
 //! when a transaction ends. Newer ones leave both to the broker, as Highwater's own clients do.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use highwater_coordination::transactions::{Identity, ProducerRequest, Reply, Request};
+use highwater_coordination::transactions::{
+    Identity, OUTDATED_CONNECTION, ProducerRequest, Reply, Request,
+};
+use highwater_kafka::api::Request as KafkaRequest;
 use highwater_kafka::error::codes::{NONE, OPERATION_NOT_ATTEMPTED};
 use highwater_kafka::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
@@ -45,7 +49,8 @@ use super::partitions::{Plan, Topic, Use};
 use super::{Call, Handlers, Translate, known};
 use crate::api::Answer;
 use crate::api::coordinated::ask_one;
-use crate::coordinators::Coordinators;
+use crate::api::transactions as native;
+use crate::shared::coordinators::Coordinators;
 
 /// The longest time for which a request waits, for example until the last transaction of its producer has ended. Clients then
 /// repeat it, which is harmless; Java's would give a connection up after 30 s.
@@ -83,16 +88,52 @@ fn epoch_of_producer(epoch: ProducerEpoch) -> i16 {
     i16::try_from(epoch.get()).unwrap_or(i16::MAX)
 }
 
+impl Call<'_> {
+    /// Responds when the coordinator has decided, and closes the connection if its error says that it is outdated.
+    fn decided<R: KafkaRequest>(
+        self,
+        work: impl Future<Output = (R::Response, ErrorCode)> + Send + 'static,
+    ) -> Answer
+    where
+        R::Response: Send,
+    {
+        let (shared, to) = (Arc::clone(self.shared), self.to);
+        let answer = async move {
+            let (response, error) = work.await;
+            let mut response = to.respond::<R>(&shared, &response);
+            response.closes = error == OUTDATED_CONNECTION;
+            response
+        };
+        Answer::Later(Box::pin(answer), self.held)
+    }
+}
+
+/// Maps the refusal of an outdated connection to `NotCoordinator`, which makes clients reconnect and retry.
+fn client_error(error: ErrorCode) -> ErrorCode {
+    match error == OUTDATED_CONNECTION {
+        true => ErrorCode::NotCoordinator,
+        false => error,
+    }
+}
+
 impl Handlers {
     /// Lets the coordinator of a transaction decide.
     async fn ask_transaction(
         &self,
         transactional_id: &str,
+        version: TransactionVersion,
         request: ProducerRequest,
     ) -> Result<Reply, Refusal> {
-        let request = Request::Of {
-            transactional_id: transactional_id.to_owned(),
-            request,
+        let request = match version {
+            TransactionVersion::One => Request::OnConnection {
+                transactional_id: transactional_id.to_owned(),
+                connection: self.peer.connection,
+                request,
+            },
+            TransactionVersion::Two => Request::Of {
+                transactional_id: transactional_id.to_owned(),
+                request,
+            },
         };
         let reply = ask_one(
             &self.shared,
@@ -101,13 +142,7 @@ impl Handlers {
             request,
             HELD_MAX,
         );
-        match in_time(reply).await? {
-            Reply::Refused(refusal) => Err(Refusal {
-                code: refusal.code,
-                message: refusal.message,
-            }),
-            reply => Ok(reply),
-        }
+        native::done(in_time(reply).await)
     }
 }
 
@@ -155,21 +190,20 @@ async fn add(
     partitions: Vec<highwater_coordination::transactions::TopicPartition>,
 ) -> Result<(), Refusal> {
     let add = ProducerRequest::Add {
-        identity: Identity {
-            producer_id: identity.producer_id,
-            epoch: identity.producer_epoch,
-        },
+        identity: native::identity(&identity),
         version: TransactionVersion::One,
         partitions,
     };
-    handlers.ask_transaction(transactional_id, add).await?;
+    handlers
+        .ask_transaction(transactional_id, TransactionVersion::One, add)
+        .await?;
     Ok(())
 }
 
 impl Translate for AddPartitionsToTxnRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let handlers = call.handlers();
-        call.later::<Self>(async move {
+        call.decided::<Self>(async move {
             let topics = self.topics.into_iter().map(|topic| {
                 let partitions = topic.partitions.into_iter();
                 (
@@ -182,18 +216,11 @@ impl Translate for AddPartitionsToTxnRequest {
                 (&handlers.rights(), Use::Direct(m::AclOperation::Write)),
                 topics,
             );
-            let partitions = plan.request(
-                |partition, ()| partition,
-                |topic_id, partitions| (topic_id, partitions),
-            );
-            let partitions: Vec<_> = partitions
+            let partitions = plan
+                .partitions()
                 .into_iter()
-                .flat_map(|(topic_id, partitions)| {
-                    partitions
-                        .into_iter()
-                        .map(move |partition| (topic_id, partition))
-                })
-                .collect();
+                .flat_map(|topic| std::iter::repeat(topic.topic_id).zip(topic.partitions));
+            let partitions: Vec<_> = partitions.collect();
             // As in Kafka: none is added if one is refused.
             let is_refused = plan.has_refused();
             let added = match identity(self.producer_id, self.producer_epoch) {
@@ -203,7 +230,7 @@ impl Translate for AddPartitionsToTxnRequest {
             };
             let error = added.map_or_else(|refusal| refusal.code, |()| ErrorCode::None);
             let results_by_topic = plan.respond(
-                Err::<Vec<Vec<()>>, _>(error),
+                Err::<Vec<Vec<()>>, _>(client_error(error)),
                 |partition_index, (), result| AddPartitionsToTxnPartitionResult {
                     partition_index,
                     partition_error_code: match result.err().unwrap_or(ErrorCode::None) {
@@ -216,10 +243,11 @@ impl Translate for AddPartitionsToTxnRequest {
                     results_by_partition,
                 },
             );
-            AddPartitionsToTxnResponse {
+            let response = AddPartitionsToTxnResponse {
                 results_by_topic,
                 ..AddPartitionsToTxnResponse::default()
-            }
+            };
+            (response, error)
         })
     }
 }
@@ -227,13 +255,14 @@ impl Translate for AddPartitionsToTxnRequest {
 impl Translate for AddOffsetsToTxnRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let handlers = call.handlers();
-        call.later::<Self>(async move {
+        call.decided::<Self>(async move {
             let added = add_offsets(&handlers, &self).await;
             let error = added.map_or_else(|refusal| refusal.code, |()| ErrorCode::None);
-            AddOffsetsToTxnResponse {
-                error_code: handlers.to.code::<Self>(error),
+            let response = AddOffsetsToTxnResponse {
+                error_code: handlers.to.code::<Self>(client_error(error)),
                 ..AddOffsetsToTxnResponse::default()
-            }
+            };
+            (response, error)
         })
     }
 }
@@ -241,20 +270,15 @@ impl Translate for AddOffsetsToTxnRequest {
 /// Adds the partition in which the coordinator of the group stores its offsets.
 async fn add_offsets(handlers: &Handlers, request: &AddOffsetsToTxnRequest) -> Result<(), Refusal> {
     let kind = m::CoordinatorKind::Group;
-    if handlers
-        .shared
-        .metadata
-        .image()
-        .topic(kind.topic())
-        .is_none()
-    {
+    let metadata = &handlers.shared.metadata;
+    if metadata.image().topic(kind.topic()).is_none() {
         // This creates the topic. Clients look for the coordinator of the group only after they have added it.
         let ids = vec![request.group_id.clone()];
         handlers
             .ask(m::FindCoordinatorRequest { kind, ids })
             .await?;
     }
-    let image = handlers.shared.metadata.image();
+    let image = metadata.image();
     let topic = image.topic(kind.topic());
     let topic = topic.ok_or_else(|| Refusal {
         code: ErrorCode::CoordinatorUnavailable,
@@ -270,41 +294,38 @@ async fn add_offsets(handlers: &Handlers, request: &AddOffsetsToTxnRequest) -> R
 impl Translate for EndTxnRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let handlers = call.handlers();
-        call.later::<Self>(async move {
-            match end(&handlers, &self).await {
-                Ok(next) => EndTxnResponse {
-                    error_code: NONE,
-                    producer_id: id_number(next.producer_id),
-                    producer_epoch: epoch_of_producer(next.epoch),
-                    ..EndTxnResponse::default()
-                },
-                Err(refusal) => EndTxnResponse {
-                    error_code: handlers.to.code::<Self>(refusal.code),
-                    ..EndTxnResponse::default()
-                },
-            }
+        call.decided::<Self>(async move {
+            let mut response = EndTxnResponse::default();
+            let error = match end(&handlers, &self).await {
+                Ok(next) => {
+                    response.producer_id = id_number(next.producer_id);
+                    response.producer_epoch = epoch_of_producer(next.epoch);
+                    ErrorCode::None
+                }
+                Err(refusal) => refusal.code,
+            };
+            response.error_code = handlers.to.code::<Self>(client_error(error));
+            (response, error)
         })
     }
 }
 
 async fn end(handlers: &Handlers, request: &EndTxnRequest) -> Result<Identity, Refusal> {
     let identity = identity(request.producer_id, request.producer_epoch)?;
+    let version = match handlers.to.version >= VERSION_TWO_FROM {
+        true => TransactionVersion::Two,
+        false => TransactionVersion::One,
+    };
     let end = ProducerRequest::End {
-        identity: Identity {
-            producer_id: identity.producer_id,
-            epoch: identity.producer_epoch,
-        },
-        version: match handlers.to.version >= VERSION_TWO_FROM {
-            true => TransactionVersion::Two,
-            false => TransactionVersion::One,
-        },
+        identity: native::identity(&identity),
+        version,
         result: match request.committed {
             true => TransactionResult::Commit,
             false => TransactionResult::Abort,
         },
     };
     match handlers
-        .ask_transaction(&request.transactional_id, end)
+        .ask_transaction(&request.transactional_id, version, end)
         .await?
     {
         Reply::Identity(next) => Ok(next),
@@ -512,7 +533,7 @@ mod tests {
 
     use super::*;
 
-    /// Regression: a small request collected all transactional ids of a broker, up to hundreds of megabytes.
+    /// A small request must not collect hundreds of megabytes of transactional ids.
     #[tokio::test]
     async fn a_list_that_is_too_long_is_refused() {
         const OF_PAGE: usize = 1000;

@@ -22,7 +22,7 @@ impl Admin {
         let request = m::DescribeClusterRequest {
             include_fenced: true,
         };
-        Ok(self.core.ask_any(&request).await?)
+        Ok(self.core.ask_any(&request).await?.into())
     }
 
     /// The metadata quorum: who leads, who votes, how far each is.
@@ -34,7 +34,7 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, AdminError> {
         let request = m::DescribeQuorumRequest { reserved: false };
-        Ok(self.core.ask_any(&request).await?)
+        Ok(self.core.ask_any(&request).await?.into())
     }
 
     /// Changes who votes in the metadata quorum; returns who does then.
@@ -130,7 +130,7 @@ impl Admin {
         let answer = self
             .ask(&request, |a| a.results.first().map(|result| result.error))
             .await?;
-        Ok(answer.results)
+        Ok(answer.results.into_iter().map(Into::into).collect())
     }
 
     /// Elects leaders of some partitions, in their order, or of all: then the outcomes are of those
@@ -159,7 +159,7 @@ impl Admin {
         let answer = self
             .ask(&request, |a| a.results.first().map(|result| result.error))
             .await?;
-        Ok(answer.results)
+        Ok(answer.results.into_iter().map(Into::into).collect())
     }
 
     /// The moves that would give every node its share.
@@ -208,6 +208,6 @@ impl Admin {
 
     async fn balance(&self, action: BalanceAction) -> Result<BalanceStatus, AdminError> {
         let request = m::BalanceRequest { action };
-        Ok(self.core.ask_any(&request).await?)
+        Ok(self.core.ask_any(&request).await?.into())
     }
 }

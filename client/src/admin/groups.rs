@@ -1,17 +1,15 @@
 //! Consumer groups: their members, offsets and lag.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{
-    GroupEpoch, LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, TopicId, TopicName,
-};
+use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages as m;
-use highwater_protocol::messages::{
-    GroupEngine, GroupState, ListedGroup, OffsetSpec, PartitionsOfTopic,
-};
+use highwater_protocol::messages::{GroupState, ListedGroup, OffsetSpec, PartitionsOfTopic};
+use highwater_protocol::views::{GroupDescription, GroupPosition};
 
+use super::handovers::Leaders;
 use super::{Admin, PartitionName, PartitionOffset, check, only};
 use crate::consumer::Unstable;
 use crate::coordinators::Coordinated;
@@ -28,104 +26,6 @@ pub struct GroupList {
     pub loading: u32,
 }
 
-/// A consumer group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct GroupDescription {
-    /// Its name.
-    pub name: String,
-    /// The broker that coordinates it.
-    pub coordinator: Option<NodeId>,
-    /// The protocol of its members.
-    pub engine: GroupEngine,
-    /// Its state.
-    pub state: GroupState,
-    /// Grows with every change of members, subscriptions or partitions.
-    pub epoch: GroupEpoch,
-    /// The assignor, or the protocol that classic members have chosen.
-    pub assignor: String,
-    /// A note of the coordinator, for example that the group has too many partitions.
-    pub note: Option<String>,
-    /// Its members.
-    pub members: Vec<GroupMember>,
-}
-
-/// A member of a consumer group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct GroupMember {
-    /// Its id.
-    pub id: String,
-    /// Name of a static member.
-    pub instance: Option<String>,
-    /// Its rack.
-    pub rack: Option<String>,
-    /// Name of the client.
-    pub client_name: String,
-    /// Address of the client.
-    pub client_host: String,
-    /// The epoch of its assignment.
-    pub epoch: GroupEpoch,
-    /// The topics that it subscribes to.
-    pub topics: Vec<TopicName>,
-    /// The pattern of topics that it subscribes to.
-    pub pattern: Option<String>,
-    /// The partitions that it owns.
-    pub partitions: Vec<PartitionName>,
-    /// The partitions that it shall own, once other members have given them up.
-    pub target: Vec<PartitionName>,
-}
-
-/// The position of a group in a partition.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct GroupPosition {
-    /// The partition.
-    pub partition: PartitionName,
-    /// The first offset that the group has not handled; `None` if it has committed none.
-    pub committed: Option<Offset>,
-    /// The time of the commit.
-    pub committed_at: Option<Timestamp>,
-    /// The text that was committed with the offset.
-    pub metadata: Option<String>,
-    /// The first offset of the partition; `None` if its leader does not respond.
-    pub start: Option<Offset>,
-    /// The end of the partition; `None` if its leader does not respond.
-    pub end: Option<Offset>,
-    /// The first record from `committed` on; `None` if there is none, or if nothing is known of it.
-    pub next_record: Option<Offset>,
-    /// For how long the next record has been waiting, by the leader's clock. `None` if nothing is committed, or if the
-    /// leader does not respond.
-    pub waiting: Option<Duration>,
-}
-
-impl GroupPosition {
-    /// A position in a partition whose leader has not been asked yet.
-    #[must_use]
-    pub fn new(partition: PartitionName, committed: Option<m::CommittedOffset>) -> Self {
-        Self {
-            partition,
-            committed: committed.as_ref().map(|committed| committed.offset),
-            committed_at: committed.as_ref().map(|committed| committed.committed_at),
-            metadata: committed.and_then(|committed| committed.metadata),
-            start: None,
-            end: None,
-            next_record: None,
-            waiting: None,
-        }
-    }
-
-    /// The number of offsets that the group has not handled. Compacted partitions have fewer records. `None` if nothing is
-    /// committed, or if the leader does not respond.
-    #[must_use]
-    pub fn lag(&self) -> Option<u64> {
-        self.committed?;
-        let end = self.end?;
-        // Neither deleted records nor markers of transactions wait for anybody.
-        Some(self.next_record.map_or(0, |next| end.records_since(next)))
-    }
-}
-
 impl Admin {
     /// The groups in some states, or all groups if `states` is empty.
     ///
@@ -135,22 +35,36 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the responses.
     pub async fn list_groups(&self, states: &[GroupState]) -> Result<GroupList, AdminError> {
-        let cluster = self.core.look_up_topics(Some(Vec::new())).await?;
-        let request = m::ListGroupsRequest {
-            states: states.to_vec(),
-        };
-        // A group that moves between two responses is in both.
-        let mut groups = BTreeMap::new();
-        let mut loading = 0;
-        for broker in cluster.brokers {
-            let answer = self.core.ask(broker.node_id, &request).await?;
-            loading += answer.loading;
-            let of_broker = answer.groups.into_iter();
-            groups.extend(of_broker.map(|group| (group.group_id.clone(), group)));
-        }
-        Ok(GroupList {
-            groups: groups.into_values().collect(),
-            loading,
+        self.listing_groups(states).await
+    }
+
+    fn listing_groups<'a>(
+        &'a self,
+        states: &'a [GroupState],
+    ) -> BoxFuture<'a, Result<GroupList, AdminError>> {
+        Box::pin(async move {
+            let cluster = self.core.look_up_topics(Some(Vec::new())).await?;
+            let request = m::ListGroupsRequest {
+                states: states.to_vec(),
+            };
+            // A group that moves between two responses is in both.
+            let mut groups = BTreeMap::new();
+            let (mut loading, mut leaders) = (0, Leaders::default());
+            let kind = m::CoordinatorKind::Group;
+            for broker in cluster.brokers {
+                self.note_leaders(kind, broker.node_id, &mut leaders)
+                    .await?;
+                let answer = self.core.ask(broker.node_id, &request).await?;
+                self.note_leaders(kind, broker.node_id, &mut leaders)
+                    .await?;
+                loading += answer.loading;
+                let of_broker = answer.groups.into_iter();
+                groups.extend(of_broker.map(|group| (group.group_id.clone(), group)));
+            }
+            Ok(GroupList {
+                groups: groups.into_values().collect(),
+                loading: loading.max(leaders.unsettled()),
+            })
         })
     }
 
@@ -162,44 +76,36 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future only discards the response.
     pub async fn describe_group(&self, name: &str) -> Result<GroupDescription, AdminError> {
-        let subject = Coordinated::group(name);
-        let request = || m::DescribeGroupsRequest {
-            groups: vec![name.to_owned()],
-        };
-        let refused = |answer: &m::DescribeGroupsResponse| error_of(answer.groups.first()?.error);
-        let answer = self
-            .core
-            .ask_coordinator(&subject, request, refused)
-            .await?;
-        let group = only(answer.groups, name)?;
-        check(name, group.error, group.message.clone())?;
+        self.describing_group(name).await
+    }
 
-        let owned = group.members.iter();
-        let owned = owned.flat_map(|member| member.assigned.iter().chain(&member.target));
-        let names = self
-            .names(owned.map(|topic| topic.topic_id).collect())
-            .await?;
-        let members = group.members.into_iter().map(|member| GroupMember {
-            partitions: named(&member.assigned, &names),
-            target: named(&member.target, &names),
-            id: member.member_id,
-            instance: member.instance_id,
-            rack: member.rack,
-            client_name: member.client_name,
-            client_host: member.client_host,
-            epoch: member.epoch,
-            topics: member.subscription.topics,
-            pattern: member.subscription.pattern,
-        });
-        Ok(GroupDescription {
-            members: members.collect(),
-            name: group.group_id,
-            coordinator: self.core.coordinators.node(&subject),
-            engine: group.engine,
-            state: group.state,
-            epoch: group.epoch,
-            assignor: group.assignor,
-            note: group.message,
+    fn describing_group<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<GroupDescription, AdminError>> {
+        Box::pin(async move {
+            let subject = Coordinated::group(name);
+            let request = || m::DescribeGroupsRequest {
+                groups: vec![name.to_owned()],
+            };
+            let refused =
+                |answer: &m::DescribeGroupsResponse| error_of(answer.groups.first()?.error);
+            let answer = self
+                .core
+                .ask_coordinator(&subject, request, refused)
+                .await?;
+            let group = only(answer.groups, name)?;
+            check(name, group.error, group.message.clone())?;
+
+            let owned = group.members.iter();
+            let owned = owned.flat_map(|member| member.assigned.iter().chain(&member.target));
+            let names = self
+                .names(owned.map(|topic| topic.topic_id).collect())
+                .await?;
+            let coordinator = self.core.coordinators.node(&subject);
+            Ok(GroupDescription::new(group, coordinator, &|id| {
+                names.get(&id).cloned()
+            }))
         })
     }
 
@@ -226,27 +132,12 @@ impl Admin {
     /// Dropping the future only discards the responses.
     pub async fn group_positions(&self, name: &str) -> Result<Vec<GroupPosition>, AdminError> {
         let committed = self.group_offsets(name).await?;
-        let owned = match self.describe_group(name).await {
-            Ok(group) => group
-                .members
-                .into_iter()
-                .flat_map(|m| m.partitions)
-                .collect(),
-            Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => Vec::new(),
+        let group = match self.describe_group(name).await {
+            Ok(group) => Some(group),
+            Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => None,
             Err(error) => return Err(error),
         };
-        let mut positions: BTreeMap<PartitionName, GroupPosition> = BTreeMap::new();
-        for (partition, committed) in committed {
-            positions.insert(
-                partition.clone(),
-                GroupPosition::new(partition, Some(committed)),
-            );
-        }
-        for partition in owned {
-            let position = || GroupPosition::new(partition.clone(), None);
-            positions.entry(partition.clone()).or_insert_with(position);
-        }
-        let mut positions: Vec<_> = positions.into_values().collect();
+        let mut positions = GroupPosition::all(group.as_ref(), committed);
         let same_topic =
             |a: &GroupPosition, b: &GroupPosition| a.partition.topic == b.partition.topic;
         for of_topic in positions.chunk_by_mut(same_topic) {
@@ -310,34 +201,62 @@ impl Admin {
         Ok(committed)
     }
 
-    /// Asks the leaders for the ends of partitions of one topic, and for the age of the first records that wait.
-    async fn find_ends(&self, positions: &mut [GroupPosition]) {
-        let Some(topic) = positions.first().map(|p| p.partition.topic.clone()) else {
-            return;
-        };
-        let wanted = positions.iter().flat_map(|position| {
-            let next = position.committed.unwrap_or(Offset::MAX);
-            [
-                OffsetSpec::Earliest,
-                OffsetSpec::Latest,
-                OffsetSpec::FromOffset(next),
-            ]
-            .map(|spec| (position.partition.partition, spec))
-        });
-        let wanted: Vec<(PartitionId, OffsetSpec)> = wanted.collect();
-        let Ok(found) = self.list_partition_offsets(&topic, &wanted).await else {
-            return;
-        };
-        for (position, found) in positions.iter_mut().zip(found.chunks(3)) {
-            let [start, end, next]: &[PartitionOffset; 3] = match found.try_into() {
-                Ok(found) => found,
-                Err(_) => return,
-            };
-            position.start = start.offset;
-            position.end = end.offset;
-            position.next_record = position.committed.and(next.offset);
-            position.waiting = position.committed.map(|_| next.age.unwrap_or_default());
+    /// The partitions in which a transaction that has not ended has committed an offset of the group.
+    ///
+    /// # Errors
+    /// [`AdminError`] if the coordinator does not respond.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the responses.
+    pub async fn pending_group_offsets(
+        &self,
+        name: &str,
+    ) -> Result<Vec<PartitionName>, AdminError> {
+        let subject = Coordinated::group(name);
+        let found = self
+            .core
+            .committed_offsets(&subject, None, Unstable::LeaveOut)
+            .await?;
+        let mut pending = Vec::new();
+        for topic in found.topics {
+            let partitions = topic.partitions.iter();
+            let unstable = partitions.filter(|one| one.error == ErrorCode::UnstableOffset);
+            pending.extend(unstable.map(|one| (topic.topic_id, one.partition)));
         }
+        let ids: BTreeSet<TopicId> = pending.iter().map(|(id, _)| *id).collect();
+        let names = self.names(ids).await?;
+        let pending = pending.into_iter().filter_map(|(id, partition)| {
+            Some(PartitionName::new(names.get(&id)?.as_str(), partition))
+        });
+        Ok(pending.collect())
+    }
+
+    /// Asks the leaders for the ends of partitions of one topic, and for the age of the first records that wait.
+    fn find_ends<'a>(&'a self, positions: &'a mut [GroupPosition]) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let Some(topic) = positions.first().map(|p| p.partition.topic.clone()) else {
+                return;
+            };
+            let wanted = positions.iter().flat_map(|position| {
+                position
+                    .look_ups()
+                    .map(|spec| (position.partition.partition, spec))
+            });
+            let wanted: Vec<(PartitionId, OffsetSpec)> = wanted.collect();
+            let Ok(found) = self.list_partition_offsets(&topic, &wanted).await else {
+                return;
+            };
+            for (position, found) in positions.iter_mut().zip(found.chunks(3)) {
+                let [start, end, next]: &[PartitionOffset; 3] = match found.try_into() {
+                    Ok(found) => found,
+                    Err(_) => return,
+                };
+                position.start = start.offset;
+                position.end = end.offset;
+                position.next_record = position.committed.and(next.offset);
+                position.waiting = position.committed.map(|_| next.age.unwrap_or_default());
+            }
+        })
     }
 
     /// Sets offsets of a group: all of them, or none. The group must have no members.
@@ -385,42 +304,45 @@ impl Admin {
     }
 
     /// `offsets` are sorted by topic.
-    async fn commit(
-        &self,
-        name: &str,
-        offsets: Vec<(&PartitionName, (Offset, Option<String>))>,
-        transaction: Option<&m::CommitInTransaction>,
-    ) -> Result<(), AdminError> {
-        let mut topics: Vec<m::OffsetCommitTopic> = Vec::new();
-        for of_topic in offsets.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
-            let topic = self.describe_topic(&of_topic[0].0.topic).await?;
-            let partitions =
-                of_topic
-                    .iter()
-                    .map(|(at, (offset, metadata))| m::OffsetCommitPartition {
-                        partition: at.partition,
-                        offset: *offset,
-                        leader_epoch: None::<LeaderEpoch>,
-                        metadata: metadata.clone(),
-                    });
-            topics.push(m::OffsetCommitTopic {
-                topic_id: topic.topic_id,
-                partitions: partitions.collect(),
-            });
-        }
-        let request = || m::OffsetCommitRequest {
-            group_id: name.to_owned(),
-            member: None,
-            transaction: transaction.cloned(),
-            topics: topics.clone(),
-        };
-        let subject = Coordinated::group(name);
-        let refused = |answer: &m::OffsetCommitResponse| first_error(&answer.topics).map(|e| e.1);
-        let answer = self
-            .core
-            .ask_coordinator(&subject, request, refused)
-            .await?;
-        self.check_partitions(answer.topics).await
+    fn commit<'a>(
+        &'a self,
+        name: &'a str,
+        offsets: Vec<(&'a PartitionName, (Offset, Option<String>))>,
+        transaction: Option<&'a m::CommitInTransaction>,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let mut topics: Vec<m::OffsetCommitTopic> = Vec::new();
+            for of_topic in offsets.chunk_by(|(a, _), (b, _)| a.topic == b.topic) {
+                let topic = self.describe_topic(&of_topic[0].0.topic).await?;
+                let partitions =
+                    of_topic
+                        .iter()
+                        .map(|(at, (offset, metadata))| m::OffsetCommitPartition {
+                            partition: at.partition,
+                            offset: *offset,
+                            leader_epoch: None::<LeaderEpoch>,
+                            metadata: metadata.clone(),
+                        });
+                topics.push(m::OffsetCommitTopic {
+                    topic_id: topic.topic_id,
+                    partitions: partitions.collect(),
+                });
+            }
+            let request = || m::OffsetCommitRequest {
+                group_id: name.to_owned(),
+                member: None,
+                transaction: transaction.cloned(),
+                topics: topics.clone(),
+            };
+            let subject = Coordinated::group(name);
+            let refused =
+                |answer: &m::OffsetCommitResponse| first_error(&answer.topics).map(|e| e.1);
+            let answer = self
+                .core
+                .ask_coordinator(&subject, request, refused)
+                .await?;
+            self.check_partitions(answer.topics).await
+        })
     }
 
     /// Deletes a group with its offsets. It must have no members.
@@ -505,18 +427,4 @@ fn first_error(topics: &[m::GroupTopicResult]) -> Option<(Key, ErrorCode, Option
     let mut refused = results.filter(|(_, result)| result.error != ErrorCode::None);
     let (key, result) = refused.next()?;
     Some((key, result.error, result.message.clone()))
-}
-
-pub(super) fn named(
-    topics: &[PartitionsOfTopic],
-    names: &BTreeMap<TopicId, TopicName>,
-) -> Vec<PartitionName> {
-    let partitions = topics.iter().flat_map(|topic| {
-        let name = names.get(&topic.topic_id);
-        let partitions = topic.partitions.iter();
-        partitions.filter_map(move |at| Some(PartitionName::new(name?.as_str(), *at)))
-    });
-    let mut partitions: Vec<_> = partitions.collect();
-    partitions.sort();
-    partitions
 }

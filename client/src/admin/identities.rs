@@ -1,6 +1,7 @@
 //! Users, and the tokens of the admin endpoint. Neither a password nor a token is sent: the client derives what the
 //! brokers keep.
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::messages::{
     AlterUserRequest, CreateTokenRequest, DeleteUserRequest, DescribeTokensRequest,
@@ -51,22 +52,25 @@ impl UserChange {
         self
     }
 
-    async fn into_request(self, presence: UserPresence) -> AlterUserRequest {
-        let (set, remove) = match self.password {
-            None => (Vec::new(), Vec::new()),
-            Some(None) => (Vec::new(), ScramHash::ALL.into()),
-            Some(Some(password)) => {
-                let keys = tokio::task::spawn_blocking(move || scram::new_keys(&password)).await;
-                (keys.expect("the runtime of this task runs"), Vec::new())
+    fn into_request(self, presence: UserPresence) -> BoxFuture<'static, AlterUserRequest> {
+        Box::pin(async move {
+            let (set, remove) = match self.password {
+                None => (Vec::new(), Vec::new()),
+                Some(None) => (Vec::new(), ScramHash::ALL.into()),
+                Some(Some(password)) => {
+                    let keys =
+                        tokio::task::spawn_blocking(move || scram::new_keys(&password)).await;
+                    (keys.expect("the runtime of this task runs"), Vec::new())
+                }
+            };
+            AlterUserRequest {
+                name: self.name,
+                presence,
+                administrator: self.administrator,
+                set,
+                remove,
             }
-        };
-        AlterUserRequest {
-            name: self.name,
-            presence,
-            administrator: self.administrator,
-            set,
-            remove,
-        }
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use highwater_protocol::error_code::{ErrorCode, Remedy};
 use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicName};
 use highwater_protocol::messages as m;
@@ -137,24 +137,26 @@ fn wants_metadata(error: &AdminError) -> bool {
 
 impl ClientCore {
     /// Asks the leaders, and retries after a pause while that is useful.
-    pub(crate) async fn list_offsets(
-        &self,
-        name: &TopicName,
-        wanted: &[(PartitionId, OffsetSpec)],
-    ) -> Result<Vec<PartitionOffset>, AdminError> {
-        let mut found = BTreeMap::new();
-        let mut attempts = self.attempts(name).await?;
-        while let Err(error) = self.list_missing(&attempts.topic, wanted, &mut found).await {
-            self.prepare_next(name, &mut attempts, error).await?;
-        }
-        let in_order = wanted.iter().enumerate().map(|(place, (partition, _))| {
-            let subject = || format!("{name}/{partition}");
-            found
-                .get(&place)
-                .copied()
-                .ok_or_else(|| AdminError::Incomplete { subject: subject() })
-        });
-        in_order.collect()
+    pub(crate) fn list_offsets<'a>(
+        &'a self,
+        name: &'a TopicName,
+        wanted: &'a [(PartitionId, OffsetSpec)],
+    ) -> BoxFuture<'a, Result<Vec<PartitionOffset>, AdminError>> {
+        Box::pin(async move {
+            let mut found = BTreeMap::new();
+            let mut attempts = self.attempts(name).await?;
+            while let Err(error) = self.list_missing(&attempts.topic, wanted, &mut found).await {
+                self.prepare_next(name, &mut attempts, error).await?;
+            }
+            let in_order = wanted.iter().enumerate().map(|(place, (partition, _))| {
+                let subject = || format!("{name}/{partition}");
+                found
+                    .get(&place)
+                    .copied()
+                    .ok_or_else(|| AdminError::Incomplete { subject: subject() })
+            });
+            in_order.collect()
+        })
     }
 
     /// Requests the offsets that are still missing. They are found by their place in `wanted`.
@@ -212,20 +214,22 @@ impl ClientCore {
             .collect()
     }
 
-    async fn trim(
-        &self,
-        name: &TopicName,
+    fn trim<'a>(
+        &'a self,
+        name: &'a TopicName,
         partition: PartitionId,
         before: Option<Offset>,
-    ) -> Result<TrimmedPartition, AdminError> {
-        let mut attempts = self.attempts(name).await?;
-        // Repeating a deletion with the same offset is harmless.
-        loop {
-            match self.trim_once(&attempts.topic, partition, before).await {
-                Ok(trimmed) => return Ok(trimmed),
-                Err(error) => self.prepare_next(name, &mut attempts, error).await?,
+    ) -> BoxFuture<'a, Result<TrimmedPartition, AdminError>> {
+        Box::pin(async move {
+            let mut attempts = self.attempts(name).await?;
+            // Repeating a deletion with the same offset is harmless.
+            loop {
+                match self.trim_once(&attempts.topic, partition, before).await {
+                    Ok(trimmed) => return Ok(trimmed),
+                    Err(error) => self.prepare_next(name, &mut attempts, error).await?,
+                }
             }
-        }
+        })
     }
 
     async fn trim_once(
@@ -258,30 +262,32 @@ impl ClientCore {
     }
 
     /// Writes the abort marker of a transaction that no coordinator knows.
-    pub(super) async fn abort_hanging_transaction(
-        &self,
-        topic: &str,
+    pub(super) fn abort_hanging_transaction<'a>(
+        &'a self,
+        topic: &'a str,
         partition: PartitionId,
         identity: m::ProducerIdentity,
-    ) -> Result<(), AdminError> {
-        let name = topic_name(topic)?;
-        let mut attempts = self.attempts(&name).await?;
-        loop {
-            let attempt = async {
-                let topic = &attempts.topic;
-                let request = m::AbortHangingTransactionRequest {
-                    topic_id: topic.id,
-                    partition,
-                    identity: identity.clone(),
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let name = topic_name(topic)?;
+            let mut attempts = self.attempts(&name).await?;
+            loop {
+                let attempt = async {
+                    let topic = &attempts.topic;
+                    let request = m::AbortHangingTransactionRequest {
+                        topic_id: topic.id,
+                        partition,
+                        identity: identity.clone(),
+                    };
+                    let node = leader(topic, partition)?;
+                    Ok(self.ask(node, &request).await?)
                 };
-                let node = leader(topic, partition)?;
-                Ok(self.ask(node, &request).await?)
-            };
-            match attempt.await {
-                Ok(_) => return Ok(()),
-                Err(error) => self.prepare_next(&name, &mut attempts, error).await?,
+                match attempt.await {
+                    Ok(_) => return Ok(()),
+                    Err(error) => self.prepare_next(&name, &mut attempts, error).await?,
+                }
             }
-        }
+        })
     }
 
     /// Starts a series of attempts to ask the leaders of a topic.

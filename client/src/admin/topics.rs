@@ -1,5 +1,6 @@
 //! Topics and their settings.
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 
@@ -15,36 +16,37 @@ impl Admin {
     /// # Cancel safety
     /// Dropping the future discards the response; the topic may be created nevertheless.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<CreatedTopic, AdminError> {
-        let name = topic.topic.name.clone();
-        let if_not_exists = topic.if_not_exists;
-        let request = m::CreateTopicsRequest {
-            topics: vec![topic.topic],
-            validate_only: topic.validate_only,
-        };
-        let result = only(
-            self.ask(&request, |a| a.topics.first().map(|t| t.error))
-                .await?
-                .topics,
-            &name,
-        )?;
-        if result.error == ErrorCode::TopicAlreadyExists && if_not_exists {
-            let there = self.describe_topic(&name).await?;
-            let replicas = there.partitions.first().map_or(0, |p| p.replicas.len());
-            return Ok(CreatedTopic {
+        self.creating_topic(topic).await
+    }
+
+    fn creating_topic(&self, topic: NewTopic) -> BoxFuture<'_, Result<CreatedTopic, AdminError>> {
+        Box::pin(async move {
+            let name = topic.topic.name.clone();
+            let if_not_exists = topic.if_not_exists;
+            let request = m::CreateTopicsRequest {
+                topics: vec![topic.topic],
+                validate_only: topic.validate_only,
+            };
+            let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
+            let result = only(answer.await?.topics, &name)?;
+            if result.error == ErrorCode::TopicAlreadyExists && if_not_exists {
+                let there = self.describe_topic(&name).await?;
+                return Ok(CreatedTopic {
+                    name,
+                    topic_id: Some(there.topic_id),
+                    partitions: u32::try_from(there.partitions.len()).unwrap_or(u32::MAX),
+                    replicas: there.replication_factor(),
+                    created: false,
+                });
+            }
+            check(&name, result.error, result.message)?;
+            Ok(CreatedTopic {
                 name,
-                topic_id: Some(there.topic_id),
-                partitions: u32::try_from(there.partitions.len()).unwrap_or(u32::MAX),
-                replicas: u16::try_from(replicas).unwrap_or(u16::MAX),
-                created: false,
-            });
-        }
-        check(&name, result.error, result.message)?;
-        Ok(CreatedTopic {
-            name,
-            topic_id: result.topic_id,
-            partitions: result.partitions,
-            replicas: result.replicas,
-            created: true,
+                topic_id: result.topic_id,
+                partitions: result.partitions,
+                replicas: result.replicas,
+                created: true,
+            })
         })
     }
 
@@ -60,12 +62,8 @@ impl Admin {
             topics: vec![name.to_owned()],
             ids: Vec::new(),
         };
-        let result = only(
-            self.ask(&request, |a| a.topics.first().map(|t| t.error))
-                .await?
-                .topics,
-            name,
-        )?;
+        let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
+        let result = only(answer.await?.topics, name)?;
         check(name, result.error, result.message)
     }
 
@@ -101,13 +99,56 @@ impl Admin {
             topics,
             validate_only,
         };
-        let result = only(
-            self.ask(&request, |a| a.topics.first().map(|t| t.error))
-                .await?
-                .topics,
-            name,
-        )?;
+        let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
+        let result = only(answer.await?.topics, name)?;
         check(name, result.error, result.message)
+    }
+
+    /// Changes the replication factor of a topic. The controller adds or removes the replicas afterwards:
+    /// [`Self::describe_topic`] and [`Self::balance_status`] show how far it is. Another call replaces the change.
+    ///
+    /// # Errors
+    /// [`AdminError`]; see its `may_have_committed` if there was no response.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the response; the number may change nevertheless.
+    pub async fn set_replicas(
+        &self,
+        name: &str,
+        replicas: u16,
+    ) -> Result<m::SetReplicasResponse, AdminError> {
+        self.replicate(name, replicas, false).await
+    }
+
+    /// Checks a request of [`Self::set_replicas`] without changing anything.
+    ///
+    /// # Errors
+    /// [`AdminError`] that the change would meet.
+    ///
+    /// # Cancel safety
+    /// Dropping the future only discards the response.
+    pub async fn validate_replicas(
+        &self,
+        name: &str,
+        replicas: u16,
+    ) -> Result<m::SetReplicasResponse, AdminError> {
+        self.replicate(name, replicas, true).await
+    }
+
+    async fn replicate(
+        &self,
+        name: &str,
+        replicas: u16,
+        validate_only: bool,
+    ) -> Result<m::SetReplicasResponse, AdminError> {
+        let request = m::SetReplicasRequest {
+            topic: name.to_owned(),
+            replicas,
+            validate_only,
+        };
+        let set = self.core.ask_any(&request).await?;
+        check(name, set.error, set.message.clone())?;
+        Ok(set)
     }
 
     /// All topics, sorted by name, without the [internal ones](Self::list_all_topics).
@@ -238,12 +279,8 @@ impl Admin {
             topics,
             validate_only,
         };
-        let result = only(
-            self.ask(&request, |a| a.topics.first().map(|t| t.error))
-                .await?
-                .topics,
-            name,
-        )?;
+        let answer = self.ask(&request, |a| a.topics.first().map(|t| t.error));
+        let result = only(answer.await?.topics, name)?;
         check(name, result.error, result.message)
     }
 }

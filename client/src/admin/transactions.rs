@@ -3,17 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{
-    NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId,
-};
+use highwater_protocol::ids::{Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId};
 use highwater_protocol::messages as m;
-use highwater_protocol::messages::{
-    CoordinatorKind, ListedTransaction, PartitionsOfTopic, ProducerIdentity,
-};
-use highwater_protocol::transaction_record::{TransactionState, TransactionTopic};
+use highwater_protocol::messages::{CoordinatorKind, ListedTransaction, ProducerIdentity};
+use highwater_protocol::views::{OpenInPartitions, TransactionDescription, TransactionPages};
 
-use super::groups::{error_of, named};
+use super::groups::error_of;
+use super::handovers::Leaders;
 use super::{Admin, PartitionName, check, only};
 use crate::coordinators::Coordinated;
 use crate::error::AdminError;
@@ -24,31 +22,8 @@ use crate::error::AdminError;
 pub struct TransactionList {
     /// The transactional ids, in the order of their bytes.
     pub transactions: Vec<ListedTransaction>,
-    /// Coordinators that are reading their log. Their transactional ids are missing.
+    /// Coordinators that are moving, or reading their log. Their transactional ids are missing.
     pub loading: u32,
-}
-
-/// A transactional id, with its open transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TransactionDescription {
-    /// The transactional id.
-    pub transactional_id: String,
-    /// The broker that coordinates it.
-    pub coordinator: Option<NodeId>,
-    /// The id of its producer.
-    pub producer_id: ProducerId,
-    /// The epoch of its producer.
-    pub producer_epoch: ProducerEpoch,
-    /// Its state.
-    pub state: TransactionState,
-    /// The coordinator aborts a transaction that has not ended after this time.
-    pub timeout: Duration,
-    /// When the transaction began; `None` if there is none.
-    pub begun: Option<Timestamp>,
-    /// The partitions of the transaction, except those of deleted topics. The topic `__offsets` has the committed offsets of
-    /// groups.
-    pub partitions: Vec<PartitionName>,
 }
 
 /// The open transactions of partitions.
@@ -61,6 +36,25 @@ pub struct OpenTransactions {
     pub unavailable: Vec<PartitionName>,
     /// Whether a leader refused because the client lacks the right Read on a topic.
     pub lacks_right: bool,
+}
+
+impl OpenTransactions {
+    fn new(
+        round: &OpenInPartitions,
+        mut transactions: Vec<OpenTransaction>,
+        names: &BTreeMap<TopicId, String>,
+    ) -> Self {
+        transactions
+            .sort_by(|a, b| (&a.partition, a.first_offset).cmp(&(&b.partition, b.first_offset)));
+        let name = |(topic, at): &(TopicId, PartitionId)| PartitionName::new(&names[topic], *at);
+        let mut unavailable: Vec<_> = round.unavailable.iter().map(name).collect();
+        unavailable.sort();
+        Self {
+            transactions,
+            unavailable,
+            lacks_right: round.lacks_right,
+        }
+    }
 }
 
 /// An open transaction of a partition. It holds back all readers of committed records.
@@ -97,13 +91,6 @@ impl OpenTransaction {
     }
 }
 
-/// The partitions of a topic that one broker leads.
-struct Led {
-    topic: String,
-    topic_id: TopicId,
-    partitions: Vec<PartitionId>,
-}
-
 impl Admin {
     /// The transactional ids of the cluster. With `open_for`, only those with a transaction that has been open for at least
     /// this time.
@@ -117,34 +104,39 @@ impl Admin {
         &self,
         open_for: Option<Duration>,
     ) -> Result<TransactionList, AdminError> {
-        let cluster = self.core.look_up_topics(Some(Vec::new())).await?;
-        // A transactional id that moves between two responses is in both.
-        let mut transactions = BTreeMap::new();
-        let mut loading = 0;
-        for broker in cluster.brokers {
-            let mut after: Option<String> = None;
-            loop {
-                let request = m::ListTransactionsRequest {
+        self.listing_transactions(open_for).await
+    }
+
+    fn listing_transactions(
+        &self,
+        open_for: Option<Duration>,
+    ) -> BoxFuture<'_, Result<TransactionList, AdminError>> {
+        Box::pin(async move {
+            let cluster = self.core.look_up_topics(Some(Vec::new())).await?;
+            let (mut pages, mut leaders) = (TransactionPages::default(), Leaders::default());
+            let kind = m::CoordinatorKind::Transaction;
+            for broker in cluster.brokers {
+                self.note_leaders(kind, broker.node_id, &mut leaders)
+                    .await?;
+                let mut request = m::ListTransactionsRequest {
                     producer_id: None,
                     open_ms_min: open_for
                         .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-                    after: after.clone(),
+                    after: None,
                 };
-                let answer = self.core.ask(broker.node_id, &request).await?;
-                let last = answer.transactions.last();
-                let last = last.map(|last| last.transactional_id.clone());
-                let listed = answer.transactions.into_iter();
-                transactions.extend(listed.map(|one| (one.transactional_id.clone(), one)));
-                if !answer.has_more || last <= after {
-                    loading += answer.unavailable;
-                    break;
+                loop {
+                    let page = self.core.ask(broker.node_id, &request).await?;
+                    if !pages.add(&mut request, page) {
+                        break;
+                    }
                 }
-                after = last;
+                self.note_leaders(kind, broker.node_id, &mut leaders)
+                    .await?;
             }
-        }
-        Ok(TransactionList {
-            transactions: transactions.into_values().collect(),
-            loading,
+            Ok(TransactionList {
+                transactions: pages.transactions.into_values().collect(),
+                loading: pages.loading.max(leaders.unsettled()),
+            })
         })
     }
 
@@ -161,44 +153,35 @@ impl Admin {
     ) -> Result<TransactionDescription, AdminError> {
         let subject = Coordinated::transaction(transactional_id);
         let found = self.transaction(&subject).await?;
-        let topics = found.topics.into_iter();
-        let topics = topics.map(|topic| PartitionsOfTopic {
-            topic_id: topic.topic_id,
-            partitions: topic.partitions,
-        });
-        let topics: Vec<_> = topics.collect();
-        let ids: BTreeSet<TopicId> = topics.iter().map(|topic| topic.topic_id).collect();
+        let ids: BTreeSet<TopicId> = found.topics.iter().map(|topic| topic.topic_id).collect();
         if self.core.metadata.names(&ids).len() < ids.len() {
             // Brokers name internal topics only if they are asked for them.
             let offsets = CoordinatorKind::Group.topic().to_owned();
             self.core.look_up_topics(Some(vec![offsets])).await?;
         }
         let names = self.names(ids).await?;
-        Ok(TransactionDescription {
-            coordinator: self.core.coordinators.node(&subject),
-            transactional_id: found.transactional_id,
-            producer_id: found.identity.producer_id,
-            producer_epoch: found.identity.producer_epoch,
-            state: found.state,
-            timeout: Duration::from_millis(found.timeout_ms.into()),
-            begun: found.begun,
-            partitions: named(&topics, &names),
-        })
+        let coordinator = self.core.coordinators.node(&subject);
+        Ok(TransactionDescription::new(found, coordinator, &|id| {
+            names.get(&id).cloned()
+        }))
     }
 
-    async fn transaction(
-        &self,
-        subject: &Coordinated,
-    ) -> Result<m::TransactionDescription, AdminError> {
-        let request = || m::DescribeTransactionsRequest {
-            transactional_ids: vec![subject.id().to_string()],
-        };
-        let refused =
-            |answer: &m::DescribeTransactionsResponse| error_of(answer.transactions.first()?.error);
-        let answer = self.core.ask_coordinator(subject, request, refused).await?;
-        let found = only(answer.transactions, subject.id())?;
-        check(subject.id(), found.error, found.message.clone())?;
-        Ok(found)
+    fn transaction<'a>(
+        &'a self,
+        subject: &'a Coordinated,
+    ) -> BoxFuture<'a, Result<m::TransactionDescription, AdminError>> {
+        Box::pin(async move {
+            let request = || m::DescribeTransactionsRequest {
+                transactional_ids: vec![subject.id().to_string()],
+            };
+            let refused = |answer: &m::DescribeTransactionsResponse| {
+                error_of(answer.transactions.first()?.error)
+            };
+            let answer = self.core.ask_coordinator(subject, request, refused).await?;
+            let found = only(answer.transactions, subject.id())?;
+            check(subject.id(), found.error, found.message.clone())?;
+            Ok(found)
+        })
     }
 
     /// Aborts the open transaction of a transactional id. Its producer learns of it when it writes or commits, and can begin
@@ -215,18 +198,20 @@ impl Admin {
         self.abort_by_coordinator(&subject, identity).await
     }
 
-    async fn abort_by_coordinator(
-        &self,
-        subject: &Coordinated,
+    fn abort_by_coordinator<'a>(
+        &'a self,
+        subject: &'a Coordinated,
         identity: ProducerIdentity,
-    ) -> Result<(), AdminError> {
-        let request = || m::AbortTransactionRequest {
-            transactional_id: subject.id().to_string(),
-            identity: identity.clone(),
-        };
-        let answer = self.core.ask_coordinator(subject, request, |_| None);
-        answer.await?;
-        Ok(())
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let request = || m::AbortTransactionRequest {
+                transactional_id: subject.id().to_string(),
+                identity: identity.clone(),
+            };
+            let answer = self.core.ask_coordinator(subject, request, |_| None);
+            answer.await?;
+            Ok(())
+        })
     }
 
     /// The open transactions in all partitions of a topic, or of all topics, and who will end them.
@@ -241,135 +226,72 @@ impl Admin {
         &self,
         topic: Option<&str>,
     ) -> Result<OpenTransactions, AdminError> {
-        let before = self.look_at_partitions(topic).await?;
-        if before.transactions.is_empty() {
-            return Ok(before);
-        }
-        let listed = self.list_transactions(Some(Duration::ZERO)).await?;
-        if listed.loading > 0 {
-            let message = "some coordinators are reading their log: try again".to_owned();
-            let code = ErrorCode::CoordinatorLoading;
-            return Err(AdminError::refused("transactions", code, Some(message)));
-        }
-        let producers: BTreeSet<ProducerId> =
-            before.transactions.iter().map(|t| t.producer_id).collect();
-        let mut known: HashMap<ProducerId, (String, Vec<TransactionTopic>)> = HashMap::new();
-        for one in listed.transactions {
-            if producers.contains(&one.producer_id) {
-                let subject = Coordinated::transaction(&one.transactional_id);
-                let topics = self.transaction(&subject).await?.topics;
-                known.insert(one.producer_id, (one.transactional_id, topics));
-            }
-        }
-        // Most transactions end while this method looks for their coordinators. Those that are still open were open at the
-        // time at which the coordinators were asked, so these knew them, or nobody does.
-        let mut open = self.look_at_partitions(topic).await?;
-        let was_open = |now: &OpenTransaction| {
-            let mut before = before.transactions.iter();
-            before.any(|before| before == now)
-        };
-        open.transactions.retain(was_open);
-        for transaction in &mut open.transactions {
-            let Some((id, topics)) = known.get(&transaction.producer_id) else {
-                continue;
-            };
-            let name = &transaction.partition;
-            let topic_id = self.core.metadata.topic(&name.topic).map(|topic| topic.id);
-            let mut topics = topics.iter();
-            let is_known = topics.any(|topic| {
-                Some(topic.topic_id) == topic_id && topic.partitions.contains(&name.partition)
-            });
-            transaction.transactional_id = is_known.then(|| id.clone());
-        }
-        Ok(open)
+        self.finding_open_transactions(topic).await
     }
 
-    /// Asks the leaders of partitions for their open transactions.
-    async fn look_at_partitions(
-        &self,
-        topic: Option<&str>,
-    ) -> Result<OpenTransactions, AdminError> {
-        let asked = topic.map(|topic| vec![topic.to_owned()]);
-        let metadata = self.core.look_up_topics(asked).await?;
-        let mut open = OpenTransactions {
-            transactions: Vec::new(),
-            unavailable: Vec::new(),
-            lacks_right: false,
-        };
-        let mut leaders: BTreeMap<NodeId, Vec<Led>> = BTreeMap::new();
-        for topic in metadata.topics {
-            check(&topic.name, topic.error, None)?;
-            let Some(topic_id) = topic.topic_id else {
-                continue;
-            };
-            for partition in topic.partitions {
-                let number = partition.partition;
-                let Some(leader) = partition.leader else {
-                    let name = PartitionName::new(&*topic.name, number);
-                    open.unavailable.push(name);
-                    continue;
-                };
-                let led = leaders.entry(leader).or_default();
-                match led.last_mut().filter(|led| led.topic_id == topic_id) {
-                    Some(led) => led.partitions.push(number),
-                    None => led.push(Led {
-                        topic: topic.name.clone(),
-                        topic_id,
-                        partitions: vec![number],
-                    }),
+    fn finding_open_transactions<'a>(
+        &'a self,
+        topic: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<OpenTransactions, AdminError>> {
+        Box::pin(async move {
+            let (before, names) = self.look_at_partitions(topic).await?;
+            let (producers, mut known) = (before.producers(), HashMap::new());
+            if producers.is_empty() {
+                return Ok(OpenTransactions::new(&before, Vec::new(), &names));
+            }
+            let listed = self.list_transactions(Some(Duration::ZERO)).await?;
+            if listed.loading > 0 {
+                let message = "some coordinators are reading their log: try again".to_owned();
+                let code = ErrorCode::CoordinatorLoading;
+                return Err(AdminError::refused("transactions", code, Some(message)));
+            }
+            for one in listed.transactions {
+                if producers.contains(&one.producer_id) {
+                    let subject = Coordinated::transaction(&one.transactional_id);
+                    known.insert(one.producer_id, self.transaction(&subject).await?);
                 }
             }
-        }
-        for (leader, led) in leaders {
-            self.look_at_leader(leader, &led, &mut open).await;
-        }
-        open.transactions
-            .sort_by(|a, b| (&a.partition, a.first_offset).cmp(&(&b.partition, b.first_offset)));
-        open.unavailable.sort();
-        Ok(open)
-    }
-
-    async fn look_at_leader(&self, leader: NodeId, led: &[Led], open: &mut OpenTransactions) {
-        let request = m::OpenTransactionsRequest {
-            topics: led
-                .iter()
-                .map(|led| PartitionsOfTopic {
-                    topic_id: led.topic_id,
-                    partitions: led.partitions.clone(),
-                })
-                .collect(),
-        };
-        let mut found = HashMap::new();
-        if let Ok(answer) = self.core.ask(leader, &request).await {
-            for topic in answer.topics {
-                let topic_id = topic.topic_id;
-                open.lacks_right |= topic
-                    .partitions
-                    .iter()
-                    .any(|p| p.error == ErrorCode::NotAuthorized);
-                let partitions = topic.partitions.into_iter();
-                let sound = partitions.filter(|partition| partition.error == ErrorCode::None);
-                found.extend(sound.map(|p| ((topic_id, p.partition), p.transactions)));
-            }
-        }
-        for led in led {
-            for partition in &led.partitions {
-                let name = PartitionName::new(&*led.topic, *partition);
-                let Some(transactions) = found.remove(&(led.topic_id, *partition)) else {
-                    open.unavailable.push(name);
-                    continue;
-                };
-                let transactions = transactions.into_iter().map(|one| OpenTransaction {
-                    partition: name.clone(),
+            let (after, names) = self.look_at_partitions(topic).await?;
+            let open = after.still_open(&before, &known).into_iter();
+            let open = open.map(
+                |((topic, partition), one, transactional_id)| OpenTransaction {
+                    partition: PartitionName::new(&names[&topic], partition),
                     producer_id: one.identity.producer_id,
                     producer_epoch: one.identity.producer_epoch,
                     first_offset: one.first_offset,
                     last_written: one.last_written,
-                    transactional_id: None,
-                });
-                open.transactions.extend(transactions);
+                    transactional_id,
+                },
+            );
+            Ok(OpenTransactions::new(&after, open.collect(), &names))
+        })
+    }
+
+    /// Asks the leaders of partitions for their open transactions. Also returns the names of all topics in the result.
+    async fn look_at_partitions(
+        &self,
+        topic: Option<&str>,
+    ) -> Result<(OpenInPartitions, BTreeMap<TopicId, String>), AdminError> {
+        let asked = topic.map(|topic| vec![topic.to_owned()]);
+        let (mut names, mut partitions) = (BTreeMap::new(), Vec::new());
+        for topic in self.core.look_up_topics(asked).await?.topics {
+            check(&topic.name, topic.error, None)?;
+            if let Some(id) = topic.topic_id {
+                names.insert(id, topic.name);
+                partitions.extend(
+                    topic
+                        .partitions
+                        .iter()
+                        .map(|at| ((id, at.partition), at.leader)),
+                );
             }
         }
+        let mut open = OpenInPartitions::default();
+        for (leader, request) in open.requests(partitions.into_iter()) {
+            let response = self.core.ask(leader, &request).await;
+            open.add(request, response.ok());
+        }
+        Ok((open, names))
     }
 
     /// Aborts an open transaction: its coordinator does so in all of its partitions, or, if none knows it, the leader in this

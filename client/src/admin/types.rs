@@ -7,13 +7,11 @@ use highwater_protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionId, Timestam
 use highwater_protocol::messages as m;
 
 pub use highwater_protocol::messages::{
-    AbsentNode, ApiLoad, BalanceResponse as BalanceStatus, BrokerDescription, CertificateExpiry,
-    ConfigDescription, ConfigSource, DescribeClusterResponse as ClusterDescription,
-    DescribeLoadResponse as BrokerLoad, DescribeQuorumResponse as QuorumDescription,
-    DumpDiagnosticsResponse as BrokerDiagnostics, FollowerLag, Latency, LoadPeriod, MetricValue,
-    MoveProgress, MoveReason, PartitionMetadata as PartitionDescription, PlannedMove, QuorumMember,
-    ReplicaLoad, ReplicaMove, TopicLoad, TopicPartition as PartitionName,
-    TopicResult as PartitionOutcome,
+    ApiLoad, CertificateExpiry, ConfigDescription, ConfigSource,
+    DescribeLoadResponse as BrokerLoad, DumpDiagnosticsResponse as BrokerDiagnostics, FollowerLag,
+    Latency, LoadPeriod, MetricValue, MoveProgress, MoveReason,
+    PartitionMetadata as PartitionDescription, PlannedMove, QuorumMember, ReplicaLoad, ReplicaMove,
+    TopicLoad, TopicPartition as PartitionName,
 };
 
 /// A topic to create.
@@ -113,6 +111,22 @@ pub enum Election {
 }
 
 impl TopicDescription {
+    /// The number of replicas that every partition is to have at least. Where the broker is too old to tell, it is the
+    /// fewest that a partition has.
+    #[must_use]
+    pub fn replication_factor(&self) -> u16 {
+        let told = self
+            .partitions
+            .first()
+            .and_then(|one| one.replication_factor);
+        told.unwrap_or_else(|| {
+            let counts = self.partitions.iter();
+            let counts =
+                counts.map(|one| one.replicas_before_move().min(one.replicas_after_move()));
+            u16::try_from(counts.min().unwrap_or(0)).unwrap_or(u16::MAX)
+        })
+    }
+
     /// From a topic without error.
     pub(super) fn new(topic: m::TopicMetadata) -> Option<Self> {
         let topic_id = topic.topic_id?;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::GroupSubscription;
 use parking_lot::Mutex;
@@ -166,40 +167,46 @@ impl ConsumerBuilder {
     /// # Cancel safety
     /// Dropping the future leaves the group again.
     pub async fn build(self) -> Result<Consumer, ConsumeError> {
-        let topics = self.topics.iter().map(|topic| TopicName::new(topic));
-        let topics = topics.collect::<Result<Vec<_>, _>>()?;
-        if topics.is_empty() && self.pattern.is_none() {
-            return Err(ConsumeError::NothingToRead {
-                group: Arc::from(self.group),
-            });
-        }
-        let profile = Profile {
-            group_id: self.group,
-            member_id: highwater_protocol::ids::IncarnationId::random().to_string(),
-            instance_id: self.instance,
-            rack: self.rack,
-            session_timeout: self.session_timeout,
-            rebalance_timeout: self.rebalance_timeout,
-            subscription: GroupSubscription {
-                topics,
-                pattern: self.pattern,
-                assignor: self.assignor,
-            },
-        };
-        let reader = ReaderCore::new(Arc::clone(&self.client), self.options);
-        let group = Group::new(self.client, reader, profile, self.start);
-        let runtime = &group.client.runtime;
-        runtime.spawn(heartbeats::run(Arc::clone(&group)));
-        let every = match self.commit {
-            Commit::Every(interval) => Some(Some(interval)),
-            Commit::Handled => Some(None),
-            Commit::Manual | Commit::BeforeHandling => None,
-        };
-        if let Some(every) = every {
-            runtime.spawn(Arc::clone(&group).commit_in_background(every));
-        }
-        let mut consumer = Consumer::new(group, self.commit, self.on_rebalance.map(Mutex::new));
-        consumer.joined().await?;
-        Ok(consumer)
+        self.joining().await
+    }
+
+    fn joining(self) -> BoxFuture<'static, Result<Consumer, ConsumeError>> {
+        Box::pin(async move {
+            let topics = self.topics.iter().map(|topic| TopicName::new(topic));
+            let topics = topics.collect::<Result<Vec<_>, _>>()?;
+            if topics.is_empty() && self.pattern.is_none() {
+                return Err(ConsumeError::NothingToRead {
+                    group: Arc::from(self.group),
+                });
+            }
+            let profile = Profile {
+                group_id: self.group,
+                member_id: highwater_protocol::ids::IncarnationId::random().to_string(),
+                instance_id: self.instance,
+                rack: self.rack,
+                session_timeout: self.session_timeout,
+                rebalance_timeout: self.rebalance_timeout,
+                subscription: GroupSubscription {
+                    topics,
+                    pattern: self.pattern,
+                    assignor: self.assignor,
+                },
+            };
+            let reader = ReaderCore::new(Arc::clone(&self.client), self.options);
+            let group = Group::new(self.client, reader, profile, self.start);
+            let runtime = &group.client.runtime;
+            runtime.spawn(heartbeats::run(Arc::clone(&group)));
+            let every = match self.commit {
+                Commit::Every(interval) => Some(Some(interval)),
+                Commit::Handled => Some(None),
+                Commit::Manual | Commit::BeforeHandling => None,
+            };
+            if let Some(every) = every {
+                runtime.spawn(Arc::clone(&group).commit_in_background(every));
+            }
+            let mut consumer = Consumer::new(group, self.commit, self.on_rebalance.map(Mutex::new));
+            consumer.joined().await?;
+            Ok(consumer)
+        })
     }
 }

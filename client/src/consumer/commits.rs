@@ -40,7 +40,7 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// The position behind a batch.
+    /// The position after a batch.
     pub(super) fn behind(batch: &ReadBatch) -> Self {
         Self {
             tenure: batch.tenure(),

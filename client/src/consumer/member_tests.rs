@@ -9,6 +9,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{GroupHeartbeatRequest, GroupSubscription};
 use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::random::Random;
 use tokio::time::Instant;
 
 use super::member::{Change, Member, Next, Profile};
@@ -29,19 +30,6 @@ const PARTITIONS: u32 = 7;
 const SESSION: Duration = Duration::from_secs(10);
 const REBALANCE: Duration = Duration::from_secs(20);
 
-/// A reproducible source of random numbers (splitmix64).
-struct Source(u64);
-
-impl Source {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % end
-    }
-}
-
 /// A consumer: its member, its heartbeat task and its application, as state machines.
 struct Client {
     member: Member,
@@ -61,7 +49,7 @@ struct World {
     now: Instant,
     clients: Vec<Client>,
     late: Vec<GroupHeartbeatRequest>,
-    source: Source,
+    source: Random,
     members: u64,
 }
 
@@ -91,7 +79,7 @@ impl World {
             now: start,
             clients: Vec::new(),
             late: Vec::new(),
-            source: Source(seed),
+            source: Random::new(seed),
             members: 0,
         };
         for _ in 0..3 {
@@ -203,7 +191,7 @@ impl World {
     /// The application of a client asks for the next batch. It may take its time.
     fn next_batch(&mut self, chosen: usize) {
         let now = self.now;
-        let patience = self.source.below(4) * self.source.below(8000);
+        let patience = (self.source.below(4) * self.source.below(8000)) as u64;
         let client = &mut self.clients[chosen];
         if let Some((keys, done_at)) = &client.giving_up {
             if now < *done_at {
@@ -241,7 +229,7 @@ impl World {
     fn fault(&mut self, chosen: usize) {
         match self.source.below(10) {
             0..3 if !self.late.is_empty() => {
-                let place = self.source.below(self.late.len() as u64) as usize;
+                let place = self.source.below(self.late.len());
                 let late = self.late.swap_remove(place);
                 self.ask(late);
             }
@@ -269,7 +257,7 @@ impl World {
     }
 
     fn step(&mut self, has_faults: bool) {
-        let chosen = self.source.below(self.clients.len() as u64) as usize;
+        let chosen = self.source.below(self.clients.len());
         let faulty = has_faults && self.source.below(6) == 0;
         match self.source.below(8) {
             0..3 => self.beat(chosen, faulty),
@@ -277,7 +265,7 @@ impl World {
             5 if has_faults && self.source.below(4) == 0 => self.fault(chosen),
             _ => {
                 let longest = if has_faults { 1500 } else { 150 };
-                self.now += Duration::from_millis(self.source.below(longest));
+                self.now += Duration::from_millis(self.source.below(longest) as u64);
                 let now = self.now_ms();
                 self.shard.tick(now);
             }
@@ -326,8 +314,8 @@ fn a_partition_has_one_user_at_a_time_and_gets_one_in_the_end() {
     }
 }
 
-#[test]
-fn nothing_is_committed_after_the_session_even_if_nobody_has_looked() {
+/// A member that has the response to its first heartbeat.
+fn joined() -> (World, Member) {
     let mut world = World::new(0);
     let mut member = world.client().member;
     let heartbeat = member.heartbeat(world.now).unwrap();
@@ -336,6 +324,12 @@ fn nothing_is_committed_after_the_session_even_if_nobody_has_looked() {
         panic!("no response");
     };
     member.on_response(response, world.now);
+    (world, member)
+}
+
+#[test]
+fn nothing_is_committed_after_the_session_even_if_nobody_has_looked() {
+    let (world, mut member) = joined();
     member.name(topic_id(), topic_name());
     member.next_change(world.now);
     let (key, tenure) = member.in_use().next().unwrap();
@@ -346,14 +340,7 @@ fn nothing_is_committed_after_the_session_even_if_nobody_has_looked() {
 
 #[test]
 fn partitions_of_a_topic_without_a_name_wait_for_it() {
-    let mut world = World::new(0);
-    let mut member = world.client().member;
-    let heartbeat = member.heartbeat(world.now).unwrap();
-    let ticket = world.ask(heartbeat);
-    let Some(GroupReply::Heartbeat(response)) = world.shard.answer(ticket) else {
-        panic!("no response");
-    };
-    member.on_response(response, world.now);
+    let (world, mut member) = joined();
     assert_eq!(member.unnamed(), BTreeSet::from([topic_id()]));
     assert_eq!(member.next_change(world.now), None);
     member.name(topic_id(), topic_name());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use highwater_protocol::ids::{Offset, TopicName};
 use highwater_protocol::messages::{OffsetSpec, TopicPartition};
+use highwater_protocol::views::lag_records;
 
 use super::{Consumer, Unstable};
 use crate::error::{ConsumeError, ReadError};
@@ -134,8 +135,7 @@ impl Consumer {
                     partition: partition.clone(),
                     position: *position,
                     end,
-                    // Neither deleted records nor markers of transactions wait for anybody.
-                    records: found[1].offset.map_or(0, |next| end.records_since(next)),
+                    records: lag_records(end, found[1].offset),
                     time: found[1].age.unwrap_or_default(),
                 });
             }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, TopicId, TopicName};
 use highwater_protocol::messages::{
@@ -35,43 +36,45 @@ pub(crate) enum Unstable {
 
 impl ClientCore {
     /// The committed offsets of a group, in some partitions or in all.
-    pub(crate) async fn committed_offsets(
-        &self,
-        group: &Coordinated,
-        partitions: Option<&[Key]>,
+    pub(crate) fn committed_offsets<'a>(
+        &'a self,
+        group: &'a Coordinated,
+        partitions: Option<&'a [Key]>,
         unstable: Unstable,
-    ) -> Result<OffsetFetchGroupResult, RequestError> {
-        let request = || OffsetFetchRequest {
-            groups: vec![OffsetFetchGroup {
-                group_id: group.id().to_string(),
-                topics: partitions.map(by_topic),
-            }],
-            stable_only: unstable != Unstable::Ignore,
-        };
-        let refused = |answer: &OffsetFetchResponse| {
-            let of_group = answer.groups.first()?;
-            let partitions = of_group.topics.iter().flat_map(|topic| &topic.partitions);
-            let mut errors = partitions.map(|partition| partition.error);
-            let in_partition = errors.find(|error| match error {
-                ErrorCode::UnstableOffset => unstable != Unstable::LeaveOut,
-                error => *error != ErrorCode::None,
-            });
-            Some(of_group.error)
-                .filter(|error| *error != ErrorCode::None)
-                .or(in_partition)
-        };
-        let answer = self.ask_coordinator(group, request, refused).await?;
-        let error = refused(&answer);
-        let found = answer.groups.into_iter().next();
-        let refused = |code, message: Option<String>| RequestError::Refused {
-            code,
-            message: message.unwrap_or_else(|| format!("cannot read the offsets of {group}")),
-        };
-        match (found, error) {
-            (Some(found), None) => Ok(found),
-            (Some(found), Some(code)) => Err(refused(code, found.message)),
-            (None, _) => Err(refused(ErrorCode::Internal, None)),
-        }
+    ) -> BoxFuture<'a, Result<OffsetFetchGroupResult, RequestError>> {
+        Box::pin(async move {
+            let request = || OffsetFetchRequest {
+                groups: vec![OffsetFetchGroup {
+                    group_id: group.id().to_string(),
+                    topics: partitions.map(by_topic),
+                }],
+                stable_only: unstable != Unstable::Ignore,
+            };
+            let refused = |answer: &OffsetFetchResponse| {
+                let of_group = answer.groups.first()?;
+                let partitions = of_group.topics.iter().flat_map(|topic| &topic.partitions);
+                let mut errors = partitions.map(|partition| partition.error);
+                let in_partition = errors.find(|error| match error {
+                    ErrorCode::UnstableOffset => unstable != Unstable::LeaveOut,
+                    error => *error != ErrorCode::None,
+                });
+                Some(of_group.error)
+                    .filter(|error| *error != ErrorCode::None)
+                    .or(in_partition)
+            };
+            let answer = self.ask_coordinator(group, request, refused).await?;
+            let error = refused(&answer);
+            let found = answer.groups.into_iter().next();
+            let refused = |code, message: Option<String>| RequestError::Refused {
+                code,
+                message: message.unwrap_or_else(|| format!("cannot read the offsets of {group}")),
+            };
+            match (found, error) {
+                (Some(found), None) => Ok(found),
+                (Some(found), Some(code)) => Err(refused(code, found.message)),
+                (None, _) => Err(refused(ErrorCode::Internal, None)),
+            }
+        })
     }
 }
 

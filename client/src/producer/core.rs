@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use highwater_protocol::ids::{NodeId, Timestamp, TopicName};
+use highwater_protocol::ids::{NodeId, TopicName};
 use highwater_protocol::messages::Acks;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
@@ -24,6 +24,7 @@ use super::upkeep::Upkeep;
 use crate::client::ClientCore;
 use crate::error::SendError;
 use crate::metadata::LookupError;
+use crate::moment::now;
 
 /// While it exists, open batches are sent without the linger time.
 #[derive(Debug)]
@@ -363,12 +364,4 @@ pub(super) fn lookup_failed(name: &TopicName, error: LookupError) -> SendError {
         LookupError::Unknown => SendError::UnknownTopic { topic },
         LookupError::Request(source) => SendError::Metadata { topic, source },
     }
-}
-
-/// The current time, for records without a timestamp.
-pub(super) fn now() -> Timestamp {
-    let since_epoch = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or(Duration::ZERO);
-    Timestamp::from_millis(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }

@@ -8,29 +8,10 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::record::BatchRecords;
 use highwater_protocol::record_batch::{BatchHeader, verify_batch};
+use highwater_storage::producer_state::{Producers, Verdict};
 use proptest::prelude::*;
 
 use super::*;
-
-#[path = "../../tests/client/support/producers.rs"]
-mod producers;
-
-use producers::{Judgement, Producers};
-
-fn options() -> QueueOptions {
-    QueueOptions {
-        limits: BatchLimits {
-            bytes: 10_000,
-            records: 1,
-        },
-        linger: Duration::ZERO,
-        delivery_timeout: Duration::from_secs(60),
-        numbering: Numbering::Idempotent,
-        acks_all: true,
-        retry_in_doubt: true,
-        backoff: Backoff::default(),
-    }
-}
 
 /// The broker's side of the partition.
 #[derive(Debug, Default)]
@@ -41,15 +22,19 @@ struct Log {
 
 impl Log {
     fn append(&mut self, bytes: &Bytes) -> Result<Offset, ErrorCode> {
-        let header = verify_batch(bytes).unwrap();
-        match self.producers.judge(&header)? {
-            Judgement::Repeated(base) => Ok(base),
-            Judgement::Append => {
-                let base = Offset::new(self.values.len() as u64);
-                self.producers.appended(&header, base);
+        let mut header = verify_batch(bytes).unwrap();
+        match self.producers.check(&header) {
+            Verdict::Append => {
+                header.base_offset = Offset::new(self.values.len() as u64);
+                self.producers.record(&header, None);
                 self.values.extend(values(bytes));
-                Ok(base)
+                Ok(header.base_offset)
             }
+            Verdict::Duplicate { first_offset, .. } => Ok(first_offset),
+            Verdict::DuplicateUnknownOffset => Err(ErrorCode::DuplicateSequence),
+            Verdict::InvalidEpoch { .. } => Err(ErrorCode::InvalidProducerEpoch),
+            Verdict::OutOfOrder { .. } => Err(ErrorCode::OutOfOrderSequence),
+            other => panic!("{other:?}"),
         }
     }
 }
@@ -86,7 +71,10 @@ impl Bench {
         let topic = TopicName::new("t").unwrap();
         Self {
             queue: PartitionQueue::new(topic, PartitionId::new(0), Numbering::Idempotent),
-            options: options(),
+            options: QueueOptions {
+                numbering: Numbering::Idempotent,
+                ..tests::options()
+            },
             builders: Builders::new(Compression::None, None, 10_000, 8),
             log: Log::default(),
             pushed: 0,
@@ -277,12 +265,7 @@ impl Bench {
 }
 
 fn refused(code: ErrorCode) -> Attempt {
-    let error = SendError::Refused {
-        topic: TopicName::new("t").unwrap(),
-        partition: PartitionId::new(0),
-        code,
-        message: String::new(),
-    };
+    let error = tests::refusal(code);
     match code {
         ErrorCode::OutOfOrderSequence => Attempt::OutOfOrder(error),
         ErrorCode::InvalidProducerEpoch => Attempt::Fenced(error),
@@ -496,14 +479,13 @@ fn a_broker_that_lost_everything_is_begun_with_anew() {
     bench.answer();
     // Not even the acknowledged batch is there: a leader with a shorter log.
     bench.log = Log::default();
-    let (header, base) = (bench.take(), Offset::ZERO);
-    assert!(header);
+    assert!(bench.take());
     let old = BatchHeader::parse(&bench.sent[0].bytes).unwrap();
     let mut first = old;
     if let Some(stamp) = &mut first.producer {
         stamp.base_sequence = Some(highwater_protocol::ids::Sequence::new(0));
     }
-    bench.log.producers.appended(&first, base);
+    bench.log.producers.record(&first, None);
     bench.settle();
     assert_eq!(bench.log.values, [2]);
     assert!(bench.outcome(2).is_ok());
@@ -542,8 +524,9 @@ fn what_a_leader_cannot_know_any_more_is_not_sent_under_new_numbers() {
     bench.deliver(None);
     bench.lose_connection();
     bench.log.producers = Producers::default();
-    let header = BatchHeader::parse(&second).unwrap();
-    bench.log.producers.appended(&header, Offset::new(2));
+    let mut header = BatchHeader::parse(&second).unwrap();
+    header.base_offset = Offset::new(2);
+    bench.log.producers.record(&header, None);
     bench.settle();
     bench.check();
     assert_eq!(bench.log.values, [0, 1, 2]);

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use highwater_protocol::ids::{PartitionId, Timestamp};
 
 use super::ack::{PendingBatch, Segment};
-use super::core::{ProducerCore, now};
+use super::core::ProducerCore;
 use super::record::RecordSlices;
 use super::topic::{Partition, ProducerTopic};
 use super::{Producer, SendError};
 use crate::error::PartlyEnqueued;
+use crate::moment::now;
 
 /// Buffer space that is reserved at a time.
 const CHUNK_BYTES: usize = 256 << 10;

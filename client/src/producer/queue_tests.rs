@@ -3,7 +3,7 @@ use highwater_protocol::error_code::ErrorCode;
 
 use super::*;
 
-fn options() -> QueueOptions {
+pub(super) fn options() -> QueueOptions {
     QueueOptions {
         limits: BatchLimits {
             bytes: 10_000,
@@ -94,25 +94,29 @@ impl Bench {
         self.answer(number, returned(ErrorCode::RequestTimedOut))
     }
 
+    fn readiness(&self) -> Readiness {
+        self.queue.readiness(&self.options, false)
+    }
+
     fn retry(&mut self) -> Vec<u64> {
-        assert_eq!(
-            self.queue.readiness(&self.options, false),
-            Readiness::Blocked
-        );
+        assert_eq!(self.readiness(), Readiness::Blocked);
         self.queue.release();
         std::iter::from_fn(|| self.take()).collect()
     }
 }
 
-fn returned(code: ErrorCode) -> Attempt {
-    let error = SendError::Refused {
+pub(super) fn refusal(code: ErrorCode) -> SendError {
+    SendError::Refused {
         topic: TopicName::new("t").unwrap(),
         partition: PartitionId::new(0),
         code,
         message: String::new(),
-    };
+    }
+}
+
+fn returned(code: ErrorCode) -> Attempt {
     Attempt::Returned {
-        error,
+        error: refusal(code),
         needs_newer: None,
     }
 }
@@ -155,10 +159,7 @@ fn also_when_the_answers_come_the_other_way_round() {
         finished[..],
         [(0, Err(SendError::Overtaken { .. }))]
     ));
-    assert_eq!(
-        bench.queue.readiness(&bench.options, false),
-        Readiness::Later
-    );
+    assert_eq!(bench.readiness(), Readiness::Later);
 }
 
 #[test]
@@ -171,7 +172,7 @@ fn one_that_may_have_been_appended_overtakes_too() {
     assert_eq!(
         numbers(&finished),
         [1],
-        "0 may be there already, 3 lies behind"
+        "0 may be there already, 3 comes after it"
     );
     assert_eq!(bench.retry(), [0, 2, 3]);
 }
@@ -262,18 +263,12 @@ fn abandoning_takes_everything_and_tells_what_was_sent() {
 fn an_idle_queue_sends_at_once_and_a_busy_one_gathers() {
     let mut bench = Bench::new(0, 0);
     bench.options.limits.records = 100;
-    assert_eq!(
-        bench.queue.readiness(&bench.options, false),
-        Readiness::Later
-    );
+    assert_eq!(bench.readiness(), Readiness::Later);
     bench.push();
-    assert_eq!(bench.queue.readiness(&bench.options, false), Readiness::Now);
+    assert_eq!(bench.readiness(), Readiness::Now);
     assert_eq!(bench.take(), Some(0));
     bench.push();
-    assert_eq!(
-        bench.queue.readiness(&bench.options, false),
-        Readiness::Later
-    );
+    assert_eq!(bench.readiness(), Readiness::Later);
     bench.appended(0);
-    assert_eq!(bench.queue.readiness(&bench.options, false), Readiness::Now);
+    assert_eq!(bench.readiness(), Readiness::Now);
 }

@@ -179,7 +179,7 @@ impl Transaction<'_> {
         enqueued.map_err(|PartlyEnqueued { error, .. }| self.refused(error))
     }
 
-    /// The producer behind the transaction, for other tasks: its clones can be moved. Records that they send after the end of
+    /// The producer of the transaction, for other tasks: its clones can be moved. Records that they send after the end of
     /// the transaction fail. If a record cannot be enqueued, the caller has to abort the transaction.
     #[must_use]
     pub fn producer(&self) -> &Producer {
@@ -192,7 +192,7 @@ impl Transaction<'_> {
         error
     }
 
-    /// Commits the position of a consumer behind a batch, as a part of the transaction: the group continues there if the
+    /// Commits the position of a consumer after a batch, as a part of the transaction: the group continues there if the
     /// transaction is committed. The consumer must not commit by itself, so it needs
     /// [`Commit::Manual`](crate::Commit::Manual).
     ///

@@ -26,7 +26,7 @@ pub struct Span {
     pub position: Offset,
     /// Records before this are skipped.
     pub from: Offset,
-    /// The offset behind the last record; `None` reads without end.
+    /// The offset after the last record; `None` reads without end.
     pub until: Option<Offset>,
     /// Number of requested records that are deleted already.
     pub missing: u64,
@@ -83,8 +83,8 @@ mod tests {
     const NOW: Timestamp = Timestamp::from_millis(1_767_225_600_000);
 
     /// A partition with offsets 10 to 19, of which 14 is the first in the last hour.
-    fn span(range: &str, exit_at_end: bool) -> Span {
-        let facts = PartitionFacts {
+    fn facts() -> PartitionFacts {
+        PartitionFacts {
             partition: PartitionId::ZERO,
             bounds: Bounds {
                 start: Offset::new(10),
@@ -92,12 +92,12 @@ mod tests {
             },
             from_time: Some(Offset::new(14)),
             until_time: None,
-        };
-        Span::new(
-            &OffsetRange::parse(range, NOW).unwrap(),
-            exit_at_end,
-            &facts,
-        )
+        }
+    }
+
+    fn span(range: &str, exit_at_end: bool) -> Span {
+        let range = OffsetRange::parse(range, NOW).unwrap();
+        Span::new(&range, exit_at_end, &facts())
     }
 
     fn reads(range: &str, exit_at_end: bool) -> (u64, Option<u64>) {
@@ -123,13 +123,9 @@ mod tests {
     #[test]
     fn both_times_of_a_range_are_looked_up() {
         let facts = PartitionFacts {
-            partition: PartitionId::ZERO,
-            bounds: Bounds {
-                start: Offset::new(10),
-                end: Offset::new(20),
-            },
             from_time: Some(Offset::new(12)),
             until_time: Some(Offset::new(17)),
+            ..facts()
         };
         let range = OffsetRange::parse("@-2h:-1h", NOW).unwrap();
         let span = Span::new(&range, false, &facts);

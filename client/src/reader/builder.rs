@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::ids::{PartitionId, TopicName};
 use highwater_protocol::messages::TopicPartition;
 
@@ -11,6 +12,7 @@ use super::Reader;
 use super::fetch::ReaderCore;
 use super::options::{OutOfRange, ReaderOptions, reading_options};
 use super::positions::{Bounds, Start, Until, lookup_failed};
+use super::selector::PartitionSelector;
 use super::state::Assigned;
 use crate::client::ClientCore;
 use crate::error::ReadError;
@@ -21,6 +23,7 @@ use crate::metadata::Topic;
 #[must_use]
 pub struct ReaderBuilder {
     client: Arc<ClientCore>,
+    /// The first is the one that was given to `Client::reader`.
     topics: Vec<String>,
     partitions: Option<Vec<PartitionId>>,
     start: Start,
@@ -66,8 +69,11 @@ impl ReaderBuilder {
     }
 
     /// The first position in one partition, for example the last position of an earlier reader.
-    pub fn start_at(mut self, partition: TopicPartition, start: Start) -> Self {
-        self.starts.insert(partition, start);
+    #[allow(clippy::needless_pass_by_value)] // Callers pass numbers, names and references to them.
+    pub fn start_at(mut self, partition: impl PartitionSelector, start: Start) -> Self {
+        let (topic, partition) = partition.selected();
+        let name = TopicPartition::new(topic.unwrap_or(&self.topics[0]), partition);
+        self.starts.insert(name, start);
         self
     }
 
@@ -89,6 +95,7 @@ impl ReaderBuilder {
     pub async fn build(self) -> Result<Reader, ReadError> {
         let names = self.topics.iter().map(|topic| TopicName::new(topic));
         let names = names.collect::<Result<BTreeSet<_>, _>>()?;
+        let first = TopicName::new(&self.topics[0])?;
         let mut assigned = Vec::new();
         for name in &names {
             assigned.extend(self.find(name).await?);
@@ -97,29 +104,31 @@ impl ReaderBuilder {
         let topics = topics.collect();
         let core = ReaderCore::new(self.client, self.options);
         core.add(assigned);
-        Ok(Reader::new(core, topics))
+        Ok(Reader::new(core, first, topics))
     }
 
     /// The partitions of a topic, with their first and last offsets.
-    async fn find(&self, name: &TopicName) -> Result<Vec<Assigned>, ReadError> {
-        let topic = self.client.topic(name).await;
-        let topic = topic.map_err(|error| lookup_failed(name, error, false))?;
-        let mut partitions = self
-            .partitions
-            .clone()
-            .unwrap_or_else(|| (0..topic.partition_count()).map(PartitionId::new).collect());
-        partitions.sort_unstable();
-        partitions.dedup();
-        let topic = self.with_partitions(name, topic, &partitions).await?;
-        let starts = self.starts.iter();
-        let starts = starts.filter(|(partition, _)| partition.topic == name.as_str());
-        let bounds = Bounds {
-            start: self.start,
-            starts: starts.map(|(at, start)| (at.partition, *start)).collect(),
-            until: self.until,
-        };
-        let end = self.options.end();
-        bounds.find(&self.client, end, &topic, &partitions).await
+    fn find<'a>(&'a self, name: &'a TopicName) -> BoxFuture<'a, Result<Vec<Assigned>, ReadError>> {
+        Box::pin(async move {
+            let topic = self.client.topic(name).await;
+            let topic = topic.map_err(|error| lookup_failed(name, error, false))?;
+            let mut partitions = self
+                .partitions
+                .clone()
+                .unwrap_or_else(|| (0..topic.partition_count()).map(PartitionId::new).collect());
+            partitions.sort_unstable();
+            partitions.dedup();
+            let topic = self.with_partitions(name, topic, &partitions).await?;
+            let starts = self.starts.iter();
+            let starts = starts.filter(|(partition, _)| partition.topic == name.as_str());
+            let bounds = Bounds {
+                start: self.start,
+                starts: starts.map(|(at, start)| (at.partition, *start)).collect(),
+                until: self.until,
+            };
+            let end = self.options.end();
+            bounds.find(&self.client, end, &topic, &partitions).await
+        })
     }
 
     /// The topic, with new metadata if it lacks one of the partitions.

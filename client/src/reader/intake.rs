@@ -206,7 +206,7 @@ impl Intake {
     }
 
     /// The partition and the first offset of a batch that is not handed out yet, although the
-    /// position is behind it.
+    /// position is past it.
     pub(crate) fn unpacking(&self) -> Option<(Key, Offset)> {
         let unpacking = self.unpacking.as_ref()?;
         Some((unpacking.frame.key, unpacking.frame.from))

@@ -232,7 +232,7 @@ impl State {
         self.partitions.iter_mut()
     }
 
-    /// Takes in the records of an answer; moves the fetch position behind them.
+    /// Takes in the records of an answer; moves the fetch position past them.
     pub(super) fn on_records(
         &mut self,
         key: Key,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_client::{ErrorCode, PartitionId, ProducerRecord};
 
-use crate::support::{FakeBroker, Verdict, quick, soon};
+use crate::support::{Verdict, soon, start};
 
 /// A small pseudo-random number generator with a fixed seed, so that the failures are the same in every run.
 fn pseudo_random(seed: u64) -> impl FnMut(u64) -> u64 {
@@ -20,8 +20,7 @@ fn pseudo_random(seed: u64) -> impl FnMut(u64) -> u64 {
 
 /// An idempotent producer must write each record exactly once. Otherwise, the first copies must be in order.
 async fn torture(seed: u64, partitions: u32, in_flight: usize, idempotent: bool) {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", partitions as usize);
+    let (broker, client) = start(partitions as usize).await;
     let mut random = pseudo_random(seed);
     broker.on_produce(move |_| match random(if idempotent { 16 } else { 14 }) {
         0 => Verdict::AppendAndHangUp,
@@ -34,7 +33,6 @@ async fn torture(seed: u64, partitions: u32, in_flight: usize, idempotent: bool)
         15 => Verdict::AppendAndRefuse(ErrorCode::NotLeader),
         _ => Verdict::Append,
     });
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client
         .producer()
         .batch_records(3)

@@ -9,7 +9,7 @@ use highwater_client::{
     Until,
 };
 
-use crate::support::soon;
+use crate::support::{reader_to_end, send_many, soon};
 
 async fn start() -> (EmbeddedBroker, Client) {
     let broker = soon(EmbeddedBroker::start()).await.unwrap();
@@ -22,6 +22,18 @@ async fn start() -> (EmbeddedBroker, Client) {
         .connect();
     let client = soon(client).await.unwrap();
     (broker, client)
+}
+
+async fn with_topic(partitions: u32) -> (EmbeddedBroker, Client) {
+    let (broker, client) = start().await;
+    let topic = NewTopic::new("t").partitions(partitions);
+    soon(client.admin().create_topic(topic)).await.unwrap();
+    (broker, client)
+}
+
+#[track_caller]
+fn assert_refused(error: &AdminError, code: ErrorCode) {
+    assert_eq!(error.broker_code(), Some(code), "{error}");
 }
 
 #[tokio::test]
@@ -42,11 +54,7 @@ async fn topics_are_created_described_changed_and_deleted() {
     let created = soon(admin.create_topic(new())).await.unwrap();
     assert!(created.created);
     let error = soon(admin.create_topic(new())).await.unwrap_err();
-    assert_eq!(
-        error.broker_code(),
-        Some(ErrorCode::TopicAlreadyExists),
-        "{error}"
-    );
+    assert_refused(&error, ErrorCode::TopicAlreadyExists);
     assert!(!error.is_retriable() && !error.may_have_committed());
     let again = soon(admin.create_topic(new().if_not_exists()))
         .await
@@ -107,33 +115,17 @@ async fn refusals_of_the_broker_name_what_is_wrong() {
     let error = soon(admin.create_topic(NewTopic::new("a/b")))
         .await
         .unwrap_err();
-    assert_eq!(
-        error.broker_code(),
-        Some(ErrorCode::InvalidTopic),
-        "{error}"
-    );
+    assert_refused(&error, ErrorCode::InvalidTopic);
     let error = soon(admin.create_topic(NewTopic::new("t").replicas(3)))
         .await
         .unwrap_err();
-    assert_eq!(
-        error.broker_code(),
-        Some(ErrorCode::InvalidReplicationFactor),
-        "{error}"
-    );
+    assert_refused(&error, ErrorCode::InvalidReplicationFactor);
     let error = soon(admin.delete_topic("nope")).await.unwrap_err();
-    assert_eq!(
-        error.broker_code(),
-        Some(ErrorCode::UnknownTopicOrPartition),
-        "{error}"
-    );
+    assert_refused(&error, ErrorCode::UnknownTopicOrPartition);
     let error = soon(admin.list_offsets("nope", OffsetSpec::Latest))
         .await
         .unwrap_err();
-    assert_eq!(
-        error.broker_code(),
-        Some(ErrorCode::UnknownTopicOrPartition),
-        "{error}"
-    );
+    assert_refused(&error, ErrorCode::UnknownTopicOrPartition);
     soon(admin.create_topic(NewTopic::new("t").partitions(1)))
         .await
         .unwrap();
@@ -141,11 +133,7 @@ async fn refusals_of_the_broker_name_what_is_wrong() {
     let error = soon(admin.list_partition_offsets("t", &wanted))
         .await
         .unwrap_err();
-    assert_eq!(
-        error.broker_code(),
-        Some(ErrorCode::UnknownTopicOrPartition),
-        "{error}"
-    );
+    assert_refused(&error, ErrorCode::UnknownTopicOrPartition);
     let producer = client.producer().batch_bytes(8 << 20).build();
     let large = ProducerRecord::new("t", vec![0; 2 << 20]);
     let error = soon(producer.send(large)).await.unwrap_err();
@@ -158,11 +146,8 @@ async fn refusals_of_the_broker_name_what_is_wrong() {
 
 #[tokio::test]
 async fn records_are_found_by_offset_and_time_and_trimmed() {
-    let (_broker, client) = start().await;
+    let (_broker, client) = with_topic(1).await;
     let admin = client.admin();
-    soon(admin.create_topic(NewTopic::new("t").partitions(1)))
-        .await
-        .unwrap();
     let now = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap();
@@ -173,11 +158,7 @@ async fn records_are_found_by_offset_and_time_and_trimmed() {
         timestamp: Some(Timestamp::from_millis(base + n)),
         ..RecordSlices::default()
     });
-    soon(producer.enqueue_many("t", None, records))
-        .await
-        .unwrap()
-        .await
-        .unwrap();
+    send_many(&producer, None, records).await;
 
     for (spec, expected) in [
         (OffsetSpec::Earliest, Some(0)),
@@ -205,17 +186,13 @@ async fn records_are_found_by_offset_and_time_and_trimmed() {
     let before = [(PartitionId::new(0), Some(Offset::new(30)))];
     let trimmed = soon(admin.delete_records("t", &before)).await.unwrap();
     assert_eq!(trimmed[0].log_start.get(), 30);
-    let mut reader = soon(client.reader("t").until(Until::End).build())
-        .await
-        .unwrap();
+    let mut reader = reader_to_end(&client).await;
     assert_eq!(soon(reader.next()).await.unwrap().unwrap().offset.get(), 30);
 }
 
 #[tokio::test]
 async fn a_client_goes_on_after_the_broker_was_killed_and_restarted() {
-    let (mut broker, client) = start().await;
-    let topic = NewTopic::new("t").partitions(2);
-    soon(client.admin().create_topic(topic)).await.unwrap();
+    let (mut broker, client) = with_topic(2).await;
     let producer = client.producer().acks(Acks::All).build();
     let mut reader = soon(client.reader("t").build()).await.unwrap();
     for round in 0..3 {
@@ -234,14 +211,7 @@ async fn a_client_goes_on_after_the_broker_was_killed_and_restarted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bulk_goes_through_unchanged() {
-    let (_broker, client) = start().await;
-    soon(
-        client
-            .admin()
-            .create_topic(NewTopic::new("t").partitions(3)),
-    )
-    .await
-    .unwrap();
+    let (_broker, client) = with_topic(3).await;
     let producer = client.producer().build();
     let values: Vec<Vec<u8>> = (0..200_000_u32)
         .map(|n| n.to_be_bytes().repeat(20))
@@ -251,9 +221,7 @@ async fn bulk_goes_through_unchanged() {
         .unwrap();
     assert_eq!(soon(pending).await.unwrap().records(), 200_000);
     let mut seen = vec![false; values.len()];
-    let mut reader = soon(client.reader("t").until(Until::End).build())
-        .await
-        .unwrap();
+    let mut reader = reader_to_end(&client).await;
     while let Some(batch) = soon(reader.next_batch()).await.unwrap() {
         for record in &batch {
             let value = record.unwrap().value.unwrap();
@@ -267,14 +235,7 @@ async fn bulk_goes_through_unchanged() {
 
 #[tokio::test]
 async fn an_empty_value_is_a_value_and_a_tombstone_has_none() {
-    let (_broker, client) = start().await;
-    soon(
-        client
-            .admin()
-            .create_topic(NewTopic::new("t").partitions(1)),
-    )
-    .await
-    .unwrap();
+    let (_broker, client) = with_topic(1).await;
     let producer = client.producer().build();
     for record in [
         ProducerRecord::new("t", "").key("k"),
@@ -282,9 +243,7 @@ async fn an_empty_value_is_a_value_and_a_tombstone_has_none() {
     ] {
         soon(producer.send(record)).await.unwrap();
     }
-    let mut reader = soon(client.reader("t").until(Until::End).build())
-        .await
-        .unwrap();
+    let mut reader = reader_to_end(&client).await;
     for expected in [Some(&b""[..]), None] {
         let record = soon(reader.next()).await.unwrap().unwrap();
         assert_eq!(record.key.as_deref(), Some(&b"k"[..]));

@@ -3,7 +3,7 @@
 use highwater_client::{PartitionId, ProducerRecord, SendError};
 use tokio::sync::oneshot;
 
-use crate::support::{FakeBroker, Verdict, eventually, quick, soon};
+use crate::support::{FakeBroker, Verdict, eventually, soon, start};
 
 const KIB: usize = 1 << 10;
 
@@ -26,10 +26,8 @@ fn hold_partition_0(broker: &FakeBroker) -> Vec<super::support::Held> {
 
 #[tokio::test]
 async fn a_full_buffer_makes_senders_wait_until_records_are_acknowledged() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     let held = hold_partition_0(&broker);
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client.producer().buffer_bytes(64 * KIB).build();
     let mut taken = 0;
     let rejected = loop {
@@ -68,10 +66,8 @@ async fn a_full_buffer_makes_senders_wait_until_records_are_acknowledged() {
 
 #[tokio::test]
 async fn a_stuck_partition_does_not_stop_the_others() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 2);
+    let (broker, client) = start(2).await;
     let _held = hold_partition_0(&broker);
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client.producer().buffer_bytes(64 * KIB).build();
     soon(producer.send(record(1))).await.unwrap();
     while producer.try_enqueue(record(0)).is_ok() {}
@@ -82,9 +78,7 @@ async fn a_stuck_partition_does_not_stop_the_others() {
 
 #[tokio::test]
 async fn a_bulk_call_goes_through_a_small_buffer() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 3);
-    let client = quick(&broker).connect().await.unwrap();
+    let (broker, client) = start(3).await;
     let producer = client.producer().buffer_bytes(32 * KIB).build();
     let values: Vec<Vec<u8>> = (0..2000).map(|n: u32| n.to_string().into_bytes()).collect();
     let big: Vec<Vec<u8>> = values
@@ -100,9 +94,7 @@ async fn a_bulk_call_goes_through_a_small_buffer() {
 
 #[tokio::test]
 async fn a_bulk_call_that_is_broken_off_says_what_was_taken() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (_broker, client) = start(1).await;
     let producer = client.producer().buffer_bytes(32 * KIB).build();
     let values = [vec![1; 100], vec![2; 100], vec![3; 20 * KIB], vec![4; 100]];
     let broken = soon(producer.enqueue_many("t", None, &values))
@@ -118,9 +110,7 @@ async fn a_bulk_call_that_is_broken_off_says_what_was_taken() {
 
 #[tokio::test]
 async fn a_full_buffer_ends_the_lingering() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 2);
-    let client = quick(&broker).connect().await.unwrap();
+    let (_broker, client) = start(2).await;
     let hour = std::time::Duration::from_secs(3600);
     let producer = client
         .producer()

@@ -2,19 +2,15 @@
 
 use std::time::Duration;
 
-use crate::support::{FakeBroker, Verdict, eventually, quick, soon, values};
+use crate::support::{
+    FakeBroker, Verdict, eventually, quick, record, send_many, soon, start, values,
+};
 use highwater_client::{Acks, ProducerRecord, SendError};
 use tokio::sync::oneshot;
 
-fn record<V: ToString + ?Sized>(value: &V) -> ProducerRecord {
-    ProducerRecord::new("t", value.to_string())
-}
-
 #[tokio::test]
 async fn an_idle_producer_sends_at_once_whatever_the_linger_time() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (_broker, client) = start(1).await;
     let producer = client.producer().linger(Duration::from_secs(3600)).build();
     let ack = soon(producer.send(record("x"))).await.unwrap();
     assert_eq!(ack.offset.unwrap().get(), 0);
@@ -22,17 +18,15 @@ async fn an_idle_producer_sends_at_once_whatever_the_linger_time() {
 
 #[tokio::test]
 async fn records_gather_while_a_request_is_unanswered_and_go_with_the_answer() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     let (held, told) = oneshot::channel();
     broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client.producer().build();
 
-    let first = producer.enqueue(record(&0)).await.unwrap();
+    let first = producer.enqueue(record(0)).await.unwrap();
     let mut rest = Vec::new();
     for n in 1..100 {
-        rest.push(producer.enqueue(record(&n)).await.unwrap());
+        rest.push(producer.enqueue(record(n)).await.unwrap());
     }
     eventually("the first is there", || broker.produce_calls() == 1).await;
     held.send(()).unwrap();
@@ -45,14 +39,12 @@ async fn records_gather_while_a_request_is_unanswered_and_go_with_the_answer() {
 
 #[tokio::test]
 async fn full_batches_do_not_wait_for_answers() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     let (_held, told) = oneshot::channel();
     broker.on_first_produces(vec![Verdict::Append, Verdict::AppendAndHold(told)]);
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client.producer().batch_records(10).build();
-    soon(producer.send(record(&0))).await.unwrap();
-    let _first = producer.enqueue(record(&0)).await.unwrap();
+    soon(producer.send(record(0))).await.unwrap();
+    let _first = producer.enqueue(record(0)).await.unwrap();
     let pending = producer
         .enqueue_many("t", None, (1..36).map(|_| "x").collect::<Vec<_>>())
         .await
@@ -67,26 +59,16 @@ async fn full_batches_do_not_wait_for_answers() {
 
 #[tokio::test]
 async fn batches_are_limited_by_bytes_and_by_records() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().batch_bytes(1000).build();
     let values: Vec<Vec<u8>> = (0..100).map(|n| vec![n; 100]).collect();
-    soon(producer.enqueue_many("t", None, &values))
-        .await
-        .unwrap()
-        .await
-        .unwrap();
+    send_many(&producer, None, &values).await;
     let records = broker.records("t", 0);
     assert_eq!(records.len(), 100);
     assert!(records.last().unwrap().batch >= 10);
 
     let producer = client.producer().batch_records(7).build();
-    let ack = soon(producer.enqueue_many("t", None, &values))
-        .await
-        .unwrap()
-        .await
-        .unwrap();
+    let ack = send_many(&producer, None, &values).await;
     assert_eq!(ack.records(), 100);
     let ranges: Vec<u32> = ack.ranges.iter().map(|range| range.records).collect();
     assert!(ranges.iter().all(|records| *records <= 7), "{ranges:?}");
@@ -94,14 +76,12 @@ async fn batches_are_limited_by_bytes_and_by_records() {
 
 #[tokio::test]
 async fn lingering_gathers_records_after_the_first() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().linger(Duration::from_millis(400)).build();
-    soon(producer.send(record(&0))).await.unwrap();
+    soon(producer.send(record(0))).await.unwrap();
     let mut acks = Vec::new();
     for n in 1..20 {
-        acks.push(producer.enqueue(record(&n)).await.unwrap());
+        acks.push(producer.enqueue(record(n)).await.unwrap());
         tokio::task::yield_now().await;
     }
     for ack in acks {
@@ -116,12 +96,10 @@ async fn lingering_gathers_records_after_the_first() {
 
 #[tokio::test]
 async fn a_flush_does_not_linger() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().linger(Duration::from_secs(3600)).build();
-    soon(producer.send(record(&0))).await.unwrap();
-    let ack = producer.enqueue(record(&1)).await.unwrap();
+    soon(producer.send(record(0))).await.unwrap();
+    let ack = producer.enqueue(record(1)).await.unwrap();
     soon(producer.flush()).await;
     soon(ack).await.unwrap();
     assert_eq!(values(&broker.records("t", 0)), ["0", "1"]);
@@ -130,12 +108,10 @@ async fn a_flush_does_not_linger() {
 
 #[tokio::test]
 async fn without_acknowledgements_records_are_written_and_offsets_unknown() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().acks(Acks::None).build();
     for n in 0..100 {
-        let ack = soon(producer.send(record(&n))).await.unwrap();
+        let ack = soon(producer.send(record(n))).await.unwrap();
         assert_eq!(ack.offset, None);
     }
     eventually("all are there", || broker.records("t", 0).len() == 100).await;
@@ -145,9 +121,7 @@ async fn without_acknowledgements_records_are_written_and_offsets_unknown() {
 
 #[tokio::test]
 async fn a_record_that_no_buffer_holds_is_refused() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (_broker, client) = start(1).await;
     let producer = client.producer().buffer_bytes(10_000).build();
     let error = soon(producer.send(ProducerRecord::new("t", vec![0; 6000]))).await;
     assert!(

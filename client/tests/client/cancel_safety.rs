@@ -8,11 +8,9 @@ use highwater_client::{ProducerRecord, Until};
 use tokio::sync::oneshot;
 
 use crate::consuming;
-use crate::support::{DEADLINE, FakeBroker, Verdict, eventually, quick, soon, values};
-
-fn record<V: ToString + ?Sized>(value: &V) -> ProducerRecord {
-    ProducerRecord::new("t", value.to_string())
-}
+use crate::support::{
+    DEADLINE, FakeBroker, Verdict, eventually, quick, record, send_many, soon, start, values,
+};
 
 /// Polls a future a few times and drops it.
 async fn poll_and_drop<F: Future>(future: F, polls: usize) -> Option<F::Output> {
@@ -29,16 +27,14 @@ async fn poll_and_drop<F: Future>(future: F, polls: usize) -> Option<F::Output> 
 
 #[tokio::test]
 async fn a_dropped_send_keeps_its_place_and_gives_back_its_space() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().build();
-    soon(producer.send(record(&0))).await.unwrap();
+    soon(producer.send(record(0))).await.unwrap();
     for n in 1..100 {
         // After the first poll, the record is in the buffer. It is sent although the future was dropped.
-        assert!(poll_and_drop(producer.send(record(&n)), 1).await.is_none());
+        assert!(poll_and_drop(producer.send(record(n)), 1).await.is_none());
     }
-    soon(producer.send(record(&100))).await.unwrap();
+    soon(producer.send(record(100))).await.unwrap();
     let expected: Vec<String> = (0..=100).map(|n| n.to_string()).collect();
     assert_eq!(values(&broker.records("t", 0)), expected);
     assert_eq!(producer.buffered_bytes(), 0);
@@ -46,31 +42,21 @@ async fn a_dropped_send_keeps_its_place_and_gives_back_its_space() {
 
 #[tokio::test]
 async fn a_send_dropped_while_it_waits_for_space_takes_its_record_back() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     let (held, told) = oneshot::channel();
     broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client.producer().buffer_bytes(2000).build();
-    let first = producer
-        .enqueue(ProducerRecord::new("t", vec![b'a'; 900]))
-        .await
-        .unwrap();
-    let second = producer
-        .enqueue(ProducerRecord::new("t", vec![b'b'; 900]))
-        .await
-        .unwrap();
+    let large = |byte: u8| ProducerRecord::new("t", vec![byte; 900]);
+    let first = producer.enqueue(large(b'a')).await.unwrap();
+    let second = producer.enqueue(large(b'b')).await.unwrap();
     for polls in [1, 2, 5, 20] {
-        let waiting = producer.enqueue(ProducerRecord::new("t", vec![b'c'; 900]));
+        let waiting = producer.enqueue(large(b'c'));
         assert!(poll_and_drop(waiting, polls).await.is_none());
     }
     held.send(()).unwrap();
     soon(first).await.unwrap();
     soon(second).await.unwrap();
-    let third = producer
-        .enqueue(ProducerRecord::new("t", vec![b'd'; 900]))
-        .await
-        .unwrap();
+    let third = producer.enqueue(large(b'd')).await.unwrap();
     soon(third).await.unwrap();
     let first_bytes: Vec<u8> = broker.records("t", 0).iter().map(|r| r.value[0]).collect();
     assert_eq!(first_bytes, b"abd");
@@ -79,12 +65,10 @@ async fn a_send_dropped_while_it_waits_for_space_takes_its_record_back() {
 
 #[tokio::test]
 async fn dropped_acknowledgements_change_nothing() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().build();
     for n in 0..50 {
-        let ack = producer.enqueue(record(&n)).await.unwrap();
+        let ack = producer.enqueue(record(n)).await.unwrap();
         poll_and_drop(ack, n % 3).await;
     }
     soon(producer.flush()).await;
@@ -94,17 +78,16 @@ async fn dropped_acknowledgements_change_nothing() {
 
 #[tokio::test]
 async fn a_dropped_connect_or_lookup_leaves_nothing_behind() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let broker = FakeBroker::with_topic(1).await;
     for polls in 1..6 {
         poll_and_drop(quick(&broker).connect(), polls).await;
     }
     let client = soon(quick(&broker).connect()).await.unwrap();
     for polls in 1..6 {
-        poll_and_drop(client.producer().build().send(record(&0)), polls).await;
+        poll_and_drop(client.producer().build().send(record(0)), polls).await;
         poll_and_drop(client.reader("t").build(), polls).await;
     }
-    soon(client.producer().build().send(record(&0)))
+    soon(client.producer().build().send(record(0)))
         .await
         .unwrap();
 }
@@ -112,7 +95,7 @@ async fn a_dropped_connect_or_lookup_leaves_nothing_behind() {
 /// Otherwise the partitions would wait for the end of a session.
 #[tokio::test]
 async fn a_dropped_consumer_leaves_its_group() {
-    let (_broker, client) = consuming::start(2).await;
+    let (_broker, client) = start(2).await;
     let first = || consuming::consumer(&client).build();
     for polls in 1..12 {
         poll_and_drop(first(), polls).await;
@@ -134,9 +117,7 @@ async fn a_dropped_consumer_leaves_its_group() {
 
 #[tokio::test]
 async fn a_dropped_read_loses_no_record() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (_broker, client) = start(1).await;
     let compressed = client
         .producer()
         .compression(highwater_client::Compression::Lz4)
@@ -152,11 +133,7 @@ async fn a_dropped_read_loses_no_record() {
         })
         .collect();
     let lines = noise.iter().map(String::as_str);
-    soon(compressed.enqueue_many("t", None, lines))
-        .await
-        .unwrap()
-        .await
-        .unwrap();
+    send_many(&compressed, None, lines).await;
 
     let mut reader = client.reader("t").until(Until::End).build().await.unwrap();
     let mut seen = Vec::new();

@@ -6,38 +6,30 @@ use highwater_client::{ProducerRecord, SendError};
 use highwater_protocol::record::BatchRecords;
 use tokio::sync::oneshot;
 
-use crate::support::{FakeBroker, Verdict, eventually, quick, soon, values};
-
-fn record<V: ToString + ?Sized>(value: &V) -> ProducerRecord {
-    ProducerRecord::new("t", value.to_string())
-}
+use crate::support::{Verdict, eventually, record, soon, start, values};
 
 #[tokio::test]
 async fn close_waits_for_what_was_enqueued() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().linger(Duration::from_secs(3600)).build();
     for n in 0..10 {
-        let _ack = producer.enqueue(record(&n)).await.unwrap();
+        let _ack = producer.enqueue(record(n)).await.unwrap();
     }
     soon(producer.close(Duration::from_secs(10))).await.unwrap();
     assert_eq!(broker.records("t", 0).len(), 10);
-    let error = soon(producer.send(record(&11))).await.unwrap_err();
+    let error = soon(producer.send(record(11))).await.unwrap_err();
     assert!(matches!(error, SendError::Closed), "{error}");
     soon(producer.close(Duration::ZERO)).await.unwrap();
 }
 
 #[tokio::test]
 async fn close_hands_back_what_was_not_delivered() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     let (_held, told) = oneshot::channel();
     broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client.producer().build();
-    let first = producer.enqueue(record(&0)).await.unwrap();
-    let second = producer.enqueue(record(&1)).await.unwrap();
+    let first = producer.enqueue(record(0)).await.unwrap();
+    let second = producer.enqueue(record(1)).await.unwrap();
     eventually("the first is there", || broker.produce_calls() == 1).await;
     let error = soon(producer.close(Duration::from_millis(20)))
         .await
@@ -71,28 +63,16 @@ async fn close_hands_back_what_was_not_delivered() {
 
 #[tokio::test]
 async fn close_wakes_those_who_wait_for_space() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     let (_held, told) = oneshot::channel();
     broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client.producer().buffer_bytes(1024).build();
-    let _first = producer
-        .enqueue(ProducerRecord::new("t", vec![0; 300]))
-        .await
-        .unwrap();
-    let _second = producer
-        .enqueue(ProducerRecord::new("t", vec![0; 300]))
-        .await
-        .unwrap();
+    let zeros = |bytes: usize| ProducerRecord::new("t", vec![0; bytes]);
+    let _first = producer.enqueue(zeros(300)).await.unwrap();
+    let _second = producer.enqueue(zeros(300)).await.unwrap();
     let waiting = tokio::spawn({
         let producer = producer.clone();
-        async move {
-            producer
-                .enqueue(ProducerRecord::new("t", vec![0; 400]))
-                .await
-                .map(drop)
-        }
+        async move { producer.enqueue(zeros(400)).await.map(drop) }
     });
     tokio::task::yield_now().await;
     let _ = soon(producer.close(Duration::ZERO)).await;
@@ -104,14 +84,12 @@ async fn close_wakes_those_who_wait_for_space() {
 
 #[tokio::test]
 async fn dropping_the_last_handle_still_delivers() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = quick(&broker).connect().await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().build();
     soon(producer.send(record("first"))).await.unwrap();
     let mut acks = Vec::new();
     for n in 0..100 {
-        acks.push(producer.enqueue(record(&n)).await.unwrap());
+        acks.push(producer.enqueue(record(n)).await.unwrap());
     }
     drop(producer);
     drop(client);
@@ -125,19 +103,12 @@ async fn dropping_the_last_handle_still_delivers() {
 fn a_runtime_that_goes_away_leaves_nobody_waiting() {
     let first = tokio::runtime::Runtime::new().unwrap();
     let (broker, producer, ack) = first.block_on(async {
-        let broker = FakeBroker::start().await;
-        broker.topic("t", 1);
+        let (broker, client) = start(1).await;
         broker.on_produce(|_| Verdict::AppendAndForget);
-        let client = quick(&broker).connect().await.unwrap();
         let producer = client.producer().build();
-        let ack = producer.enqueue(record(&0)).await.unwrap();
+        let ack = producer.enqueue(record(0)).await.unwrap();
         // The outcome is only unknown after the record was sent.
-        soon(async {
-            while broker.records("t", 0).is_empty() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        })
-        .await;
+        eventually("it is there", || !broker.records("t", 0).is_empty()).await;
         (broker, producer, ack)
     });
     first.shutdown_timeout(Duration::from_secs(5));
@@ -148,7 +119,7 @@ fn a_runtime_that_goes_away_leaves_nobody_waiting() {
     second.block_on(async {
         let error = soon(ack).await.unwrap_err();
         assert!(error.may_have_committed(), "{error}");
-        assert!(soon(producer.send(record(&1))).await.is_err());
+        assert!(soon(producer.send(record(1))).await.is_err());
     });
     drop(broker);
 }

@@ -2,16 +2,13 @@
 
 use highwater_client::{Client, Offset, PartitionId, PartitionName, Reader, Start, Until};
 
-use crate::support::{FakeBroker, quick, soon};
+use crate::support::{FakeBroker, send_many, soon, start};
 
 /// Ten batches of ten records, of which these are left.
 async fn compacted() -> (FakeBroker, Client, Vec<u64>) {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().batch_records(10).build();
-    let sent = producer.enqueue_many("t", None, vec!["x"; 100]);
-    soon(soon(sent).await.unwrap()).await.unwrap();
+    send_many(&producer, None, vec!["x"; 100]).await;
     let kept = [0, 10, 4, 0, 0, 1, 10, 0, 10, 0];
     let mut left = Vec::new();
     for (batch, kept) in kept.into_iter().enumerate() {

@@ -7,7 +7,7 @@ use highwater_protocol::api_key::ApiKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::support::{FakeBroker, Verdict, eventually, quick, soon};
+use crate::support::{FakeBroker, Verdict, eventually, quick, record, soon, start};
 
 /// Listens, and responds to every connection with these bytes.
 async fn foreign_service(answer: &'static [u8]) -> String {
@@ -125,14 +125,11 @@ async fn the_expected_cluster_is_demanded() {
 
 #[tokio::test]
 async fn an_api_that_the_broker_lacks_fails_without_asking() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let broker = FakeBroker::with_topic(1).await;
     broker.drop_api(ApiKey::Produce);
     let client = soon(quick(&broker).connect()).await.unwrap();
     let producer = client.producer().build();
-    let error = soon(producer.send(ProducerRecord::new("t", "x")))
-        .await
-        .unwrap_err();
+    let error = soon(producer.send(record("x"))).await.unwrap_err();
     assert_eq!(error.code(), "UnsupportedVersion", "{error}");
     assert!(!error.is_retriable() && !error.may_have_committed());
     assert_eq!(producer.buffered_bytes(), 0);
@@ -140,17 +137,12 @@ async fn an_api_that_the_broker_lacks_fails_without_asking() {
 
 #[tokio::test]
 async fn one_connection_serves_all_and_answers_come_in_any_order() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     broker.topic("u", 1);
-    let client = soon(quick(&broker).connect()).await.unwrap();
     let (held, told) = tokio::sync::oneshot::channel();
     broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
     let producer = client.producer().build();
-    let slow = producer
-        .enqueue(ProducerRecord::new("t", "x"))
-        .await
-        .unwrap();
+    let slow = producer.enqueue(record("x")).await.unwrap();
     eventually("it is there", || broker.produce_calls() == 1).await;
     // A long poll and a produce request without a response are pending. Later requests must overtake them.
     let mut reader = client
@@ -172,17 +164,14 @@ async fn one_connection_serves_all_and_answers_come_in_any_order() {
 
 #[tokio::test]
 async fn a_silent_connection_is_given_up_and_made_anew() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let broker = FakeBroker::with_topic(1).await;
     broker.on_first_produces(vec![Verdict::AppendAndForget]);
     let client = quick(&broker)
         .request_timeout(Duration::from_millis(500))
         .connect();
     let client = soon(client).await.unwrap();
     let producer = client.producer().build();
-    soon(producer.send(ProducerRecord::new("t", "x")))
-        .await
-        .unwrap();
+    soon(producer.send(record("x"))).await.unwrap();
     assert_eq!(broker.connections(), 2);
     assert_eq!(broker.produce_calls(), 2);
     assert_eq!(

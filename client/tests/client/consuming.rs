@@ -12,25 +12,17 @@ use highwater_client::{
 use highwater_protocol::api_key::ApiKey;
 use parking_lot::Mutex;
 
-use crate::support::{FakeBroker, GroupVerdict, eventually, quick, soon};
+use crate::support::{FakeBroker, GroupVerdict, eventually, quick, send_many, soon, start};
 
 /// The shortest session that coordinators accept.
 const SESSION: Duration = Duration::from_secs(1);
 const CLOSE: Duration = Duration::from_secs(10);
 
-pub(crate) async fn start(partitions: usize) -> (FakeBroker, Client) {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", partitions);
-    let client = soon(quick(&broker).connect()).await.unwrap();
-    (broker, client)
-}
-
 /// Fills a partition with batches of ten records.
 pub(crate) async fn fill(client: &Client, partition: u32, records: usize) {
     let producer = client.producer().batch_records(10).build();
     let partition = Some(PartitionId::new(partition));
-    let sent = producer.enqueue_many("t", partition, vec!["x"; records]);
-    soon(soon(sent).await.unwrap()).await.unwrap();
+    send_many(&producer, partition, vec!["x"; records]).await;
 }
 
 pub(crate) fn consumer(client: &Client) -> ConsumerBuilder {
@@ -53,6 +45,11 @@ async fn next(consumer: &mut Consumer) -> ReadBatch {
 fn range(batch: &ReadBatch) -> (u32, std::ops::Range<u64>) {
     let records = batch.base_offset().get()..batch.next_offset().get();
     (batch.partition().get(), records)
+}
+
+async fn session_ends(consumer: &Consumer) {
+    let has_ended = || consumer.partitions().is_empty();
+    eventually("the end of the session", has_ended).await;
 }
 
 /// The changes that a consumer has told.
@@ -273,10 +270,7 @@ async fn with_commit_before_handling_no_record_comes_twice() {
     let mut first = soon(builder().build()).await.unwrap();
     assert_eq!(range(&next(&mut first).await), (0, 0..10));
     // The commits of the next batch get lost, and the caller loses patience.
-    broker.on_group_request(|call| match call.api {
-        ApiKey::OffsetCommit => GroupVerdict::Lose,
-        _ => GroupVerdict::Answer,
-    });
+    on_commits(&broker, GroupVerdict::Lose);
     let impatient = tokio::time::timeout(Duration::from_millis(50), first.next_batch());
     assert!(impatient.await.is_err());
     broker.on_group_request(|_| GroupVerdict::Answer);
@@ -302,10 +296,7 @@ async fn a_dropped_rebalance_does_not_block_commits() {
     }
     // The commit of the partition that moves gets no response.
     let commits = broker.requests(ApiKey::OffsetCommit);
-    broker.on_group_request(move |call| match call.api {
-        ApiKey::OffsetCommit => GroupVerdict::Lose,
-        _ => GroupVerdict::Answer,
-    });
+    on_commits(&broker, GroupVerdict::Lose);
     let _second = soon(consumer(&client).build()).await.unwrap();
     while broker.requests(ApiKey::OffsetCommit) == commits {
         let _ = tokio::time::timeout(Duration::from_millis(1), first.next_batch()).await;
@@ -388,10 +379,7 @@ async fn a_consumer_that_is_cut_off_loses_its_partitions_and_joins_again() {
     let mut consumer = soon(builder.build()).await.unwrap();
     let batch = next(&mut consumer).await;
     broker.on_group_request(|_| GroupVerdict::Lose);
-    eventually("the end of the session", || {
-        consumer.partitions().is_empty()
-    })
-    .await;
+    session_ends(&consumer).await;
     // Records that were fetched before are not handed out any more.
     let cut_off = tokio::time::timeout(Duration::from_millis(100), consumer.next_batch());
     assert!(cut_off.await.is_err());
@@ -408,12 +396,17 @@ async fn a_consumer_that_is_cut_off_loses_its_partitions_and_joins_again() {
     assert!(!consumer.mark(&batch) && consumer.mark(&again));
 }
 
-/// The coordinator refuses commits for now, so that the client tries again.
-fn hold_up_commits(broker: &FakeBroker) {
-    broker.on_group_request(|call| match call.api {
-        ApiKey::OffsetCommit => GroupVerdict::Refuse(ErrorCode::CoordinatorLoading),
+/// Sets what the coordinator does with commits. It answers all other requests.
+fn on_commits(broker: &FakeBroker, verdict: GroupVerdict) {
+    broker.on_group_request(move |call| match call.api {
+        ApiKey::OffsetCommit => verdict,
         _ => GroupVerdict::Answer,
     });
+}
+
+/// The coordinator refuses commits for now, so that the client tries again.
+fn hold_up_commits(broker: &FakeBroker) {
+    on_commits(broker, GroupVerdict::Refuse(ErrorCode::CoordinatorLoading));
 }
 
 /// Otherwise it would undo what the owner in between has committed.
@@ -429,10 +422,7 @@ async fn a_commit_that_is_repeated_does_not_count_for_a_later_ownership() {
     let waited = tokio::time::timeout(Duration::from_millis(20), consumer.commit(&batch));
     assert!(waited.await.is_err());
     broker.skip(SESSION * 60);
-    eventually("the end of the session", || {
-        consumer.partitions().is_empty()
-    })
-    .await;
+    session_ends(&consumer).await;
     assert_eq!(range(&next(&mut consumer).await), (0, 0..10));
     assert_eq!(*told.lock(), ["+0", "lost 0", "+0"]);
     broker.on_group_request(|_| GroupVerdict::Answer);
@@ -451,10 +441,7 @@ async fn a_commit_fails_if_the_partition_is_lost_before_its_turn() {
         let commits = || broker.requests(ApiKey::OffsetCommit);
         eventually("a commit", || commits() > 0).await;
         broker.skip(SESSION * 60);
-        eventually("the end of the session", || {
-            consumer.partitions().is_empty()
-        })
-        .await;
+        session_ends(&consumer).await;
         broker.on_group_request(|_| GroupVerdict::Answer);
     };
     let (first, second) = (consumer.commit(&batch), consumer.commit(&batch));
@@ -464,7 +451,7 @@ async fn a_commit_fails_if_the_partition_is_lost_before_its_turn() {
     }
 }
 
-/// Regression: the request timeout is shorter than the session of the killed process, and then the new one gave up.
+/// The new consumer waits for the session of the killed process to end, even beyond its request timeout.
 #[tokio::test]
 async fn a_consumer_with_a_name_comes_back_after_a_crash() {
     let (broker, _) = start(1).await;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use highwater_client::{
     Client, ErrorCode, OutOfRange, PartitionId, PartitionName, PendingAck, Producer,
-    ProducerRecord, ReadError, Start, Until,
+    ProducerRecord, ReadError, Reader, ReaderBuilder, Start, Until,
 };
 
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, eventually, quick, soon, values};
+use crate::support::{FakeBroker, eventually, quick, reader_to_end, soon, values};
 
 fn record(partition: u32, value: u32) -> ProducerRecord {
     ProducerRecord::new("t", value.to_string()).partition(PartitionId::new(partition))
@@ -32,6 +32,15 @@ async fn all_good(acks: Vec<PendingAck>) {
     for ack in acks {
         soon(ack).await.unwrap();
     }
+}
+
+fn reader_of(client: &Client, partition: u32) -> ReaderBuilder {
+    let builder = client.reader("t").start(Start::Beginning);
+    builder.partitions([PartitionId::new(partition)])
+}
+
+async fn next_offset(reader: &mut Reader) -> u64 {
+    soon(reader.next()).await.unwrap().unwrap().offset.get()
 }
 
 fn numbers(count: u32) -> Vec<String> {
@@ -60,9 +69,7 @@ async fn one_seed_leads_to_all_leaders() {
             .await
             .unwrap();
     }
-    let mut reader = soon(client.reader("t").until(Until::End).build())
-        .await
-        .unwrap();
+    let mut reader = reader_to_end(&client).await;
     let mut seen = Vec::new();
     while let Some(record) = soon(reader.next()).await.unwrap() {
         seen.push(record.partition.get());
@@ -110,10 +117,7 @@ async fn a_dead_broker_keeps_nobody_from_the_others() {
     all_good(enqueue(&producer, 1, 0..200).await).await;
     assert_eq!(brokers[0].records("t", 0).len(), 1);
 
-    let reading = client
-        .reader("t")
-        .start(Start::Beginning)
-        .partitions([PartitionId::new(1)]);
+    let reading = reader_of(&client, 1);
     let mut reader = soon(reading.build()).await.unwrap();
     assert!(soon(reader.next()).await.unwrap().is_some());
 
@@ -148,15 +152,8 @@ async fn a_partition_without_a_leader_waits_for_one() {
 async fn a_reader_follows_the_leader_without_gaps_or_repetitions() {
     let (mut brokers, client) = cluster(3).await;
     let producer = client.producer().batch_records(3).build();
-    let reading = soon(
-        client
-            .reader("t")
-            .partitions([PartitionId::new(0)])
-            .start(Start::Beginning)
-            .fetch_wait(Duration::from_millis(20))
-            .build(),
-    );
-    let mut reader = reading.await.unwrap();
+    let reading = reader_of(&client, 0).fetch_wait(Duration::from_millis(20));
+    let mut reader = soon(reading.build()).await.unwrap();
     let mut next = 0;
     for round in 0..6_u32 {
         all_good(enqueue(&producer, 0, round * 10..(round + 1) * 10).await).await;
@@ -166,8 +163,7 @@ async fn a_reader_follows_the_leader_without_gaps_or_repetitions() {
         }
         brokers[0].lead("t", 0, Some(leader));
         while next < u64::from(round + 1) * 10 {
-            let record = soon(reader.next()).await.unwrap().unwrap();
-            assert_eq!(record.record.offset.get(), next);
+            assert_eq!(next_offset(&mut reader).await, next);
             next += 1;
         }
         if round % 2 == 0 {
@@ -182,19 +178,14 @@ async fn producers_and_readers_leave_a_leader_that_is_busy_recovering() {
     let producer = client.producer().build();
     // With its own client, the reader does not learn the leader from the producer.
     let other = soon(quick(&brokers[1]).connect()).await.unwrap();
-    let reading = other
-        .reader("t")
-        .partitions([PartitionId::new(0)])
-        .start(Start::Beginning)
-        .fetch_wait(Duration::from_millis(20));
+    let reading = reader_of(&other, 0).fetch_wait(Duration::from_millis(20));
     let mut reader = soon(reading.build()).await.unwrap();
     all_good(enqueue(&producer, 0, 0..1).await).await;
     soon(reader.next()).await.unwrap().unwrap();
     brokers[0].recover();
     brokers[0].lead("t", 0, Some(2));
     all_good(enqueue(&producer, 0, 1..2).await).await;
-    let record = soon(reader.next()).await.unwrap().unwrap();
-    assert_eq!(record.record.offset.get(), 1);
+    assert_eq!(next_offset(&mut reader).await, 1);
 }
 
 #[tokio::test]
@@ -203,25 +194,16 @@ async fn a_lower_end_at_a_new_leader_is_no_truncation() {
     let producer = client.producer().batch_records(1).build();
     all_good(enqueue(&producer, 0, 0..10).await).await;
     for code in [ErrorCode::OffsetOutOfRange, ErrorCode::OffsetNotAvailable] {
-        let mut reader = soon(
-            client
-                .reader("t")
-                .partitions([PartitionId::new(0)])
-                .start(Start::Beginning)
-                .on_out_of_range(OutOfRange::Beginning)
-                .fetch_wait(Duration::from_millis(5))
-                .build(),
-        )
-        .await
-        .unwrap();
+        let reading = reader_of(&client, 0)
+            .on_out_of_range(OutOfRange::Beginning)
+            .fetch_wait(Duration::from_millis(5));
+        let mut reader = soon(reading.build()).await.unwrap();
         for n in 0..10 {
-            let record = soon(reader.next()).await.unwrap().unwrap();
-            assert_eq!(record.record.offset.get(), n);
+            assert_eq!(next_offset(&mut reader).await, n);
         }
         let records = u32::try_from(brokers[0].records("t", 0).len()).unwrap();
         for extra in 10..records {
-            let record = soon(reader.next()).await.unwrap().unwrap();
-            assert_eq!(record.record.offset.get(), u64::from(extra));
+            assert_eq!(next_offset(&mut reader).await, u64::from(extra));
         }
         let fetches = brokers[1].requests(ApiKey::Fetch);
         brokers[0].refuse_beyond_end(code);
@@ -239,8 +221,7 @@ async fn a_lower_end_at_a_new_leader_is_no_truncation() {
         assert_eq!(end.get(), u64::from(records), "what was seen stays seen");
         brokers[0].limit_visible("t", 0, None);
         all_good(enqueue(&producer, 0, records..records + 1).await).await;
-        let record = soon(reader.next()).await.unwrap().unwrap();
-        assert_eq!(record.record.offset.get(), u64::from(records));
+        assert_eq!(next_offset(&mut reader).await, u64::from(records));
         brokers[0].lead("t", 0, Some(1));
     }
 }
@@ -325,23 +306,14 @@ async fn a_broker_that_hangs_is_left_for_the_new_leader() {
     let (brokers, client) = cluster(2).await;
     let producer = client.producer().build();
     all_good(enqueue(&producer, 0, 0..1).await).await;
-    let mut reader = soon(
-        client
-            .reader("t")
-            .partitions([PartitionId::new(0)])
-            .start(Start::Beginning)
-            .build(),
-    )
-    .await
-    .unwrap();
+    let mut reader = soon(reader_of(&client, 0).build()).await.unwrap();
     soon(reader.next()).await.unwrap().unwrap();
     brokers[0].freeze(true);
     let waiting = enqueue(&producer, 0, 1..5).await;
     brokers[0].lead("t", 0, Some(2));
     all_good(waiting).await;
     for n in 1..5 {
-        let record = soon(reader.next()).await.unwrap().unwrap();
-        assert_eq!(record.record.offset.get(), n);
+        assert_eq!(next_offset(&mut reader).await, n);
     }
     brokers[0].freeze(false);
     // The requests that the broker had not read yet are stale.

@@ -21,6 +21,7 @@ mod partitioning;
 mod reading;
 mod reading_in_turns;
 mod refused_vectors;
+mod releases;
 mod retries;
 mod runtimes;
 mod support;

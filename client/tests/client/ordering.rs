@@ -4,7 +4,7 @@
 use highwater_client::{ErrorCode, PartitionId, PendingAck, Producer, ProducerRecord, SendError};
 use tokio::sync::oneshot;
 
-use crate::support::{FakeBroker, Verdict, eventually, quick, soon, values};
+use crate::support::{FakeBroker, Verdict, eventually, quick, record, soon, start, values};
 
 /// Puts every record into its own batch, so that several are in flight.
 async fn one_by_one(broker: &FakeBroker) -> Producer {
@@ -21,10 +21,15 @@ async fn without_numbers(broker: &FakeBroker) -> Producer {
 async fn enqueue(producer: &Producer, count: usize) -> Vec<PendingAck> {
     let mut acks = Vec::new();
     for n in 0..count {
-        let record = ProducerRecord::new("t", n.to_string());
-        acks.push(producer.enqueue(record).await.unwrap());
+        acks.push(producer.enqueue(record(n)).await.unwrap());
     }
     acks
+}
+
+async fn expect_offsets_in_order(acks: Vec<PendingAck>) {
+    for (n, ack) in acks.into_iter().enumerate() {
+        assert_eq!(soon(ack).await.unwrap().offset.unwrap().get(), n as u64);
+    }
 }
 
 fn numbers(count: usize) -> Vec<String> {
@@ -33,8 +38,7 @@ fn numbers(count: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn several_requests_are_in_flight_and_stay_in_order() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let broker = FakeBroker::with_topic(1).await;
     let (held, told) = oneshot::channel();
     // The first batch is sent alone, because the broker does not know the producer yet.
     broker.on_first_produces(vec![Verdict::Append, Verdict::AppendAndHold(told)]);
@@ -42,32 +46,26 @@ async fn several_requests_are_in_flight_and_stay_in_order() {
     let acks = enqueue(&producer, 200).await;
     eventually("the pipe is full", || broker.produce_calls() >= 6).await;
     held.send(()).unwrap();
-    for (n, ack) in acks.into_iter().enumerate() {
-        assert_eq!(soon(ack).await.unwrap().offset.unwrap().get(), n as u64);
-    }
+    expect_offsets_in_order(acks).await;
     assert_eq!(values(&broker.records("t", 0)), numbers(200));
 }
 
 #[tokio::test]
 async fn refused_batches_go_again_in_order() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let broker = FakeBroker::with_topic(1).await;
     // All five batches in flight are rejected at the start, and five more calls in the middle of the stream.
     broker.on_produce(|call| match call.number {
         0..5 | 30..35 => Verdict::Refuse(ErrorCode::DiskFull),
         _ => Verdict::Append,
     });
     let producer = one_by_one(&broker).await;
-    for (n, ack) in enqueue(&producer, 100).await.into_iter().enumerate() {
-        assert_eq!(soon(ack).await.unwrap().offset.unwrap().get(), n as u64);
-    }
+    expect_offsets_in_order(enqueue(&producer, 100).await).await;
     assert_eq!(values(&broker.records("t", 0)), numbers(100));
 }
 
 #[tokio::test]
 async fn refused_batches_go_again_in_order_or_not_at_all_without_numbers() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let broker = FakeBroker::with_topic(1).await;
     broker.on_produce(|call| match call.number {
         0..5 | 30..35 => Verdict::Refuse(ErrorCode::DiskFull),
         _ => Verdict::Append,
@@ -94,8 +92,7 @@ async fn refused_batches_go_again_in_order_or_not_at_all_without_numbers() {
 
 #[tokio::test]
 async fn without_numbers_a_batch_that_was_overtaken_fails() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let broker = FakeBroker::with_topic(1).await;
     broker.on_first_produces(vec![
         Verdict::Append,
         Verdict::Refuse(ErrorCode::Busy),
@@ -114,13 +111,11 @@ async fn without_numbers_a_batch_that_was_overtaken_fails() {
 
 #[tokio::test]
 async fn with_one_in_flight_nothing_is_overtaken_without_numbers_either() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     broker.on_produce(|call| match call.number % 3 {
         0 => Verdict::Refuse(ErrorCode::Busy),
         _ => Verdict::Append,
     });
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client
         .producer()
         .batch_records(1)
@@ -135,8 +130,7 @@ async fn with_one_in_flight_nothing_is_overtaken_without_numbers_either() {
 
 #[tokio::test]
 async fn a_lost_connection_neither_repeats_records_nor_reorders_them() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let broker = FakeBroker::with_topic(1).await;
     broker.on_produce(|call| match call.number {
         7 | 40 => Verdict::AppendAndHangUp,
         23 | 61 => Verdict::HangUp,
@@ -144,17 +138,14 @@ async fn a_lost_connection_neither_repeats_records_nor_reorders_them() {
         _ => Verdict::Append,
     });
     let producer = one_by_one(&broker).await;
-    for (n, ack) in enqueue(&producer, 100).await.into_iter().enumerate() {
-        assert_eq!(soon(ack).await.unwrap().offset.unwrap().get(), n as u64);
-    }
+    expect_offsets_in_order(enqueue(&producer, 100).await).await;
     assert_eq!(values(&broker.records("t", 0)), numbers(100));
     assert!(broker.connections() >= 7);
 }
 
 #[tokio::test]
 async fn without_numbers_a_lost_connection_repeats_records_but_never_reorders_them() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let broker = FakeBroker::with_topic(1).await;
     broker.on_produce(|call| match call.number {
         7 | 40 => Verdict::AppendAndHangUp,
         23 | 61 => Verdict::HangUp,
@@ -177,8 +168,7 @@ async fn without_numbers_a_lost_connection_repeats_records_but_never_reorders_th
 
 #[tokio::test]
 async fn batches_behind_a_refused_one_wait_for_it() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     let mut refusals = 4;
     broker.on_produce(move |_| {
         refusals -= 1;
@@ -188,16 +178,9 @@ async fn batches_behind_a_refused_one_wait_for_it() {
             Verdict::Append
         }
     });
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client.producer().build();
-    let first = producer
-        .enqueue(ProducerRecord::new("t", "0"))
-        .await
-        .unwrap();
-    let second = producer
-        .enqueue(ProducerRecord::new("t", "1"))
-        .await
-        .unwrap();
+    let first = producer.enqueue(record("0")).await.unwrap();
+    let second = producer.enqueue(record("1")).await.unwrap();
     soon(second).await.unwrap();
     soon(first).await.unwrap();
     assert_eq!(values(&broker.records("t", 0)), ["0", "1"]);
@@ -205,15 +188,13 @@ async fn batches_behind_a_refused_one_wait_for_it() {
 
 #[tokio::test]
 async fn what_comes_late_on_a_lost_connection_is_refused_after_the_next_epoch_began() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
+    let (broker, client) = start(1).await;
     // The second batch is lost with its connection and given up. It arrives after the third.
     broker.on_produce(|call| match call.number {
         1 => Verdict::HangUpAndAppendLate(100),
         number if number < 40 && number > 1 => Verdict::Refuse(ErrorCode::DiskFull),
         _ => Verdict::Append,
     });
-    let client = quick(&broker).connect().await.unwrap();
     let producer = client
         .producer()
         .batch_records(1)
@@ -241,8 +222,7 @@ async fn each_record_gets_its_own_offset_while_others_are_enqueued() {
     const PARTITIONS: u32 = 64;
     const TASKS: usize = 4;
     const ROUNDS: usize = 100;
-    let broker = FakeBroker::start().await;
-    broker.topic("t", PARTITIONS as usize);
+    let broker = FakeBroker::with_topic(PARTITIONS as usize).await;
     let producer = one_by_one(&broker).await;
     let enqueuing = (0..TASKS).map(|task| {
         let producer = producer.clone();

@@ -10,12 +10,10 @@ use highwater_client::{
 };
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, eventually, quick, soon};
+use crate::support::{FakeBroker, eventually, reader_to_end, send_many, soon, start};
 
 async fn filled(records: u32, batch: u32) -> (FakeBroker, Client) {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let (broker, client) = start(1).await;
     fill(&client, 0..records, batch).await;
     (broker, client)
 }
@@ -23,11 +21,7 @@ async fn filled(records: u32, batch: u32) -> (FakeBroker, Client) {
 async fn fill(client: &Client, numbers: std::ops::Range<u32>, batch: u32) {
     let values: Vec<Vec<u8>> = numbers.map(|n| n.to_string().into_bytes()).collect();
     let producer = client.producer().batch_records(batch).build();
-    soon(producer.enqueue_many("t", None, &values))
-        .await
-        .unwrap()
-        .await
-        .unwrap();
+    send_many(&producer, None, &values).await;
 }
 
 async fn rest(reader: &mut Reader) -> Vec<u32> {
@@ -117,27 +111,22 @@ async fn a_reader_without_end_waits_for_more() {
 #[tokio::test]
 async fn positions_follow_the_records_and_seeking_changes_them() {
     let (_broker, client) = filled(100, 10).await;
-    let mut reader = soon(client.reader("t").until(Until::End).build())
-        .await
-        .unwrap();
+    let mut reader = reader_to_end(&client).await;
     let at = |n| BTreeMap::from([(t0(), Offset::new(n))]);
     assert_eq!(reader.positions(), at(0));
     for n in 1..=15 {
         soon(reader.next()).await.unwrap().unwrap();
         assert_eq!(reader.positions(), at(n));
     }
-    reader.seek(&t0(), Offset::new(42)).unwrap();
+    reader.seek(t0(), Offset::new(42)).unwrap();
     assert_eq!(reader.positions(), at(42));
     assert_eq!(rest(&mut reader).await, numbers(42..100));
     assert!(reader.is_at_end());
-    reader.seek(&t0(), Offset::new(98)).unwrap();
+    reader.seek(t0(), Offset::new(98)).unwrap();
     assert!(!reader.is_at_end());
     assert_eq!(rest(&mut reader).await, numbers(98..100));
     let error = reader
-        .seek(
-            &PartitionName::new("t", PartitionId::new(9)),
-            Offset::new(0),
-        )
+        .seek(PartitionName::new("t", PartitionId::new(9)), Offset::new(0))
         .unwrap_err();
     assert!(matches!(error, ReadError::NotRead { .. }));
 }
@@ -192,22 +181,14 @@ async fn a_reader_reads_several_topics() {
 
 #[tokio::test]
 async fn paused_partitions_are_left_out_until_resumed() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 2);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let (_broker, client) = start(2).await;
     let producer = client.producer().build();
     for partition in [0, 1] {
         let partition = Some(PartitionId::new(partition));
         let values = vec!["x"; 50];
-        soon(producer.enqueue_many("t", partition, values))
-            .await
-            .unwrap()
-            .await
-            .unwrap();
+        send_many(&producer, partition, values).await;
     }
-    let mut reader = soon(client.reader("t").until(Until::End).build())
-        .await
-        .unwrap();
+    let mut reader = reader_to_end(&client).await;
     reader.pause([&t0()]);
     for _ in 0..50 {
         let record = soon(reader.next()).await.unwrap().unwrap();
@@ -225,18 +206,12 @@ async fn paused_partitions_are_left_out_until_resumed() {
 
 #[tokio::test]
 async fn a_paused_partition_does_not_take_the_room_of_others() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 2);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let (_broker, client) = start(2).await;
     let producer = client.producer().batch_records(10).build();
     for partition in [0, 1] {
         let partition = Some(PartitionId::new(partition));
         let values = vec!["0123456789"; 500];
-        soon(producer.enqueue_many("t", partition, values))
-            .await
-            .unwrap()
-            .await
-            .unwrap();
+        send_many(&producer, partition, values).await;
     }
     let builder = client
         .reader("t")
@@ -296,7 +271,7 @@ async fn an_offset_out_of_range_is_reported_unless_told_otherwise() {
         assert_eq!(error.broker_code(), Some(ErrorCode::OffsetOutOfRange));
         assert!(!error.is_retriable());
     }
-    reader.seek(&t0(), Offset::new(40)).unwrap();
+    reader.seek(t0(), Offset::new(40)).unwrap();
     assert_eq!(rest(&mut reader).await, numbers(40..100));
 
     let mut reader = soon(builder().on_out_of_range(OutOfRange::Beginning).build())
@@ -313,9 +288,7 @@ async fn an_offset_out_of_range_is_reported_unless_told_otherwise() {
 async fn a_damaged_batch_is_reported_and_nothing_behind_it_is_handed_out() {
     let (broker, client) = filled(100, 100).await;
     broker.corrupt_fetches(true);
-    let mut reader = soon(client.reader("t").until(Until::End).build())
-        .await
-        .unwrap();
+    let mut reader = reader_to_end(&client).await;
     for _ in 0..3 {
         let error = soon(reader.next_batch()).await.unwrap_err();
         assert!(matches!(error, ReadError::CorruptBatch { .. }), "{error}");
@@ -336,9 +309,7 @@ async fn a_damaged_batch_is_reported_and_nothing_behind_it_is_handed_out() {
 
 #[tokio::test]
 async fn compressed_batches_come_out_whole_in_any_size() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let (_broker, client) = start(1).await;
     let mut count = 0_u32;
     for codec in [
         Compression::Gzip,
@@ -350,17 +321,11 @@ async fn compressed_batches_come_out_whole_in_any_size() {
         for records in [1, 100, 50_000] {
             let values: Vec<_> = (count..count + records).map(|n| n.to_string()).collect();
             let values = values.iter().map(String::as_str);
-            soon(producer.enqueue_many("t", None, values))
-                .await
-                .unwrap()
-                .await
-                .unwrap();
+            send_many(&producer, None, values).await;
             count += records;
         }
     }
-    let mut reader = soon(client.reader("t").until(Until::End).build())
-        .await
-        .unwrap();
+    let mut reader = reader_to_end(&client).await;
     assert_eq!(rest_in_batches(&mut reader).await, numbers(0..count));
 
     let mut reader = soon(
@@ -384,12 +349,10 @@ async fn compressed_batches_come_out_whole_in_any_size() {
     );
 }
 
-/// Regression test: a single unreadable batch stopped every consumer permanently.
+/// One unreadable batch must not stop every consumer permanently.
 #[tokio::test]
 async fn damaged_batches_can_be_skipped_and_each_is_reported_once() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let (_broker, client) = start(1).await;
     let producer = client.producer().compression(Compression::Lz4).build();
     // Every second batch decompresses to more than the reader accepts. Some are small, and others large enough to be
     // decompressed in a separate task.
@@ -397,8 +360,7 @@ async fn damaged_batches_can_be_skipped_and_each_is_reported_once() {
     let mut count = 0;
     for records in [1, 100, 1, 50_000, 1, 100] {
         let values: Vec<_> = (count..count + records).map(|n| n.to_string()).collect();
-        let sent = producer.enqueue_many("t", None, values.iter().map(String::as_str));
-        soon(sent).await.unwrap().await.unwrap();
+        send_many(&producer, None, values.iter().map(String::as_str)).await;
         if records == 1 {
             readable.push(count);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_client::{PartitionId, ProducerRecord, Reader, Until};
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, eventually, quick, soon};
+use crate::support::{FakeBroker, eventually, quick, send_many, soon, start};
 
 /// A reader whose fetches have room for `bytes`, of a topic with so many batches of one record in each partition.
 async fn reader(broker: &FakeBroker, partitions: u32, batches: u32, bytes: u32) -> Reader {
@@ -38,8 +38,7 @@ async fn order(mut reader: Reader) -> Vec<u32> {
 
 #[tokio::test]
 async fn a_fetch_names_few_of_many_partitions_with_a_backlog_and_each_gets_its_turn() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 500);
+    let broker = FakeBroker::with_topic(500).await;
     let order = order(reader(&broker, 500, 2, 1).await).await;
     assert_eq!(order, Vec::from_iter((0..500).chain(0..500)));
     let per_fetch = broker.fetched_partitions() / broker.requests(ApiKey::Fetch);
@@ -67,8 +66,7 @@ async fn the_fetches_from_one_broker_do_not_take_the_turns_at_another() {
 /// A broker gives the room that the first partition leaves to the second, which is no turn.
 #[tokio::test]
 async fn a_partition_that_gets_only_the_rest_of_a_response_comes_first_next_time() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 2);
+    let broker = FakeBroker::with_topic(2).await;
     let order = order(reader(&broker, 2, 100, 1000).await).await;
     let second = order[..100].iter().filter(|one| **one == 1).count();
     assert!((35..=65).contains(&second), "{order:?}");
@@ -76,12 +74,9 @@ async fn a_partition_that_gets_only_the_rest_of_a_response_comes_first_next_time
 
 #[tokio::test]
 async fn a_failed_fetch_is_repeated_while_fetched_batches_are_still_taken_out() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let (broker, client) = start(1).await;
     let producer = client.producer().batch_records(1).build();
-    let sent = soon(producer.enqueue_many("t", None, vec!["x"; 2000])).await;
-    soon(sent.unwrap()).await.unwrap();
+    send_many(&producer, None, vec!["x"; 2000]).await;
     let mut reader = soon(client.reader("t").build()).await.unwrap();
     soon(reader.next()).await.unwrap();
     eventually("the next fetch waits", || {

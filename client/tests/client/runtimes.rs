@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use highwater_client::{Acks, Client, Producer, ProducerRecord, Reader, Until};
 
-use crate::support::{FakeBroker, quick, soon};
+use crate::support::{reader_to_end, send_many, soon, start};
 
 fn is_send_and_static<T: Send + 'static>(_: &T) {}
 fn is_sync<T: Sync>() {}
 
 async fn many_tasks_share_one_producer() {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 4);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let (_broker, client) = start(4).await;
     let producer = client.producer().acks(Acks::Leader).build();
     let tasks: Vec<_> = (0..16)
         .map(|task| {
@@ -30,9 +28,7 @@ async fn many_tasks_share_one_producer() {
     }
     soon(producer.close(Duration::from_secs(5))).await.unwrap();
     let mut last = std::collections::HashMap::new();
-    let mut reader = soon(client.reader("t").until(Until::End).build())
-        .await
-        .unwrap();
+    let mut reader = reader_to_end(&client).await;
     let mut count = 0;
     while let Some(record) = soon(reader.next()).await.unwrap() {
         let n: i32 = String::from_utf8_lossy(record.value.as_ref().unwrap())
@@ -60,18 +56,11 @@ async fn futures_may_move_between_threads() {
     is_sync::<Client>();
     is_sync::<Producer>();
     is_sync::<Reader>();
-    let broker = FakeBroker::start().await;
-    broker.topic("t", 1);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let (_broker, client) = start(1).await;
     let producer = client.producer().build();
     let sending = async move {
         producer.send(ProducerRecord::new("t", "x")).await.unwrap();
-        producer
-            .enqueue_many("t", None, ["a", "b"])
-            .await
-            .unwrap()
-            .await
-            .unwrap();
+        send_many(&producer, None, ["a", "b"]).await;
         producer.flush().await;
         producer.close(Duration::ZERO).await.unwrap();
     };

@@ -8,14 +8,7 @@ use highwater_client::{
 };
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, GroupVerdict, Verdict, eventually, quick, soon};
-
-async fn start(partitions: usize) -> (FakeBroker, Client) {
-    let broker = FakeBroker::start().await;
-    broker.topic("t", partitions);
-    let client = soon(quick(&broker).connect()).await.unwrap();
-    (broker, client)
-}
+use crate::support::{GroupVerdict, Verdict, eventually, quick, soon, start};
 
 async fn producer(client: &Client) -> TransactionalProducer {
     soon(client.transactional("billing-7").build())
@@ -407,7 +400,7 @@ async fn what_was_read_is_processed_exactly_once() {
     assert_eq!(committed(&client).await, values);
 }
 
-/// Regression: a partition whose next offset was a part of an open transaction held back all that were assigned with it.
+/// A partition whose next offset is part of an open transaction must not hold back those assigned with it.
 #[tokio::test]
 async fn an_open_transaction_delays_only_its_own_partitions() {
     let (broker, client) = start(1).await;

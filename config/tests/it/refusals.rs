@@ -1,7 +1,6 @@
 //! Everything that must be refused, with the message that a person sees.
 
 use std::io::Write;
-use std::path::PathBuf;
 
 use highwater_config::{BrokerConfig, LoadOptions, load};
 
@@ -274,47 +273,23 @@ fn an_address_beyond_loopback_needs_a_mode() {
 
 #[test]
 fn a_file_that_is_no_configuration_is_refused() {
-    let missing = LoadOptions {
-        file: Some(PathBuf::from("/no/such")),
-        ..LoadOptions::default()
-    };
-    assert!(
-        load(&missing)
-            .unwrap_err()
-            .to_string()
-            .starts_with("cannot read /no/such: ")
-    );
-    let dir = tempfile::tempdir().unwrap();
-    let directory = LoadOptions {
-        file: Some(dir.path().to_owned()),
-        ..LoadOptions::default()
-    };
-    assert!(
-        load(&directory)
-            .unwrap_err()
-            .to_string()
-            .ends_with("it is a directory")
-    );
-    let read = |bytes: &[u8]| {
-        let path = dir.path().join("x.toml");
-        std::fs::write(&path, bytes).unwrap();
+    let load_file = |path: &Path| {
         load(&LoadOptions {
-            file: Some(path),
+            file: Some(path.to_owned()),
             ..LoadOptions::default()
         })
     };
-    assert!(
-        read(b"a = '\xff'")
-            .unwrap_err()
-            .to_string()
-            .ends_with("it is not UTF-8")
-    );
-    assert!(
-        read(&vec![b'#'; 2 << 20])
-            .unwrap_err()
-            .to_string()
-            .ends_with("larger than 1MiB")
-    );
+    let error = |loaded: Result<Loaded, ConfigErrors>| loaded.unwrap_err().to_string();
+    assert!(error(load_file(Path::new("/no/such"))).starts_with("cannot read /no/such: "));
+    let dir = tempfile::tempdir().unwrap();
+    assert!(error(load_file(dir.path())).ends_with("it is a directory"));
+    let read = |bytes: &[u8]| {
+        let path = dir.path().join("x.toml");
+        std::fs::write(&path, bytes).unwrap();
+        load_file(&path)
+    };
+    assert!(error(read(b"a = '\xff'")).ends_with("it is not UTF-8"));
+    assert!(error(read(&vec![b'#'; 2 << 20])).ends_with("larger than 1MiB"));
     assert!(read(b"").is_ok());
     assert!(read(b"\xef\xbb\xbfrack = 'a'").is_ok());
 }
@@ -419,4 +394,49 @@ fn a_configuration_made_in_code_is_checked_as_well() {
         keys.iter()
             .any(|e| e.starts_with("configuration: `network.threads`: \"0\""))
     );
+}
+
+#[test]
+fn a_listener_whose_name_promises_tls_or_a_login_needs_a_closed_broker() {
+    let check = |name: &str, mode: &str| {
+        let listeners = format!("listeners=inside://127.0.0.1:9092,{name}://127.0.0.1:9093");
+        let mode = format!("security.mode={mode}");
+        let mut sets = vec![&*listeners, &*mode];
+        if !mode.ends_with("auto") {
+            sets.extend([
+                "broker.tls.certificate.file=a",
+                "broker.tls.key.file=b",
+                "broker.tls.trust.file=c",
+            ]);
+        }
+        load_sets(&sets).unwrap().config.check_listener_names()
+    };
+    for name in [
+        "SSL",
+        "SASL_SSL",
+        "SASL_PLAINTEXT",
+        "outside-tls",
+        "mTLS2",
+        "SaslScram",
+    ] {
+        check(name, "on").unwrap();
+        for mode in ["auto", "off", "permissive"] {
+            let error = check(name, mode).unwrap_err().to_string();
+            assert!(
+                error.contains(&format!("{name} would serve plain")),
+                "{error}"
+            );
+        }
+    }
+    for name in ["PLAINTEXT", "OUTSIDE", "NO_TLS", "nonssl", "classless"] {
+        check(name, "off").unwrap();
+    }
+}
+
+#[test]
+fn security_settings_without_a_mode_are_warned_of() {
+    let demanded = "tls.client.certificates=demanded";
+    let warnings = |sets: &[&str]| load_sets(sets).unwrap().warnings.join("\n");
+    assert!(warnings(&[demanded]).contains("in spite of `tls.client.certificates`"));
+    assert!(!warnings(&[demanded, "security.mode=off"]).contains("in spite of"));
 }

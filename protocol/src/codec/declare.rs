@@ -54,7 +54,7 @@ macro_rules! wire_struct {
 
         #[cfg(test)]
         impl $crate::sample::Sample for $name {
-            fn sample(source: &mut $crate::sample::Source) -> Self {
+            fn sample(source: &mut $crate::random::Random) -> Self {
                 Self { $( $field: $crate::sample::Sample::sample(source), )* }
             }
         }
@@ -123,7 +123,7 @@ macro_rules! wire_enum {
 
         #[cfg(test)]
         impl $crate::sample::Sample for $name {
-            fn sample(source: &mut $crate::sample::Source) -> Self {
+            fn sample(source: &mut $crate::random::Random) -> Self {
                 *source.one_of(&[$( Self::$variant, )*])
             }
         }

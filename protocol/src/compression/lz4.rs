@@ -110,7 +110,7 @@ impl Frame {
         self.flags & flag != 0
     }
 
-    /// Unfolds the blocks behind `plain`; `false` when that is more than `bytes_max` in all.
+    /// Unfolds the blocks onto the end of `plain`; `false` when that is more than `bytes_max` in all.
     fn append_content(
         &self,
         rest: &mut &[u8],
@@ -156,7 +156,7 @@ impl Frame {
         Ok(true)
     }
 
-    /// Unfolds one block behind `plain`; `false` when that is more than `room`.
+    /// Unfolds one block onto the end of `plain`; `false` when that is more than `room`.
     fn append_block(
         &self,
         block: &[u8],

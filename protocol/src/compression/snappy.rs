@@ -64,7 +64,7 @@ pub(super) fn decompress(packed: &[u8], bytes_max: usize) -> io::Result<Option<V
     Ok(Some(plain))
 }
 
-/// Unfolds one block behind `plain`; `false` when that is more than `bytes_max` in all.
+/// Unfolds one block onto the end of `plain`; `false` when that is more than `bytes_max` in all.
 fn append_block(
     decoder: &mut raw::Decoder,
     block: &[u8],

@@ -46,7 +46,7 @@ wire_struct! {
     pub struct BalanceResponse non_exhaustive {
         /// The planned moves after `Plan` and `Run`, otherwise those in progress.
         pub moves: Vec<PlannedMove>;
-        /// Number of moves that wait for their turn.
+        /// Number of moves that wait for their turn; after `Plan` and `Run`, of those for which no disk has room.
         pub waiting: u32;
         /// The reason if no replica is moved at present: safe mode, an outage or full disks.
         pub paused: Option<String>;

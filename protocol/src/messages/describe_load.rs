@@ -53,7 +53,7 @@ wire_struct! {
         pub security_mode: String;
         /// The advertised addresses of its listeners, including those for Kafka's clients.
         pub listeners: Vec<Listener>;
-        /// Whether its listener for clients is bound to a loopback address.
+        /// Whether its listener for clients and its admin endpoint are bound to loopback addresses.
         pub is_loopback: bool;
         /// Its certificates and trust files; empty without TLS.
         pub certificates: Vec<CertificateExpiry>;

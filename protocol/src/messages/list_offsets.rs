@@ -123,7 +123,7 @@ impl Wire for OffsetSpec {
 
 #[cfg(test)]
 impl crate::sample::Sample for OffsetSpec {
-    fn sample(source: &mut crate::sample::Source) -> Self {
+    fn sample(source: &mut crate::random::Random) -> Self {
         let at = Self::At(crate::sample::Sample::sample(source));
         let from = Self::FromOffset(crate::sample::Sample::sample(source));
         *source.one_of(&[

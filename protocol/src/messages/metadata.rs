@@ -76,6 +76,8 @@ wire_struct! {
         pub adding: Vec<NodeId>;
         /// Replicas that a move removes when the added ones are in sync.
         pub removing: Vec<NodeId>;
+        /// The topic's replication factor: the number of replicas that the partition is to have at least.
+        pub replication_factor: Option<u16>, since 2;
     }
 }
 
@@ -86,11 +88,25 @@ impl PartitionMetadata {
         self.leader.is_none()
     }
 
-    /// Whether some of its replicas are not in sync. Those that a move adds need not be yet.
+    /// Whether some of its replicas are not in sync, or it has fewer than the replication factor. Those that a move adds
+    /// do not count yet.
     #[must_use]
     pub fn is_under_replicated(&self) -> bool {
         let lags = |node: &NodeId| !self.isr.contains(node) && !self.adding.contains(node);
-        self.replicas.iter().any(lags)
+        let wanted = self.replication_factor.map_or(0, usize::from);
+        self.replicas.iter().any(lags) || self.replicas_before_move() < wanted
+    }
+
+    /// Number of its replicas without those that a move adds.
+    #[must_use]
+    pub fn replicas_before_move(&self) -> usize {
+        self.replicas.len().saturating_sub(self.adding.len())
+    }
+
+    /// Number of its replicas without those that a move removes.
+    #[must_use]
+    pub fn replicas_after_move(&self) -> usize {
+        self.replicas.len().saturating_sub(self.removing.len())
     }
 
     /// Whether replicas of it are being moved.

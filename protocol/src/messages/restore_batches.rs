@@ -5,6 +5,9 @@ use bytes::Bytes;
 use crate::codec::wire_struct;
 use crate::ids::{Offset, PartitionId, TopicId};
 
+/// The setting that locks a topic while it is being restored.
+pub const RESTORE_ID: &str = "restore.id";
+
 wire_struct! {
     /// Appends batches to a partition of a topic that is being restored.
     pub struct RestoreBatchesRequest {

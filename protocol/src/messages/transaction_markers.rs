@@ -3,7 +3,7 @@
 
 use crate::codec::wire_struct;
 use crate::error_code::ErrorCode;
-use crate::ids::{LeaderEpoch, PartitionId};
+use crate::ids::{LeaderEpoch, PartitionId, TopicId};
 use crate::transaction_record::{TransactionResult, TransactionTopic, TransactionVersion};
 
 use super::{GroupTopicResult, ProducerIdentity};
@@ -15,6 +15,30 @@ wire_struct! {
         pub coordinator: PartitionId;
         /// One element for each transaction.
         pub markers: Vec<TransactionMarker>;
+        /// Present if a marker has version `One`.
+        pub fence: Option<MarkerFence>, since 2;
+    }
+}
+
+wire_struct! {
+    /// Lets a leader refuse a marker of version `One` that arrives after its repetition.
+    pub struct MarkerFence {
+        /// When the request was sent, in ms of the coordinator's monotonic clock.
+        pub sent_ms: u64;
+        /// The partitions of the markers with version `One`.
+        pub partitions: Vec<FencedPartition>;
+    }
+}
+
+wire_struct! {
+    /// A partition, and the only leader epoch in which it takes the markers of the request.
+    pub struct FencedPartition {
+        /// The topic.
+        pub topic_id: TopicId;
+        /// The partition.
+        pub partition: PartitionId;
+        /// The leader epoch.
+        pub leader_epoch: LeaderEpoch;
     }
 }
 

@@ -62,7 +62,7 @@ const fn zero_bytes() -> [Operator; LENGTH_BITS] {
     operators
 }
 
-/// What `bytes` zero bytes behind a piece do to its checksum.
+/// What `bytes` zero bytes after a piece do to its checksum.
 fn behind_zeros(mut checksum: u32, bytes: usize) -> u32 {
     for (n, operator) in ZERO_BYTES.iter().enumerate() {
         if bytes >> n & 1 == 1 {
@@ -73,7 +73,7 @@ fn behind_zeros(mut checksum: u32, bytes: usize) -> u32 {
 }
 
 /// Continues the CRC-32C of the bytes before a batch over the whole batch, if the batch's checksum is right. Only the
-/// header is read: its checksum stands for everything behind it.
+/// header is read: its checksum stands for everything after it.
 ///
 /// # Panics
 /// When `batch` is shorter than a header.

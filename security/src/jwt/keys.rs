@@ -4,10 +4,10 @@ use ring::signature::{self as algorithms, RsaPublicKeyComponents, UnparsedPublic
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-use super::{TokenError, decode, text};
+use super::{TokenError, decode, text, values};
 
-/// Keys beyond this number are ignored: a token without an id is tried with all of them.
-const KEYS_MAX: usize = 32;
+/// A token without an id is tried with this many keys at most.
+const TRIES_MAX: usize = 32;
 
 /// The keys with which tokens may be signed. The default has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,17 +38,28 @@ impl KeySet {
     /// # Errors
     /// [`KeySetError`] if no key is left.
     pub fn parse(json: &[u8]) -> Result<Self, KeySetError> {
+        let set = Self::parse_allowing_empty(json)?;
+        if set.is_empty() {
+            return Err(KeySetError);
+        }
+        Ok(set)
+    }
+
+    /// Like [`Self::parse`], but a set without a usable key is valid: the provider has withdrawn them all.
+    ///
+    /// # Errors
+    /// [`KeySetError`] if the document is not a set.
+    pub fn parse_allowing_empty(json: &[u8]) -> Result<Self, KeySetError> {
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
         let document: Value = serde_json::from_slice(json).map_err(|_| KeySetError)?;
         let listed = document["keys"].as_array().ok_or(KeySetError)?;
         let usable = listed.iter().filter_map(|key| {
             let key = key.as_object()?;
             Some((text(key, "kid").map(str::to_owned), Key::parse(key)?))
         });
-        let keys: Vec<_> = usable.take(KEYS_MAX).collect();
-        if keys.is_empty() {
-            return Err(KeySetError);
-        }
-        Ok(Self { keys })
+        Ok(Self {
+            keys: usable.collect(),
+        })
     }
 
     /// Whether it has no key.
@@ -65,13 +76,14 @@ impl KeySet {
         signature: &[u8],
     ) -> Result<(), TokenError> {
         let mut outcome = Err(TokenError::UnknownKey);
-        for (own_id, key) in &self.keys {
-            if key.algorithm() == algorithm && (id.is_none() || id == own_id.as_deref()) {
-                if key.has_signed(message, signature) {
-                    return Ok(());
-                }
-                outcome = Err(TokenError::Signature);
+        let candidates = self.keys.iter().filter(|(own_id, key)| {
+            key.algorithm() == algorithm && (id.is_none() || id == own_id.as_deref())
+        });
+        for (_, key) in candidates.take(TRIES_MAX) {
+            if key.has_signed(message, signature) {
+                return Ok(());
             }
+            outcome = Err(TokenError::Signature);
         }
         outcome
     }
@@ -93,7 +105,12 @@ impl Key {
             ("OKP", Some("Ed25519")) => Self::Ed25519(bytes("x")?),
             _ => return None,
         };
-        let signs = text(key, "use").is_none_or(|purpose| purpose == "sig");
+        let operations = values(key.get("key_ops").filter(|listed| !listed.is_null()));
+        let signs = text(key, "use").is_none_or(|purpose| purpose == "sig")
+            && (operations.is_empty()
+                || operations
+                    .iter()
+                    .any(|one| one == "verify" || one == "sign"));
         (signs && algorithm.is_none_or(|named| named == parsed.algorithm())).then_some(parsed)
     }
 

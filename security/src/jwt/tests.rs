@@ -96,6 +96,7 @@ fn every_claim_is_checked() {
         ("exp", json!(1e300), Ok(())),
         ("nbf", json!(NOW + 30), Ok(())),
         ("nbf", json!(NOW + 31), Err(TokenError::NotYet)),
+        ("nbf", json!("tomorrow"), Err(TokenError::Malformed)),
         ("iat", json!(NOW + 31), Err(TokenError::NotYet)),
         ("sub", json!(7), Err(TokenError::NoPrincipal)),
         ("x", json!("x".repeat(1 << 20)), Err(TokenError::Malformed)),
@@ -104,5 +105,92 @@ fn every_claim_is_checked() {
         claims[name] = value;
         let checked = check(&signed(1, &json!({"alg": "EdDSA"}), &claims));
         assert_eq!(checked.map(|_| ()), expected, "{name}");
+    }
+}
+
+#[test]
+fn groups_are_read_completely_or_the_token_is_refused() {
+    let (omitted, unreadable) = (
+        Err(TokenError::GroupsOmitted),
+        Err(TokenError::GroupsUnreadable),
+    );
+    let elsewhere = json!({"groups": "src1"});
+    for (name, claims, expected) in [
+        ("groups", json!({}), Ok("")),
+        (
+            "groups",
+            json!({"groups": null, "hasgroups": false}),
+            Ok(""),
+        ),
+        ("groups", json!({"groups": "a"}), Ok("a")),
+        ("groups", json!({"groups": ["a", 42]}), Ok("a,42")),
+        ("groups", json!({"groups": ["a", {"id": "b"}]}), unreadable),
+        ("groups", json!({"groups": [["a"]]}), unreadable),
+        ("groups", json!({"groups": {"a": true}}), unreadable),
+        ("groups", json!({"groups": true}), unreadable),
+        ("groups", json!({"_claim_names": elsewhere}), omitted),
+        (
+            "groups",
+            json!({"_claim_names": elsewhere, "groups": "a"}),
+            omitted,
+        ),
+        (
+            "groups",
+            json!({"_claim_names": {"address": "src1"}}),
+            Ok(""),
+        ),
+        ("groups", json!({"hasgroups": true}), omitted),
+        (
+            "groups",
+            json!({"hasgroups": "true", "groups": []}),
+            omitted,
+        ),
+        ("roles", json!({"_claim_names": elsewhere}), omitted),
+        (
+            "roles",
+            json!({"_claim_names": elsewhere, "roles": "a"}),
+            Ok("a"),
+        ),
+        ("realm.roles", json!({"realm": {"roles": ["a"]}}), Ok("a")),
+        (
+            "realm.roles",
+            json!({"realm.roles": ["a"], "realm": 1}),
+            Ok("a"),
+        ),
+        ("realm.roles", json!({"realm": {}}), Ok("")),
+        (
+            "realm.roles",
+            json!({"realm": [{"roles": "a"}]}),
+            unreadable,
+        ),
+        (
+            "realm.roles",
+            json!({"_claim_names": {"realm": "src1"}}),
+            omitted,
+        ),
+    ] {
+        let found = groups(claims.as_object().unwrap(), name).map(|names| names.join(","));
+        assert_eq!(found, expected.map(str::to_owned), "{claims}");
+    }
+    let mut claims = claims();
+    claims["_claim_names"] = elsewhere;
+    let checked = check(&signed(1, &json!({"alg": "EdDSA"}), &claims));
+    assert_eq!(checked, Err(TokenError::GroupsOmitted));
+}
+
+#[test]
+fn every_key_for_signatures_counts_and_no_other() {
+    let key = |seed: u8| {
+        let operation = if seed == 1 { "encrypt" } else { "verify" };
+        let x = encode(pair(seed).public_key());
+        json!({"kty": "OKP", "crv": "Ed25519", "kid": seed.to_string(), "x": x, "key_ops": [operation]})
+    };
+    let document = json!({"keys": (1..=40).map(key).collect::<Vec<_>>()});
+    let keys = KeySet::parse(format!("\u{feff}{document}").as_bytes()).unwrap();
+    for (seed, expected) in [(1, Err(TokenError::UnknownKey)), (40, Ok(()))] {
+        let header = json!({"alg": "EdDSA", "kid": seed.to_string()});
+        let now = Timestamp::from_millis(NOW * 1000);
+        let checked = verify(&signed(seed, &header, &claims()), &keys, &EXPECTED, now);
+        assert_eq!(checked.map(|_| ()), expected);
     }
 }

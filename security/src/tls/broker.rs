@@ -7,15 +7,16 @@ use highwater_protocol::ids::NodeId;
 use highwater_protocol::principal::{Principal, is_user_name};
 use rustls::client::Resumption;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{ClientCertVerifierBuilder, NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, ServerConfig};
-use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
-use x509_parser::error::X509Error;
+use rustls_pki_types::{CertificateDer, UnixTime};
 
 use super::facts::public_key;
-use super::files::{Reading, roots};
+use super::files::{Reading, parsed, roots};
 use super::nodes::NodeVerifier;
+use super::pem::Pem;
+use super::revocations::{RevocationList, Revocations, Unrevoked};
 use super::{Facts, KeyFiles, NodeName, TlsFileError, explain, provider, refusal};
 
 /// The files of a broker.
@@ -84,6 +85,9 @@ pub struct BrokerTls {
     nodes: Arc<NodeVerifier>,
     users: Arc<dyn ClientCertVerifier>,
     user_name: UserName,
+    revocations: Arc<Revocations>,
+    /// The names of all authorities in the trust files.
+    authority_names: Vec<String>,
     digest: Vec<u8>,
 }
 
@@ -107,22 +111,32 @@ impl BrokerTls {
             }
             None => Arc::clone(&node_key),
         };
-        let revocations = match &files.revocations {
-            Some(path) => Some((path.as_path(), reading.revocations(path)?)),
+        let node_file = (
+            &*files.node_trust,
+            reading.with_certificates(&files.node_trust)?,
+        );
+        let user_file = match files.user_trust.as_deref() {
+            Some(path) => Some((path, reading.with_certificates(path)?)),
             None => None,
         };
+        let list_file = match files.revocations.as_deref() {
+            Some(path) => Some((path, reading.with_lists(path)?)),
+            None => None,
+        };
+        let trust_files: Vec<_> = std::iter::once(&node_file).chain(&user_file).collect();
+        let revocations = revocations(&trust_files, list_file.as_ref())?;
 
-        let node_trust = Trust::read(&mut reading, &files.node_trust, revocations.as_ref())?;
+        let node_trust = Trust::new(&node_file, &revocations)?;
         expiries.push(expiry("node_trust", &files.node_trust, node_trust.end));
         let name = own.node().ok_or_else(|| {
             let problem =
                 "it names no node: it needs one alternative name highwater://DOMAIN/node/ID";
             TlsFileError::of(&files.node.certificate, problem)
         })?;
-        let mut user_keys = Vec::new();
-        let (demanding, accepting) = match &files.user_trust {
-            Some(path) => {
-                let trust = Trust::read(&mut reading, path, revocations.as_ref())?;
+        let (mut user_keys, mut authority_names) = (Vec::new(), node_trust.names);
+        let (demanding, accepting) = match &user_file {
+            Some(file) => {
+                let (path, trust) = (file.0, Trust::new(file, &revocations)?);
                 if trust.keys.iter().any(|key| node_trust.keys.contains(key)) {
                     let problem = "an authority of users is also trusted for nodes, so whoever gets certificates from it \
                          could become a broker; use two authorities";
@@ -130,6 +144,7 @@ impl BrokerTls {
                 }
                 expiries.push(expiry("user_trust", path, trust.end));
                 user_keys = trust.keys;
+                authority_names.extend(trust.names);
                 (trust.demanding, trust.accepting)
             }
             None => (
@@ -162,6 +177,8 @@ impl BrokerTls {
             nodes,
             users,
             user_name: files.user_name,
+            revocations,
+            authority_names,
             digest: reading.digest(),
         })
     }
@@ -170,6 +187,33 @@ impl BrokerTls {
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.digest == other.digest
+    }
+
+    /// The revocation lists in force.
+    pub fn revocation_lists(&self) -> impl Iterator<Item = &RevocationList> {
+        self.revocations.lists()
+    }
+
+    /// Checks that this set may replace `before`. A stale or half-written file must not let a revoked certificate in again.
+    ///
+    /// # Errors
+    /// [`TlsFileError`] if a revocation is gone, without a newer list of its authority and without the end of the trust in it.
+    pub fn check_keeps_revocations(&self, before: &Self) -> Result<(), TlsFileError> {
+        let is_trusted = |name: &str| self.authority_names.iter().any(|one| one == name);
+        let keeps_authorities = before.authority_names.iter().all(|name| is_trusted(name));
+        // An issuer outside of the trust files may be an intermediate authority below any of those in them.
+        let still_matters = |list: &RevocationList| keeps_authorities || is_trusted(&list.issuer);
+        for list in before.revocations.lists() {
+            if still_matters(list) && self.revocations.have_lost(list) {
+                let problem = format!(
+                    "the revocation list of {} is missing, or older than the one in force; only a newer list or a restart \
+                     lifts a revocation",
+                    list.issuer
+                );
+                return Err(TlsFileError::of(&list.path, problem));
+            }
+        }
+        Ok(())
     }
 
     /// The node of a chain whose key the other end has proved to own, if this set trusts it now.
@@ -205,69 +249,83 @@ impl BrokerTls {
     }
 }
 
-type Revocations<'a> = (&'a Path, Vec<CertificateRevocationListDer<'static>>);
+/// A file and its contents.
+type PemFile<'a> = (&'a Path, Pem);
+
+/// The lists of all files count: other servers expect them beside the authorities.
+fn revocations(
+    trust_files: &[&PemFile<'_>],
+    list_file: Option<&PemFile<'_>>,
+) -> Result<Arc<Revocations>, TlsFileError> {
+    let mut authorities = Vec::new();
+    for (path, pem) in trust_files {
+        authorities.extend(parsed(path, &pem.certificates)?);
+    }
+    let mut lists = Vec::new();
+    for (path, pem) in list_file.iter().chain(trust_files) {
+        for der in &pem.lists {
+            lists.push(RevocationList::parse(path, der.clone(), &authorities)?);
+        }
+    }
+    Ok(Arc::new(Revocations::newest(lists)))
+}
 
 /// The contents of a trust file.
 struct Trust {
     demanding: Arc<dyn ClientCertVerifier>,
     accepting: Arc<dyn ClientCertVerifier>,
     keys: Vec<Vec<u8>>,
+    names: Vec<String>,
     end: i64,
 }
 
 impl Trust {
-    fn read(
-        reading: &mut Reading,
-        path: &Path,
-        revocations: Option<&Revocations<'_>>,
+    fn new(
+        (path, pem): &PemFile<'_>,
+        revocations: &Arc<Revocations>,
     ) -> Result<Self, TlsFileError> {
-        let authorities = reading.certificates(path)?;
-        let roots = roots(path, &authorities)?;
+        let authorities = parsed(path, &pem.certificates)?;
+        let trusted = revocations.unrevoked(&authorities);
+        if trusted.is_empty() {
+            return Err(TlsFileError::of(path, "all of its authorities are revoked"));
+        }
         let mut end = i64::MIN;
-        for authority in &authorities {
+        for authority in &trusted {
             end = end.max(Facts::in_file(path, authority)?.not_after);
         }
-        let keys = authorities
-            .iter()
-            .filter_map(|der| public_key(der))
-            .collect();
-        let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
-        if let Some(revocations) = revocations {
-            check_signatures(revocations, &authorities)?;
-            // An authority need not have a list.
-            builder = builder
-                .with_crls(revocations.1.clone())
+        // An authority need not have a list.
+        let builder =
+            WebPkiClientVerifier::builder_with_provider(roots(path, &trusted)?, provider())
+                .with_crls(revocations.ders())
                 .allow_unknown_revocation_status();
-        }
-        let failed = |error| TlsFileError::of(revocations.map_or(path, |(path, _)| path), error);
+        let finish = |builder: ClientCertVerifierBuilder| match builder.build() {
+            Ok(chains) => {
+                let revocations = Arc::clone(revocations);
+                Ok(Arc::new(Unrevoked {
+                    chains,
+                    revocations,
+                }))
+            }
+            Err(error) => {
+                let list = revocations.lists().next();
+                Err(TlsFileError::of(
+                    list.map_or(*path, |list| &*list.path),
+                    error,
+                ))
+            }
+        };
+        let demanding: Arc<Unrevoked> = finish(builder.clone())?;
+        let accepting: Arc<Unrevoked> = finish(builder.allow_unauthenticated())?;
+        let keys = pem.certificates.iter().filter_map(|der| public_key(der));
+        let names = authorities.iter().map(|one| one.subject().to_string());
         Ok(Self {
-            demanding: builder.clone().build().map_err(failed)?,
-            accepting: builder.allow_unauthenticated().build().map_err(failed)?,
-            keys,
+            demanding,
+            accepting,
+            keys: keys.collect(),
+            names: names.collect(),
             end,
         })
     }
-}
-
-/// rustls checks the signature of a list only when it needs the list, and then refuses every certificate of its authority.
-fn check_signatures(
-    (path, lists): &Revocations<'_>,
-    authorities: &[CertificateDer<'static>],
-) -> Result<(), TlsFileError> {
-    for list in lists {
-        let (_, list) =
-            x509_parser::parse_x509_crl(list).map_err(|error| TlsFileError::of(path, error))?;
-        let parsed = authorities.iter();
-        let parsed = parsed.filter_map(|der| x509_parser::parse_x509_certificate(der).ok());
-        for (_, authority) in parsed.filter(|(_, authority)| authority.subject() == list.issuer()) {
-            let verified = list.verify_signature(authority.public_key());
-            if verified == Err(X509Error::SignatureVerificationError) {
-                let problem = format!("the list of {} has a wrong signature", list.issuer());
-                return Err(TlsFileError::of(path, problem));
-            }
-        }
-    }
-    Ok(())
 }
 
 fn expiry(role: &'static str, path: &Path, at: i64) -> Expiry {

@@ -9,8 +9,11 @@ use ring::digest::{Context, SHA256};
 use rustls::RootCertStore;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+#[cfg(feature = "x509")]
+use x509_parser::certificate::X509Certificate;
 
+use super::pem::{Pem, trim};
 use super::{TlsFileError, provider};
 use crate::Secret;
 
@@ -35,11 +38,12 @@ impl Reading {
     }
 
     /// Differs for sets whose certificates or lists differ. A key can change only with its certificate.
+    #[cfg(feature = "x509")]
     pub(super) fn digest(self) -> Vec<u8> {
         self.0.finish().as_ref().to_vec()
     }
 
-    fn all<T: PemObject>(&mut self, path: &Path, what: &str) -> Result<Vec<T>, TlsFileError> {
+    fn read(&mut self, path: &Path) -> Result<Pem, TlsFileError> {
         let mut bytes = Vec::new();
         File::open(path)
             .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
@@ -49,13 +53,16 @@ impl Reading {
         }
         self.0.update(&(bytes.len() as u64).to_be_bytes());
         self.0.update(&bytes);
-        match T::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>() {
-            Ok(all) if all.is_empty() => {
-                Err(TlsFileError::of(path, format!("it has no {what} in PEM")))
-            }
-            Ok(all) => Ok(all),
-            Err(_) => Err(TlsFileError::of(path, "its PEM is damaged or cut off")),
+        Pem::parse(&bytes).map_err(|problem| TlsFileError::of(path, problem))
+    }
+
+    /// A file with at least one certificate.
+    pub(super) fn with_certificates(&mut self, path: &Path) -> Result<Pem, TlsFileError> {
+        let pem = self.read(path)?;
+        if pem.certificates.is_empty() {
+            return Err(TlsFileError::of(path, "it has no certificate in PEM"));
         }
+        Ok(pem)
     }
 
     /// At least one certificate.
@@ -63,14 +70,27 @@ impl Reading {
         &mut self,
         path: &Path,
     ) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-        self.all(path, "certificate")
+        Ok(self.with_certificates(path)?.certificates)
     }
 
-    pub(super) fn revocations(
-        &mut self,
-        path: &Path,
-    ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsFileError> {
-        self.all(path, "certificate revocation list")
+    /// A file with at least one revocation list, and no certificates but those of authorities.
+    #[cfg(feature = "x509")]
+    pub(super) fn with_lists(&mut self, path: &Path) -> Result<Pem, TlsFileError> {
+        let pem = self.read(path)?;
+        if pem.lists.is_empty() {
+            let problem = "it has no certificate revocation list in PEM";
+            return Err(TlsFileError::of(path, problem));
+        }
+        for one in parsed(path, &pem.certificates)? {
+            if !one.is_ca() && one.subject() != one.issuer() {
+                let problem = format!(
+                    "it has the certificate of {}, which revokes nothing; only a list of its authority does",
+                    one.subject()
+                );
+                return Err(TlsFileError::of(path, problem));
+            }
+        }
+        Ok(pem)
     }
 
     /// A chain of certificates, and the key that fits the first.
@@ -81,7 +101,7 @@ impl Reading {
         let chain = self.certificates(&files.certificate)?;
         let text = Secret::read(&files.key)?;
         // The error of the parser could quote the key.
-        let key = PrivateKeyDer::from_pem_slice(text.expose().as_bytes())
+        let key = PrivateKeyDer::from_pem_slice(trim(text.expose()).as_bytes())
             .map_err(|_| TlsFileError::of(&files.key, "it has no unencrypted key in PEM"))?;
         match CertifiedKey::from_der(chain, key, &provider()) {
             Ok(certified) => Ok(Arc::new(certified)),
@@ -92,6 +112,22 @@ impl Reading {
             }
         }
     }
+}
+
+/// The certificates of the file at `path`, parsed.
+#[cfg(feature = "x509")]
+pub(super) fn parsed<'a>(
+    path: &Path,
+    certificates: &'a [CertificateDer<'static>],
+) -> Result<Vec<X509Certificate<'a>>, TlsFileError> {
+    let mut all = Vec::new();
+    for der in certificates {
+        match x509_parser::parse_x509_certificate(der) {
+            Ok((_, certificate)) => all.push(certificate),
+            Err(_) => return Err(TlsFileError::of(path, "a certificate is damaged")),
+        }
+    }
+    Ok(all)
 }
 
 /// The authorities of the trust file at `path`.

@@ -77,6 +77,7 @@ macro_rules! delegate_signatures {
         }
     };
 }
+pub(super) use delegate_signatures;
 
 impl ClientCertVerifier for NodeVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

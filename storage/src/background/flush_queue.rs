@@ -189,30 +189,16 @@ impl FlushQueue {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
-    use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
-
     use super::*;
-    use crate::partition_meta::PartitionMeta;
     use crate::sim_disk::SimDisk;
-    use crate::{Background, Engine, EngineOptions, LogOptions};
+    use crate::{LogOptions, testing};
 
     /// A request over very many partitions must not hold up the sync of a single record.
     #[test]
     fn in_a_rush_one_thread_takes_the_newest_log_and_more_threads_help() {
-        let options = EngineOptions {
-            disk: Arc::new(SimDisk::new()),
-            background: Background::Manual,
-            ..EngineOptions::default()
-        };
-        let engine = Engine::open(Path::new("/data"), options).unwrap();
+        let engine = testing::start(&SimDisk::new());
         let logs = (0..).take(RUSH + 3).map(|partition| {
-            let meta = PartitionMeta {
-                topic_id: TopicId::from_bytes([1; 16]),
-                topic: TopicName::new("wide").unwrap(),
-                partition: PartitionId::new(partition),
-            };
+            let meta = testing::partition(partition);
             engine.create_log(meta, LogOptions::default()).unwrap()
         });
         let logs: Vec<_> = logs.collect();

@@ -6,6 +6,7 @@
 //!
 //! A lost file costs one pass over the whole log.
 
+use std::ops::Range;
 use std::path::Path;
 
 use highwater_protocol::ids::{Offset, Timestamp};
@@ -38,6 +39,8 @@ pub(crate) struct Cleaned {
     /// The end of the records because of which older ones were removed. It is ahead of the clean end while a pass is
     /// under way.
     witness_end: Offset,
+    /// No tombstone before this offset waits for its removal. Not in the file: after a start, a pass finds out.
+    pub(super) first_tombstone: Offset,
 }
 
 impl Cleaned {
@@ -87,6 +90,19 @@ impl Cleaned {
             return expired;
         }
         expired.min(self.settled)
+    }
+
+    /// Whether a pass may find tombstones in a range that can go. Not before those of the last pass have had their time, so
+    /// that one pass removes them all.
+    pub(super) fn has_expired_tombstones(
+        &self,
+        range: Range<Offset>,
+        now: Timestamp,
+        retention_ms: i64,
+    ) -> bool {
+        let is_quiet = |last: Timestamp| now.millis().saturating_sub(last.millis()) >= retention_ms;
+        let end = self.tombstones_end(now, retention_ms).min(range.end);
+        self.last_pass().is_some_and(is_quiet) && self.first_tombstone.max(range.start) < end
     }
 
     /// The time of the last pass up to whose end all replicas have compacted. What it has removed because of newer records, no

@@ -86,8 +86,12 @@ impl Compaction {
             .iter()
             .map(|source| SegmentInfo::of(&source.segment))
             .collect();
-        let segment_bytes = self.log.options().segment_bytes_bounded();
-        let count = range::merged(&infos, segment_bytes);
+        let options = self.log.options();
+        let count = range::merged(
+            &infos,
+            options.segment_bytes_bounded(),
+            options.retention_ms,
+        );
         let sources = sources[..count].to_vec();
         (!sources.is_empty()).then(|| {
             Box::new(Copying {
@@ -150,7 +154,9 @@ impl Compaction {
                             Fate::Stay => target.push(found.bytes),
                             Fate::Thin(batch) => target.push(&batch),
                             Fate::Empty(batch) => target.push(&batch),
-                            Fate::Go { .. } => target.leave_out(&found.header),
+                            Fate::Go { .. } => {
+                                target.leave_out(&found.header, self.rules.is_reclaim)
+                            }
                         };
                         put.map_err(StorageError::Io)?;
                     }
@@ -207,10 +213,17 @@ impl Compaction {
                 || is_on(Mutant::EntryOutlivesMarker)
         };
         aborted.retain(has_marker);
+        // The offsets of removed records stay valid for as long as the records would have stayed.
+        let sources = copying.sources.iter();
+        let written_ms = sources.map(|source| source.segment.written_ms()).max();
         let swapped = target
-            .finish(disk, first_append.map(Timestamp::millis), &aborted)
+            .keep_time(disk, written_ms.unwrap_or(i64::MIN))
+            .and_then(|time| {
+                let seal = target.finish(disk, first_append.map(Timestamp::millis), &aborted)?;
+                Ok((seal, time))
+            })
             .map_err(StorageError::Io)
-            .and_then(|seal| self.log.swap(&copying.sources, &seal));
+            .and_then(|(seal, time)| self.log.swap(&copying.sources, &seal, time));
         self.report.written_bytes += target.take_bytes();
         Ok(swapped?)
     }

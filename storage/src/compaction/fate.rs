@@ -43,15 +43,21 @@ pub(super) struct Counts {
     pub(super) removed: u64,
     pub(super) without_key: u64,
     pub(super) unreadable_batches: u64,
+    /// The first tombstone that stays and could go later.
+    pub(super) first_tombstone: Option<Offset>,
 }
 
 /// The rules of a pass.
 #[derive(Debug)]
 pub(super) struct Rules {
+    /// All batches before `end` go: they are before the log start.
+    pub(super) is_reclaim: bool,
     /// The newest offset of each key in the part of the log that this pass compacts.
     pub(super) keys: KeyMap,
     /// Batches from here on stay as they are.
     pub(super) end: Offset,
+    /// The last offset of the segments that may be compacted. Its record stays: the log may end there.
+    pub(super) last_record: Offset,
     /// Tombstones before this offset go.
     pub(super) tombstones_end: Offset,
     /// Base offsets of the batches by which retries of producers are recognized.
@@ -87,6 +93,12 @@ impl Rules {
         if header.base_offset >= self.end {
             return Fate::Stay;
         }
+        if self.is_reclaim {
+            return Fate::Go { is_news: true };
+        }
+        if self.is_last(header.last_offset()) && !self.has_keys(header) {
+            return Fate::Stay;
+        }
         if header.is_control {
             return self.outcomes.judge(header, batch);
         }
@@ -115,6 +127,10 @@ impl Rules {
             let stays = fates.next().unwrap_or(true);
             counts.removed += u64::from(!stays);
             counts.without_key += u64::from(record.key.is_none());
+            let is_tombstone = record.key.is_some() && record.value.is_none();
+            if stays && is_tombstone && !self.is_last(record.offset) {
+                counts.first_tombstone.get_or_insert(record.offset);
+            }
             stays
         });
         let fate = match remains {
@@ -163,7 +179,11 @@ impl Rules {
             .newest(key)
             .is_some_and(|newest| newest > record.offset);
         let is_expired = record.value.is_none() && record.offset < self.tombstones_end;
-        !is_replaced && !is_expired
+        !is_replaced && (!is_expired || self.is_last(record.offset))
+    }
+
+    fn is_last(&self, offset: Offset) -> bool {
+        offset == self.last_record && !is_on(Mutant::LastRecordGoes)
     }
 }
 

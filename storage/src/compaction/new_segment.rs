@@ -16,7 +16,7 @@ use crate::layout::{SegmentFileKind, SegmentName, segment_path};
 use crate::mutant::{Mutant, is_on};
 use crate::offset_index::IndexEntry;
 use crate::seal::{LogChecksum, Seal};
-use crate::segment::newest_ms;
+use crate::segment::{SavedTime, newest_ms};
 use crate::small_file;
 use crate::time_index::IndexBuilder;
 use crate::transactions::AbortedTransaction;
@@ -95,12 +95,17 @@ impl NewSegment {
         self.put(batch)
     }
 
-    /// Leaves out a batch. A filler takes its place, or that of several batches.
-    pub(super) fn leave_out(&mut self, header: &BatchHeader) -> Result<(), IoError> {
+    /// Leaves out a batch. A filler takes its place, or that of several batches: of one leader epoch, unless they are
+    /// before the log start.
+    pub(super) fn leave_out(
+        &mut self,
+        header: &BatchHeader,
+        is_trimmed: bool,
+    ) -> Result<(), IoError> {
         let epoch = header.leader_epoch.unwrap_or_default();
         let (first, end) = (header.base_offset, header.next_offset());
         if let Some(gone) = &mut self.gone
-            && (gone.epoch == epoch || is_on(Mutant::FillerOverEpochs))
+            && (gone.epoch == epoch || is_trimmed || is_on(Mutant::FillerOverEpochs))
             && end.records_since(gone.first) <= FILLER_OFFSETS_MAX
         {
             gone.end = end;
@@ -168,6 +173,22 @@ impl NewSegment {
         std::mem::take(&mut self.bytes)
     }
 
+    /// Writes the time of the sources, unless the timestamps that are left tell it. No more batches follow.
+    pub(super) fn keep_time(
+        &mut self,
+        disk: &dyn Disk,
+        floor_ms: i64,
+    ) -> Result<Option<SavedTime>, IoError> {
+        self.fill_gap()?;
+        if self.newest_ms >= Some(floor_ms) || is_on(Mutant::CompactionForgetsTime) {
+            return Ok(None);
+        }
+        let end = self.end;
+        let time = SavedTime { end, floor_ms };
+        time.write(disk, &self.path(SegmentFileKind::Time))?;
+        Ok(Some(time))
+    }
+
     /// Makes the segment durable, and returns the seal with which it will count.
     pub(super) fn finish(
         &mut self,
@@ -223,7 +244,7 @@ mod tests {
     use super::*;
     use crate::disk::FsDisk;
 
-    /// Regression: such a segment replaced its sources, and its seal could not be read.
+    /// The seal of a larger segment could not be read, and the segment would have replaced its sources.
     #[test]
     fn a_copy_does_not_grow_beyond_32_bits() {
         let dir = tempfile::tempdir().unwrap();

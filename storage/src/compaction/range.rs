@@ -2,6 +2,7 @@
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
+use crate::mutant::{Mutant, is_on};
 use crate::options::CompactionOptions;
 use crate::segment::Segment;
 
@@ -11,7 +12,10 @@ pub(super) struct SegmentInfo {
     pub(super) base: Offset,
     pub(super) end: Offset,
     pub(super) bytes: u64,
-    pub(super) max_timestamp_ms: Option<i64>,
+    /// The time of the newest record; of its append if it has no timestamp, or one in the future.
+    pub(super) written_ms: i64,
+    /// The time from which retention counts.
+    pub(super) time_ms: i64,
     pub(super) first_append_ms: Option<i64>,
     pub(super) is_sealed: bool,
 }
@@ -22,10 +26,16 @@ impl SegmentInfo {
             base: segment.base,
             end: segment.end(),
             bytes: segment.log_bytes(),
-            max_timestamp_ms: segment.max_timestamp_ms(),
+            written_ms: segment.written_ms(),
+            time_ms: segment.time_ms(),
             first_append_ms: segment.first_append().map(Timestamp::millis),
             is_sealed: segment.is_sealed(),
         }
+    }
+
+    /// The time of the first append. If that is not known, the time of the newest record is a bound from above.
+    fn begun_ms(&self) -> i64 {
+        self.first_append_ms.unwrap_or(self.written_ms)
     }
 
     /// The bytes from an offset on, if all records have the same size.
@@ -35,7 +45,7 @@ impl SegmentInfo {
         }
         let part = u128::from(self.end.records_since(from)) * u128::from(self.bytes);
         let whole = u128::from(self.end.records_since(self.base)).max(1);
-        u64::try_from(part / whole).unwrap_or(self.bytes)
+        u64::try_from(part.div_ceil(whole)).unwrap_or(self.bytes)
     }
 }
 
@@ -46,7 +56,7 @@ pub struct Dirt {
     pub dirty_bytes: u64,
     /// These bytes and those that were compacted.
     pub bytes: u64,
-    /// Whether a pass should begin. It may find that the last batch of the previous pass is all that is left.
+    /// Whether a pass should begin.
     pub is_due: bool,
     /// Whether the reason is that a record has waited for `max.compaction.lag.ms`.
     pub is_overdue: bool,
@@ -72,9 +82,7 @@ pub(super) fn eligible<'a>(
 ) -> &'a [SegmentInfo] {
     let is_old_enough = |segment: &SegmentInfo| {
         options.lag_min_ms == 0
-            || segment
-                .max_timestamp_ms
-                .is_none_or(|newest| now.millis().saturating_sub(newest) >= options.lag_min_ms)
+            || now.millis().saturating_sub(segment.written_ms) >= options.lag_min_ms
     };
     let may_go = |segment: &SegmentInfo| {
         segment.is_sealed && segment.end <= stable_end && is_old_enough(segment)
@@ -102,10 +110,7 @@ pub(super) fn dirt(
     let bytes = eligible.iter().map(|segment| segment.bytes).sum();
     let wanted = u128::from(bytes) * u128::from(options.dirty_millionths_min);
     let is_dirty_enough = u128::from(dirty_bytes) * 1_000_000 >= wanted;
-    let oldest = dirty.first().and_then(|oldest| {
-        // Without the time of the first append, that of the newest record is a bound from above.
-        oldest.first_append_ms.or(oldest.max_timestamp_ms)
-    });
+    let oldest = dirty.first().map(SegmentInfo::begun_ms);
     let is_overdue = dirty_bytes > 0
         && options
             .lag_max_ms
@@ -121,14 +126,26 @@ pub(super) fn dirt(
 
 /// How many of the given adjacent segments to compact into one. They must fit into one, and none may have more than half
 /// of all bytes: otherwise a large old segment would be written anew for each small one behind it.
-pub(super) fn merged(segments: &[SegmentInfo], segment_bytes: u64) -> usize {
+///
+/// Merged segments expire together. So they span no more than the retention time, or a segment that keeps being merged with
+/// newer ones would never expire.
+pub(super) fn merged(
+    segments: &[SegmentInfo],
+    segment_bytes: u64,
+    retention_ms: Option<i64>,
+) -> usize {
     const OFFSETS_MAX: u64 = 1 << 31;
     let Some(first) = segments.first() else {
         return 0;
     };
+    let span_ms = retention_ms.filter(|_| !is_on(Mutant::MergedBeyondRetention));
+    let time_max_ms = span_ms.map_or(i64::MAX, |span_ms| {
+        first.begun_ms().saturating_add(span_ms).max(first.time_ms)
+    });
     let (mut bytes, mut largest, mut count) = (0, 0, 0);
     for segment in segments {
         let fits = bytes + segment.bytes <= segment_bytes
+            && segment.time_ms <= time_max_ms
             && segment.end.records_since(first.base) <= OFFSETS_MAX;
         if !fits {
             break;
@@ -157,7 +174,8 @@ mod tests {
             base: Offset::new(n as u64 * 10),
             end: Offset::new(n as u64 * 10 + 10),
             bytes: *bytes,
-            max_timestamp_ms: Some(n * 100 + 99),
+            written_ms: n * 100 + 99,
+            time_ms: n * 100 + 99,
             first_append_ms: Some(n * 100),
             is_sealed: true,
         });
@@ -221,7 +239,7 @@ mod tests {
 
     #[test]
     fn small_segments_are_merged_and_large_ones_stay() {
-        let of = |sizes: &[u64]| merged(&segments(sizes), 100);
+        let of = |sizes: &[u64]| merged(&segments(sizes), 100, None);
         assert_eq!(of(&[10, 10, 10, 10]), 4);
         assert_eq!(of(&[40, 30, 30, 30]), 3);
         assert_eq!(of(&[80, 5, 5]), 1);
@@ -231,6 +249,16 @@ mod tests {
         wide[1].end = Offset::new(1 << 31);
         wide[2].base = wide[1].end;
         wide[2].end = Offset::new((1 << 31) + 1);
-        assert_eq!(merged(&wide, 100), 2, "offsets of a segment have 31 bits");
+        assert_eq!(
+            merged(&wide, 100, None),
+            2,
+            "offsets of a segment have 31 bits"
+        );
+    }
+
+    #[test]
+    fn merged_segments_span_no_more_than_the_retention_time() {
+        let of = |retention_ms| merged(&segments(&[10; 4]), 100, Some(retention_ms));
+        assert_eq!([0, 198, 199, 299, 399].map(of), [1, 1, 2, 3, 4]);
     }
 }

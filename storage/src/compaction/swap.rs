@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use highwater_protocol::ids::Timestamp;
-
 use crate::append::Unfinished;
 use crate::error::{IoError, OfflineReason, StorageError};
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
 use crate::mutant::{Mutant, is_on};
 use crate::seal::Seal;
-use crate::segment::{Segment, SegmentIndex, SegmentState};
+use crate::segment::{SavedTime, Segment, SegmentState};
 use crate::trim::remove_if_there;
 
 /// A segment as it was when its copy began.
@@ -30,19 +28,6 @@ impl Source {
     }
 }
 
-/// The state of a sealed segment.
-fn state(seal: &Seal) -> SegmentState {
-    SegmentState {
-        end_offset: seal.end_offset,
-        log_bytes: seal.log_bytes,
-        max_timestamp_ms: seal.max_timestamp_ms,
-        first_append: seal.first_append_ms.map(Timestamp::from_millis),
-        last_epoch: Some(seal.last_epoch),
-        synced_bytes: seal.log_bytes,
-        index: SegmentIndex::Sealed(*seal, None),
-    }
-}
-
 impl Log {
     /// Replaces segments by the one that `seal` describes, whose files are durable. Returns `false` if one of them was
     /// truncated, trimmed or replaced since: then nothing was changed.
@@ -50,7 +35,12 @@ impl Log {
     /// The seal is the commit point: a start that finds it removes the segments that it covers, and one that does not
     /// removes the copy. The lock of syncs is held from the comparison to the end, because a trim or a truncation in
     /// between would be undone by the seal.
-    pub(super) fn swap(&self, sources: &[Source], seal: &Seal) -> Result<bool, StorageError> {
+    pub(super) fn swap(
+        &self,
+        sources: &[Source],
+        seal: &Seal,
+        time: Option<SavedTime>,
+    ) -> Result<bool, StorageError> {
         let _sync = self.sync.lock();
         self.check_online().map_err(StorageError::Offline)?;
         let is_listed = |source: &Source| {
@@ -62,7 +52,10 @@ impl Log {
         if !sources.iter().all(is_listed) && !is_on(Mutant::SourcesNotCompared) {
             return Ok(false);
         }
-        let segment = Segment::new(Arc::clone(&self.dir), seal.name(), state(seal));
+        let state = SegmentState::sealed(seal);
+        let segment = Segment::new(Arc::clone(&self.dir), seal.name(), state);
+        let appends = sources.iter().map(|source| source.segment.last_append_ms());
+        segment.inherit_times(time, appends.max().unwrap_or(i64::MAX));
         self.commit_seal(&segment, seal)?;
         let unfinished = Unfinished { log: self };
         {

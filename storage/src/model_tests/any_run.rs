@@ -66,7 +66,7 @@ fn or_offline<E: std::fmt::Debug>(answer: Result<(), E>, log: &Log) -> bool {
 fn run(ops: &[Op]) {
     let has_transactions = ops.iter().any(|op| matches!(op, Op::Transact(_)));
     let mut harness = match has_transactions {
-        true => Harness::with_transactions(),
+        true => Harness::with_newest_format(),
         false => Harness::new(),
     };
     for (n, op) in ops.iter().enumerate() {
@@ -113,27 +113,23 @@ fn run(ops: &[Op]) {
                 online = or_offline(harness.trim(to.min(end)), &log);
             }
             Op::RunPending => {
-                harness.engine.as_ref().unwrap().run_pending();
+                harness.engine().run_pending();
                 online = log.offline.get().is_none();
             }
             Op::WriteBack(seed) => harness.disk.write_back_some(&mut Dice::new(*seed)),
             Op::FailSync(after) => harness.disk.fail_sync_after(*after),
             Op::Crash(seed) => {
                 drop(log);
-                harness.model.durable =
-                    harness.model.durable.max(harness.log().durable_end().get());
+                harness.note_durable();
                 harness.crash(&mut Dice::new(*seed));
-                harness.open().unwrap();
-                harness.check_recovered(&context);
+                harness.recover(&context);
                 continue;
             }
             Op::Restart => {
                 drop(log);
                 let end = harness.model.end();
-                harness.stop();
-                harness.disk.restart();
-                harness.open().unwrap();
-                harness.check_recovered(&context);
+                harness.kill();
+                harness.recover(&context);
                 assert_eq!(
                     harness.model.end(),
                     end,
@@ -143,16 +139,11 @@ fn run(ops: &[Op]) {
             }
             Op::Close => {
                 drop(log);
-                let closed = harness.engine.as_ref().unwrap().close();
+                let closed = harness.engine().close();
                 let end = harness.model.end();
-                harness.model.durable =
-                    harness.model.durable.max(harness.log().durable_end().get());
-                harness.stop();
-                harness.disk.restart();
-                let report = harness
-                    .open()
-                    .unwrap_or_else(|error| panic!("{context}: {error}"));
-                harness.check_recovered(&context);
+                harness.note_durable();
+                harness.kill();
+                let report = harness.recover(&context);
                 if closed.is_ok() && !report.was_poisoned {
                     assert_eq!(harness.model.end(), end, "{context}");
                     assert_eq!(harness.log().durable_end().get(), end, "{context}");
@@ -161,7 +152,7 @@ fn run(ops: &[Op]) {
                 continue;
             }
         }
-        harness.model.durable = harness.model.durable.max(log.durable_end().get());
+        harness.note_durable();
         if online && log.offline.get().is_none() {
             harness.check(&context);
         } else {
@@ -174,12 +165,8 @@ fn run(ops: &[Op]) {
             assert!(log.flush().is_err());
             assert_eq!(log.durable_end(), durable);
             drop(log);
-            harness.stop();
-            harness.disk.restart();
-            harness
-                .open()
-                .unwrap_or_else(|error| panic!("{context}: {error}"));
-            harness.check_recovered(&context);
+            harness.kill();
+            harness.recover(&context);
         }
     }
 }
@@ -197,8 +184,8 @@ proptest! {
     }
 }
 
-/// Regression: an empty segment that recovery had removed reappeared after the next power loss, and hid records that
-/// had been appended to the previous segment.
+/// If an empty segment that recovery has removed reappeared after a power loss, it would hide records appended to the
+/// previous segment.
 #[test]
 fn an_empty_segment_stays_removed() {
     let append = Op::Append {
@@ -223,8 +210,8 @@ fn an_empty_segment_stays_removed() {
     }
 }
 
-/// Regression: an append that did not fit into an empty segment began another one with the same file. Closing the first
-/// segment truncated the records of the second.
+/// An append that does not fit into an empty segment must not begin another one with the same file: closing the first
+/// would truncate the records of the second.
 #[test]
 fn an_append_that_is_too_large_for_an_empty_segment_keeps_its_records() {
     let append = |bytes| Op::Append {

@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 
 use highwater_protocol::control_batch::Control;
-use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record::RecordIter;
 
 use super::compacted_transactions::Transactions;
@@ -109,15 +108,11 @@ fn value_at(offset: u64) -> Option<u64> {
 
 impl Keyed {
     pub(super) fn new() -> Self {
-        let harness = Harness::new();
-        harness.engine.as_ref().unwrap().allow_compaction().unwrap();
+        let harness = Harness::with_newest_format();
         harness.log().set_options(keyed_options());
         Self {
             harness,
-            truth: Truth {
-                epoch: 1,
-                ..Truth::default()
-            },
+            truth: Truth::beginning_at(0),
             pass: None,
         }
     }
@@ -126,12 +121,7 @@ impl Keyed {
     fn copy(&self) -> Self {
         assert!(self.harness.engine.is_none());
         Self {
-            harness: Harness {
-                disk: self.harness.disk.copy(),
-                engine: None,
-                log: None,
-                model: Model::default(),
-            },
+            harness: Harness::stopped(self.harness.disk.copy()),
             truth: self.truth.clone(),
             pass: None,
         }
@@ -145,11 +135,8 @@ impl Keyed {
     pub(super) fn append(&mut self, batches: &[Vec<u64>]) -> Result<(), AppendError> {
         for keys in batches {
             let base = self.truth.end;
-            let producer = base.is_multiple_of(2).then_some(ProducerStamp {
-                id: ProducerId::new(7),
-                epoch: ProducerEpoch::ZERO,
-                base_sequence: Some(Sequence::new(self.truth.sequence)),
-            });
+            let stamp = producer_stamp(7, 0, self.truth.sequence);
+            let producer = base.is_multiple_of(2).then_some(stamp);
             let batch = self.batch(producer, keys);
             let epoch = LeaderEpoch::new(self.truth.epoch);
             let now = Timestamp::from_millis(self.truth.now);
@@ -200,7 +187,7 @@ impl Keyed {
     /// Finishes the active segment and seals it.
     pub(super) fn seal(&mut self) -> Result<(), StorageError> {
         self.log().roll()?;
-        self.harness.engine.as_ref().unwrap().run_pending();
+        self.harness.engine().run_pending();
         self.note_durable();
         Ok(())
     }
@@ -285,10 +272,7 @@ impl Keyed {
     }
 
     pub(super) fn recover(&mut self, context: &str) -> RecoveryReport {
-        let report = self
-            .harness
-            .open()
-            .unwrap_or_else(|error| panic!("{context}: {error}"));
+        let report = self.harness.open().expect(context);
         self.harness.log().set_options(keyed_options());
         let end = self.log().end().get();
         assert!(end >= self.truth.durable, "{context}: S1 {report:?}");
@@ -296,10 +280,7 @@ impl Keyed {
         if end < self.truth.end {
             self.truth.cut(end);
             // Sequence numbers go on after the last batch that is left.
-            let state = self.log().writer.lock().producers.state.clone();
-            let known = state.get(ProducerId::new(7));
-            let last = known.and_then(|known| known.batches().last().copied());
-            self.truth.sequence = last.map_or(0, |last| last.last_sequence.get() + 1);
+            self.truth.sequence = self.harness.next_of(7).1;
         }
         self.note_durable();
         self.check(context);
@@ -504,7 +485,7 @@ fn run(ops: &[Op]) {
                             "{context}"
                         );
                         keyed.truth.cut(new_end.get());
-                        keyed.truth.sequence = keyed.next_sequence();
+                        keyed.truth.sequence = keyed.harness.next_of(7).1;
                     }
                     Err(StorageError::OutOfRange { .. }) => {}
                     Err(error) => panic!("{context}: {error}"),
@@ -514,12 +495,9 @@ fn run(ops: &[Op]) {
                 let to = keyed.truth.end * percent / 50;
                 keyed.log().restart_at(Offset::new(to)).unwrap();
                 keyed.truth = Truth {
-                    start: to,
-                    end: to,
-                    durable: to,
                     epoch: keyed.truth.epoch,
                     now: keyed.truth.now,
-                    ..Truth::default()
+                    ..Truth::beginning_at(to)
                 };
                 assert_eq!(keyed.log().clean_end().get(), to, "{context}");
             }
@@ -527,22 +505,13 @@ fn run(ops: &[Op]) {
             Op::Crash(seed) => keyed.reopen(Some(&mut Dice::new(*seed)), &context),
             Op::Restart => keyed.reopen(None, &context),
             Op::Close => {
-                keyed.harness.engine.as_ref().unwrap().close().unwrap();
+                keyed.harness.engine().close().unwrap();
                 keyed.truth.durable = keyed.truth.end;
                 keyed.reopen(None, &context);
             }
         }
         keyed.note_durable();
         keyed.check(&context);
-    }
-}
-
-impl Keyed {
-    pub(super) fn next_sequence(&self) -> u32 {
-        let state = self.log().writer.lock().producers.state.clone();
-        let known = state.get(ProducerId::new(7));
-        let last = known.and_then(|known| known.batches().last().copied());
-        last.map_or(0, |last| last.last_sequence.get() + 1)
     }
 }
 

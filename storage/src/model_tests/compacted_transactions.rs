@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::control_batch::{Control, Marker};
-use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record::RecordIter;
 use highwater_protocol::record_batch::set_transactional;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
@@ -59,15 +58,8 @@ impl Transactions {
 impl Keyed {
     /// Appends a batch with these keys to a producer's transaction.
     pub(super) fn write(&mut self, producer: u64, keys: &[u64]) -> Result<(), AppendError> {
-        let known = self.harness.producer(FIRST_ID + producer);
-        let last = known.and_then(|known| known.batches().last().copied());
-        let stamp = ProducerStamp {
-            id: ProducerId::new(FIRST_ID + producer),
-            epoch: known.map_or(ProducerEpoch::ZERO, |known| known.epoch()),
-            base_sequence: Some(Sequence::new(
-                last.map_or(0, |last| last.last_sequence.get() + 1),
-            )),
-        };
+        let (epoch, sequence) = self.harness.next_of(FIRST_ID + producer);
+        let stamp = producer_stamp(FIRST_ID + producer, epoch, sequence);
         let mut batch = self.batch(Some(stamp), keys);
         set_transactional(&mut batch);
         let epoch = LeaderEpoch::new(self.truth.epoch);
@@ -225,7 +217,7 @@ fn an_aborted_record_replaces_nothing() {
     keyed.end(0, false).unwrap();
     keyed.flush().unwrap();
     let report = keyed.compact().unwrap().unwrap();
-    assert_eq!((report.clean_end.get(), report.records_removed), (6, 3));
+    assert_eq!((report.clean_end.get(), report.records_removed), (7, 3));
     keyed.check("compacted");
     keyed.reopen(None, "and opened again");
 }

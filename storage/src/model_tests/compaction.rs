@@ -17,12 +17,17 @@ pub(super) fn go_on(keyed: &mut Keyed, keys: &[u64]) {
     keyed.check("after a pass");
 }
 
+pub(super) fn first_batch_has_records(keyed: &Keyed) -> bool {
+    let slice = keyed.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
+    BatchHeader::parse(&slice.records).unwrap().record_count > 0
+}
+
 /// Offsets 1, 4, 7, … are tombstones: the first two records of these batches are a value and its deletion.
 fn value_and_tombstone(key: u64) -> Vec<u64> {
     vec![key, key, 99]
 }
 
-/// The last batch of a pass stays whole. If it counted as clean, a value in it would survive its own tombstone.
+/// The last batch of a pass stays. If it stayed whole, a value in it would survive its own tombstone.
 #[test]
 fn a_value_beside_its_tombstone_stays_deleted() {
     let mut keyed = Keyed::new();
@@ -31,7 +36,7 @@ fn a_value_beside_its_tombstone_stays_deleted() {
         .unwrap();
     keyed.seal().unwrap();
     let report = keyed.compact().unwrap().unwrap();
-    assert_eq!(report.clean_end.get(), 3);
+    assert_eq!((report.clean_end.get(), report.records_removed), (6, 3));
     keyed.settle();
     for round in 0..4 {
         go_on(&mut keyed, &[10 + round, 20 + round, 30 + round]);
@@ -42,10 +47,6 @@ fn a_value_beside_its_tombstone_stays_deleted() {
 /// A tombstone goes only when every replica has compacted past it: another one may still have the value.
 #[test]
 fn tombstones_wait_for_the_slowest_replica() {
-    let has_tombstone = |keyed: &Keyed| {
-        let slice = keyed.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
-        BatchHeader::parse(&slice.records).unwrap().record_count > 0
-    };
     let mut keyed = Keyed::new();
     keyed.append(&[value_and_tombstone(5)]).unwrap();
     for round in 0..4 {
@@ -54,11 +55,11 @@ fn tombstones_wait_for_the_slowest_replica() {
         keyed.truth.now += RETENTION_MS;
         keyed.compact().unwrap();
         keyed.check("nobody else has compacted");
-        assert!(has_tombstone(&keyed), "round {round}");
+        assert!(first_batch_has_records(&keyed), "round {round}");
     }
     keyed.settle();
     go_on(&mut keyed, &[1, 2, 3]);
-    assert!(!has_tombstone(&keyed));
+    assert!(!first_batch_has_records(&keyed));
 }
 
 /// A replica dropped a value because of a newer one. If an unclean election cuts that off, the replica has neither.
@@ -148,8 +149,9 @@ fn a_pass_undoes_nothing_that_happens_beside_it() {
                             log.trim_prefix(Offset::new(30)).unwrap();
                         }
                         1 => {
-                            let end = log.truncate_suffix(Offset::new(70)).unwrap();
-                            truth.cut(end.get());
+                            // Once the pass relies on its last batch, only what follows it can go.
+                            let cut = |to| log.truncate_suffix(Offset::new(to));
+                            truth.cut(cut(70).or_else(|_| cut(72)).unwrap().get());
                         }
                         _ => {
                             log.restart_at(Offset::new(5)).unwrap();
@@ -290,7 +292,6 @@ fn tombstones_behind_an_unreadable_batch_stay() {
     assert_eq!(counts, [3, 3, 3, 0, 1, 1, 1]);
 }
 
-/// The last batch of a pass lies behind the clean end. That alone is no reason for another pass.
 #[test]
 fn a_log_without_new_records_is_not_due_again() {
     fn is_due(keyed: &Keyed) -> bool {
@@ -304,11 +305,6 @@ fn a_log_without_new_records_is_not_due_again() {
     keyed.compact().unwrap().unwrap();
     assert!(keyed.compact().unwrap().is_none());
     assert!(!is_due(&keyed));
-    // Other records have the same offsets now.
-    let clean_end = keyed.log().clean_end();
-    keyed.log().truncate_suffix(clean_end).unwrap();
-    keyed.truth.cut(clean_end.get());
-    keyed.truth.sequence = keyed.next_sequence();
     keyed.append(&[vec![5], vec![6]]).unwrap();
     keyed.seal().unwrap();
     assert!(is_due(&keyed));
@@ -342,7 +338,7 @@ fn a_log_with_many_keys_takes_several_passes() {
     }
     assert!(passes >= 4, "{passes}");
     keyed.check("compacted");
-    assert_eq!(keyed.log().clean_end().get(), keyed.truth.end - 1);
+    assert_eq!(keyed.log().clean_end().get(), keyed.truth.end);
 }
 
 #[test]
@@ -357,8 +353,7 @@ fn a_full_disk_ends_a_pass_and_nothing_else() {
     }
     let mut refused = 0;
     for free in (0..40_000).step_by(100) {
-        let used = keyed.harness.disk.used_bytes();
-        keyed.harness.disk.set_capacity(Some(used + free));
+        keyed.harness.leave_free(free);
         let compacted = keyed.compact();
         keyed.pass = None;
         keyed.harness.disk.set_capacity(None);
@@ -390,11 +385,10 @@ fn a_compacted_segment_outlives_its_seal() {
     };
     assert!(!seals(&keyed).is_empty());
     for seal in seals(&keyed) {
-        keyed.harness.stop();
-        keyed.harness.disk.restart();
+        keyed.harness.kill();
         keyed.harness.disk.lose_file(&seal);
         keyed.recover("without a seal");
-        keyed.harness.engine.as_ref().unwrap().run_pending();
+        keyed.harness.engine().run_pending();
     }
     go_on(&mut keyed, &[1, 2, 1, 2, 1, 3]);
     assert!(!seals(&keyed).is_empty());
@@ -423,7 +417,7 @@ fn nothing_is_compacted_before_the_directory_says_so() {
     };
     harness.append(3, 2, 500).unwrap();
     harness.log().roll().unwrap();
-    harness.engine.as_ref().unwrap().run_pending();
+    harness.engine().run_pending();
     let seal = harness.log().segment_list()[0].seal().unwrap();
     assert!(matches!(seal.log_checksum, crate::LogChecksum::Crc32(_)));
     assert!(!compact(&harness));
@@ -435,10 +429,9 @@ fn nothing_is_compacted_before_the_directory_says_so() {
     };
     assert_eq!(version(&harness), 1);
     for _ in 0..2 {
-        harness.engine.as_ref().unwrap().allow_compaction().unwrap();
+        harness.engine().allow_compaction().unwrap();
         assert_eq!(version(&harness), 2);
-        harness.stop();
-        harness.disk.restart();
+        harness.kill();
         harness.open().unwrap();
     }
     assert!(compact(&harness));
@@ -460,8 +453,7 @@ proptest! {
             go_on(&mut keyed, &[1, 2, 3, 1, 2, 3, 4]);
         }
         keyed.flush().unwrap();
-        keyed.harness.stop();
-        keyed.harness.disk.restart();
+        keyed.harness.kill();
         let disk = &keyed.harness.disk;
         let mut files = disk.files();
         files.retain(|path| path.starts_with(dir()) && !disk.content(path).unwrap().is_empty());
@@ -477,15 +469,14 @@ proptest! {
             // A seal hides the damage until a scrub or a reader finds it.
             Ok(_) if is_log => {}
             Ok(_) => {
-                keyed.harness.stop();
-                keyed.harness.disk.restart();
+                keyed.harness.kill();
                 keyed.recover(name);
             }
         }
     }
 }
 
-/// Regression: one step decompressed gigabytes, and a shutdown waited for it.
+/// A shutdown waits for a step, so a step must not decompress gigabytes.
 #[test]
 fn a_step_counts_the_bytes_that_it_decompresses() {
     let mut keyed = Keyed::new();

@@ -4,17 +4,16 @@ use super::*;
 
 /// A run that includes every kind of operation. Stops at the first failure.
 fn scripted(harness: &mut Harness) -> bool {
-    let mut trim_to = None;
     let mut go = || -> Result<(), Box<dyn std::error::Error>> {
         harness.append(2, 3, 200)?;
         harness.flush()?;
         harness.append(3, 2, 700)?;
         harness.append(4, 3, 900)?;
         harness.log().roll()?;
-        harness.engine.as_ref().unwrap().run_pending();
-        harness.model.durable = harness.model.durable.max(harness.log().durable_end().get());
+        harness.engine().run_pending();
+        harness.note_durable();
         harness.append(2, 3, 300)?;
-        harness.engine.as_ref().unwrap().allow_compaction()?;
+        harness.engine().allow_compaction()?;
         harness.begin_transaction(10)?;
         harness.begin_transaction(11)?;
         harness.model.epoch += 1;
@@ -33,13 +32,12 @@ fn scripted(harness: &mut Harness) -> bool {
         harness.append(2, 3, 400)?;
         harness.abort(11)?;
         harness.flush()?;
-        trim_to = Some(harness.model.batches[7].base);
-        harness.trim(trim_to.unwrap_or_default())?;
+        harness.trim(harness.model.batches[7].base)?;
         harness.begin_transaction(11)?;
         harness.append(3, 2, 1500)?;
         harness.abort(11)?;
-        harness.engine.as_ref().unwrap().run_pending();
-        harness.model.durable = harness.model.durable.max(harness.log().durable_end().get());
+        harness.engine().run_pending();
+        harness.note_durable();
         harness.truncate(harness.model.start + 4)?;
         harness.append(1, 2, 100)?;
         harness.restart_at(harness.model.end() + 7)?;
@@ -47,13 +45,13 @@ fn scripted(harness: &mut Harness) -> bool {
         harness.flush()?;
         harness.restart_at(harness.model.start - 5)?;
         harness.append(2, 2, 200)?;
-        harness.engine.as_ref().unwrap().close()?;
+        harness.engine().close()?;
         harness.model.durable = harness.model.end();
         Ok(())
     };
     let whole = go().is_ok();
-    if let Some(log) = &harness.log {
-        harness.model.durable = harness.model.durable.max(log.durable_end().get());
+    if harness.log.is_some() {
+        harness.note_durable();
     }
     whole
 }
@@ -73,14 +71,10 @@ fn a_crash_at_every_operation_of_a_run_is_recovered_from() {
             let mut dice = Dice::new(seed * 1_000_003 + at);
             harness.crash(&mut dice);
             let context = format!("crash at operation {at}, seed {seed}");
-            let report = harness
-                .open()
-                .unwrap_or_else(|error| panic!("{context}: {error}"));
-            harness.check_recovered(&context);
+            let report = harness.recover(&context);
             // S2: a second recovery gives the same result and truncates nothing.
             let end = harness.model.end();
-            harness.stop();
-            harness.disk.restart();
+            harness.kill();
             let again = harness.open().unwrap();
             assert_eq!(again.end.get(), end, "{context}: {report:?} {again:?}");
             assert_eq!(again.cut_bytes, 0, "{context}");
@@ -108,23 +102,18 @@ fn a_crash_at_every_operation_of_a_recovery_is_recovered_from() {
             let mut dice = Dice::new(at * 31 + step);
             harness.crash(&mut dice);
             harness.disk.lose_power_at(harness.disk.operations() + step);
-            let interrupted = harness.open().is_err();
-            if !interrupted {
+            if harness.open().is_ok() {
                 break;
             }
             harness.crash(&mut dice);
             let context = format!("crash at {at}, again at step {step} of the recovery");
-            harness
-                .open()
-                .unwrap_or_else(|error| panic!("{context}: {error}"));
-            harness.check_recovered(&context);
+            harness.recover(&context);
         }
     }
 }
 
-/// Regression: a truncation inside a sealed segment removed the later of its two epochs. The next start trusted the old
-/// seal and the epochs as they were after the truncation, and took records of the later epoch for records of the
-/// earlier one.
+/// A truncation inside a sealed segment removes the later of its two epochs. A start that finds the old seal with the
+/// new epochs must not take records of the later epoch for records of the earlier one.
 #[test]
 fn a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch() {
     let prepare = || {
@@ -133,7 +122,7 @@ fn a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch() 
         harness.model.epoch += 1;
         harness.append(3, 2, 200).unwrap();
         harness.log().roll().unwrap();
-        harness.engine.as_ref().unwrap().run_pending();
+        harness.engine().run_pending();
         harness.append(2, 1, 200).unwrap();
         harness.flush().unwrap();
         harness
@@ -151,24 +140,20 @@ fn a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch() 
             assert!(cut(&mut harness).is_err());
             harness.crash(&mut Dice::new(seed * 1_000_003 + at));
             let context = format!("crash at operation {at} of {first}..{last}, seed {seed}");
-            harness
-                .open()
-                .unwrap_or_else(|error| panic!("{context}: {error}"));
-            harness.check_recovered(&context);
+            harness.recover(&context);
         }
     }
 }
 
-/// Regression: a segment that got no space left its name in the directory. A power loss after the next append brought
-/// the name back, and the log ended there, before records that had been acknowledged.
+/// A segment that gets no space must not leave its name in the directory. A power loss could bring the name back, and
+/// the log would end there, before acknowledged records.
 #[test]
 fn a_segment_that_finds_no_space_hides_no_records() {
     let prepare = || {
         let mut harness = Harness::new();
         harness.append(2, 2, 1000).unwrap();
         harness.flush().unwrap();
-        let used = harness.disk.used_bytes();
-        harness.disk.set_capacity(Some(used));
+        harness.leave_free(0);
         harness
     };
     let run = |harness: &mut Harness| {
@@ -191,10 +176,7 @@ fn a_segment_that_finds_no_space_hides_no_records() {
             harness.crash(&mut Dice::new(seed * 1_000_003 + at));
             harness.disk.set_capacity(None);
             let context = format!("crash at operation {at} of {first}..{last}, seed {seed}");
-            harness
-                .open()
-                .unwrap_or_else(|error| panic!("{context}: {error}"));
-            harness.check_recovered(&context);
+            harness.recover(&context);
         }
     }
 }

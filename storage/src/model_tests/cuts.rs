@@ -64,8 +64,7 @@ fn a_cut_for_which_the_disk_has_no_room_changes_nothing() {
     let mut harness = Harness::new();
     let [kept, cut] = two_epochs(&mut harness);
     harness.flush().unwrap();
-    let used = harness.disk.used_bytes();
-    harness.disk.set_capacity(Some(used));
+    harness.leave_free(0);
     for _ in 0..3 {
         let refused = harness.truncate(kept.end.get()).unwrap_err();
         assert!(refused.is_transient(), "{refused}");
@@ -77,9 +76,8 @@ fn a_cut_for_which_the_disk_has_no_room_changes_nothing() {
     for seed in 0..20 {
         harness.crash(&mut Dice::new(seed));
         harness.disk.set_capacity(None);
-        harness.open().unwrap();
-        harness.check_recovered("after a cut that failed");
-        harness.disk.set_capacity(Some(harness.disk.used_bytes()));
+        harness.recover("after a cut that failed");
+        harness.leave_free(0);
         assert!(harness.truncate(kept.end.get()).is_err());
     }
     harness.disk.set_capacity(None);
@@ -88,8 +86,7 @@ fn a_cut_for_which_the_disk_has_no_room_changes_nothing() {
     harness.append(1, 1, 10).unwrap();
     harness.flush().unwrap();
     harness.crash(&mut Dice::new(100));
-    harness.open().unwrap();
-    harness.check_recovered("later");
+    harness.recover("later");
 }
 
 /// A replaced leader truncates records of its last epoch, but keeps the first ones. The epoch file does not change
@@ -144,8 +141,8 @@ fn a_full_disk_is_not_noted_as_a_disk_that_failed() {
     assert!(died(std::io::ErrorKind::Other));
 }
 
-/// Regression: a trim to the log end removed an empty segment from the log first and its file afterwards. An append in
-/// between began a segment of the same name, and the trim removed its file.
+/// A trim to the log end removes an empty segment, and a concurrent append begins one of the same name. The trim must
+/// not remove the new file.
 #[test]
 fn an_append_beside_a_trim_to_the_end_keeps_its_file() {
     let mut harness = Harness::new();
@@ -166,8 +163,7 @@ fn an_append_beside_a_trim_to_the_end_keeps_its_file() {
     });
     harness.trim(1).unwrap();
     appended.recv().unwrap().unwrap();
-    harness.stop();
-    harness.disk.restart();
+    harness.kill();
     let report = harness.open().unwrap();
     assert_eq!(report.end.get(), 2);
 }

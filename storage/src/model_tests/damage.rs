@@ -9,7 +9,7 @@ fn mixed_log() -> Harness {
         harness.append(3, 2, 400).unwrap();
     }
     harness.flush().unwrap();
-    harness.engine.as_ref().unwrap().run_pending();
+    harness.engine().run_pending();
     harness.append(2, 2, 400).unwrap();
     harness.flush().unwrap();
     harness.append(3, 2, 400).unwrap();
@@ -30,8 +30,7 @@ fn damage_below_the_recovery_point_is_reported_and_never_cut() {
     let before = harness.disk.content(&path).unwrap();
     let last_path = last.path(SegmentFileKind::Log);
     drop(segments);
-    harness.stop();
-    harness.disk.restart();
+    harness.kill();
     harness.disk.lose_file(&seal);
     harness.disk.corrupt(&path, middle, 0x40).unwrap();
     let error = harness.open().unwrap_err();
@@ -45,15 +44,13 @@ fn damage_below_the_recovery_point_is_reported_and_never_cut() {
     assert!(found, "{damage}");
     assert!(damage.offset < damage.recovery_point);
     // The files are unchanged.
-    harness.stop();
-    harness.disk.restart();
+    harness.kill();
     let after = harness.disk.content(&path).unwrap();
     assert_eq!(after.len(), before.len());
     assert!(harness.disk.content(&last_path).is_ok());
     // The log opens again when the medium returns the original bytes.
     harness.disk.corrupt(&path, middle, 0x40).unwrap();
-    harness.open().unwrap();
-    harness.check_recovered("repaired");
+    harness.recover("repaired");
 }
 
 #[test]
@@ -63,8 +60,7 @@ fn a_missing_segment_is_damage() {
         let segments = harness.log().segment_list();
         let path = segments[which].path(SegmentFileKind::Log);
         drop(segments);
-        harness.stop();
-        harness.disk.restart();
+        harness.kill();
         harness.disk.lose_file(&path);
         let error = harness.open().unwrap_err();
         assert!(matches!(error, OpenError::Damaged(_)), "{error}");
@@ -97,8 +93,7 @@ fn a_torn_tail_is_cut_and_what_had_been_synced_stays() {
         let synced = last.synced_bytes.load(std::sync::atomic::Ordering::Relaxed);
         drop(segments);
         let mut dice = Dice::new(seed);
-        harness.stop();
-        harness.disk.restart();
+        harness.kill();
         let position = synced + dice.below(end - synced);
         if in_epoch_field(&harness.model, end, position) {
             continue;
@@ -130,8 +125,7 @@ fn a_batch_of_an_earlier_epoch_is_not_taken_behind_one_of_a_later() {
             harness.flush().unwrap();
         }
         let path = dir().join(format!("{:020}.log", 0));
-        harness.stop();
-        harness.disk.restart();
+        harness.kill();
         let last = harness.model.batches.pop().unwrap();
         let before: usize = harness
             .model
@@ -174,8 +168,7 @@ proptest! {
     #[test]
     fn one_bad_byte_never_loses_what_had_been_synced(file in any::<u32>(), place in any::<u32>(), flip in 1u8..) {
         let mut harness = mixed_log();
-        harness.stop();
-        harness.disk.restart();
+        harness.kill();
         let files: Vec<_> = harness
             .disk
             .files()

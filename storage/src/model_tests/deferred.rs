@@ -15,8 +15,7 @@ fn crash_at_every_operation(run: impl Fn(&mut Harness) -> Outcome) {
             is_whole = run(&mut harness).is_ok();
             harness.crash(&mut Dice::new(seed * 1009 + step));
             let context = format!("crash at step {step}, seed {seed}");
-            harness.open().expect(&context);
-            harness.check_recovered(&context);
+            harness.recover(&context);
         }
         if is_whole {
             return;
@@ -130,8 +129,7 @@ fn a_start_does_not_defer_files_that_would_mislead_the_next_one() {
     harness.trim(1).unwrap();
     harness.flush().unwrap();
     let sequence = harness.log().sync.lock().checkpoint.sequence;
-    harness.stop();
-    harness.disk.restart();
+    harness.kill();
     harness.open().unwrap();
     assert!(harness.log().sync.lock().checkpoint.sequence > sequence);
 }
@@ -163,26 +161,16 @@ fn a_start_keeps_a_little_allocated_space() {
     assert_eq!(harness.disk.content(&path).unwrap().len(), allocated);
     append_in_new_epoch(&mut harness).unwrap();
     harness.crash(&mut Dice::new(2));
-    harness.open().unwrap();
-    harness.check_recovered("after an append to the space that was kept");
+    harness.recover("after an append to the space that was kept");
 }
 
 pub(super) fn numbered(count: u32) -> Vec<PartitionMeta> {
-    let one = |n| PartitionMeta {
-        partition: PartitionId::new(n),
-        ..meta()
-    };
-    (0..count).map(one).collect()
+    (0..count).map(testing::partition).collect()
 }
 
 /// Starts an engine whose logs must all open, unless their creation was cut off.
 pub(super) fn start(disk: &SimDisk) -> Arc<Engine> {
-    let engine_options = EngineOptions {
-        disk: Arc::new(disk.clone()),
-        background: Background::Manual,
-        ..EngineOptions::default()
-    };
-    let engine = Engine::open(Path::new("/data"), engine_options).unwrap();
+    let engine = testing::start(disk);
     for opened in engine.open_logs(&|_| Some(options()), &|_| {}) {
         let is_unborn = crate::session::is_unborn(disk, &opened.path);
         assert!(opened.result.is_ok() || is_unborn, "{opened:?}");

@@ -7,8 +7,7 @@ fn a_failed_sync_poisons_the_log_for_good() {
     failed_sync(|disk| disk.fail_sync_after(0));
 }
 
-/// Regression: the note about the failed sync was synced before it got its name, so on a disk that kept failing it
-/// never got one.
+/// The note about a failed sync must get its name even if it cannot be synced.
 #[test]
 fn a_disk_that_goes_on_failing_poisons_the_log_as_well() {
     failed_sync(SimDisk::fail_all_syncs);
@@ -38,7 +37,7 @@ fn failed_sync(fail: fn(&SimDisk)) {
     // A second sync would succeed and prove nothing, so there is none.
     let before = harness.disk.operations();
     assert!(harness.log().flush().is_err());
-    harness.engine.as_ref().unwrap().run_pending();
+    harness.engine().run_pending();
     assert_eq!(harness.disk.operations(), before);
     assert_eq!(harness.log().durable_end(), durable);
     assert!(matches!(
@@ -46,8 +45,7 @@ fn failed_sync(fail: fn(&SimDisk)) {
         OfflineReason::SyncFailed(_)
     ));
     // The next process does not trust the page cache, which still has the lost bytes.
-    harness.stop();
-    harness.disk.restart();
+    harness.kill();
     let report = harness.open().unwrap();
     assert!(report.was_poisoned);
     assert_eq!(harness.log().end(), durable);
@@ -64,9 +62,7 @@ fn a_full_disk_refuses_appends_and_nothing_else() {
     let mut harness = Harness::new();
     harness.append(3, 2, 300).unwrap();
     harness.flush().unwrap();
-    harness
-        .disk
-        .set_capacity(Some(harness.disk.used_bytes() + 20_000));
+    harness.leave_free(20_000);
     let mut refused = 0;
     for _ in 0..200 {
         match harness.append(1, 2, 800) {
@@ -81,7 +77,7 @@ fn a_full_disk_refuses_appends_and_nothing_else() {
                 harness.flush().unwrap();
             }
         }
-        harness.engine.as_ref().unwrap().run_pending();
+        harness.engine().run_pending();
     }
     assert!(refused > 50);
     // Retention frees space, or the operator does.
@@ -89,11 +85,10 @@ fn a_full_disk_refuses_appends_and_nothing_else() {
     harness.append(5, 2, 800).unwrap();
     assert!(matches!(harness.log().health(), crate::LogHealth::Online));
     harness.flush().unwrap();
-    harness.engine.as_ref().unwrap().run_pending();
+    harness.engine().run_pending();
     harness.check("space again");
     harness.crash(&mut Dice::new(5));
-    harness.open().unwrap();
-    harness.check_recovered("after a full disk");
+    harness.recover("after a full disk");
     assert_eq!(harness.log().end().get(), harness.model.end());
 }
 
@@ -103,14 +98,12 @@ fn a_full_disk_at_every_size_loses_nothing() {
         let mut harness = Harness::new();
         harness.append(3, 2, 300).unwrap();
         harness.flush().unwrap();
-        harness
-            .disk
-            .set_capacity(Some(harness.disk.used_bytes() + spare));
+        harness.leave_free(spare);
         for n in 0..40 {
             let _ = harness.append(1, 2, 700);
             if n % 5 == 4 {
                 let _ = harness.flush();
-                harness.engine.as_ref().unwrap().run_pending();
+                harness.engine().run_pending();
             }
             if n == 30 {
                 let _ = harness
@@ -119,22 +112,19 @@ fn a_full_disk_at_every_size_loses_nothing() {
                     .map(|_| harness.model.start = 20);
             }
             assert!(harness.log().offline.get().is_none(), "spare {spare}, {n}");
-            harness.model.durable = harness.model.durable.max(harness.log().durable_end().get());
+            harness.note_durable();
         }
         harness.check("full");
         harness.crash(&mut Dice::new(spare));
         harness.disk.set_capacity(None);
-        harness
-            .open()
-            .unwrap_or_else(|error| panic!("spare {spare}: {error}"));
-        harness.check_recovered(&format!("spare {spare}"));
+        harness.recover(&format!("spare {spare}"));
         harness.append(3, 2, 700).unwrap();
         harness.flush().unwrap();
     }
 }
 
-/// Regression: a truncation to the start of a segment removes it, and the next append begins another one with that
-/// name. The next sync continued the index files of the old one, which were gone, and took the log offline.
+/// A truncation to the start of a segment removes it, and the next append begins another one with that name. The next
+/// sync must not continue the index files of the old one.
 #[test]
 fn a_segment_that_a_truncation_removed_can_begin_again() {
     let mut harness = Harness::new();
@@ -146,13 +136,12 @@ fn a_segment_that_a_truncation_removed_can_begin_again() {
     harness.flush().unwrap();
     harness.check("begun again");
     harness.crash(&mut Dice::new(1));
-    harness.open().unwrap();
-    harness.check_recovered("after a crash");
+    harness.recover("after a crash");
     assert_eq!(harness.log().end().get(), 24);
 }
 
-/// Regression: the disk had space for the records of a new epoch, but not for the epoch file. A trim then moved the
-/// recovery point past the start of the epoch, and the next start assigned its records to the previous epoch.
+/// The disk has space for the records of a new epoch, but not for the epoch file. If a trim moved the recovery point
+/// past the start of the epoch, the next start would assign its records to the previous one.
 #[test]
 fn a_trim_passes_no_epoch_that_is_not_on_the_disk() {
     let mut harness = Harness::new();
@@ -168,15 +157,12 @@ fn a_trim_passes_no_epoch_that_is_not_on_the_disk() {
     harness.trim(6).unwrap();
     harness.check("trimmed");
     // After a kill, index and checkpoint are unchanged.
-    harness.stop();
-    harness.disk.restart();
-    harness.open().unwrap();
-    harness.check_recovered("after a kill");
+    harness.kill();
+    harness.recover("after a kill");
     assert_eq!(harness.model.end(), 12);
 }
 
-/// Regression: without a file for the next segment, the old one cannot be finished. Retention gave up, and freed
-/// nothing on the disk that needed it.
+/// Without a file for the next segment, the old one cannot be finished. That is when the disk needs retention most.
 #[test]
 fn retention_deletes_what_it_can_when_no_file_can_be_created() {
     let mut harness = Harness::new();
@@ -192,19 +178,18 @@ fn retention_deletes_what_it_can_when_no_file_can_be_created() {
     let used = harness.disk.used_bytes();
     harness.disk.set_capacity(Some(used));
     harness.disk.refuse_files("");
-    let last = harness.log().segment_list().last().unwrap().base;
+    let last = harness.log().end();
     let outcome = harness.log().apply_retention(now, harness.log().end());
     assert_eq!(outcome.unwrap().log_start, last);
     assert!(harness.disk.used_bytes() < used);
     harness.model.start = last.get();
     harness.check("after retention");
     harness.crash(&mut Dice::new(1));
-    harness.open().unwrap();
-    harness.check_recovered("after a crash");
+    harness.recover("after a crash");
 }
 
-/// Regression: after a failed sync of its checkpoint, a log began at an offset that only the page cache knew. A power loss brought
-/// the earlier start back, and the segments before the later one were gone.
+/// After a failed sync of the checkpoint, only the page cache knows the log start. It must be durable before the
+/// segments below it go.
 #[test]
 fn a_log_start_that_was_found_after_a_failed_sync_outlives_a_power_loss() {
     for syncs in 0..4 {
@@ -216,16 +201,11 @@ fn a_log_start_that_was_found_after_a_failed_sync_outlives_a_power_loss() {
             harness.disk.fail_sync_after(syncs);
             // It may fail or not.
             let _ = harness.log().trim_prefix(Offset::new(19));
-            harness.stop();
-            harness.disk.restart();
-            harness
-                .open()
-                .unwrap_or_else(|error| panic!("{context}: {error}"));
+            harness.kill();
+            harness.open().expect(&context);
             let start = harness.log().log_start();
             harness.crash(&mut Dice::new(seed));
-            harness
-                .open()
-                .unwrap_or_else(|error| panic!("{context}: {error}"));
+            harness.open().expect(&context);
             assert!(harness.log().log_start() >= start, "{context}");
         }
     }

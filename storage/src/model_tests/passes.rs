@@ -1,7 +1,7 @@
 //! Passes in unfavorable circumstances: what they read, and what they leave.
 
 use super::compacted::{Keyed, RETENTION_MS};
-use super::compaction::go_on;
+use super::compaction::{first_batch_has_records, go_on};
 use super::*;
 use crate::{CompactionStep, producer_snapshot};
 
@@ -145,10 +145,6 @@ fn an_unfinished_copy_of_deleted_records_is_no_part_of_the_log() {
 /// While a pass is under way, readers still get values that it has not reached yet.
 #[test]
 fn the_time_of_a_tombstone_begins_when_the_pass_is_complete() {
-    let is_kept = |keyed: &Keyed| {
-        let slice = keyed.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
-        BatchHeader::parse(&slice.records).unwrap().record_count > 0
-    };
     let mut keyed = Keyed::new();
     // The second record of the first batch deletes the first one.
     keyed.append(&[vec![5, 5, 7]]).unwrap();
@@ -164,7 +160,7 @@ fn the_time_of_a_tombstone_begins_when_the_pass_is_complete() {
     keyed.compact().unwrap().unwrap();
     keyed.settle();
     keyed.check("the tombstone is there");
-    assert!(is_kept(&keyed));
+    assert!(first_batch_has_records(&keyed));
     go_on(&mut keyed, &[1, 2, 3]);
-    assert!(!is_kept(&keyed));
+    assert!(!first_batch_has_records(&keyed));
 }

@@ -1,7 +1,6 @@
 //! The producer state of a log, compared with its batches.
 
 use highwater_protocol::control_batch::Control;
-use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 
 use super::*;
 use crate::producer_snapshot::ProducerSnapshot;
@@ -93,6 +92,17 @@ impl Harness {
     }
 }
 
+/// A log after rounds of batches, each round synced and followed by the work of the background.
+fn filled(rounds: usize, batches: usize, bytes: usize) -> Harness {
+    let mut harness = Harness::new();
+    for _ in 0..rounds {
+        harness.append(batches, 2, bytes).unwrap();
+        harness.flush().unwrap();
+        harness.engine().run_pending();
+    }
+    harness
+}
+
 fn last_of_a_producer(harness: &Harness) -> Vec<u8> {
     let mut batches = harness.model.batches.iter().rev();
     let has_one = |written: &&Written| {
@@ -105,16 +115,10 @@ fn last_of_a_producer(harness: &Harness) -> Vec<u8> {
 /// Ten thousand small batches would have to be read again; only those after the newest snapshot are.
 #[test]
 fn a_start_reads_the_headers_behind_the_newest_snapshot_and_no_others() {
-    let mut harness = Harness::new();
-    for _ in 0..40 {
-        harness.append(2, 2, 400).unwrap();
-        harness.flush().unwrap();
-        harness.engine.as_ref().unwrap().run_pending();
-    }
+    let mut harness = filled(40, 2, 400);
     let size = harness.log().size_bytes();
     let state = harness.state();
-    harness.stop();
-    harness.disk.restart();
+    harness.kill();
     let report = harness.open().unwrap();
     assert!(size > 60_000, "{size}");
     assert!(report.producer_scanned_bytes < 7000, "{report:?}");
@@ -122,26 +126,19 @@ fn a_start_reads_the_headers_behind_the_newest_snapshot_and_no_others() {
     // After an orderly close nothing is read.
     harness.append(1, 2, 400).unwrap();
     let state = harness.state();
-    harness.engine.as_ref().unwrap().close().unwrap();
-    harness.stop();
-    harness.disk.restart();
+    harness.engine().close().unwrap();
+    harness.kill();
     assert_eq!(harness.open().unwrap().producer_scanned_bytes, 0);
     assert_eq!(harness.state(), state);
 }
 
 #[test]
 fn damaged_and_lost_snapshots_cost_reading_and_nothing_else() {
-    let mut harness = Harness::new();
-    for _ in 0..12 {
-        harness.append(3, 2, 500).unwrap();
-        harness.flush().unwrap();
-        harness.engine.as_ref().unwrap().run_pending();
-    }
+    let mut harness = filled(12, 3, 500);
     let state = harness.state();
     let mut scanned = 0;
     while let Some(newest) = harness.snapshots().pop() {
-        harness.stop();
-        harness.disk.restart();
+        harness.kill();
         if scanned % 2 == 0 {
             harness.disk.corrupt(&newest, 20, 1).unwrap();
         } else {
@@ -151,8 +148,7 @@ fn damaged_and_lost_snapshots_cost_reading_and_nothing_else() {
         assert!(report.producer_scanned_bytes > scanned, "{report:?}");
         scanned = report.producer_scanned_bytes;
         assert_eq!(harness.state(), state);
-        harness.stop();
-        harness.disk.restart();
+        harness.kill();
         harness.disk.lose_file(&newest);
         harness.open().unwrap();
     }
@@ -163,12 +159,7 @@ fn damaged_and_lost_snapshots_cost_reading_and_nothing_else() {
 #[test]
 fn producers_outlive_the_deletion_of_their_batches() {
     for close in [false, true] {
-        let mut harness = Harness::new();
-        for _ in 0..12 {
-            harness.append(3, 2, 500).unwrap();
-            harness.flush().unwrap();
-            harness.engine.as_ref().unwrap().run_pending();
-        }
+        let mut harness = filled(12, 3, 500);
         let state = harness.state();
         assert_eq!(state.len(), 3);
         let end = harness.model.end();
@@ -176,11 +167,10 @@ fn producers_outlive_the_deletion_of_their_batches() {
         assert_eq!(harness.log().segment_count(), 0);
         assert_eq!(harness.state(), state);
         if close {
-            harness.engine.as_ref().unwrap().close().unwrap();
+            harness.engine().close().unwrap();
         }
         harness.crash(&mut Dice::new(7));
-        harness.open().unwrap();
-        harness.check_recovered("after the crash");
+        harness.recover("after the crash");
         assert_eq!(harness.state(), state);
         let last = last_of_a_producer(&harness);
         let answer = harness.send(&last).unwrap();
@@ -193,12 +183,7 @@ fn producers_outlive_the_deletion_of_their_batches() {
 #[test]
 fn a_truncation_takes_the_producers_back() {
     for whole in [false, true] {
-        let mut harness = Harness::new();
-        for _ in 0..9 {
-            harness.append(3, 2, 500).unwrap();
-            harness.flush().unwrap();
-            harness.engine.as_ref().unwrap().run_pending();
-        }
+        let mut harness = filled(9, 3, 500);
         let cut = if whole { 0 } else { harness.model.end() - 7 };
         let later = last_of_a_producer(&harness);
         harness.truncate(cut).unwrap();
@@ -241,11 +226,7 @@ fn a_duplicate_appends_nothing_and_a_gap_is_refused() {
         }
     }
     let stamped = |sequence| {
-        let stamp = ProducerStamp {
-            id: ProducerId::new(1),
-            epoch: ProducerEpoch::new(0),
-            base_sequence: Some(Sequence::new(sequence % (1 << 31))),
-        };
+        let stamp = producer_stamp(1, 0, sequence % (1 << 31));
         batch_of(Some(stamp), 2, 10, 1, 1)
     };
     let known = *harness.state().get(ProducerId::new(1)).unwrap();
@@ -299,8 +280,7 @@ fn copies_that_cannot_be_written_wait_and_are_bounded() {
     harness.flush().unwrap();
     for _ in 0..30 {
         harness.append(3, 2, 500).unwrap();
-        let capacity = harness.disk.used_bytes() + 10;
-        harness.disk.set_capacity(Some(capacity));
+        harness.leave_free(10);
         // Index entries may not fit either; the appended data is durable nevertheless.
         if let Err(error) = harness.log().flush() {
             assert!(error.is_disk_full(), "{error}");
@@ -329,8 +309,7 @@ fn a_snapshot_ahead_of_the_log_is_removed_for_good() {
         harness.append(3, 2, 500).unwrap();
         harness.flush().unwrap();
         let end = harness.log().end();
-        harness.stop();
-        harness.disk.restart();
+        harness.kill();
         let ahead = ProducerSnapshot {
             offset: end.next(),
             segment: Offset::ZERO,
@@ -341,12 +320,10 @@ fn a_snapshot_ahead_of_the_log_is_removed_for_good() {
         ahead.write(&harness.disk, &dir()).unwrap();
         let path = crate::layout::producer_snapshot_path(&dir(), ahead.offset);
         assert!(harness.snapshots().contains(&path));
-        harness.open().unwrap();
-        harness.check_recovered("with a snapshot ahead");
+        harness.recover("with a snapshot ahead");
         harness.append(1, 2, 100).unwrap();
         harness.crash(&mut Dice::new(seed));
         assert!(!harness.snapshots().contains(&path), "seed {seed}");
-        harness.open().unwrap();
-        harness.check_recovered("later");
+        harness.recover("later");
     }
 }

@@ -1,7 +1,6 @@
 //! Transactions in a log: what readers of committed records are told, compared with the batches.
 
 use highwater_protocol::control_batch::{Control, Marker};
-use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record_batch::set_transactional;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
@@ -73,21 +72,17 @@ fn marker(id: u64, epoch: u16, result: TransactionResult) -> Marker {
 }
 
 fn transactional(id: u64, epoch: u16, sequence: u32, tag: u64) -> Vec<u8> {
-    let stamp = ProducerStamp {
-        id: ProducerId::new(id),
-        epoch: ProducerEpoch::new(epoch),
-        base_sequence: Some(Sequence::new(sequence)),
-    };
+    let stamp = producer_stamp(id, epoch, sequence);
     let mut batch = batch_of(Some(stamp), 2, 300, i64::try_from(tag).unwrap(), tag);
     set_transactional(&mut batch);
     batch
 }
 
 impl Harness {
-    /// A log that may have transactions.
-    pub(super) fn with_transactions() -> Self {
+    /// A log that may have transactions and be compacted.
+    pub(super) fn with_newest_format() -> Self {
         let harness = Self::new();
-        harness.engine.as_ref().unwrap().allow_compaction().unwrap();
+        harness.engine().allow_compaction().unwrap();
         harness
     }
 
@@ -142,19 +137,24 @@ impl Harness {
         writer.producers.state.get(ProducerId::new(id)).copied()
     }
 
-    /// Appends a batch of a producer's transaction, which may begin with it.
-    pub(super) fn begin_transaction(&mut self, id: u64) -> Result<(), AppendError> {
+    /// The epoch and the sequence number with which a producer goes on.
+    pub(super) fn next_of(&self, id: u64) -> (u16, u32) {
         let known = self.producer(id);
         let epoch = known.map_or(0, |known| known.epoch().get());
         let last = known.and_then(|known| known.batches().last().copied());
-        let sequence = last.map_or(0, |last| last.last_sequence.get() + 1);
+        (epoch, last.map_or(0, |last| last.last_sequence.get() + 1))
+    }
+
+    /// Appends a batch of a producer's transaction, which may begin with it.
+    pub(super) fn begin_transaction(&mut self, id: u64) -> Result<(), AppendError> {
+        let (epoch, sequence) = self.next_of(id);
         self.model.tag += 1;
-        self.send_in_transaction(transactional(id, epoch, sequence, self.model.tag))
+        self.send_in_transaction(id, epoch, sequence, self.model.tag)
     }
 
     /// Aborts a producer's transaction.
     pub(super) fn abort(&mut self, id: u64) -> Result<(), AppendError> {
-        let epoch = self.producer(id).map_or(0, |known| known.epoch().get());
+        let (epoch, _) = self.next_of(id);
         self.end(id, epoch + 1, ABORT).map(drop)
     }
 
@@ -173,21 +173,9 @@ impl Harness {
         }
     }
 
-    fn written(&self, mut batch: Vec<u8>) -> Written {
-        let base = self.model.end();
-        let epoch = LeaderEpoch::new(self.model.epoch);
-        highwater_protocol::record_batch::stamp(&mut batch, Offset::new(base), epoch);
-        let next = BatchHeader::parse(&batch).unwrap().next_offset().get();
-        Written {
-            base,
-            next,
-            bytes: batch,
-            epoch: self.model.epoch,
-        }
-    }
-
-    fn now(&self) -> Timestamp {
-        Timestamp::from_millis(i64::try_from(self.model.tag).unwrap())
+    fn on_appended(&mut self, batch: Vec<u8>) {
+        let written = self.written(batch, self.model.end());
+        self.model.batches.push(written);
     }
 
     fn try_send(
@@ -202,15 +190,30 @@ impl Harness {
             .append_in_transaction(batch, epoch, self.now(), permission)
     }
 
+    /// Sends a batch that must be refused for lack of a permission, and returns the guard for one.
+    #[track_caller]
+    fn unverified(&self, batch: &[u8], guard: Option<Guard>) -> Guard {
+        match self.try_send(batch, guard) {
+            Err(AppendError::Unverified { guard, .. }) => guard,
+            other => panic!("the batch needs a permission: {other:?}"),
+        }
+    }
+
     /// Appends a batch with the coordinator's permission, if it needs one.
-    fn send_in_transaction(&mut self, batch: Vec<u8>) -> Result<(), AppendError> {
+    fn send_in_transaction(
+        &mut self,
+        id: u64,
+        epoch: u16,
+        sequence: u32,
+        tag: u64,
+    ) -> Result<(), AppendError> {
+        let batch = transactional(id, epoch, sequence, tag);
         let appended = match self.try_send(&batch, None) {
             Err(AppendError::Unverified { guard, .. }) => self.try_send(&batch, Some(guard))?,
             other => other?,
         };
         assert!(!appended.is_duplicate());
-        let written = self.written(batch);
-        self.model.batches.push(written);
+        self.on_appended(batch);
         Ok(())
     }
 
@@ -222,16 +225,19 @@ impl Harness {
             .log()
             .append_marker(&marker, version, leader_epoch, self.now())?;
         if !appended.is_duplicate() {
-            let written = self.written(marker.to_batch(self.now()));
-            self.model.batches.push(written);
+            self.on_appended(marker.to_batch(self.now()));
         }
         Ok(!appended.is_duplicate())
     }
 
     fn restart(&mut self) {
-        self.stop();
-        self.disk.restart();
+        self.kill();
         self.open().unwrap();
+    }
+
+    fn forget_idle(&self, hours: i64) {
+        let now = Timestamp::from_millis(hours * 3600 * 1000);
+        self.log().writer.lock().producers.state.forget_idle(now);
     }
 
     fn aborted(&self) -> Vec<AbortedTransaction> {
@@ -246,11 +252,9 @@ impl Harness {
 #[test]
 fn aborted_transactions_outlive_a_crash_between_roll_and_seal() {
     for (seed, seals) in (0..20).flat_map(|seed| [(seed, false), (seed, true)]) {
-        let mut harness = Harness::with_transactions();
+        let mut harness = Harness::with_newest_format();
         for epoch in 0..3 {
-            harness
-                .send_in_transaction(transactional(7, epoch, 0, 1))
-                .unwrap();
+            harness.send_in_transaction(7, epoch, 0, 1).unwrap();
             harness
                 .end(7, epoch + 1, if epoch == 1 { COMMIT } else { ABORT })
                 .unwrap();
@@ -259,15 +263,14 @@ fn aborted_transactions_outlive_a_crash_between_roll_and_seal() {
         harness.append(1, 1, 10).unwrap();
         harness.flush().unwrap();
         if seals {
-            harness.engine.as_ref().unwrap().run_pending();
+            harness.engine().run_pending();
         }
         let aborted = harness.aborted();
         assert_eq!(aborted.len(), 2);
         harness.crash(&mut Dice::new(seed));
-        harness.open().unwrap();
-        harness.check_recovered("after the crash");
+        harness.recover("after the crash");
         assert_eq!(harness.aborted(), aborted);
-        harness.engine.as_ref().unwrap().run_pending();
+        harness.engine().run_pending();
         harness.restart();
         assert_eq!(harness.aborted(), aborted);
     }
@@ -276,18 +279,14 @@ fn aborted_transactions_outlive_a_crash_between_roll_and_seal() {
 #[test]
 fn a_lost_list_of_aborted_transactions_is_read_from_the_batches() {
     for lost in [SegmentFileKind::Aborted, SegmentFileKind::Seal] {
-        let mut harness = Harness::with_transactions();
+        let mut harness = Harness::with_newest_format();
         for epoch in 0..60 {
-            harness
-                .send_in_transaction(transactional(7, epoch, 0, 1))
-                .unwrap();
-            harness
-                .send_in_transaction(transactional(8, epoch, 0, 1))
-                .unwrap();
+            harness.send_in_transaction(7, epoch, 0, 1).unwrap();
+            harness.send_in_transaction(8, epoch, 0, 1).unwrap();
             harness.end(7, epoch + 1, ABORT).unwrap();
             harness.end(8, epoch + 1, COMMIT).unwrap();
             harness.flush().unwrap();
-            harness.engine.as_ref().unwrap().run_pending();
+            harness.engine().run_pending();
         }
         let aborted = harness.aborted();
         assert_eq!(aborted.len(), 60);
@@ -314,92 +313,64 @@ fn a_lost_list_of_aborted_transactions_is_read_from_the_batches() {
 
 #[test]
 fn a_truncated_marker_opens_its_transaction_again() {
+    let stable = |harness: &Harness| harness.log().last_stable(harness.log().end());
     for seals in [false, true] {
-        let mut harness = Harness::with_transactions();
+        let mut harness = Harness::with_newest_format();
         harness.append(1, 1, 10).unwrap();
-        harness
-            .send_in_transaction(transactional(7, 0, 0, 1))
-            .unwrap();
+        harness.send_in_transaction(7, 0, 0, 1).unwrap();
         harness.end(7, 1, ABORT).unwrap();
         let marker = harness.model.end() - 1;
         harness.append(1, 1, 10).unwrap();
         harness.flush().unwrap();
-        assert_eq!(
-            harness.log().last_stable(harness.log().end()),
-            harness.log().end()
-        );
+        assert_eq!(stable(&harness), harness.log().end());
         if seals {
             harness.log().roll().unwrap();
-            harness.engine.as_ref().unwrap().run_pending();
+            harness.engine().run_pending();
         }
         harness.truncate(marker).unwrap();
         for _ in 0..2 {
             assert!(harness.aborted().is_empty());
-            assert_eq!(harness.log().last_stable(harness.log().end()).get(), 1);
+            assert_eq!(stable(&harness).get(), 1);
             harness.restart();
         }
         // Another leader has decided otherwise.
         harness.end(7, 1, COMMIT).unwrap();
         assert!(harness.aborted().is_empty());
-        assert_eq!(
-            harness.log().last_stable(harness.log().end()),
-            harness.log().end()
-        );
+        assert_eq!(stable(&harness), harness.log().end());
     }
 }
 
 /// X3: a batch is appended only while the coordinator knows that its transaction is open here.
 #[test]
 fn a_batch_that_comes_after_the_end_of_its_transaction_is_refused() {
-    let mut harness = Harness::with_transactions();
+    let mut harness = Harness::with_newest_format();
     let batch = transactional(7, 0, 0, 1);
-    let Err(AppendError::Unverified { guard, .. }) = harness.try_send(&batch, None) else {
-        panic!("a transaction needs a permission");
-    };
+    let guard = harness.unverified(&batch, None);
     // The coordinator has added the partition, and then the transaction timed out.
     assert!(harness.end(7, 1, ABORT).unwrap());
-    harness
-        .log()
-        .writer
-        .lock()
-        .producers
-        .state
-        .forget_idle(Timestamp::from_millis(0));
+    harness.forget_idle(0);
     let day = Timestamp::from_millis(2 * 24 * 3600 * 1000);
     for hours in 0..5 {
-        let now = Timestamp::from_millis(hours * 11 * 3600 * 1000);
-        harness.log().writer.lock().producers.state.forget_idle(now);
+        harness.forget_idle(hours * 11);
     }
     assert_eq!(harness.log().producer_count(), 0, "forgotten by {day}");
-    let refused = harness.try_send(&batch, Some(guard));
-    assert!(
-        matches!(refused, Err(AppendError::Unverified { .. })),
-        "{refused:?}"
-    );
+    harness.unverified(&batch, Some(guard));
 }
 
 /// The producer has its next epoch as soon as the result is decided, before the markers are written.
 #[test]
 fn the_next_transaction_waits_for_the_marker_of_the_last() {
-    let mut harness = Harness::with_transactions();
-    harness
-        .send_in_transaction(transactional(7, 0, 0, 1))
-        .unwrap();
+    let mut harness = Harness::with_newest_format();
+    harness.send_in_transaction(7, 0, 0, 1).unwrap();
     let next = transactional(7, 1, 0, 2);
-    let Err(AppendError::Unverified { guard, .. }) = harness.try_send(&next, None) else {
-        panic!("it is another transaction");
-    };
-    let refused = harness.try_send(&next, Some(guard));
-    assert!(
-        matches!(refused, Err(AppendError::Unverified { .. })),
-        "{refused:?}"
-    );
+    // It is another transaction.
+    let guard = harness.unverified(&next, None);
+    harness.unverified(&next, Some(guard));
     // The marker belongs to the last transaction, so the guard of the next one stays.
     assert!(harness.end(7, 1, COMMIT).unwrap());
     assert!(!harness.end(7, 1, COMMIT).unwrap(), "once");
     assert!(!harness.try_send(&next, Some(guard)).unwrap().is_duplicate());
-    let written = harness.written(next);
-    harness.model.batches.push(written);
+    harness.on_appended(next);
     // A marker that was sent twice must not end the next transaction (KAFKA-19446).
     let late = harness.end(7, 1, COMMIT).unwrap_err();
     assert!(
@@ -408,9 +379,7 @@ fn the_next_transaction_waits_for_the_marker_of_the_last() {
     );
     harness.check("one transaction is open");
     // Batches outside of a transaction cannot be told from those inside.
-    let stamp = BatchHeader::parse(&transactional(7, 1, 2, 3))
-        .unwrap()
-        .producer;
+    let stamp = Some(producer_stamp(7, 1, 2));
     let plain = harness
         .try_send(&batch_of(stamp, 1, 1, 1, 1), None)
         .unwrap_err();
@@ -425,10 +394,8 @@ fn the_next_transaction_waits_for_the_marker_of_the_last() {
 
 #[test]
 fn a_marker_of_an_earlier_coordinator_is_refused() {
-    let mut harness = Harness::with_transactions();
-    harness
-        .send_in_transaction(transactional(7, 0, 0, 1))
-        .unwrap();
+    let mut harness = Harness::with_newest_format();
+    harness.send_in_transaction(7, 0, 0, 1).unwrap();
     let write = |harness: &Harness, epoch, coordinator| {
         let marker = Marker {
             coordinator_epoch: LeaderEpoch::new(coordinator),
@@ -454,57 +421,40 @@ fn a_marker_of_an_earlier_coordinator_is_refused() {
     write(&harness, 2, 5).unwrap();
 }
 
-/// Regression: another client used the producer's id with the last epoch, before the transaction began here. The marker was
-/// refused for ever, and the producer could neither go on nor start again.
+/// Another client may use the producer's id with the last epoch before the transaction begins here. If the marker were
+/// refused, the producer could neither go on nor start again.
 #[test]
 fn a_marker_with_nothing_to_end_is_not_refused() {
-    let mut harness = Harness::with_transactions();
+    let mut harness = Harness::with_newest_format();
     let batch = transactional(7, 3, 0, 1);
-    let Err(AppendError::Unverified { guard, .. }) = harness.try_send(&batch, None) else {
-        panic!("a transaction needs a permission");
-    };
-    let stamp = BatchHeader::parse(&transactional(7, 32_767, 0, 2))
-        .unwrap()
-        .producer;
+    let guard = harness.unverified(&batch, None);
+    let stamp = Some(producer_stamp(7, 32_767, 0));
     harness
         .try_send(&batch_of(stamp, 1, 1, 1, 1), None)
         .unwrap();
     assert!(!harness.end(7, 4, ABORT).unwrap(), "nothing was appended");
     // The marker has voided the guard, so the batch cannot come after it, even if the other epoch is forgotten.
     harness.log().writer.lock().producers.state = Producers::default();
-    let refused = harness.try_send(&batch, Some(guard));
-    assert!(
-        matches!(refused, Err(AppendError::Unverified { .. })),
-        "{refused:?}"
-    );
+    harness.unverified(&batch, Some(guard));
 }
 
-/// Regression: a plain batch with the producer's id and the last epoch locked the producer out of the partition for a day.
+/// A plain batch with the producer's id and the last epoch must not lock the producer out of the partition.
 #[test]
 fn an_invented_epoch_keeps_no_transaction_from_beginning() {
-    let mut harness = Harness::with_transactions();
+    let mut harness = Harness::with_newest_format();
     let invent = |harness: &mut Harness| {
-        let stamp = BatchHeader::parse(&transactional(7, 32_767, 0, 2)).unwrap();
-        let batch = batch_of(stamp.producer, 1, 1, 1, 1);
+        let batch = batch_of(Some(producer_stamp(7, 32_767, 0)), 1, 1, 1, 1);
         let appended = harness.try_send(&batch, None);
         if appended.is_ok() {
-            let written = harness.written(batch);
-            harness.model.batches.push(written);
+            harness.on_appended(batch);
         }
         appended
     };
     invent(&mut harness).unwrap();
-    let unverified = harness.try_send(&transactional(7, 3, 0, 1), None);
-    assert!(
-        matches!(unverified, Err(AppendError::Unverified { .. })),
-        "only the coordinator knows the epoch in force: {unverified:?}"
-    );
-    harness
-        .send_in_transaction(transactional(7, 3, 0, 1))
-        .unwrap();
-    harness
-        .send_in_transaction(transactional(7, 3, 2, 2))
-        .unwrap();
+    // Only the coordinator knows the epoch in force.
+    harness.unverified(&transactional(7, 3, 0, 1), None);
+    harness.send_in_transaction(7, 3, 0, 1).unwrap();
+    harness.send_in_transaction(7, 3, 2, 2).unwrap();
     invent(&mut harness).unwrap_err();
     let fenced = harness.try_send(&transactional(7, 2, 0, 1), None);
     assert!(
@@ -526,11 +476,10 @@ fn an_invented_epoch_keeps_no_transaction_from_beginning() {
 /// They cannot be forgotten, so they have to fit into the broker's budget.
 #[test]
 fn no_transaction_begins_when_the_broker_remembers_too_many_producers() {
-    let mut harness = Harness::with_transactions();
+    let mut harness = Harness::with_newest_format();
     let budget = Arc::new(ProducerBudget::new(2));
     harness.log().writer.lock().producers.state = Producers::default().paid_from(&budget);
-    let begin =
-        |harness: &mut Harness, id| harness.send_in_transaction(transactional(id, 0, 0, id));
+    let begin = |harness: &mut Harness, id| harness.send_in_transaction(id, 0, 0, id);
     for id in 0..3 {
         begin(&mut harness, id).unwrap();
     }
@@ -549,15 +498,12 @@ fn no_transaction_begins_when_the_broker_remembers_too_many_producers() {
 /// Without it, the transaction would be open for ever to all readers.
 #[test]
 fn a_producer_with_an_open_transaction_is_not_forgotten() {
-    let mut harness = Harness::with_transactions();
-    harness
-        .send_in_transaction(transactional(7, 0, 0, 1))
-        .unwrap();
+    let mut harness = Harness::with_newest_format();
+    harness.send_in_transaction(7, 0, 0, 1).unwrap();
     harness.append(8, 1, 10).unwrap();
     let forget = |harness: &Harness| {
         for hours in 0..10 {
-            let now = Timestamp::from_millis(hours * 11 * 3600 * 1000);
-            harness.log().writer.lock().producers.state.forget_idle(now);
+            harness.forget_idle(hours * 11);
         }
         harness.log().producer_count()
     };
@@ -571,14 +517,10 @@ fn a_producer_with_an_open_transaction_is_not_forgotten() {
 
 #[test]
 fn records_are_stable_when_the_marker_is_committed() {
-    let mut harness = Harness::with_transactions();
+    let mut harness = Harness::with_newest_format();
     harness.append(1, 1, 10).unwrap();
-    harness
-        .send_in_transaction(transactional(7, 0, 0, 1))
-        .unwrap();
-    harness
-        .send_in_transaction(transactional(8, 0, 0, 1))
-        .unwrap();
+    harness.send_in_transaction(7, 0, 0, 1).unwrap();
+    harness.send_in_transaction(8, 0, 0, 1).unwrap();
     harness.end(7, 1, COMMIT).unwrap();
     harness.end(8, 1, ABORT).unwrap();
     let log = harness.log();
@@ -590,11 +532,42 @@ fn records_are_stable_when_the_marker_is_committed() {
 #[test]
 fn nothing_is_transactional_before_the_directory_says_so() {
     let mut harness = Harness::new();
-    let refused = harness.send_in_transaction(transactional(7, 0, 0, 1));
+    let refused = harness.send_in_transaction(7, 0, 0, 1);
     let refused = refused.unwrap_err();
     assert!(matches!(refused, AppendError::FormatNotAllowed));
-    harness.engine.as_ref().unwrap().allow_compaction().unwrap();
-    harness
-        .send_in_transaction(transactional(7, 0, 0, 1))
-        .unwrap();
+    harness.engine().allow_compaction().unwrap();
+    harness.send_in_transaction(7, 0, 0, 1).unwrap();
+}
+
+/// A leader that was replaced lacks the producer's next transaction, which has the same epoch. It must not acknowledge the
+/// marker of that one on the strength of the last marker.
+#[test]
+fn a_marker_of_version_one_is_written_although_no_transaction_is_open() {
+    let mut harness = Harness::with_newest_format();
+    harness.send_in_transaction(7, 1, 0, 1).unwrap();
+    let is_written = |epoch, version| {
+        let (marker, leader_epoch) = (marker(7, epoch, ABORT), LeaderEpoch::new(1));
+        let appended = harness
+            .log()
+            .append_marker(&marker, version, leader_epoch, harness.now());
+        !appended.unwrap().is_duplicate()
+    };
+    assert!(is_written(1, TransactionVersion::One));
+    assert!(is_written(1, TransactionVersion::One), "again");
+    // The log itself shows that these transactions are over.
+    assert!(!is_written(0, TransactionVersion::One));
+    assert!(!is_written(1, TransactionVersion::Two));
+    assert_eq!(harness.aborted().len(), 1);
+}
+
+/// Otherwise the leader calls the transaction ended below a high watermark that does not include its marker, and a follower
+/// that is being filled starts again each time it reaches that offset.
+#[test]
+fn a_log_stores_the_high_watermark_for_which_it_has_forgotten_a_transaction() {
+    let mut harness = Harness::with_newest_format();
+    harness.send_in_transaction(7, 0, 0, 1).unwrap();
+    harness.end(7, 1, ABORT).unwrap();
+    let end = harness.log().end();
+    assert_eq!(harness.log().last_stable(end), end);
+    assert_eq!(harness.log().high_watermark_checkpoint(), end);
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use highwater_protocol::compacted_batch::filler;
 use highwater_protocol::limits::DECOMPRESSED_BYTES_MAX_DEFAULT;
-use highwater_protocol::record_batch::{set_producer, stamp};
+use highwater_protocol::record_batch::set_producer;
 
 use super::compacted::Keyed;
 use super::*;
@@ -28,17 +28,12 @@ fn append(harness: &mut Harness, counts: &[u32]) {
     let mut next = harness.model.end();
     for records in counts {
         harness.model.tag += 1;
-        let mut bytes = counting(*records, harness.model.tag);
+        let bytes = counting(*records, harness.model.tag);
         input.extend_from_slice(&bytes);
-        let (base, epoch) = (next, harness.model.epoch);
+        let one = harness.written(bytes, next);
         next += u64::from(*records);
-        stamp(&mut bytes, Offset::new(base), LeaderEpoch::new(epoch));
-        written.push(Written {
-            base,
-            next,
-            bytes,
-            epoch,
-        });
+        assert_eq!(one.next, next);
+        written.push(one);
     }
     harness.append_written(&input, written).unwrap();
 }
@@ -54,8 +49,7 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// Regression: four such batches in one request made the appending thread panic half-way. What it had stored was
-    /// only partly in the log, and the partition was damaged after the next start.
+    /// Several such batches in one request are appended as a whole, and the partition is intact after the next start.
     #[test]
     fn any_number_of_offsets_in_an_append_survives_a_restart(
         appends in prop::collection::vec((prop::collection::vec(count(), 1..9), any::<u64>()), 1..6),
@@ -69,12 +63,10 @@ proptest! {
             if seed % 2 == 0 {
                 harness.flush().unwrap();
             }
-            harness.engine.as_ref().unwrap().run_pending();
+            harness.engine().run_pending();
             let end = harness.model.end();
-            harness.stop();
-            harness.disk.restart();
-            harness.open().unwrap();
-            harness.check_recovered(&context);
+            harness.kill();
+            harness.recover(&context);
             prop_assert_eq!(harness.model.end(), end);
             if seed % 3 == 0 {
                 harness.truncate(seed % (end + 1)).unwrap();
@@ -136,10 +128,9 @@ fn an_append_that_panics_half_way_takes_the_log_offline() {
         log.flush().is_err(),
         "no checkpoint of a log that is neither old nor new"
     );
-    harness.engine.as_ref().unwrap().run_pending();
+    harness.engine().run_pending();
     drop(log);
-    harness.stop();
-    harness.disk.restart();
+    harness.kill();
     harness.open().unwrap();
     let end = harness.log().end().get();
     assert_eq!(end, 7, "the batch was stored, and a kill loses nothing");

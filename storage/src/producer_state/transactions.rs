@@ -193,7 +193,12 @@ impl Producers {
                 found: marker.coordinator_epoch,
             });
         }
-        if marker.epoch <= known.epoch && known.transaction.is_none() {
+        // With version 1, a later transaction has the same epoch, and a leader that was replaced lacks its batches. Only the
+        // commit of a new marker proves that this log is the current one.
+        let may_be_of_later = marker.epoch == known.epoch
+            && version == TransactionVersion::One
+            && !is_on(Mutant::MarkerNotRepeated);
+        if marker.epoch <= known.epoch && known.transaction.is_none() && !may_be_of_later {
             return Ok(MarkerVerdict::Duplicate {
                 end_offset: known.last_offset.next(),
             });

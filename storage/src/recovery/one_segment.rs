@@ -16,7 +16,7 @@ use crate::mutant::{Mutant, is_on};
 use crate::offset_index::IndexEntry;
 use crate::scan::{BUFFER_BYTES, ScanStart, look_behind, scan};
 use crate::seal::Seal;
-use crate::segment::{Segment, SegmentIndex, SegmentState, newest_ms};
+use crate::segment::{Segment, SegmentIndex, SegmentState, is_untimed, newest_ms};
 use crate::small_file;
 use crate::time_index::IndexBuilder;
 use crate::{offset_index, time_index};
@@ -63,18 +63,10 @@ impl Recovery<'_> {
         if !is_complete {
             self.epochs_of_sealed(&seal, progress)?;
         }
-        let state = SegmentState {
-            end_offset: seal.end_offset,
-            log_bytes: seal.log_bytes,
-            max_timestamp_ms: seal.max_timestamp_ms,
-            first_append: seal.first_append_ms.map(Timestamp::from_millis),
-            last_epoch: Some(seal.last_epoch),
-            synced_bytes: seal.log_bytes,
-            index: SegmentIndex::Sealed(seal, None),
-        };
-        progress
-            .segments
-            .push(Segment::new(Arc::from(self.dir), found.name, state));
+        let state = SegmentState::sealed(&seal);
+        let segment = Segment::new(Arc::from(self.dir), found.name, state);
+        segment.load_time(self.disk(), false)?;
+        progress.segments.push(segment);
         progress.expected = seal.end_offset;
         progress.epoch = Some(seal.last_epoch);
         Ok(())
@@ -173,12 +165,15 @@ impl Recovery<'_> {
         let kept_entries = index.clone();
         let interval = self.options.index_interval_bytes;
         let mut last_epoch = start.epoch;
+        let (mut has_untimed, mut ends_empty) = (false, false);
         let base = found.name.base;
         let epochs = &mut progress.epochs;
         let end = scan(&*file, start, |position, header| {
             let entry = IndexEntry::of(base, header.base_offset, position);
             index.on_batch(interval, entry, newest);
             newest = newest.max(newest_ms(header));
+            has_untimed |= is_untimed(header);
+            ends_empty = header.record_count == 0;
             last_epoch = header.leader_epoch;
             epochs.assign(header.leader_epoch.unwrap_or_default(), header.base_offset);
         });
@@ -240,9 +235,9 @@ impl Recovery<'_> {
             synced_bytes: synced_bytes.min(end.position),
             index: SegmentIndex::Memory(index),
         };
-        progress
-            .segments
-            .push(Segment::new(Arc::from(self.dir), found.name, state));
+        let segment = Segment::new(Arc::from(self.dir), found.name, state);
+        segment.load_time(self.disk(), has_untimed || ends_empty)?;
+        progress.segments.push(segment);
         progress.expected = end.offset;
         progress.epoch = last_epoch;
         progress.index_written = IndexWritten::of(found.name.base, &kept_entries);
@@ -277,7 +272,7 @@ impl Recovery<'_> {
         progress.report.cut_valid_batches += leftover.valid_batches;
         progress.report.cut_beyond_one_batch |= leftover.beyond_one_batch;
         if leftover.beyond_one_batch {
-            self.note_doubt("more than one unfinished batch lay behind the last valid one");
+            self.note_doubt("more than one unfinished batch followed the last valid one");
         }
         if let Some(kind) = stopped_by {
             tracing::info!(

@@ -10,7 +10,7 @@ while [ $# -gt 0 ]; do
         --partitions) words+=(--partitions "$2") ;;
         # A batch of the default size does not fit into such a segment.
         --config) [[ $2 = segment.bytes=1048576 ]] && words+=(--config max.message.bytes=512KiB)
-            [[ $2 = file.delete.delay.ms=* ]] || words+=(--config "${2/segment.ms=500/segment.ms=1s}") ;;
+            [[ $2 = file.delete.delay.ms=* ]] || words+=(--config "$2") ;;
     esac
     shift 2
 done

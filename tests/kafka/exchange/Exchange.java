@@ -10,7 +10,7 @@ import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Kafka's own client, as a driver of tests/tests/kafka_clients/exchange.rs. */
+/** Kafka's own client, as a driver of tests/external/kafka_clients/exchange.rs. */
 public class Exchange {
     static final String TOPIC = "exchange";
 

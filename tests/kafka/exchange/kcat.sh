@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# kcat, as a driver of tests/tests/kafka_clients/exchange.rs.
+# kcat, as a driver of tests/external/kafka_clients/exchange.rs.
 set -euo pipefail
 
 options=(-b "$1")

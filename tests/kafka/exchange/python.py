@@ -1,4 +1,4 @@
-"""The clients in Python, as drivers of tests/tests/kafka_clients/exchange.rs. The first argument names the library."""
+"""The clients in Python, as drivers of tests/external/kafka_clients/exchange.rs. The first argument names the library."""
 
 import asyncio
 import os

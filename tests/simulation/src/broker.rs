@@ -1,5 +1,5 @@
 //! The life cycle of a broker: start, registration, heartbeats, lease and end, with the steps of
-//! `broker/src/cluster_tasks.rs`, `broker/src/life.rs` and `broker/src/replication.rs` in the same order.
+//! `server/cluster_tasks.rs`, `membership/life.rs` and `replication.rs` in `broker/src`, in the same order.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::reconcile::{OpenedPartition, damaged};
 use highwater_storage::{Engine, OpenError, OpenedLog, PartitionMeta};
 
-use crate::cluster::{Cluster, directory};
+use crate::cluster::{Cluster, directory, partitions};
 use crate::message::{Envelope, Message};
 use crate::node::{Node, Process, Renewal, Wish, incarnation, node_id};
 use crate::plan::Coordinated;
@@ -232,11 +232,15 @@ impl Cluster {
         if !self.network.is_open(leader, node) || !self.is_running(leader) {
             return;
         }
-        let newest = self.quorum.index();
+        let mut newest = self.quorum.index();
         let Some(process) = &self.nodes[node].process else {
             return;
         };
         let known = process.newest.0;
+        if self.now < self.nodes[node].held_back_until {
+            let deposing = (known..newest).find(|index| self.is_deposed_after(node, *index));
+            newest = deposing.unwrap_or(newest);
+        }
         if newest > known {
             let steps = newest - known;
             let step = if self.dice.one_in(3) {
@@ -247,6 +251,14 @@ impl Cluster {
             self.apply_up_to(node, known + step);
         }
         self.rebuild_all(node);
+    }
+
+    /// Whether the entry after this index takes a leadership from the broker.
+    fn is_deposed_after(&self, node: usize, index: usize) -> bool {
+        let [before, after] = [index, index + 1].map(|index| self.quorum.image_at(index));
+        let leads = |image, key| Self::leader_in(image, key) == Some(node);
+        let mut keys = partitions(before).into_iter().map(|(key, ..)| key);
+        keys.any(|key| leads(before, key) && !leads(after, key))
     }
 
     /// Applies new metadata. Partitions that other brokers lead now are given up at once, which is all that the lease

@@ -72,6 +72,7 @@ impl Cluster {
             incarnations: Vec::new(),
             process: None,
             paused_until: 0,
+            held_back_until: 0,
             index: 0,
         });
         let nodes = nodes.collect();
@@ -84,7 +85,7 @@ impl Cluster {
             network: Network::default(),
             quorum: Quorum::new(),
             clients: Vec::new(),
-            oracle: Oracle::default(),
+            oracle: Oracle::without(plan.unchecked),
             durability: BTreeMap::new(),
             is_faulty: false,
             is_healing: false,

@@ -1,5 +1,5 @@
 //! The coordinators on the brokers: the host of `highwater-replica` with one machine or another, on an internal topic with
-//! all faults. The steps are those of `broker/src/coordinators.rs` and `broker/src/api/coordinated.rs`.
+//! all faults. The steps are those of `broker/src/tasks/coordinators.rs` and `broker/src/api/coordinated.rs`.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Reports of deaths, as in `broker/src/death_report.rs`: by the next process of a broker, or by one that was started on a
+//! Reports of deaths, as in `broker/src/membership/death_report.rs`: by the next process of a broker, or by one that was started on a
 //! copy of its data directory.
 
 use std::sync::Arc;

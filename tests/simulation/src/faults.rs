@@ -30,6 +30,7 @@ impl Cluster {
             Fault::Settings,
             Fault::Exile,
             Fault::GiveUp,
+            Fault::Handover,
         ] {
             self.plan_fault(fault);
         }
@@ -63,6 +64,7 @@ impl Cluster {
             Fault::Settings => faults.settings_every,
             Fault::Exile => faults.exile_every,
             Fault::GiveUp => faults.give_up_every,
+            Fault::Handover => faults.handover_every,
         }
     }
 
@@ -123,6 +125,7 @@ impl Cluster {
             Fault::Settings => self.strike_settings(),
             Fault::Exile => self.strike_exile(),
             Fault::GiveUp => self.give_up_what_is_lost(false),
+            Fault::Handover => self.strike_handover(node),
         }
     }
 
@@ -224,6 +227,45 @@ impl Cluster {
         self.operate(Operation::Move { key, target });
     }
 
+    /// Takes the leaderships from a running broker, by moves, elections or its shutdown, and holds its metadata back. It goes
+    /// on answering clients as long as it has a lease.
+    fn strike_handover(&mut self, node: usize) {
+        let length = self.dice.below(2 * self.plan.session_ms);
+        self.nodes[node].held_back_until = self.now + length;
+        self.trace.note(
+            self.now,
+            format_args!("{node} learns of no successor for {length}"),
+        );
+        if self.dice.one_in(4) {
+            return self.ask_to_stop(node);
+        }
+        let image = std::sync::Arc::clone(self.quorum.image());
+        let elects = self.dice.one_in(3);
+        // A coordinator that stays sends its markers to the former leader: to itself.
+        let coordinators_stay = self.dice.one_in(2);
+        for (key, topic, index) in partitions(&image) {
+            let partition = &topic.partitions[index];
+            let stays = coordinators_stay && is_internal(topic.name.as_str());
+            if partition.leader != Some(node_id(node)) || stays {
+                continue;
+            }
+            let mut target = partition.target();
+            let mut nodes = (0..self.nodes.len()).map(node_id);
+            let spare = nodes.find(|one| !partition.replicas.contains(one));
+            target.retain(|one| *one != node_id(node));
+            if let Some(&node) = target.first()
+                && (spare.is_none() || elects)
+            {
+                self.operate(Operation::Elect { key, node });
+            }
+            if spare.is_some() && target.len() < partition.target().len() {
+                target.extend(spare);
+                let target = Some(target);
+                self.operate(Operation::Move { key, target });
+            }
+        }
+    }
+
     /// Takes a replica away from a broker that is down, and gives it back when the others have removed tombstones that it
     /// lacks. In between, the broker does not count, and keeps its log.
     fn strike_exile(&mut self) {
@@ -291,9 +333,9 @@ impl Cluster {
         self.operate(Operation::Settings { topic, change });
     }
 
-    /// A leader deletes old records, below its high watermark.
+    /// A leader deletes old records, below its high watermark; often all of them, as retention does in a quiet partition.
     fn strike_trim(&mut self, node: usize) {
-        let share = self.dice.below(100);
+        let share = self.dice.below(130).min(100);
         let Some(process) = &self.nodes[node].process else {
             return;
         };
@@ -310,8 +352,9 @@ impl Cluster {
             let name = Name(partition.key());
             self.trace
                 .note(self.now, format_args!("{node} trims {name} to {to}"));
-            self.oracle.on_trimmed(partition.key());
+            self.oracle.on_trimmed(partition.key(), to);
             let _ = partition.log().trim_prefix(Offset::new(to));
+            partition.announce_log_start();
             self.touched.push((node, partition.key()));
         }
     }
@@ -322,6 +365,7 @@ impl Cluster {
         self.network.mend_all();
         for node in 0..self.nodes.len() {
             self.nodes[node].paused_until = 0;
+            self.nodes[node].held_back_until = 0;
             self.operate(Operation::Drain {
                 node: node_id(node),
                 drain: false,

@@ -1,4 +1,4 @@
-//! Replication between followers and leaders, with the steps of the tasks in `broker/src/replica_fetcher/` and
+//! Replication between followers and leaders, with the steps of the tasks in `broker/src/replication/replica_fetcher/` and
 //! `broker/src/api/fetch.rs` around `highwater_replica::fetcher` and `highwater_replica::fetch`, in the same order.
 
 use std::collections::BTreeSet;

@@ -1,17 +1,17 @@
 //! The invariants. They are checked after every step by an oracle, which sees the whole cluster and so knows more than
-//! any broker. Their names are those of `docs/REPLICATION.md`.
+//! any broker. Their names are those of `docs/reference/INVARIANTS.md`.
 //!
 //! - `records` committed, read and acknowledged records are preserved: R1, R7, R8, R14
 //! - `logs` logs agree with each other and with their own epochs: R3, R4, R9, R13
 //! - `members` which replicas are in sync or eligible, and why: R2, R5, R10, R11, R12
 //! - `watermark` when the high watermark moves: R6
 //! - `sessions` the completeness of fetch sessions: R25
-//! - `standing` incarnations, leases and the metadata: R4, R15, R16, Q3, Q4; R27 is checked in `deaths`
+//! - `standing` incarnations, leases and the metadata: R4, R15, R16, R28, Q3, Q4; R27 is checked in `deaths`
 //! - `producers` retries: P1 to P6
-//! - `compaction` compacted logs: L1 to L4 (`docs/STORAGE.md`)
+//! - `compaction` compacted logs: L1 to L4
 //! - `counters` what clients see of coordinators: G8, G9
 //! - `groups` consumer groups and their offsets: G1, G2, G3, G5, G6, G8
-//! - `transactions` X1 to X9 (`docs/TRANSACTIONS.md`)
+//! - `transactions` X1 to X9
 //! - `liveness` recovery after all faults: R17, R18, R19
 
 mod compaction;
@@ -40,7 +40,7 @@ use highwater_storage::{Durability, Log};
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Its name in `docs/REPLICATION.md`.
+    /// Its name in `docs/reference/INVARIANTS.md`.
     pub rule: &'static str,
     /// What was observed.
     pub what: String,
@@ -107,6 +107,8 @@ pub(crate) struct Truth {
     acknowledged: BTreeMap<(Writer, u32), Option<Offset>>,
     /// Some leader has deleted old records.
     is_trimmed: bool,
+    /// The highest offset before which a leader has deleted records.
+    trimmed_to: u64,
     /// An operator gave up records that no replica had any more.
     is_unclean: bool,
     /// The topic is compacted.
@@ -127,6 +129,7 @@ pub(crate) struct Truth {
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
     violation: Option<Violation>,
+    unchecked: Option<&'static str>,
     shadows: BTreeMap<(usize, Key), Shadow>,
     truths: BTreeMap<Key, Truth>,
     durability: BTreeMap<Key, Durability>,
@@ -155,9 +158,19 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
+    /// An oracle that checks every invariant but this one.
+    pub(crate) fn without(unchecked: Option<&'static str>) -> Self {
+        Self {
+            unchecked,
+            ..Self::default()
+        }
+    }
+
     /// Records the first violation.
     pub(crate) fn broken(&mut self, rule: &'static str, what: String) {
-        self.violation.get_or_insert(Violation { rule, what });
+        if self.unchecked != Some(rule) {
+            self.violation.get_or_insert(Violation { rule, what });
+        }
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -222,8 +235,9 @@ impl Oracle {
         shadow.batches.last().map(|last| last.next)
     }
 
-    pub(crate) fn on_trimmed(&mut self, key: Key) {
-        self.truth(key).is_trimmed = true;
+    pub(crate) fn on_trimmed(&mut self, key: Key, to: u64) {
+        let truth = self.truth(key);
+        (truth.is_trimmed, truth.trimmed_to) = (true, truth.trimmed_to.max(to));
     }
 
     /// The log of a replica was removed, or replaced by an empty one.

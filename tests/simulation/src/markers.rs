@@ -1,4 +1,4 @@
-//! The ends of transactions in partitions, with the steps of `broker/src/markers.rs` and `broker/src/api/write_markers.rs`
+//! The ends of transactions in partitions, with the steps of `broker/src/tasks/markers.rs` and `broker/src/api/write_markers.rs`
 //! in the same order.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::cluster::Cluster;
 use crate::coordinators::Sender;
 use crate::message::{Envelope, Message};
 use crate::node::number_of;
-use crate::plan::Coordinated;
+use crate::plan::{Coordinated, Plan};
 
 /// Time limit for a response, in ms.
 const ANSWER_MS: u64 = 300;
@@ -56,6 +56,11 @@ fn refusal(code: ErrorCode) -> Refusal {
         code,
         message: String::new(),
     }
+}
+
+/// Whether the sender and the recipient both know fences.
+fn is_fenced(plan: &Plan, from: usize, delivery: &Delivery) -> bool {
+    from.min(number_of(delivery.to)) >= plan.older_brokers
 }
 
 impl Cluster {
@@ -117,7 +122,11 @@ impl Cluster {
         };
         let image = Arc::clone(&process.image);
         for delivery in errand.sender.due(&image, now) {
-            let body = Message::WriteMarkers(delivery.request.clone());
+            let mut request = delivery.request.clone();
+            if !is_fenced(&self.plan, node, &delivery) {
+                request.fence = None;
+            }
+            let body = Message::WriteMarkers(request);
             let call = self.ask(node, number_of(delivery.to), body, ANSWER_MS);
             errand.in_flight.insert(call, delivery);
         }
@@ -125,24 +134,33 @@ impl Cluster {
 
     pub(crate) fn on_markers_written(&mut self, envelope: Envelope) {
         if let Message::MarkersWritten(response) = envelope.body {
-            let delivered = Delivered::Answered(response);
-            self.on_delivered(envelope.to, envelope.call, &delivered);
+            self.on_delivered(envelope.to, envelope.call, Some(response));
         }
     }
 
     /// Whether a call was a request for markers. It has timed out.
     pub(crate) fn on_markers_overdue(&mut self, node: usize, call: u64) -> bool {
-        self.on_delivered(node, call, &Delivered::Unknown)
+        self.on_delivered(node, call, None)
     }
 
-    fn on_delivered(&mut self, node: usize, call: u64, delivered: &Delivered) -> bool {
+    fn on_delivered(
+        &mut self,
+        node: usize,
+        call: u64,
+        response: Option<WriteMarkersResponse>,
+    ) -> bool {
         let now = self.nodes[node].clock.moment(self.now);
         let Some(process) = &mut self.nodes[node].process else {
             return false;
         };
         for errand in process.errands.values_mut() {
             if let Some(delivery) = errand.in_flight.remove(&call) {
-                errand.sender.on_answer(&delivery, delivered, now);
+                let delivered = match response {
+                    Some(response) => Delivered::Answered(response),
+                    None if is_fenced(&self.plan, node, &delivery) => Delivered::Unknown,
+                    None => Delivered::Unfenced,
+                };
+                errand.sender.on_answer(&delivery, &delivered, now);
                 return true;
             }
         }
@@ -160,25 +178,26 @@ impl Cluster {
             return;
         };
         let image = Arc::clone(&process.image);
+        let arrivals = Arc::clone(&process.arrivals);
         let (mut batches, mut offsets) = (Vec::new(), Vec::new());
-        let response = write::write_all(request, &image, |place, key, write| {
+        let response = write::write_all(request, &image, &arrivals, |place, key, epoch, write| {
             let Some(process) = &self.nodes[node].process else {
                 return Err(refusal(ErrorCode::ShuttingDown));
             };
             match write {
                 MarkerWrite::Batch(marker, version) => {
                     let leaders = process.replicas.fetches(&self.plan, node).leaders;
-                    let partition = leaders.find(key, None)?;
+                    let partition = leaders.find(key, epoch)?;
                     if !self.has_lease(node) {
                         return Err(refusal(ErrorCode::NotLeader));
                     }
                     self.touched.push((node, key));
-                    let appended = partition.append_marker(&marker, version, wall);
+                    let appended = partition.append_marker_in(epoch, &marker, version, wall);
                     let appended = appended.map_err(|error| refusal(error.code()))?;
                     batches.push((place, partition, appended.epoch, appended.ack));
                 }
                 MarkerWrite::Offsets(end) => {
-                    let shard = process.groups.shards.get(key.1)?;
+                    let shard = process.groups.shards.in_epoch(key.1, epoch)?;
                     let end = GroupRequest::EndTransaction(end);
                     offsets.push((place, self.ask_shard(node, &shard, end)?.outcome));
                 }

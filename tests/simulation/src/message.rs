@@ -7,9 +7,9 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
     Acks, AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest,
-    BrokerHeartbeatResponse, CommitInTransaction, FetchRequest, FetchResponse, Isolation,
-    RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest, ReportDeathResponse,
-    WriteMarkersRequest, WriteMarkersResponse,
+    BrokerHeartbeatResponse, CommitInTransaction, FencedMarkersRequest, FetchRequest,
+    FetchResponse, Isolation, RegisterBrokerRequest, RegisterBrokerResponse, ReportDeathRequest,
+    ReportDeathResponse, WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::counters::{CounterReply, CounterRequest};
@@ -90,7 +90,7 @@ pub(crate) enum Message {
         request: Box<ProducerRequest>,
     },
     Transacted(Result<Box<transactions::Reply>, ErrorCode>),
-    WriteMarkers(WriteMarkersRequest),
+    WriteMarkers(FencedMarkersRequest),
     MarkersWritten(WriteMarkersResponse),
 }
 

@@ -21,6 +21,7 @@ use highwater_protocol::messages::{
 };
 use highwater_replica::counters::Counters;
 use highwater_replica::key::Key;
+use highwater_replica::markers::fence::Arrivals;
 use highwater_replica::partition::Partition;
 use highwater_replica::partitions::Hosted;
 use highwater_replica::reconcile::OpenedPartition;
@@ -53,6 +54,8 @@ pub(crate) struct Node {
     pub(crate) process: Option<Process>,
     /// The process is suspended until then.
     pub(crate) paused_until: u64,
+    /// Until then, the metadata of the process stops before the first entry that takes a leadership from it.
+    pub(crate) held_back_until: u64,
     /// The metadata that survives a restart.
     pub(crate) index: usize,
 }
@@ -250,6 +253,8 @@ pub(crate) struct Process {
     /// The coordinators of transactions, and the markers that each has to write.
     pub(crate) transactions: Coordinators<Transactions>,
     pub(crate) errands: BTreeMap<PartitionId, Errand>,
+    /// The newest request for markers of each coordinator.
+    pub(crate) arrivals: Arc<Arrivals>,
     /// Requests for markers that are not committed yet.
     pub(crate) marking: Vec<Marking>,
     /// What waits until a coordinator has added a partition to a transaction.
@@ -348,6 +353,7 @@ impl Process {
                 ..TransactionSettings::default()
             }),
             errands: BTreeMap::new(),
+            arrivals: Arc::default(),
             marking: Vec::new(),
             unverified: BTreeMap::new(),
             cleaner: Cleaner::default(),

@@ -45,8 +45,12 @@ pub struct Plan {
     pub coordinated_clients: usize,
     /// How many of them use the first protocol of transactions.
     pub older_clients: usize,
+    /// How many brokers are of a build that knows no fences for markers.
+    pub older_brokers: usize,
     /// How logs are compacted.
     pub cleaning: Cleaning,
+    /// An invariant that is not checked, to see what follows from its violation.
+    pub unchecked: Option<&'static str>,
 }
 
 /// What the coordinators of a run do.
@@ -155,6 +159,8 @@ pub struct Faults {
     pub exile_every: u64,
     /// An operator does not wait for the complete replicas of a partition, which are all down.
     pub give_up_every: u64,
+    /// A running broker loses its leaderships, and its metadata is held back.
+    pub handover_every: u64,
     /// Maximum time for which a process or machine stays down or suspended, in ms.
     pub down_ms: u64,
 }
@@ -170,10 +176,14 @@ pub enum Focus {
     Transactions,
     /// Many transactions with the first protocol, with late messages, while their coordinators are cut off now and then.
     OlderTransactions,
+    /// The same with brokers that know no fences for markers.
+    OlderBrokers,
     /// Producers that share transactional ids, and whose responses get lost.
     Rivals,
     /// Replicas that are taken away from brokers that are down, and given back.
     Exiles,
+    /// Transactions and their offsets, while leaders are replaced that do not learn of it.
+    Handovers,
 }
 
 impl Plan {
@@ -216,14 +226,20 @@ impl Plan {
             coordinator_tick_ms: [25, 25, 100][of_shards.below(3) as usize],
             coordinated_clients: 3 + of_shards.below(3) as usize,
             older_clients: [0, 0, 1, 2, 6][of_versions.below(5) as usize],
+            older_brokers: [0, 0, 1, 2][of_versions.below(4) as usize],
             cleaning: Cleaning {
                 pause_ms: 1 + of_cleaning.below(60),
                 step_bytes: [500, 5000, 1 << 20][of_cleaning.below(3) as usize],
                 tombstones_ms: [0, 100, 500][of_cleaning.below(3) as usize],
                 lag_max_ms: [50, 300, 10_000][of_cleaning.below(3) as usize],
             },
+            unchecked: None,
         };
         plan.add_operators(seed);
+        let mut of_handovers = Dice::new(seed.wrapping_mul(0xE703_7ED1_A0B4_28DB).wrapping_add(17));
+        if of_handovers.one_in(4) {
+            plan.faults.handover_every = 200 + of_handovers.below(800);
+        }
         plan
     }
 
@@ -290,7 +306,11 @@ impl Plan {
                 plan.faults.move_every = 600;
                 plan.readers = 2;
             }
-            Focus::OlderTransactions => {
+            Focus::OlderTransactions | Focus::OlderBrokers => {
+                plan.older_brokers = match focus {
+                    Focus::OlderBrokers => plan.nodes,
+                    _ => 0,
+                };
                 plan.coordinated = Coordinated::Transactions;
                 plan.coordinated_clients = 6;
                 plan.older_clients = 6;
@@ -320,6 +340,23 @@ impl Plan {
                 };
             }
             Focus::Exiles => plan.add_exiles(&mut dice),
+            Focus::Handovers => {
+                plan.coordinated = Coordinated::Transactions;
+                plan.coordinated_clients = 6;
+                plan.older_clients = [3, 6][dice.below(2) as usize];
+                plan.nodes = plan.nodes.max(4);
+                plan.session_ms = 600;
+                plan.policy.session_ms = 600;
+                plan.faulty_ms = 3000;
+                plan.faults = Faults {
+                    handover_every: 200,
+                    delay_ms: 4,
+                    sync_ms: 2,
+                    metadata_ms: 5,
+                    down_ms: 100,
+                    ..Faults::default()
+                };
+            }
         }
         plan
     }
@@ -369,6 +406,8 @@ fn policy(seed: u64, session_ms: u64) -> PolicySettings {
         },
         balance_on_add: some(0, 1).is_some(),
         leader_balance_ms: some(100, 1500),
+        // The plan and its faults choose the minimum of every topic.
+        isr_min_default: Some(1),
     }
 }
 

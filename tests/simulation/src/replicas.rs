@@ -56,6 +56,7 @@ impl Replicas {
             following: Arc::clone(&following),
             settings: Arc::new(settings(plan)),
             lag_time_max: Duration::from_millis(plan.lag_ms),
+            session_timeout: Duration::from_millis(plan.session_ms),
             is_newcomer: false,
             // One thread, because the run must be repeatable.
             threads: 1,

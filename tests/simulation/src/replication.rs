@@ -1,4 +1,4 @@
-//! ISR proposals from leaders to the controller, with the steps of `broker/src/isr_proposer.rs` in the same order; and
+//! ISR proposals from leaders to the controller, with the steps of `broker/src/replication/isr_proposer.rs` in the same order; and
 //! the disk.
 
 use highwater_coordination::partition_leader::AlterOutcome;

@@ -90,6 +90,7 @@ pub(crate) enum Fault {
     Settings,
     Exile,
     GiveUp,
+    Handover,
 }
 
 /// See the module.

@@ -4,7 +4,7 @@
 //!
 //! Some have the first protocol: they add partitions themselves, and keep their identity and sequence numbers over many
 //! transactions. A request that arrives after its producer has given it up could concern the next one, and nothing protects from
-//! that (`coordination/src/transactions/version_one.rs`). So such a request has no effect here. A producer that does not know
+//! that (`broker/coordination/src/transactions/version_one.rs`). So such a request has no effect here. A producer that does not know
 //! whether its last batch was written takes another identity, like Java's (KIP-360).
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,6 +21,7 @@ impl Cluster {
             self.acknowledge(*node, *key);
             self.look_at_members(*key);
             self.look_at_leader(*node, *key);
+            self.look_at_answering(*key);
         }
         touched.clear();
         self.touched = touched;
@@ -105,6 +106,20 @@ impl Cluster {
                     self.oracle.check_superset(leader, partition, isr_min);
                 }
             });
+        }
+    }
+
+    /// Checks every broker that would answer clients as the leader of a partition.
+    fn look_at_answering(&mut self, key: Key) {
+        for node in 0..self.nodes.len() {
+            if self.has_lease(node)
+                && let Some(replica) = self.replica(node, key)
+                && replica.leads_in().is_some()
+                && !replica.is_offline()
+            {
+                let end = replica.log().end().get();
+                self.oracle.check_answering(node, key, end);
+            }
         }
     }
 

@@ -1,5 +1,9 @@
 //! The simulation detects broken rules: each mutant within 200 seeds, or with its own scenario if the violation needs
 //! several rare events at once.
+//!
+//! ```text
+//! cargo test --workspace --features highwater-simulation/mutants --test simulation_mutants -- --nocapture
+//! ```
 #![cfg(feature = "mutants")]
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
@@ -11,7 +15,8 @@ use highwater_coordination::moment::Moment;
 use highwater_coordination::mutant::{Mutant, switch_on};
 use highwater_coordination::partition_follower::{FollowedAnswer, LogPosition, PartitionFollower};
 use highwater_coordination::partition_leader::{
-    FollowerFetch, PartitionLeader, PartitionView, ReplicaView, TakeOver, WrittenMeans,
+    AckState, Departure, FollowerFetch, PartitionLeader, PartitionView, ReplicaView, TakeOver,
+    WrittenMeans,
 };
 use highwater_coordination::transactions::mutant::{
     self as transactions, Mutant as TransactionMutant,
@@ -60,14 +65,14 @@ const OF_STORAGE: [(StorageMutant, Option<Focus>); 13] = [
     (StorageMutant::GuardNotCompared, Some(Focus::Transactions)),
 ];
 
-/// The rules of groups that the simulation reaches within 200 seeds. `tests/tests/mutants.rs` names a test for each of the others.
+/// The rules of groups that the simulation reaches within 200 seeds. `tests/mutants` names a test for each of the others.
 const OF_GROUPS: [GroupMutant; 3] = [
     GroupMutant::OwnerLostWhenReassigned,
     GroupMutant::AdvancedUnheard,
     GroupMutant::LateCommitCounts,
 ];
 
-/// The rules of transactions that the simulation reaches within 200 seeds. `tests/tests/mutants.rs` names a test for each of the others.
+/// The rules of transactions that the simulation reaches within 200 seeds. `tests/mutants` names a test for each of the others.
 const OF_TRANSACTIONS: [TransactionMutant; 7] = [
     TransactionMutant::OtherResultAccepted,
     TransactionMutant::ResultOutlivesProducer,
@@ -80,20 +85,29 @@ const OF_TRANSACTIONS: [TransactionMutant; 7] = [
 
 #[test]
 fn every_broken_rule_is_noticed_within_200_seeds() {
+    // Here, because a mutant is on for the whole process.
+    a_marker_at_a_former_leader_is_lost_only_without_both_rules();
     let mut unnoticed = Vec::new();
     for mutant in Mutant::ALL {
         if scenario_notices(mutant) {
             println!("{mutant:?}: its scenario");
             continue;
         }
-        unnoticed.extend(survivor(mutant, switch_on, None));
+        let focus = match mutant {
+            Mutant::MoveDropsFormerLeader
+            | Mutant::ShutdownDropsFormerLeader
+            | Mutant::UnheardReplicaDropped => Some(Focus::Handovers),
+            _ => None,
+        };
+        unnoticed.extend(survivor(mutant, switch_on, focus));
     }
     for mutant in ReplicaMutant::IN_SIMULATION {
         let focus = match mutant {
             ReplicaMutant::AnsweredBeforeWatermark | ReplicaMutant::ReadNotParked => {
                 Some(Focus::Counters)
             }
-            ReplicaMutant::MarkerRepeatedAtOnce => Some(Focus::OlderTransactions),
+            ReplicaMutant::MarkerRepeatedAtOnce => Some(Focus::OlderBrokers),
+            ReplicaMutant::OvertakenMarkerWritten => Some(Focus::OlderTransactions),
             ReplicaMutant::StaleLogContinued => Some(Focus::Exiles),
             _ => None,
         };
@@ -122,6 +136,29 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
         unnoticed.is_empty(),
         "not noticed within {SEEDS} seeds: {unnoticed:?}"
     );
+}
+
+/// A former leader acknowledges the marker of a transaction that only its successor has. The handover prevents that, and so
+/// does the write of every marker.
+fn a_marker_at_a_former_leader_is_lost_only_without_both_rules() {
+    let loses_marker = |seed| {
+        let plan = Plan {
+            unchecked: Some("R28"),
+            ..Plan::with(seed, Focus::Handovers)
+        };
+        let violation = run_plan(seed, plan, false).violation;
+        violation.is_some_and(|violation| violation.rule.starts_with('X'))
+    };
+    switch_on(Some(Mutant::MoveDropsFormerLeader));
+    let seed = (0..SEEDS).find(|seed| {
+        storage::switch_on(Some(StorageMutant::MarkerNotRepeated));
+        let is_lost = loses_marker(*seed);
+        storage::switch_on(None);
+        is_lost && !loses_marker(*seed)
+    });
+    switch_on(None);
+    println!("a marker at a former leader: seed {seed:?}");
+    assert!(seed.is_some(), "no marker is lost within {SEEDS} seeds");
 }
 
 /// The name of a mutant, if no seed violates an invariant with it.
@@ -153,6 +190,12 @@ fn scenario_notices(mutant: Mutant) -> bool {
         Mutant::RestoredStaysEligible => a_restored_directory_lacks_synced_records,
         Mutant::SettingsBeforeIsr => a_lower_minimum_commits_nothing_by_the_old_in_sync_replicas,
         Mutant::DeadUnfenced => a_late_heartbeat_does_not_unfence_the_dead,
+        Mutant::RaisedFactorForgotten => a_raised_topic_is_stored_with_its_number,
+        Mutant::LoweredFactorForgotten => a_lowered_topic_is_stored_with_its_number,
+        Mutant::ExtraReplicaForgotten => a_removed_node_leaves_a_replica_to_rebuild,
+        Mutant::JoinsWithDeletedRecords => a_follower_with_deleted_records_does_not_join,
+        Mutant::TrimmedWithoutEligible => a_deletion_waits_for_eligible_replicas,
+        Mutant::NoRoomIsBalanced => moves_wait_for_a_disk_with_room,
         _ => return false,
     };
     assert!(goes_well(), "{mutant:?}: the scenario fails without it");
@@ -160,6 +203,112 @@ fn scenario_notices(mutant: Mutant) -> bool {
     let notices = !goes_well();
     switch_on(None);
     notices
+}
+
+/// Three nodes, and a topic with this stored replication factor whose partition is on all of them.
+fn on_three_nodes(replicas: u16) -> ClusterImage {
+    let id = TopicId::from_bytes([1; 16]);
+    let nodes = [1, 2, 3].map(NodeId::new).to_vec();
+    let version = MetadataVersions::KNOWN.highest;
+    let mut records = vec![MetadataRecord::MetadataVersionRaised { version }];
+    records.extend(nodes.iter().map(|node| MetadataRecord::NodeJoined {
+        node_id: *node,
+        directory: DirectoryId::from_bytes([node.get() as u8; 16]),
+        listeners: vec![Listener::for_clients("host", 1)],
+        metadata_versions: MetadataVersions::KNOWN,
+    }));
+    records.push(MetadataRecord::TopicCreated {
+        id,
+        name: highwater_protocol::ids::TopicName::new("t").unwrap(),
+        partitions: 1,
+        replicas,
+        isr_min: 1,
+        configs: Vec::new(),
+    });
+    let partition = highwater_coordination::cluster_image::PartitionImage {
+        replicas: nodes,
+        ..Default::default()
+    };
+    records.push(partition.record(id, highwater_protocol::ids::PartitionId::ZERO));
+    applied(ClusterImage::default(), &records)
+}
+
+fn applied(mut image: ClusterImage, records: &[MetadataRecord]) -> ClusterImage {
+    for record in records {
+        image.apply(record).unwrap();
+    }
+    image
+}
+
+/// Broker 1 has both partitions of a topic, and broker 2 has not reported any room on its disk.
+fn moves_wait_for_a_disk_with_room() -> bool {
+    let with_broker = |image, number: u8| {
+        let (node_id, broker_epoch) = (NodeId::new(number.into()), BrokerEpoch::new(1));
+        let registered = MetadataRecord::BrokerRegistered {
+            node_id,
+            broker_epoch,
+            directory: DirectoryId::from_bytes([number; 16]),
+            incarnation: IncarnationId::from_bytes([number; 16]),
+            start: StartNumber::FIRST,
+            listeners: vec![Listener::for_clients("host", 1)],
+            rack: None,
+            version: String::new(),
+            metadata_versions: MetadataVersions::KNOWN,
+        };
+        let image = applied(image, &[registered]);
+        let ready = decide::unfence_broker(&image, node_id, broker_epoch).unwrap();
+        applied(image, &ready.records)
+    };
+    let image = with_broker(on_three_nodes(3), 1);
+    let topic = decide::CreateTopic {
+        id: TopicId::from_bytes([7; 16]),
+        name: "orders",
+        partitions: 2,
+        replicas: 1,
+        isr_min: 1,
+        configs: Vec::new(),
+        assigned: Vec::new(),
+    };
+    let created = decide::create_topic(&image, &topic).unwrap();
+    let image = with_broker(applied(image, &created.records), 2);
+    let now = Situation {
+        term: Some(1),
+        image: &image,
+        index: 1,
+        now_ms: 0,
+    };
+    let own = IncarnationId::from_bytes([1; 16]);
+    let mut policy = ActiveController::new(NodeId::new(1), own, Plan::of(0).policy);
+    let (plan, _) = policy.plan_balancing(&now);
+    plan.moves.is_empty() && plan.waiting > 0
+}
+
+fn a_raised_topic_is_stored_with_its_number() -> bool {
+    let image = on_three_nodes(1);
+    let records = decide::follow_moves(&image, None).records;
+    applied(image, &records).topic("t").unwrap().replicas == 3
+}
+
+fn a_lowered_topic_is_stored_with_its_number() -> bool {
+    let image = on_three_nodes(3);
+    let wanted = highwater_protocol::messages::ReplicaMove {
+        topic: "t".to_owned(),
+        partition: highwater_protocol::ids::PartitionId::ZERO,
+        replicas: Some(vec![NodeId::new(1)]),
+    };
+    let records = decide::move_replicas(&image, &[wanted], None).records;
+    applied(image, &records).topic("t").unwrap().replicas == 1
+}
+
+fn a_removed_node_leaves_a_replica_to_rebuild() -> bool {
+    let image = on_three_nodes(1);
+    let request = highwater_protocol::messages::RemoveNodeRequest {
+        node_id: NodeId::new(3),
+        force: true,
+    };
+    let removed = decide::remove_node(&image, &request, false).unwrap();
+    let image = applied(image, &removed.records);
+    image.topic("t").unwrap().replication_factor() == 3
 }
 
 /// The second start of a broker is already registered and fenced when a delayed registration of its first start
@@ -285,6 +434,7 @@ fn a_lower_minimum_commits_nothing_by_the_old_in_sync_replicas() -> bool {
     let view = |partition_epoch, isr: &[u32], isr_min| PartitionView {
         partition_epoch,
         recovering: false,
+        departure: Departure::default(),
         isr: isr.iter().map(|node| NodeId::new(*node)).collect(),
         isr_min,
         written_means: WrittenMeans::Appended,
@@ -304,6 +454,7 @@ fn a_lower_minimum_commits_nothing_by_the_old_in_sync_replicas() -> bool {
         epoch,
         view: view(1, &[1, 2], 3),
         lag_ms_max: 1000,
+        session_ms: 0,
         log_end: end,
         durable_end: end,
         high_watermark: Offset::new(20),
@@ -323,6 +474,58 @@ fn a_lower_minimum_commits_nothing_by_the_old_in_sync_replicas() -> bool {
     assert!(agreed.is_ok());
     leader.on_image(&view(2, &[1], 2), Moment::default());
     leader.high_watermark() == Offset::new(20)
+}
+
+/// Broker 1 leads alone, and has deleted the records before offset 5. Broker 2 is eligible.
+fn leader_that_has_trimmed() -> PartitionLeader {
+    let broker = ReplicaView {
+        epoch: Some(BrokerEpoch::new(1)),
+        is_active: true,
+    };
+    let end = Offset::new(9);
+    let mut leader = PartitionLeader::new(TakeOver {
+        node: NodeId::new(1),
+        epoch: LeaderEpoch::ZERO,
+        view: PartitionView {
+            partition_epoch: 1,
+            recovering: false,
+            isr: [NodeId::new(1)].into(),
+            isr_min: 2,
+            written_means: WrittenMeans::Appended,
+            replicas: [1, 2].map(|node| (NodeId::new(node), broker)).into(),
+            departure: Departure::default(),
+        },
+        lag_ms_max: 1000,
+        session_ms: 600,
+        log_end: end,
+        durable_end: end,
+        high_watermark: end,
+        now: Moment::default(),
+    });
+    leader.on_trimmed(Offset::new(5));
+    leader
+}
+
+fn a_deletion_waits_for_eligible_replicas() -> bool {
+    leader_that_has_trimmed().trim_state(Offset::new(5)) == AckState::NotEnoughReplicas
+}
+
+/// The follower has all records, and the response with the leader's log start gets lost.
+fn a_follower_with_deleted_records_does_not_join() -> bool {
+    let mut leader = leader_that_has_trimmed();
+    let fetch = FollowerFetch {
+        follower: NodeId::new(2),
+        broker_epoch: BrokerEpoch::new(1),
+        leader_epoch: LeaderEpoch::ZERO,
+        offset: Offset::new(9),
+        last_epoch: None,
+        durable_end: Offset::new(9),
+        clean_end: None,
+        is_report: false,
+    };
+    let agreed = leader.on_fetch(&fetch, Offset::new(5), |_| None, Moment::default());
+    assert!(agreed.is_ok());
+    !leader.has_proposal()
 }
 
 /// A `replicated` topic becomes `synced`. One of its two brokers loses power before it has synced the records that it

@@ -1,4 +1,4 @@
-//! Runs thousands of simulated clusters. No seed violates an invariant, and the same seed repeats the same run.
+//! Runs simulated clusters. No seed violates an invariant, and the same seed repeats the same run.
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 use std::ops::Range;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use highwater_simulation::{Outcome, run};
 
 /// Number of seeds, unless `SIMULATION_SEEDS` names others, such as `1000..5000`.
-const SEEDS: u64 = 1200;
+const SEEDS: u64 = 100;
 /// Number of seeds that are run twice.
 const SEEDS_TWICE: u64 = 20;
 

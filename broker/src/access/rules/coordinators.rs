@@ -10,8 +10,8 @@ use highwater_protocol::messages::{self as m, CoordinatorKind};
 use highwater_replica::refusal::Refusal;
 
 use crate::access::parts::sift;
+use crate::access::undescribed::{undescribed_group, undescribed_transaction};
 use crate::access::{CLUSTER, Guard, Guarded, Rights};
-use crate::api::{groups, transactions};
 
 impl Guarded for m::FindCoordinatorRequest {
     fn guard(&mut self, rights: &Rights<'_>) -> Guard<m::FindCoordinatorResponse> {
@@ -131,7 +131,7 @@ impl Guarded for m::DescribeGroupsRequest {
             rights,
             &mut self.groups,
             |group| rights.check(Describe, (Group, group)),
-            |group, refusal| groups::undescribed(group.clone(), refusal),
+            |group, refusal| undescribed_group(group.clone(), refusal),
         );
         Ok(Some(Box::new(move |rights, response| {
             // A member of one's own with the pattern `.*` would otherwise list all topics.
@@ -191,7 +191,7 @@ impl Guarded for m::DescribeTransactionsRequest {
             rights,
             &mut self.transactional_ids,
             |id| rights.check(Describe, (TransactionalId, id)),
-            |id, refusal| transactions::describe(id.clone(), Err(refusal)),
+            |id, refusal| undescribed_transaction(id.clone(), refusal),
         );
         Ok(Some(Box::new(move |rights, response| {
             for transaction in &mut response.transactions {

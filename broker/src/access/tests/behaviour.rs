@@ -7,7 +7,14 @@ use serde_json::json;
 
 use super::native::joining;
 use super::*;
-use crate::metrics::Scrape;
+use crate::telemetry::metrics::Scrape;
+
+fn of_team(name: &str) -> Caller {
+    Caller {
+        groups: vec!["team".into()],
+        ..user(name)
+    }
+}
 
 #[tokio::test]
 async fn lists_have_only_what_the_caller_may_see() {
@@ -46,12 +53,10 @@ async fn lists_have_only_what_the_caller_may_see() {
     let members = m::DescribeGroupsRequest {
         groups: vec![own.group.to_owned()],
     };
+    let topics = m::MetadataRequest { topics: None };
     let lists = async |caller: Caller| {
         [
-            format!(
-                "{:?}",
-                ask(shared, caller.clone(), &m::MetadataRequest { topics: None }).await
-            ),
+            format!("{:?}", ask(shared, caller.clone(), &topics).await),
             format!("{:?}", ask(shared, caller.clone(), &all_groups).await),
             format!("{:?}", ask(shared, caller.clone(), &all_ids).await),
             format!("{:?}", ask(shared, caller.clone(), &members).await),
@@ -64,11 +69,7 @@ async fn lists_have_only_what_the_caller_may_see() {
         lists(administrator()).await.iter().all(has_others)
     })
     .await;
-    let seen = lists(Caller {
-        groups: vec!["team".into()],
-        ..user("alice")
-    })
-    .await;
+    let seen = lists(of_team("alice")).await;
     for list in &seen {
         assert!(!has_others(list) && list.contains("own-"), "{list}");
     }
@@ -88,10 +89,7 @@ async fn lists_have_only_what_the_caller_may_see() {
     };
     let all = format!("{:?}", ask(shared, administrator(), &load).await);
     assert!(has_others(&all), "{all}");
-    let watcher = Caller {
-        groups: vec!["team".into()],
-        ..user("watcher")
-    };
+    let watcher = of_team("watcher");
     let seen = format!("{:?}", ask(shared, watcher, &load).await);
     assert!(!has_others(&seen) && seen.contains(own.topic), "{seen}");
     world.broker.shutdown().await.unwrap();
@@ -133,12 +131,7 @@ async fn the_parts_that_are_allowed_are_carried_out_and_no_rule_denies_an_admini
         acks: m::Acks::None,
         ..world.produce(Some("foreign"))
     };
-    let answer = dispatch(
-        shared,
-        &mut peer(user("alice"), None),
-        frame(&silent),
-        Instant::now(),
-    );
+    let answer = send(shared, user("alice"), &silent);
     assert!(matches!(answer, Answer::Never));
     world.broker.shutdown().await.unwrap();
 }
@@ -151,13 +144,7 @@ async fn a_fetch_that_has_waited_looks_again() {
         .add(vec![rule("User:stays"), rule("User:leaves")])
         .await;
     let [stays, leaves] = ["stays", "leaves"].map(|name| {
-        let request = frame(&world.fetch(1, 60_000));
-        let answer = dispatch(
-            world.shared(),
-            &mut peer(user(name), None),
-            request,
-            Instant::now(),
-        );
+        let answer = send(world.shared(), user(name), &world.fetch(1, 60_000));
         assert!(matches!(answer, Answer::Later(..)));
         tokio::spawn(awaited(answer))
     });
@@ -185,27 +172,19 @@ async fn a_queued_request_loses_a_right_that_is_withdrawn() {
     world
         .add(vec![rule("User:stays"), rule("User:leaves")])
         .await;
-    let admit = |name, request| {
-        dispatch(
-            world.shared(),
-            &mut peer(user(name), None),
-            request,
-            Instant::now(),
-        )
-    };
+    let shared = world.shared();
     let acls = vec![rule("User:leaves")];
-    let again = admit("leaves", frame(&m::CreateAclsRequest { acls }));
-    let [stays, leaves] = ["stays", "leaves"].map(|name| admit(name, frame(&new_topics(&[name]))));
+    let again = send(shared, user("leaves"), &m::CreateAclsRequest { acls });
+    let [stays, leaves] =
+        ["stays", "leaves"].map(|name| send(shared, user(name), &new_topics(&[name])));
     let filters = vec![rule("User:leaves").into()];
     world.insist(&m::DeleteAclsRequest { filters }).await;
 
     let again = decoded::<m::CreateAclsRequest>(awaited(again).await);
     assert_eq!(again.unwrap_err().0, ErrorCode::NotAuthorized);
     awaited(stays).await;
-    let refused = format!(
-        "{:?}",
-        decoded::<m::CreateTopicsRequest>(awaited(leaves).await)
-    );
+    let refused = decoded::<m::CreateTopicsRequest>(awaited(leaves).await);
+    let refused = format!("{refused:?}");
     assert!(refused.contains("NotAuthorized"), "{refused}");
     let image = world.shared().metadata.image();
     assert!(image.topic("stays").is_some() && image.topic("leaves").is_none());
@@ -299,29 +278,17 @@ async fn a_forwarded_request_has_the_rights_of_its_client() {
 async fn the_controller_learns_whose_request_it_is() {
     let (_certificates, pki) = authority();
     let (cluster, controller) = super::nodes::closed_pair(&pki).await;
-    let shared = |index| cluster.broker(index).running().shared();
+    let relay = cluster.broker(1 - controller).running().shared();
     let rule = Acl::allow("Group:team", Create, Topic, "orders");
     let acls = vec![rule.clone()];
-    ask(
-        shared(1 - controller),
-        administrator(),
-        &m::CreateAclsRequest { acls },
-    )
-    .await
-    .unwrap();
-    let alice = Caller {
-        groups: vec!["team".into()],
-        ..user("alice")
-    };
-    let created = ask(shared(1 - controller), alice, &new_topics(&["orders"])).await;
+    ask(relay, administrator(), &m::CreateAclsRequest { acls })
+        .await
+        .unwrap();
+    let alice = of_team("alice");
+    let created = ask(relay, alice, &new_topics(&["orders"])).await;
     assert_eq!(created.unwrap().topics[0].error, ErrorCode::None);
     let acls = vec![Acl::allow("nobody", Read, Topic, "orders")];
-    let invalid = ask(
-        shared(1 - controller),
-        administrator(),
-        &m::CreateAclsRequest { acls },
-    )
-    .await;
+    let invalid = ask(relay, administrator(), &m::CreateAclsRequest { acls }).await;
     assert_eq!(invalid.unwrap_err().0, ErrorCode::InvalidRequest);
 
     let line = || {
@@ -401,23 +368,10 @@ async fn refusals_and_changes_are_recorded_and_rules_survive_a_restart() {
     };
     eventually("all refusals are written at the end", async || count() == 3).await;
     for line in of("Produce") {
-        let said = json!([
-            line["principal"],
-            line["outcome"],
-            line["operation"],
-            line["resource"],
-            line["reason"]
-        ]);
-        assert_eq!(
-            said,
-            json!([
-                "User:bob",
-                "refused",
-                "Write",
-                "Topic:present-topic",
-                "no rule"
-            ])
-        );
+        let said =
+            ["principal", "outcome", "operation", "resource", "reason"].map(|key| &line[key]);
+        let topic = "Topic:present-topic";
+        assert_eq!(said, ["User:bob", "refused", "Write", topic, "no rule"]);
     }
     let change = of("CreateAcls").next().unwrap();
     assert_eq!(
@@ -444,13 +398,8 @@ async fn changes_wait_for_an_audit_log_that_is_required() {
     loop {
         let name = format!("user-{}", made.len());
         let acls = vec![Acl::allow(&format!("User:{name}"), Read, Topic, "a")];
-        match ask(
-            world.shared(),
-            administrator(),
-            &m::CreateAclsRequest { acls },
-        )
-        .await
-        {
+        let request = m::CreateAclsRequest { acls };
+        match ask(world.shared(), administrator(), &request).await {
             Ok(_) => made.push(name),
             Err((code, _)) => break assert_eq!(code, ErrorCode::Busy),
         }
@@ -588,15 +537,11 @@ async fn quotas_are_managed_with_the_admin_apis_of_kafka() {
             match_type,
             r#match: (match_type == 0).then(|| "alice".to_owned()),
         }];
-        let listed = ask_kafka(
-            &world,
-            user("any"),
-            &k::describe_client_quotas::DescribeClientQuotasRequest {
-                components,
-                strict: true,
-            },
-        )
-        .await;
+        let request = k::describe_client_quotas::DescribeClientQuotasRequest {
+            components,
+            strict: true,
+        };
+        let listed = ask_kafka(&world, user("any"), &request).await;
         let values = listed
             .entries
             .iter()

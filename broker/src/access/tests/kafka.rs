@@ -56,6 +56,11 @@ macro_rules! for_types {
         fn shown(api: ApiKey, response: Bytes) -> String {
             match api { $( ApiKey::$name => format!("{:?}", read::<k::$module::$request>(response)), )* }
         }
+
+        /// The request with the default in every field.
+        fn blank(api: ApiKey) -> Bytes {
+            match api { $( ApiKey::$name => framed(&k::$module::$request::default()), )* }
+        }
     };
 }
 highwater_kafka::for_each_kafka_api!(for_types);
@@ -68,6 +73,24 @@ fn metadata(name: &str, allow_auto_topic_creation: bool) -> k::metadata::Metadat
     k::metadata::MetadataRequest {
         topics,
         allow_auto_topic_creation,
+        ..Default::default()
+    }
+}
+
+pub(super) fn produce(name: String, records: Bytes) -> k::produce::ProduceRequest {
+    let partition_data = vec![k::produce::PartitionProduceData {
+        index: 0,
+        records: Some(records),
+    }];
+    let topic_data = vec![k::produce::TopicProduceData {
+        name,
+        partition_data,
+        ..Default::default()
+    }];
+    k::produce::ProduceRequest {
+        acks: -1,
+        timeout_ms: 30_000,
+        topic_data,
         ..Default::default()
     }
 }
@@ -128,22 +151,9 @@ impl Protocol for Kafka {
         let producer_id = i64::try_from(world.producer.producer_id.get()).unwrap();
         let member = [(Read, Group)];
         vec![match api {
-            ApiKey::ApiVersions => (
-                Rule::Everybody,
-                framed(&k::api_versions::ApiVersionsRequest::default()),
-            ),
-            ApiKey::SaslHandshake => (
-                Rule::Everybody,
-                framed(&k::sasl_handshake::SaslHandshakeRequest::default()),
-            ),
-            ApiKey::SaslAuthenticate => (
-                Rule::Everybody,
-                framed(&k::sasl_authenticate::SaslAuthenticateRequest::default()),
-            ),
-            ApiKey::DescribeUserScramCredentials => needs(
-                &[(Describe, Cluster)],
-                &k::describe_user_scram_credentials::DescribeUserScramCredentialsRequest::default(),
-            ),
+            ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {
+                (Rule::Everybody, blank(api))
+            }
             ApiKey::AlterUserScramCredentials => {
                 let upsertions = vec![k::alter_user_scram_credentials::ScramCredentialUpsertion {
                     name: "new".to_owned(),
@@ -152,49 +162,21 @@ impl Protocol for Kafka {
                     salt: vec![1; 16].into(),
                     salted_password: vec![2; 32].into(),
                 }];
-                needs(
-                    &[(Alter, Cluster)],
-                    &k::alter_user_scram_credentials::AlterUserScramCredentialsRequest {
-                        upsertions,
-                        ..Default::default()
-                    },
-                )
+                let request = k::alter_user_scram_credentials::AlterUserScramCredentialsRequest {
+                    upsertions,
+                    ..Default::default()
+                };
+                needs(&[(Alter, Cluster)], &request)
             }
-            ApiKey::DescribeCluster => (
-                Rule::LoggedIn,
-                framed(&k::describe_cluster::DescribeClusterRequest::default()),
-            ),
-            ApiKey::ListGroups => (
-                Rule::LoggedIn,
-                framed(&k::list_groups::ListGroupsRequest::default()),
-            ),
-            ApiKey::ListTransactions => (
-                Rule::LoggedIn,
-                framed(&k::list_transactions::ListTransactionsRequest::default()),
-            ),
+            ApiKey::DescribeCluster | ApiKey::ListGroups | ApiKey::ListTransactions => {
+                (Rule::LoggedIn, blank(api))
+            }
             ApiKey::Metadata => {
-                let all = (
-                    Rule::LoggedIn,
-                    framed(&k::metadata::MetadataRequest::default()),
-                );
+                let all = (Rule::LoggedIn, blank(api));
                 return vec![all, needs(&[(Describe, Topic)], &metadata(&name, true))];
             }
             ApiKey::Produce => {
-                let partition_data = vec![k::produce::PartitionProduceData {
-                    index: 0,
-                    records: Some(world.batch()),
-                }];
-                let topic_data = vec![k::produce::TopicProduceData {
-                    name,
-                    partition_data,
-                    ..Default::default()
-                }];
-                let mut request = k::produce::ProduceRequest {
-                    acks: -1,
-                    timeout_ms: 30_000,
-                    topic_data,
-                    ..Default::default()
-                };
+                let mut request = produce(name, world.batch());
                 let plain = needs(&[(Write, Topic)], &request);
                 request.transactional_id = Some(transactional_id);
                 return vec![
@@ -208,57 +190,49 @@ impl Protocol for Kafka {
                     ..Default::default()
                 }];
                 // Naming a replica gives no rights.
-                needs(
-                    &[(Read, Topic)],
-                    &k::fetch::FetchRequest {
-                        replica_id: 1,
-                        topics: vec![k::fetch::FetchTopic {
-                            topic: name,
-                            partitions,
-                            ..Default::default()
-                        }],
+                let request = k::fetch::FetchRequest {
+                    replica_id: 1,
+                    topics: vec![k::fetch::FetchTopic {
+                        topic: name,
+                        partitions,
                         ..Default::default()
-                    },
-                )
+                    }],
+                    ..Default::default()
+                };
+                needs(&[(Read, Topic)], &request)
             }
             ApiKey::ListOffsets => {
                 let topics = vec![k::list_offsets::ListOffsetsTopic {
                     name,
                     partitions: one(),
                 }];
-                needs(
-                    &[(Describe, Topic)],
-                    &k::list_offsets::ListOffsetsRequest {
-                        topics,
-                        ..Default::default()
-                    },
-                )
+                let request = k::list_offsets::ListOffsetsRequest {
+                    topics,
+                    ..Default::default()
+                };
+                needs(&[(Describe, Topic)], &request)
             }
             ApiKey::OffsetForLeaderEpoch => {
                 let topics = vec![k::offset_for_leader_epoch::OffsetForLeaderTopic {
                     topic: name,
                     partitions: one(),
                 }];
-                needs(
-                    &[(Describe, Topic)],
-                    &k::offset_for_leader_epoch::OffsetForLeaderEpochRequest {
-                        topics,
-                        ..Default::default()
-                    },
-                )
+                let request = k::offset_for_leader_epoch::OffsetForLeaderEpochRequest {
+                    topics,
+                    ..Default::default()
+                };
+                needs(&[(Describe, Topic)], &request)
             }
             ApiKey::DeleteRecords => {
                 let partitions = vec![k::delete_records::DeleteRecordsPartition {
                     offset: -1,
                     ..Default::default()
                 }];
-                needs(
-                    &[(Delete, Topic)],
-                    &k::delete_records::DeleteRecordsRequest {
-                        topics: vec![k::delete_records::DeleteRecordsTopic { name, partitions }],
-                        ..Default::default()
-                    },
-                )
+                let request = k::delete_records::DeleteRecordsRequest {
+                    topics: vec![k::delete_records::DeleteRecordsTopic { name, partitions }],
+                    ..Default::default()
+                };
+                needs(&[(Delete, Topic)], &request)
             }
             ApiKey::DescribeProducers => {
                 let topics = vec![k::describe_producers::TopicRequest {
@@ -277,26 +251,22 @@ impl Protocol for Kafka {
                     replication_factor: 1,
                     ..Default::default()
                 }];
-                needs(
-                    &[(Create, Topic)],
-                    &k::create_topics::CreateTopicsRequest {
-                        topics,
-                        ..Default::default()
-                    },
-                )
+                let request = k::create_topics::CreateTopicsRequest {
+                    topics,
+                    ..Default::default()
+                };
+                needs(&[(Create, Topic)], &request)
             }
             ApiKey::DeleteTopics => {
                 let topics = vec![k::delete_topics::DeleteTopicState {
                     name: Some(name),
                     ..Default::default()
                 }];
-                needs(
-                    &[(Delete, Topic)],
-                    &k::delete_topics::DeleteTopicsRequest {
-                        topics,
-                        ..Default::default()
-                    },
-                )
+                let request = k::delete_topics::DeleteTopicsRequest {
+                    topics,
+                    ..Default::default()
+                };
+                needs(&[(Delete, Topic)], &request)
             }
             ApiKey::CreatePartitions => {
                 let topics = vec![k::create_partitions::CreatePartitionsTopic {
@@ -304,13 +274,11 @@ impl Protocol for Kafka {
                     count: 2,
                     ..Default::default()
                 }];
-                needs(
-                    &[(Alter, Topic)],
-                    &k::create_partitions::CreatePartitionsRequest {
-                        topics,
-                        ..Default::default()
-                    },
-                )
+                let request = k::create_partitions::CreatePartitionsRequest {
+                    topics,
+                    ..Default::default()
+                };
+                needs(&[(Alter, Topic)], &request)
             }
             ApiKey::DescribeConfigs => {
                 let of =
@@ -338,13 +306,11 @@ impl Protocol for Kafka {
                     resource_name: name,
                     configs,
                 }];
-                needs(
-                    &[(AlterConfigs, Topic)],
-                    &k::alter_configs::AlterConfigsRequest {
-                        resources,
-                        ..Default::default()
-                    },
-                )
+                let request = k::alter_configs::AlterConfigsRequest {
+                    resources,
+                    ..Default::default()
+                };
+                needs(&[(AlterConfigs, Topic)], &request)
             }
             ApiKey::IncrementalAlterConfigs => {
                 let configs = vec![k::incremental_alter_configs::AlterableConfig {
@@ -357,13 +323,11 @@ impl Protocol for Kafka {
                     resource_name: name,
                     configs,
                 }];
-                needs(
-                    &[(AlterConfigs, Topic)],
-                    &k::incremental_alter_configs::IncrementalAlterConfigsRequest {
-                        resources,
-                        ..Default::default()
-                    },
-                )
+                let request = k::incremental_alter_configs::IncrementalAlterConfigsRequest {
+                    resources,
+                    ..Default::default()
+                };
+                needs(&[(AlterConfigs, Topic)], &request)
             }
 
             ApiKey::FindCoordinator => {
@@ -382,16 +346,14 @@ impl Protocol for Kafka {
                     name: "range".to_owned(),
                     ..Default::default()
                 }];
-                needs(
-                    &member,
-                    &k::join_group::JoinGroupRequest {
-                        group_id,
-                        session_timeout_ms: 45_000,
-                        protocol_type: "consumer".to_owned(),
-                        protocols,
-                        ..Default::default()
-                    },
-                )
+                let request = k::join_group::JoinGroupRequest {
+                    group_id,
+                    session_timeout_ms: 45_000,
+                    protocol_type: "consumer".to_owned(),
+                    protocols,
+                    ..Default::default()
+                };
+                needs(&member, &request)
             }
             ApiKey::SyncGroup => needs(
                 &member,
@@ -428,28 +390,24 @@ impl Protocol for Kafka {
                     partitions: one(),
                     ..Default::default()
                 }];
-                needs(
-                    &[(Read, Group), (Read, Topic)],
-                    &k::offset_commit::OffsetCommitRequest {
-                        group_id,
-                        topics,
-                        ..Default::default()
-                    },
-                )
+                let request = k::offset_commit::OffsetCommitRequest {
+                    group_id,
+                    topics,
+                    ..Default::default()
+                };
+                needs(&[(Read, Group), (Read, Topic)], &request)
             }
             ApiKey::OffsetFetch => {
                 let topics = Some(vec![k::offset_fetch::OffsetFetchRequestTopic {
                     name,
                     partition_indexes: vec![0],
                 }]);
-                needs(
-                    &[(Describe, Group), (Describe, Topic)],
-                    &k::offset_fetch::OffsetFetchRequest {
-                        group_id,
-                        topics,
-                        ..Default::default()
-                    },
-                )
+                let request = k::offset_fetch::OffsetFetchRequest {
+                    group_id,
+                    topics,
+                    ..Default::default()
+                };
+                needs(&[(Describe, Group), (Describe, Topic)], &request)
             }
             ApiKey::OffsetDelete => {
                 let topics = vec![k::offset_delete::OffsetDeleteRequestTopic {
@@ -483,10 +441,7 @@ impl Protocol for Kafka {
             ),
 
             ApiKey::InitProducerId => {
-                let plain = (
-                    Rule::LoggedIn,
-                    framed(&k::init_producer_id::InitProducerIdRequest::default()),
-                );
+                let plain = (Rule::LoggedIn, blank(api));
                 let request = k::init_producer_id::InitProducerIdRequest {
                     transactional_id: Some(transactional_id),
                     transaction_timeout_ms: 60_000,
@@ -499,15 +454,13 @@ impl Protocol for Kafka {
                     name,
                     partitions: vec![0],
                 }];
-                needs(
-                    &[(Write, TransactionalId), (Write, Topic)],
-                    &k::add_partitions_to_txn::AddPartitionsToTxnRequest {
-                        transactional_id,
-                        producer_id,
-                        topics,
-                        ..Default::default()
-                    },
-                )
+                let request = k::add_partitions_to_txn::AddPartitionsToTxnRequest {
+                    transactional_id,
+                    producer_id,
+                    topics,
+                    ..Default::default()
+                };
+                needs(&[(Write, TransactionalId), (Write, Topic)], &request)
             }
             ApiKey::AddOffsetsToTxn => needs(
                 &[(Write, TransactionalId), (Read, Group)],
@@ -531,15 +484,16 @@ impl Protocol for Kafka {
                     name,
                     partitions: one(),
                 }];
+                let request = k::txn_offset_commit::TxnOffsetCommitRequest {
+                    transactional_id,
+                    group_id,
+                    producer_id,
+                    topics,
+                    ..Default::default()
+                };
                 needs(
                     &[(Write, TransactionalId), (Read, Group), (Read, Topic)],
-                    &k::txn_offset_commit::TxnOffsetCommitRequest {
-                        transactional_id,
-                        group_id,
-                        producer_id,
-                        topics,
-                        ..Default::default()
-                    },
+                    &request,
                 )
             }
             ApiKey::DescribeTransactions => needs(
@@ -549,33 +503,17 @@ impl Protocol for Kafka {
                 },
             ),
 
-            ApiKey::DescribeLogDirs => needs(
-                &[(Describe, Cluster)],
-                &k::describe_log_dirs::DescribeLogDirsRequest::default(),
-            ),
-            ApiKey::ListPartitionReassignments => needs(
-                &[(Describe, Cluster)],
-                &k::list_partition_reassignments::ListPartitionReassignmentsRequest::default(),
-            ),
-            ApiKey::DescribeAcls => needs(
-                &[(Describe, Cluster)],
-                &k::describe_acls::DescribeAclsRequest::default(),
-            ),
-            ApiKey::DescribeClientQuotas => needs(
-                &[(Describe, Cluster)],
-                &k::describe_client_quotas::DescribeClientQuotasRequest::default(),
-            ),
+            ApiKey::DescribeLogDirs
+            | ApiKey::ListPartitionReassignments
+            | ApiKey::DescribeUserScramCredentials
+            | ApiKey::DescribeAcls
+            | ApiKey::DescribeClientQuotas => (Rule::Needs(vec![(Describe, Cluster)]), blank(api)),
             ApiKey::AlterClientQuotas => {
                 needs(&[(Alter, Cluster)], &quotas(&[("producer_byte_rate", 1.0)]))
             }
-            ApiKey::ElectLeaders => needs(
-                &[(Alter, Cluster)],
-                &k::elect_leaders::ElectLeadersRequest::default(),
-            ),
-            ApiKey::AlterPartitionReassignments => needs(
-                &[(Alter, Cluster)],
-                &k::alter_partition_reassignments::AlterPartitionReassignmentsRequest::default(),
-            ),
+            ApiKey::ElectLeaders | ApiKey::AlterPartitionReassignments => {
+                (Rule::Needs(vec![(Alter, Cluster)]), blank(api))
+            }
             ApiKey::CreateAcls => needs(
                 &[(Alter, Cluster)],
                 &k::create_acls::CreateAclsRequest {
@@ -654,13 +592,8 @@ async fn topics_are_created_by_use_only_with_create_and_ids_tell_no_names() {
     };
     let deleted = ask_kafka(&world, user("writer"), &by_id).await;
     let fetched = ask(world.shared(), user("writer"), &world.fetch(0, 0)).await;
-    assert_eq!(
-        (
-            described.topics[0].error_code,
-            deleted.responses[0].error_code
-        ),
-        (29, 29)
-    );
+    assert_eq!(described.topics[0].error_code, 29);
+    assert_eq!(deleted.responses[0].error_code, 29);
     let shown = format!("{described:?} {deleted:?} {fetched:?}");
     assert!(!shown.contains(PRESENT.topic), "{shown}");
     world.broker.shutdown().await.unwrap();
@@ -681,12 +614,8 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
         creations[1].permission_type,
     ) = (4, 4, 2);
     creations[2].host = "10.0.0.1".to_owned();
-    let created = ask_kafka(
-        &world,
-        administrator(),
-        &k::create_acls::CreateAclsRequest { creations },
-    )
-    .await;
+    let request = k::create_acls::CreateAclsRequest { creations };
+    let created = ask_kafka(&world, administrator(), &request).await;
     let codes: Vec<_> = created
         .results
         .iter()
@@ -694,25 +623,12 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
         .collect();
     assert_eq!(codes, [0, 0, 42, 42]);
     let stored = || {
-        world
-            .shared()
-            .metadata
-            .image()
-            .security()
-            .acls()
-            .iter()
-            .collect::<Vec<_>>()
+        let image = world.shared().metadata.image();
+        image.security().acls().iter().collect::<Vec<_>>()
     };
     let cluster = Acl::allow("User:alice", Describe, Cluster, "*");
-    assert_eq!(
-        stored(),
-        [
-            cluster.clone(),
-            Acl::allow("User:alice", Write, Topic, "or")
-                .prefixed()
-                .denying()
-        ]
-    );
+    let prefix = Acl::allow("User:alice", Write, Topic, "or").prefixed();
+    assert_eq!(stored(), [cluster.clone(), prefix.denying()]);
 
     let all = k::describe_acls::DescribeAclsRequest {
         resource_type_filter: 1,
@@ -747,14 +663,9 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
         host_filter: Some("10.0.0.1".to_owned()),
         ..matching.clone()
     };
-    let deleted = ask_kafka(
-        &world,
-        administrator(),
-        &k::delete_acls::DeleteAclsRequest {
-            filters: vec![of_host, matching],
-        },
-    )
-    .await;
+    let filters = vec![of_host, matching];
+    let request = k::delete_acls::DeleteAclsRequest { filters };
+    let deleted = ask_kafka(&world, administrator(), &request).await;
     let counts: Vec<_> = deleted
         .filter_results
         .iter()

@@ -103,15 +103,9 @@ impl Protocol for Native {
             }
             ApiKey::Metadata => {
                 let all = (Rule::LoggedIn, frame(&m::MetadataRequest { topics: None }));
-                return vec![
-                    all,
-                    needs(
-                        &[(Describe, Topic)],
-                        &m::MetadataRequest {
-                            topics: Some(vec![name]),
-                        },
-                    ),
-                ];
+                let topics = Some(vec![name]);
+                let one = needs(&[(Describe, Topic)], &m::MetadataRequest { topics });
+                return vec![all, one];
             }
             ApiKey::Produce => {
                 let in_transaction = world.produce(Some(names.transaction));
@@ -136,20 +130,8 @@ impl Protocol for Native {
                 ];
             }
             ApiKey::ListOffsets => {
-                let partitions = vec![m::ListOffsetsPartition {
-                    partition,
-                    leader_epoch: None,
-                    spec: m::OffsetSpec::Latest,
-                }];
-                needs(
-                    &[(Describe, Topic)],
-                    &m::ListOffsetsRequest {
-                        topics: vec![m::ListOffsetsTopic {
-                            topic_id,
-                            partitions,
-                        }],
-                    },
-                )
+                let request = requests::list_offsets(topic_id, m::OffsetSpec::Latest);
+                needs(&[(Describe, Topic)], &request)
             }
             ApiKey::EndOfEpoch => {
                 let partitions = vec![m::EndOfEpochPartition {
@@ -157,30 +139,17 @@ impl Protocol for Native {
                     leader_epoch: None,
                     epoch: LeaderEpoch::ZERO,
                 }];
-                needs(
-                    &[(Describe, Topic)],
-                    &m::EndOfEpochRequest {
-                        topics: vec![m::EndOfEpochTopic {
-                            topic_id,
-                            partitions,
-                        }],
-                    },
-                )
+                let request = m::EndOfEpochRequest {
+                    topics: vec![m::EndOfEpochTopic {
+                        topic_id,
+                        partitions,
+                    }],
+                };
+                needs(&[(Describe, Topic)], &request)
             }
             ApiKey::DeleteRecords => {
-                let partitions = vec![m::DeleteRecordsPartition {
-                    partition,
-                    before: None,
-                }];
-                needs(
-                    &[(Delete, Topic)],
-                    &m::DeleteRecordsRequest {
-                        topics: vec![m::DeleteRecordsTopic {
-                            topic_id,
-                            partitions,
-                        }],
-                    },
-                )
+                let request = requests::delete_records(topic_id, None);
+                needs(&[(Delete, Topic)], &request)
             }
             ApiKey::RestoreBatches => needs(
                 &[(Write, Topic), (Read, Topic)],
@@ -213,13 +182,11 @@ impl Protocol for Native {
                     total: 2,
                     assigned: Vec::new(),
                 }];
-                needs(
-                    &[(Alter, Topic)],
-                    &m::CreatePartitionsRequest {
-                        topics,
-                        validate_only: false,
-                    },
-                )
+                let request = m::CreatePartitionsRequest {
+                    topics,
+                    validate_only: false,
+                };
+                needs(&[(Alter, Topic)], &request)
             }
             ApiKey::DescribeConfigs => needs(
                 &[(DescribeConfigs, Topic)],
@@ -229,18 +196,8 @@ impl Protocol for Native {
                 },
             ),
             ApiKey::AlterConfigs => {
-                let changes = vec![m::ConfigChange {
-                    key: "retention.ms".to_owned(),
-                    value: Some("9d".to_owned()),
-                }];
-                let topics = vec![m::TopicConfigChanges { name, changes }];
-                needs(
-                    &[(AlterConfigs, Topic)],
-                    &m::AlterConfigsRequest {
-                        topics,
-                        validate_only: false,
-                    },
-                )
+                let request = requests::alter_config(&name, "retention.ms", Some("9d"));
+                needs(&[(AlterConfigs, Topic)], &request)
             }
 
             ApiKey::FindCoordinator => {
@@ -276,13 +233,11 @@ impl Protocol for Native {
                     group_id,
                     topics: Some(partitions),
                 }];
-                needs(
-                    &[(Describe, Group), (Describe, Topic)],
-                    &m::OffsetFetchRequest {
-                        groups,
-                        stable_only: false,
-                    },
-                )
+                let request = m::OffsetFetchRequest {
+                    groups,
+                    stable_only: false,
+                };
+                needs(&[(Describe, Group), (Describe, Topic)], &request)
             }
             ApiKey::DescribeGroups => needs(
                 &[(Describe, Group)],
@@ -307,14 +262,12 @@ impl Protocol for Native {
             ApiKey::InitTransactions => needs(&[(Write, TransactionalId)], &initialize(names)),
             ApiKey::EndTransaction => {
                 let result = TransactionResult::Abort;
-                needs(
-                    &[(Write, TransactionalId)],
-                    &m::EndTransactionRequest {
-                        transactional_id,
-                        identity,
-                        result,
-                    },
-                )
+                let request = m::EndTransactionRequest {
+                    transactional_id,
+                    identity,
+                    result,
+                };
+                needs(&[(Write, TransactionalId)], &request)
             }
             ApiKey::AbortTransaction => needs(
                 &[(Write, TransactionalId)],
@@ -373,6 +326,7 @@ impl Protocol for Native {
             ApiKey::AbortHangingTransaction
             | ApiKey::RemoveNode
             | ApiKey::MoveReplicas
+            | ApiKey::SetReplicas
             | ApiKey::ElectLeaders
             | ApiKey::RaiseMetadataVersion
             | ApiKey::AlterUser

@@ -7,7 +7,7 @@ use highwater_protocol::messages::AclOperation::Write;
 use highwater_protocol::messages::ResourceKind::{Topic, TransactionalId};
 use highwater_protocol::record_batch::{ProducerStamp, set_producer, set_transactional};
 
-use super::kafka::ask_kafka;
+use super::kafka::{ask_kafka, produce};
 use super::*;
 
 const NEW_ID: m::InitProducerIdRequest = m::InitProducerIdRequest { reserved: false };
@@ -23,14 +23,12 @@ fn stamped(
     let records = &mut request.topics[0].partitions[0].records;
     let mut batch = records.to_vec();
     let base_sequence = Some(Sequence::new(sequence));
-    set_producer(
-        &mut batch,
-        Some(ProducerStamp {
-            id,
-            epoch,
-            base_sequence,
-        }),
-    );
+    let stamp = ProducerStamp {
+        id,
+        epoch,
+        base_sequence,
+    };
+    set_producer(&mut batch, Some(stamp));
     if transactional_id.is_some() {
         set_transactional(&mut batch);
     }
@@ -90,10 +88,8 @@ async fn a_producer_id_belongs_to_its_user_also_after_a_restart() {
     }
     // An id from the time when the cluster was open.
     let unowned = stamped(&world, None, (id.serial(), epoch), 0);
-    assert_eq!(
-        written(&world, &mut mallory, &unowned).await,
-        ErrorCode::None
-    );
+    let error = written(&world, &mut mallory, &unowned).await;
+    assert_eq!(error, ErrorCode::None);
 
     let new = k::init_producer_id::InitProducerIdRequest {
         transactional_id: None,
@@ -101,20 +97,8 @@ async fn a_producer_id_belongs_to_its_user_also_after_a_restart() {
     };
     let id = ask_kafka(&world, user("alice"), &new).await.producer_id;
     let request = stamped(&world, None, (ProducerId::new(id.unsigned_abs()), epoch), 0);
-    let partition_data = vec![k::produce::PartitionProduceData {
-        index: 0,
-        records: Some(request.topics[0].partitions[0].records.clone()),
-    }];
-    let request = k::produce::ProduceRequest {
-        acks: -1,
-        timeout_ms: 30_000,
-        topic_data: vec![k::produce::TopicProduceData {
-            name: PRESENT.topic.to_owned(),
-            partition_data,
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let records = request.topics[0].partitions[0].records.clone();
+    let request = produce(PRESENT.topic.to_owned(), records);
     for (name, expected) in [("mallory", TOPIC_AUTHORIZATION_FAILED), ("alice", NONE)] {
         let response = ask_kafka(&world, user(name), &request).await;
         assert_eq!(
@@ -168,34 +152,24 @@ async fn a_transaction_takes_batches_only_from_holders_of_its_transactional_id()
     let batch =
         |names: Names, sequence| stamped(&world, Some(names.transaction), producer, sequence);
 
-    assert_eq!(
-        written(&world, &mut alice, &batch(PRESENT, 0)).await,
-        ErrorCode::None
-    );
-    assert_eq!(
-        written(&world, &mut bob, &batch(PRESENT, 1)).await,
-        ErrorCode::None
-    );
+    let error = written(&world, &mut alice, &batch(PRESENT, 0)).await;
+    assert_eq!(error, ErrorCode::None);
+    let error = written(&world, &mut bob, &batch(PRESENT, 1)).await;
+    assert_eq!(error, ErrorCode::None);
     let honest = (own.producer_id, own.producer_epoch);
     let honest = stamped(&world, Some(other.transaction), honest, 0);
-    assert_eq!(
-        written(&world, &mut mallory, &honest).await,
-        ErrorCode::None
-    );
+    let error = written(&world, &mut mallory, &honest).await;
+    assert_eq!(error, ErrorCode::None);
     let before = world.state();
     // A confirmation holds for one pair of ids only, and a refusal is none.
     for _ in 0..2 {
         for peer in [&mut mallory, &mut bob] {
-            assert_ne!(
-                written(&world, peer, &batch(other, 2)).await,
-                ErrorCode::None
-            );
+            let error = written(&world, peer, &batch(other, 2)).await;
+            assert_ne!(error, ErrorCode::None);
         }
     }
     assert!(world.state() == before);
-    assert_eq!(
-        written(&world, &mut alice, &batch(PRESENT, 2)).await,
-        ErrorCode::None
-    );
+    let error = written(&world, &mut alice, &batch(PRESENT, 2)).await;
+    assert_eq!(error, ErrorCode::None);
     world.broker.shutdown().await.unwrap();
 }

@@ -18,9 +18,9 @@ use super::*;
 use crate::EmbeddedBroker;
 use crate::access::tests::nodes::closed_pair;
 use crate::access::tests::{World, audit_of, authority, eventually};
+use crate::admin::backend::Backend;
 use crate::admin::routes::ROUTES;
 use crate::admin::{AdminBackend, Visitor};
-use crate::admin_backend::Backend;
 
 type Needs = &'static [(AclOperation, ResourceKind)];
 
@@ -43,6 +43,9 @@ fn case(method: &str, path: &str) -> Option<(Needs, Value)> {
         ("post", "/v1/topics") => return Some((&[(Create, Topic)], json!({"name": topic}))),
         ("get", "/v1/topics/{name}") => &[(Describe, Topic)],
         ("delete", "/v1/topics/{name}") => &[(Delete, Topic)],
+        ("put", "/v1/topics/{name}/replicas") => {
+            return Some((&[(Alter, Cluster)], json!({"replicas": 1})));
+        }
         ("get", "/v1/groups/{name}") => &[(Describe, Group), (Describe, Topic)],
         ("delete", "/v1/groups/{name}") => &[(Delete, Group)],
         ("post", "/v1/groups/{name}/reset") => {
@@ -349,10 +352,8 @@ async fn rules_and_quotas_are_listed_set_and_deleted() {
         allow("a", (All, Group)).denying(),
     );
     let both = json!({"acls": [of_topic, of_group]});
-    assert_eq!(
-        ask("post", "/v1/acls", both.clone(), "CreatedAcls").await["created"],
-        2
-    );
+    let answer = ask("post", "/v1/acls", both.clone(), "CreatedAcls").await;
+    assert_eq!(answer["created"], 2);
     let mut unknown = json!(of_topic);
     unknown["operation"] = "eat".into();
     let refused = ask("post", "/v1/acls", json!({"acls": [unknown]}), "Error").await;
@@ -370,15 +371,11 @@ async fn rules_and_quotas_are_listed_set_and_deleted() {
     assert_eq!(ask("get", "/v1/acls", Value::Null, "Acls").await, both);
     let covering = "/v1/acls?resource=topic&name=present-topic-2&covering=true";
     for method in ["get", "delete"] {
-        assert_eq!(
-            ask(method, covering, Value::Null, "Acls").await,
-            json!({"acls": [of_topic]})
-        );
+        let answer = ask(method, covering, Value::Null, "Acls").await;
+        assert_eq!(answer, json!({"acls": [of_topic]}));
     }
-    assert_eq!(
-        ask("get", "/v1/acls", Value::Null, "Acls").await,
-        json!({"acls": [of_group]})
-    );
+    let answer = ask("get", "/v1/acls", Value::Null, "Acls").await;
+    assert_eq!(answer, json!({"acls": [of_group]}));
 
     let quotas = json!([
         {"entity": "user", "name": null, "limit": "requests", "value": 5},
@@ -387,37 +384,24 @@ async fn rules_and_quotas_are_listed_set_and_deleted() {
     ]);
     let changes = json!({ "quotas": quotas });
     openapi::conforms(&changes, "QuotaChanges");
-    assert_eq!(
-        ask("post", "/v1/quotas", changes, "ChangedQuotas").await["changed"],
-        3
-    );
+    let answer = ask("post", "/v1/quotas", changes, "ChangedQuotas").await;
+    assert_eq!(answer["changed"], 3);
     let without_value = json!({"entity": "user", "name": null, "limit": "requests"});
-    ask(
-        "post",
-        "/v1/quotas",
-        json!({"quotas": [without_value]}),
-        "Error",
-    )
-    .await;
+    let incomplete = json!({"quotas": [without_value]});
+    ask("post", "/v1/quotas", incomplete, "Error").await;
     ask("delete", "/v1/quotas?entity=user", Value::Null, "Error").await;
-    assert_eq!(
-        ask("get", "/v1/quotas", Value::Null, "Quotas").await["quotas"],
-        quotas
-    );
+    let answer = ask("get", "/v1/quotas", Value::Null, "Quotas").await;
+    assert_eq!(answer["quotas"], quotas);
     for path in [
         "/v1/quotas?entity=user&name=*&limit=memory",
         "/v1/quotas?entity=user&name=*",
         "/v1/quotas?entity=topic_prefix&name=a.",
     ] {
-        assert_eq!(
-            ask("delete", path, Value::Null, "ChangedQuotas").await["changed"],
-            1
-        );
+        let answer = ask("delete", path, Value::Null, "ChangedQuotas").await;
+        assert_eq!(answer["changed"], 1);
     }
-    assert_eq!(
-        ask("get", "/v1/quotas", Value::Null, "Quotas").await["quotas"],
-        json!([])
-    );
+    let answer = ask("get", "/v1/quotas", Value::Null, "Quotas").await;
+    assert_eq!(answer["quotas"], json!([]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,20 +13,22 @@ use highwater_protocol::ids::{
 use highwater_protocol::messages::{
     AbsentNode, BalanceResponse, BrokerDescription, ConfigDescription, ConfigSource,
     DescribeQuorumResponse, GroupEngine, GroupState, Listener, MetadataVersions, MoveReason,
-    PlannedMove, QuorumMember,
+    PlannedMove, QuorumMember, SetReplicasRequest, SetReplicasResponse,
 };
 use highwater_protocol::transaction_record::TransactionState;
+use highwater_protocol::views::{
+    GroupPartitionView, GroupSummary, GroupView, HangingTransaction, MemberView, ResetOffset,
+    TransactionSummary, TransactionView,
+};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::access::Origin;
 use crate::admin::{
-    AdminBackend, AdminError, BackendFuture, ClusterView, CreatedTopic, GroupPartitionView,
-    GroupReset, GroupSummary, GroupView, GroupsView, HangingAbort, HangingTransaction, HangingView,
-    LimitsView, LogView, MemberView, NewTopic, PartitionView, ReadinessView, ResetOffset, ResetTo,
-    ResetView, Status, TopicSummary, TopicView, TransactionSummary, TransactionView,
-    TransactionsView, Visit, Visitor,
+    AdminBackend, AdminError, BackendFuture, ClusterView, CreatedTopic, GroupReset, GroupsView,
+    HangingAbort, HangingView, LimitsView, LogView, NewTopic, PartitionView, ReadinessView,
+    ResetTo, ResetView, Status, TopicSummary, TopicView, TransactionsView, Visit, Visitor,
 };
+use crate::auth::caller::Origin;
 
 const NODE: NodeId = NodeId::new(1);
 const ID: TopicId = TopicId::from_bytes([1; 16]);
@@ -312,6 +314,20 @@ impl AdminBackend for FakeBackend {
         })
     }
 
+    fn set_replicas(
+        &self,
+        _: Origin,
+        _: SetReplicasRequest,
+    ) -> BackendFuture<Result<SetReplicasResponse, AdminError>> {
+        let set = SetReplicasResponse {
+            error: ErrorCode::None,
+            message: None,
+            before: 1,
+            partitions: 2,
+        };
+        Box::pin(async move { Ok(set) })
+    }
+
     fn groups(&self) -> BackendFuture<Result<GroupsView, AdminError>> {
         let group = GroupSummary {
             name: GROUP.to_owned(),
@@ -325,7 +341,7 @@ impl AdminBackend for FakeBackend {
 
     fn group(&self, name: String) -> BackendFuture<Result<GroupView, AdminError>> {
         let partition = |partition, committed: Option<u64>| GroupPartitionView {
-            topic: TopicName::new("t").unwrap(),
+            topic: "t".to_owned(),
             partition: PartitionId::new(partition),
             committed_offset: committed.map(Offset::new),
             committed_at: committed.map(|_| 1),
@@ -374,7 +390,7 @@ impl AdminBackend for FakeBackend {
             ResetTo::Start | ResetTo::End | ResetTo::Time(_) => 0,
         };
         let offset = ResetOffset {
-            topic: TopicName::new(&reset.topics[0]).unwrap(),
+            topic: reset.topics[0].clone(),
             partition: PartitionId::ZERO,
             committed_offset_before: None,
             committed_offset: Offset::new(to),
@@ -418,7 +434,7 @@ impl AdminBackend for FakeBackend {
 
     fn hanging_transactions(&self) -> BackendFuture<Result<HangingView, AdminError>> {
         let hanging = HangingTransaction {
-            topic: TopicName::new("t").unwrap(),
+            topic: "t".to_owned(),
             partition: PartitionId::ZERO,
             producer_id: ProducerId::new(7),
             producer_epoch: ProducerEpoch::new(2),

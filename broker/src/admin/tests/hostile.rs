@@ -54,8 +54,7 @@ async fn requests_that_could_be_read_two_ways_are_refused() {
         let request = format!(
             "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n{framing}\r\n\r\n{body}"
         );
-        let mut stream = served.connect().await;
-        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut stream = served.begin(&request).await;
         stream.shutdown().await.unwrap();
         let answer = read_to_end(&mut stream).await;
         assert!(
@@ -93,18 +92,13 @@ async fn bodies_over_the_limit_are_refused() {
     let json = "Content-Type: application/json\r\n";
     let body = format!(r#"{{"name": "{}"}}"#, "a".repeat(2000));
     let answer = served.request("POST", "/v1/topics", json, &body).await;
-    assert_eq!(
-        (answer.status, answer.error_code().as_str()),
-        (413, "BodyTooLarge")
-    );
+    assert_eq!(answer.error(), "413 BodyTooLarge");
 
     // Announced only: nothing is reserved, nothing waited for.
     let announced = "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
                      Content-Type: application/json\r\nContent-Length: 99999999999\r\n\r\n{";
-    assert_eq!(
-        Answer::parse(&served.raw(announced.as_bytes()).await).status,
-        413
-    );
+    let answer = served.raw(announced.as_bytes()).await;
+    assert_eq!(Answer::parse(&answer).status, 413);
 
     // Not announced: chunk after chunk.
     let mut chunked = "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
@@ -115,10 +109,8 @@ async fn bodies_over_the_limit_are_refused() {
         chunked.push_str(&"a".repeat(100));
         chunked.push_str("\r\n");
     }
-    assert_eq!(
-        Answer::parse(&served.raw(chunked.as_bytes()).await).status,
-        413
-    );
+    let answer = served.raw(chunked.as_bytes()).await;
+    assert_eq!(Answer::parse(&answer).status, 413);
     assert_alive(&served).await;
 }
 
@@ -129,10 +121,7 @@ async fn web_pages_make_no_changes() {
     let origin = "Origin: http://evil.example\r\nContent-Type: application/json\r\n";
     let body = r#"{"name": "evil"}"#;
     let answer = served.request("POST", "/v1/topics", origin, body).await;
-    assert_eq!(
-        (answer.status, answer.error_code().as_str()),
-        (403, "CrossOrigin")
-    );
+    assert_eq!(answer.error(), "403 CrossOrigin");
     let answer = served
         .request("DELETE", "/v1/topics/precious", origin, "")
         .await;
@@ -140,10 +129,7 @@ async fn web_pages_make_no_changes() {
     // A form of a page has no JSON to offer.
     let form = "Content-Type: text/plain\r\n";
     let answer = served.request("POST", "/v1/topics", form, body).await;
-    assert_eq!(
-        (answer.status, answer.error_code().as_str()),
-        (415, "UnsupportedMediaType")
-    );
+    assert_eq!(answer.error(), "415 UnsupportedMediaType");
     assert_eq!(
         served.request("POST", "/v1/topics", "", body).await.status,
         415
@@ -159,18 +145,10 @@ async fn slow_clients_are_cut_off_and_others_served() {
     })
     .await;
     let mut silent = served.connect().await;
-    let mut slow_head = served.connect().await;
-    slow_head
-        .write_all(b"GET /healthz HTTP/1.1\r\nHo")
-        .await
-        .unwrap();
-    let mut slow_body = served.connect().await;
+    let mut slow_head = served.begin("GET /healthz HTTP/1.1\r\nHo").await;
     let head = "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 50\r\n\r\n{";
-    slow_body.write_all(head.as_bytes()).await.unwrap();
-    let mut idle = served.connect().await;
-    idle.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        .await
-        .unwrap();
+    let mut slow_body = served.begin(head).await;
+    let mut idle = served.begin(HEALTH).await;
 
     assert_alive(&served).await;
     assert_eq!(read_to_end(&mut silent).await, "");
@@ -180,10 +158,7 @@ async fn slow_clients_are_cut_off_and_others_served() {
         "{answer:?}"
     );
     let answer = Answer::parse(&read_to_end(&mut slow_body).await);
-    assert_eq!(
-        (answer.status, answer.error_code().as_str()),
-        (408, "Timeout")
-    );
+    assert_eq!(answer.error(), "408 Timeout");
     // Answered, kept for a while, then closed.
     assert_eq!(Answer::parse(&read_to_end(&mut idle).await).status, 200);
 }
@@ -196,10 +171,9 @@ async fn a_client_that_does_not_read_its_answer_is_cut_off() {
     })
     .await;
     served.backend.say("x".repeat(64 << 20));
-    let mut deaf = served.connect().await;
-    deaf.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        .await
-        .unwrap();
+    let mut deaf = served
+        .begin("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        .await;
     let mut first = [0; 16];
     timeout(DEADLINE, deaf.read_exact(&mut first))
         .await
@@ -213,9 +187,8 @@ async fn a_client_that_does_not_read_its_answer_is_cut_off() {
 
 /// A request whose body does not come holds the place of its connection.
 async fn hold_a_place(served: &Served) -> TcpStream {
-    let mut stream = served.connect().await;
     let head = "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nExpect: 100-continue\r\nContent-Length: 50\r\n\r\n";
-    stream.write_all(head.as_bytes()).await.unwrap();
+    let mut stream = served.begin(head).await;
     // The server asks for the body once it handles the request.
     let mut first = [0; 12];
     timeout(DEADLINE, stream.read_exact(&mut first))
@@ -230,11 +203,9 @@ async fn hold_a_place(served: &Served) -> TcpStream {
 async fn connections_beyond_the_limit_wait_their_turn_and_health_checks_do_not() {
     let served = Served::start_with(|config| config.connections_max = 2).await;
     let (first, second) = (hold_a_place(&served).await, hold_a_place(&served).await);
-    let mut third = served.connect().await;
-    third
-        .write_all(b"GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-        .await
-        .unwrap();
+    let mut third = served
+        .begin("GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+        .await;
     let mut buffer = [0; 1];
     let early = timeout(Duration::from_millis(100), third.peek(&mut buffer)).await;
     assert!(early.is_err(), "answered before a place was free");
@@ -291,10 +262,7 @@ async fn names_of_others_are_refused() {
     };
     for path in ["/v1/topics", "/metrics", "/v1/limits"] {
         let answer = get(path, "evil.example:7180").await;
-        assert_eq!(
-            (answer.status, answer.error_code().as_str()),
-            (421, "UnknownHost")
-        );
+        assert_eq!(answer.error(), "421 UnknownHost");
         for own in ["hw.example", "127.0.0.1:7180", "localhost:7180"] {
             assert_eq!(get(path, own).await.status, 200, "{path} of {own}");
         }
@@ -322,17 +290,7 @@ async fn very_many_connections_come_and_go() {
 async fn a_client_that_goes_away_does_not_stop_what_it_asked_for() {
     let served = Served::start().await;
     let gate = served.backend.hold_creations();
-    let body = r#"{"name": "a"}"#;
-    let mut stream = served.connect().await;
-    let request = format!(
-        "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    stream.write_all(request.as_bytes()).await.unwrap();
-    timeout(DEADLINE, served.backend.creation_began())
-        .await
-        .unwrap();
-    drop(stream);
+    drop(served.begin_creation(r#"{"name": "a"}"#).await);
     assert_alive(&served).await;
     gate.notify_one();
     let created = async {
@@ -346,11 +304,7 @@ async fn a_client_that_goes_away_does_not_stop_what_it_asked_for() {
 #[tokio::test]
 async fn a_half_closed_request_is_answered() {
     let served = Served::start().await;
-    let mut stream = served.connect().await;
-    stream
-        .write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        .await
-        .unwrap();
+    let mut stream = served.begin(HEALTH).await;
     stream.shutdown().await.unwrap();
     assert_eq!(Answer::parse(&read_to_end(&mut stream).await).status, 200);
 }

@@ -100,6 +100,11 @@ async fn answers_are_what_it_says() {
     conforms(&again.json(), "Error");
     let reset = json!({"topics": ["t"], "to": {"offset": 3}});
     let json = "Content-Type: application/json\r\n";
+    let (path, more) = ("/v1/topics/a/replicas", json!({"replicas": 3}));
+    let begun = served.request("PUT", path, json, &more.to_string()).await;
+    assert_eq!(begun.status, 202, "{begun:?}");
+    conforms(&more, "NewReplicas");
+    conforms(&begun.json(), "ReplicasChange");
     let path = "/v1/groups/a%2Fb%20c/reset";
     let done = served.request("POST", path, json, &reset.to_string()).await;
     conforms(&reset, "GroupReset");

@@ -153,7 +153,7 @@ impl PartitionQueue {
     }
 
     /// Gives up what came back and must not go again, because what is or may be in the log lies
-    /// behind it.
+    /// after it.
     fn drop_overtaken(&mut self, finished: &mut Vec<Finished>) {
         // One that surely was not appended must not land behind one that perhaps was.
         let doubtful = self

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use highwater_protocol::api_key::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
@@ -130,30 +131,32 @@ fn initialize(
 }
 
 impl Session {
-    pub(super) async fn start(
+    pub(super) fn start(
         producer: ProducerBuilder,
         timeout: Duration,
-    ) -> Result<Arc<Self>, TransactionError> {
-        let id = producer.transactional_id.as_deref().unwrap_or_default();
-        let subject = Coordinated::transaction(id);
-        let request = || initialize(&subject, timeout, None);
-        let answer = producer.client.ask_coordinator(&subject, request, |_| None);
-        let answer = answer
-            .await
-            .map_err(|source| TransactionError::Coordinator {
-                transactional_id: Arc::clone(subject.id()),
-                source,
-            })?;
-        let idle = Idle {
-            identity: identity(&answer.identity),
-            last: None,
-        };
-        Ok(Arc::new(Self {
-            subject,
-            timeout,
-            producer: producer.build(),
-            stage: watch::Sender::new(Stage::Idle(idle)),
-        }))
+    ) -> BoxFuture<'static, Result<Arc<Self>, TransactionError>> {
+        Box::pin(async move {
+            let id = producer.transactional_id.as_deref().unwrap_or_default();
+            let subject = Coordinated::transaction(id);
+            let request = || initialize(&subject, timeout, None);
+            let answer = producer.client.ask_coordinator(&subject, request, |_| None);
+            let answer = answer
+                .await
+                .map_err(|source| TransactionError::Coordinator {
+                    transactional_id: Arc::clone(subject.id()),
+                    source,
+                })?;
+            let idle = Idle {
+                identity: identity(&answer.identity),
+                last: None,
+            };
+            Ok(Arc::new(Self {
+                subject,
+                timeout,
+                producer: producer.build(),
+                stage: watch::Sender::new(Stage::Idle(idle)),
+            }))
+        })
     }
 
     pub(super) fn id(&self) -> &str {

@@ -6,48 +6,46 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use highwater_client::{
-    Acks, ErrorCode, Isolation, LeaderEpoch, NodeId, Offset, OffsetSpec, PartitionId,
+    Acks, ErrorCode, LeaderEpoch, NodeId, Offset, OffsetSpec, PartitionId, TopicId,
 };
+use highwater_conformance::log::{Log, Refused};
+use highwater_conformance::responses::{self, Reading};
 use highwater_protocol::api_key::{ApiKey, Request};
-use highwater_protocol::codec::{ApiVersion, Decoder, Wire};
-use highwater_protocol::frame::{
-    decode_body, decode_request_header, encode_error_response, encode_response,
-};
-use highwater_protocol::ids::{CorrelationId, ProducerEpoch, ProducerId};
+use highwater_protocol::codec::{Decoder, Wire};
+use highwater_protocol::frame::decode_request_header;
+use highwater_protocol::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::messages as m;
 use tokio::sync::mpsc;
 
 use super::groups;
+use super::log::Topics;
 use super::server::{ProduceCall, Shared, Verdict};
 use super::transactions::verify;
 use super::world::Late;
 
 pub(super) type Outbox = mpsc::UnboundedSender<Vec<Bytes>>;
 
-/// The header fields of a request that its response needs.
+/// Sends the response to one request.
 #[derive(Clone, Copy)]
-pub(super) struct Reply {
-    version: ApiVersion,
-    pub(super) correlation: CorrelationId,
-}
+pub(super) struct Reply(responses::Reply);
 
 impl Reply {
     pub(super) fn refuse(self, outbox: &Outbox, code: ErrorCode, message: &str) {
-        let _ = outbox.send(encode_error_response(code, message, self.correlation));
+        let _ = outbox.send(self.0.error(&Refused::new(code, message)));
     }
 
     pub(super) fn send<B: Wire>(self, outbox: &Outbox, body: &B) {
-        let _ = outbox.send(encode_response(body, self.version, self.correlation));
+        let _ = outbox.send(self.0.frame(body));
     }
 }
 
 /// Handles a request. `None` closes the connection.
 pub(super) fn handle(shared: &Arc<Shared>, mut frame: Decoder, outbox: &Outbox) -> Option<()> {
     let header = decode_request_header(&mut frame).unwrap();
-    let reply = Reply {
+    let reply = Reply(responses::Reply {
         version: header.version,
         correlation: header.correlation,
-    };
+    });
     let api = ApiKey::from_code(header.api).unwrap();
     shared.requests.lock().push(api);
     match api {
@@ -57,10 +55,7 @@ pub(super) fn handle(shared: &Arc<Shared>, mut frame: Decoder, outbox: &Outbox) 
             reply,
             outbox,
         ),
-        _ if *shared.recovering.lock() => {
-            let answer = encode_error_response(ErrorCode::Busy, "recovering", reply.correlation);
-            let _ = outbox.send(answer);
-        }
+        _ if *shared.recovering.lock() => reply.refuse(outbox, ErrorCode::Busy, "recovering"),
         ApiKey::Metadata => reply.send(outbox, &metadata(shared, &body(frame, reply))),
         ApiKey::Produce => return produce(shared, body(frame, reply), reply, outbox),
         ApiKey::Fetch => fetch(shared, body(frame, reply), reply, outbox),
@@ -82,15 +77,17 @@ pub(super) fn handle(shared: &Arc<Shared>, mut frame: Decoder, outbox: &Outbox) 
         | ApiKey::EndTransaction => return groups::handle(shared, api, frame, reply, outbox),
         other => {
             let message = format!("the fake broker does not do {other:?}");
-            let answer = encode_error_response(ErrorCode::Unsupported, &message, reply.correlation);
-            let _ = outbox.send(answer);
+            reply.refuse(outbox, ErrorCode::Unsupported, &message);
         }
     }
     Some(())
 }
 
 pub(super) fn body<R: Request>(frame: Decoder, reply: Reply) -> R {
-    decode_body(frame, reply.version).expect("the client sends valid requests")
+    reply
+        .0
+        .request(frame)
+        .expect("the client sends valid requests")
 }
 
 fn hello(shared: &Shared, request: &m::HelloRequest, reply: Reply, outbox: &Outbox) {
@@ -101,21 +98,14 @@ fn hello(shared: &Shared, request: &m::HelloRequest, reply: Reply, outbox: &Outb
         .is_some_and(|expected| expected != cluster_id)
     {
         let message = format!("this is cluster {cluster_id}");
-        let answer = encode_error_response(ErrorCode::WrongCluster, &message, reply.correlation);
-        let _ = outbox.send(answer);
+        reply.refuse(outbox, ErrorCode::WrongCluster, &message);
         return;
     }
-    let answer = m::HelloResponse {
-        cluster_id,
-        node_id: NodeId::new(shared.node),
-        broker_version: "fake".to_owned(),
-        apis: shared.apis.lock().clone(),
-        frame_bytes_max: 64 << 20,
-        in_flight_bytes_max: 64 << 20,
-        in_flight_requests_max: 1000,
-        auth_mechanisms: Vec::new(),
-    };
-    reply.send(outbox, &answer);
+    let node = NodeId::new(shared.node);
+    reply.send(
+        outbox,
+        &responses::hello(cluster_id, node, &shared.apis.lock(), 64 << 20),
+    );
 }
 
 fn delete_topics(shared: &Shared, request: m::DeleteTopicsRequest) -> m::DeleteTopicsResponse {
@@ -138,11 +128,7 @@ fn delete_topics(shared: &Shared, request: m::DeleteTopicsRequest) -> m::DeleteT
 
 fn init_producer_id(shared: &Shared, reply: Reply, outbox: &Outbox) {
     if let Some(code) = shared.world.refuse_ids.lock().pop() {
-        let _ = outbox.send(encode_error_response(
-            code,
-            "refused by the script",
-            reply.correlation,
-        ));
+        reply.refuse(outbox, code, "refused by the script");
         return;
     }
     let id = shared.world.next_producer.fetch_add(1, Ordering::SeqCst);
@@ -164,47 +150,20 @@ fn metadata(shared: &Shared, request: &m::MetadataRequest) -> m::MetadataRespons
     let stale = shared.stale_metadata.lock();
     let described = names.into_iter().map(|name| {
         let unheard = shared.unheard.lock().contains(&name);
-        let Some(topic) = topics.get(&name).filter(|_| !unheard) else {
-            let error = ErrorCode::UnknownTopicOrPartition;
-            return m::TopicMetadata {
-                error,
-                name,
-                topic_id: None,
-                partitions: Vec::new(),
-            };
-        };
-        let partitions = topic.partitions.iter().enumerate().map(|(n, log)| {
-            let (leader, epoch) = stale.unwrap_or((log.leader, log.epoch));
-            m::PartitionMetadata {
-                error: ErrorCode::None,
-                partition: PartitionId::new(u32::try_from(n).unwrap()),
-                leader: leader.map(NodeId::new),
-                leader_epoch: LeaderEpoch::new(epoch),
-                replicas: vec![NodeId::new(shared.node)],
-                isr: vec![NodeId::new(shared.node)],
-                elr: Vec::new(),
-                adding: Vec::new(),
-                removing: Vec::new(),
-            }
+        let found = topics.get(&name).filter(|_| !unheard).map(|topic| {
+            let leaders = topic.partitions.iter().map(|partition| {
+                let (leader, epoch) = stale.unwrap_or((partition.leader, partition.epoch));
+                (leader.map(NodeId::new), LeaderEpoch::new(epoch))
+            });
+            (topic.id, leaders.collect())
         });
-        m::TopicMetadata {
-            error: ErrorCode::None,
-            name,
-            topic_id: Some(topic.id),
-            partitions: partitions.collect(),
-        }
+        responses::topic(name, found, &[NodeId::new(shared.node)])
     });
     let topics = described.collect();
     let live = world.live.lock();
-    let brokers = live.iter().map(|(node, address)| {
-        let (host, port) = address.rsplit_once(':').unwrap();
-        m::BrokerEndpoint {
-            node_id: NodeId::new(*node),
-            host: host.to_owned(),
-            port: port.parse().unwrap(),
-            rack: None,
-        }
-    });
+    let brokers = live
+        .iter()
+        .map(|(node, address)| responses::endpoint(NodeId::new(*node), *address));
     m::MetadataResponse {
         cluster_id: *world.cluster.lock(),
         controller: live.keys().next().copied().map(NodeId::new),
@@ -238,8 +197,8 @@ fn produce(
                 results.push(refusal(id, ErrorCode::UnknownTopicId));
                 continue;
             };
-            let log = &mut found.partitions[id.get() as usize];
-            if log.leader != Some(shared.node) {
+            let led = &mut found.partitions[id.get() as usize];
+            if led.leader != Some(shared.node) {
                 results.push(refusal(id, ErrorCode::NotLeader));
                 continue;
             }
@@ -276,19 +235,15 @@ fn produce(
             }
             let transactional_id = request.transactional_id.as_deref();
             let (at, records) = ((topic.topic_id, id), &partition.records);
-            let verified = verify(world, transactional_id, at, log, records);
-            let appended = verified.and_then(|()| log.append(records));
-            results.push(match (appended, refused) {
-                (Err(code), _) | (Ok(_), Some(code)) => refusal(id, code),
-                (Ok(base), None) => m::ProducePartitionResult {
-                    partition: id,
-                    error: ErrorCode::None,
-                    message: None,
-                    base_offset: Some(base),
-                    log_start: Some(log.start),
-                    rejected: Vec::new(),
+            results.push(
+                match verify(world, transactional_id, at, &led.log, records) {
+                    Err(code) => refusal(id, code),
+                    Ok(()) => match (led.append(records), refused) {
+                        (Ok(Some(_)), Some(code)) => refusal(id, code),
+                        (appended, _) => responses::produced(id, appended, led.log.start),
+                    },
                 },
-            });
+            );
         }
         answer.topics.push(m::ProduceTopicResult {
             topic_id: topic.topic_id,
@@ -317,15 +272,8 @@ fn produce(
 }
 
 fn refusal(partition: PartitionId, error: ErrorCode) -> m::ProducePartitionResult {
-    let message = Some(format!("refused with {error} by the script"));
-    m::ProducePartitionResult {
-        partition,
-        error,
-        message,
-        base_offset: None,
-        log_start: None,
-        rejected: Vec::new(),
-    }
+    let refused = Refused::new(error, format!("refused with {error} by the script"));
+    responses::produced(partition, Err(refused), Offset::ZERO)
 }
 
 fn fetch(shared: &Arc<Shared>, request: m::FetchRequest, reply: Reply, outbox: &Outbox) {
@@ -340,10 +288,9 @@ fn fetch(shared: &Arc<Shared>, request: m::FetchRequest, reply: Reply, outbox: &
             let appended = shared.world.appended.notified();
             tokio::pin!(appended);
             appended.as_mut().enable();
-            let (answer, bytes, failed) = read(&shared, &request);
-            let enough = bytes >= request.bytes_min as usize && bytes > 0;
-            if enough || failed || tokio::time::Instant::now() >= deadline {
-                reply.send(&outbox, &answer);
+            let reading = read(&shared, &request);
+            if reading.enough || reading.failed || tokio::time::Instant::now() >= deadline {
+                reply.send(&outbox, &reading.response);
                 return;
             }
             let _ = tokio::time::timeout_at(deadline, appended).await;
@@ -351,126 +298,60 @@ fn fetch(shared: &Arc<Shared>, request: m::FetchRequest, reply: Reply, outbox: &
     });
 }
 
-fn read(shared: &Shared, request: &m::FetchRequest) -> (m::FetchResponse, usize, bool) {
-    let topics = shared.world.topics.lock();
-    let corrupt = *shared.corrupt_fetches.lock();
-    let mut bytes = 0;
-    let mut failed = false;
-    let mut results = Vec::new();
-    for topic in &request.topics {
-        let found = topics.values().find(|t| t.id == topic.topic_id);
-        let mut partitions = Vec::new();
-        for partition in &topic.partitions {
-            let mut result = m::FetchPartitionResult {
-                aborted: Vec::new(),
-                partition: partition.partition,
-                error: ErrorCode::None,
-                message: None,
-                high_watermark: Offset::ZERO,
-                last_stable: Offset::ZERO,
-                log_start: Offset::ZERO,
-                diverging: None,
-                records: Bytes::new(),
-                settled_end: None,
-            };
-            match found.and_then(|t| t.partitions.get(partition.partition.get() as usize)) {
-                None => {
-                    result.error = ErrorCode::UnknownTopicId;
-                    failed = true;
-                }
-                Some(log) if log.leader != Some(shared.node) => {
-                    result.error = ErrorCode::NotLeader;
-                    failed = true;
-                }
-                Some(log) => {
-                    let end = log.visible_end();
-                    result.high_watermark = end;
-                    result.last_stable = log.last_stable();
-                    result.log_start = log.start;
-                    if partition.offset < log.start || partition.offset > end {
-                        result.error = shared
-                            .world
-                            .beyond_end
-                            .lock()
-                            .unwrap_or(ErrorCode::OffsetOutOfRange);
-                        failed = true;
-                    } else {
-                        let room = (request.bytes_max as usize).saturating_sub(bytes);
-                        let room = room.min(partition.bytes_max as usize);
-                        if bytes == 0 || room > 0 {
-                            result.records = match request.isolation {
-                                Isolation::ReadUncommitted => log.read(partition.offset, end, room),
-                                Isolation::ReadCommitted => {
-                                    result.aborted = log.transactions.aborted(partition.offset);
-                                    log.read(partition.offset, result.last_stable, room)
-                                }
-                            };
-                        }
-                    }
-                    if corrupt && !result.records.is_empty() {
-                        let mut records = BytesMut::from(&result.records[..]);
-                        *records.last_mut().unwrap() ^= 1;
-                        result.records = records.freeze();
-                    }
-                    bytes += result.records.len();
-                }
-            }
-            partitions.push(result);
-        }
-        results.push(m::FetchTopicResult {
-            topic_id: topic.topic_id,
-            partitions,
-        });
+/// The log of a partition, if this broker leads it.
+fn led_log<'a>(
+    shared: &Shared,
+    topics: &'a Topics,
+    id: TopicId,
+    partition: PartitionId,
+) -> Result<&'a Log, Refused> {
+    let topic = topics.values().find(|topic| topic.id == id);
+    match topic.and_then(|topic| topic.partitions.get(partition.get() as usize)) {
+        Some(found) if found.leader == Some(shared.node) => Ok(&found.log),
+        Some(_) => Err(Refused::new(
+            ErrorCode::NotLeader,
+            "another broker leads it",
+        )),
+        None => Err(Refused::new(ErrorCode::UnknownTopicId, "no such partition")),
     }
-    (
-        m::FetchResponse {
-            throttle_ms: 0,
-            topics: results,
-        },
-        bytes,
-        failed,
-    )
+}
+
+fn read(shared: &Shared, request: &m::FetchRequest) -> Reading {
+    let topics = shared.world.topics.lock();
+    let mut reading = responses::fetch(request, |id, asked| {
+        led_log(shared, &topics, id, asked.partition)
+    });
+    let results = reading.response.topics.iter_mut();
+    for result in results.flat_map(|topic| &mut topic.partitions) {
+        if result.error == ErrorCode::OffsetOutOfRange {
+            result.error = shared.world.beyond_end.lock().unwrap_or(result.error);
+        }
+        if *shared.corrupt_fetches.lock() && !result.records.is_empty() {
+            let mut records = BytesMut::from(&result.records[..]);
+            *records.last_mut().unwrap() ^= 1;
+            result.records = records.freeze();
+        }
+    }
+    reading
 }
 
 fn list_offsets(shared: &Shared, request: &m::ListOffsetsRequest) -> m::ListOffsetsResponse {
     let topics = shared.world.topics.lock();
     let unheard = shared.unheard.lock();
-    let answer = request.topics.iter().map(|topic| {
-        let found = topics
+    responses::list_offsets(request, |id, asked| {
+        if topics
             .iter()
-            .find(|(name, t)| t.id == topic.topic_id && !unheard.contains(*name))
-            .map(|(_, topic)| topic);
-        let partitions = topic.partitions.iter().map(|asked| {
-            let log = found.and_then(|t| t.partitions.get(asked.partition.get() as usize));
-            let leads = log.is_none_or(|log| log.leader == Some(shared.node));
-            let offset = log.filter(|_| leads).map(|log| match asked.spec {
-                OffsetSpec::Earliest => log.start,
-                OffsetSpec::LastStable => log.last_stable(),
-                OffsetSpec::FromOffset(from) => from,
-                _ => log.visible_end(),
-            });
-            m::ListOffsetsPartitionResult {
-                partition: asked.partition,
-                error: if offset.is_some() {
-                    ErrorCode::None
-                } else if !leads {
-                    ErrorCode::NotLeader
-                } else {
-                    ErrorCode::UnknownTopicId
-                },
-                message: None,
-                offset,
-                timestamp: None,
-                leader_epoch: LeaderEpoch::new(0),
-                age_ms: None,
-            }
-        });
-        m::ListOffsetsTopicResult {
-            topic_id: topic.topic_id,
-            partitions: partitions.collect(),
+            .any(|(name, topic)| topic.id == id && unheard.contains(name))
+        {
+            return Err(Refused::new(ErrorCode::UnknownTopicId, "not heard of yet"));
         }
-    });
-    m::ListOffsetsResponse {
-        topics: answer.collect(),
-    }
+        let log = led_log(shared, &topics, id, asked.partition)?;
+        let offset = match asked.spec {
+            OffsetSpec::Earliest => log.start,
+            OffsetSpec::LastStable => log.stable(),
+            OffsetSpec::FromOffset(from) => from,
+            _ => log.end(),
+        };
+        Ok((Some(offset), LeaderEpoch::ZERO))
+    })
 }

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use highwater_client::{ErrorCode, LeaderEpoch, NodeId};
+use highwater_conformance::responses;
 use highwater_coordination::groups::{GroupReply, GroupRequest};
 use highwater_coordination::transactions::Identity;
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::Decoder;
-use highwater_protocol::frame::encode_error_response;
 use highwater_protocol::messages as m;
 
 use super::answers::{Outbox, Reply, body};
@@ -50,24 +50,8 @@ pub(super) fn find_coordinator(
 ) -> m::FindCoordinatorResponse {
     let node = shared.world.coordinator.load(Ordering::SeqCst);
     let epoch = shared.world.shard.lock().epoch();
-    let address = shared.world.addresses.lock()[&node].clone();
-    let (host, port) = address.rsplit_once(':').unwrap();
-    let broker = m::BrokerEndpoint {
-        node_id: NodeId::new(node),
-        host: host.to_owned(),
-        port: port.parse().unwrap(),
-        rack: None,
-    };
-    let coordinators = request.ids.into_iter().map(|id| m::Coordinator {
-        id,
-        error: ErrorCode::None,
-        message: None,
-        broker: Some(broker.clone()),
-        epoch: LeaderEpoch::new(epoch),
-    });
-    m::FindCoordinatorResponse {
-        coordinators: coordinators.collect(),
-    }
+    let broker = responses::endpoint(NodeId::new(node), shared.world.addresses.lock()[&node]);
+    responses::coordinators(request, Some(&broker), LeaderEpoch::new(epoch))
 }
 
 /// Handles a request to the coordinator. `None` closes the connection.
@@ -81,7 +65,7 @@ pub(super) fn handle(
     let world = &shared.world;
     let refuse = |code: ErrorCode| {
         let message = format!("refused with {code} by the script");
-        let _ = outbox.send(encode_error_response(code, &message, reply.correlation));
+        reply.refuse(outbox, code, &message);
         Some(())
     };
     if world.coordinator.load(Ordering::SeqCst) != shared.node {
@@ -152,9 +136,7 @@ pub(super) fn handle(
             {
                 let mut shard = world.shard.lock();
                 if shard.epoch() != epoch {
-                    let code = ErrorCode::NotCoordinator;
-                    let error = encode_error_response(code, "it has moved", reply.correlation);
-                    let _ = outbox.send(error);
+                    reply.refuse(&outbox, ErrorCode::NotCoordinator, "it has moved");
                     return;
                 }
                 if let Some(answer) = shard.answer(ticket) {
@@ -178,10 +160,7 @@ pub(super) fn handle(
                 let groups = vec![group];
                 reply.send(&outbox, &m::DescribeGroupsResponse { groups });
             }
-            GroupReply::Refused(refusal) => {
-                let (code, message) = (refusal.code, &refusal.message);
-                let _ = outbox.send(encode_error_response(code, message, reply.correlation));
-            }
+            GroupReply::Refused(refusal) => reply.refuse(&outbox, refusal.code, &refusal.message),
             other => panic!("{other:?}"),
         }
     });

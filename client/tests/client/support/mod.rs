@@ -5,7 +5,6 @@ mod answers;
 mod compacted;
 mod groups;
 mod log;
-mod producers;
 mod server;
 mod shard;
 mod transactions;
@@ -17,7 +16,10 @@ pub use server::{FakeBroker, Held, Verdict};
 
 use std::time::Duration;
 
-use highwater_client::{Backoff, Client, ClientBuilder};
+use highwater_client::{
+    Backoff, BatchAck, Client, ClientBuilder, PartitionId, Producer, ProducerRecord, Reader,
+    RecordSlices, Until,
+};
 
 /// No step in these tests takes longer unless it hangs.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -33,6 +35,34 @@ pub fn quick(broker: &FakeBroker) -> ClientBuilder {
             first: Duration::from_millis(2),
             max: Duration::from_millis(20),
         })
+}
+
+/// A broker that has the topic `t`, and a client of it.
+pub async fn start(partitions: usize) -> (FakeBroker, Client) {
+    let broker = FakeBroker::with_topic(partitions).await;
+    let client = soon(quick(&broker).connect()).await.unwrap();
+    (broker, client)
+}
+
+/// A record for the topic `t`.
+pub fn record(value: impl std::fmt::Display) -> ProducerRecord {
+    ProducerRecord::new("t", value.to_string())
+}
+
+/// Sends records to the topic `t`, and waits until all are acknowledged.
+pub async fn send_many<'r>(
+    producer: &Producer,
+    partition: Option<PartitionId>,
+    records: impl IntoIterator<Item: Into<RecordSlices<'r>>>,
+) -> BatchAck {
+    let pending = soon(producer.enqueue_many("t", partition, records)).await;
+    soon(pending.unwrap()).await.unwrap()
+}
+
+/// A reader of all that the topic `t` has now.
+pub async fn reader_to_end(client: &Client) -> Reader {
+    let builder = client.reader("t").until(Until::End);
+    soon(builder.build()).await.unwrap()
 }
 
 /// Fails the test if the future takes too long.

@@ -10,7 +10,6 @@ use highwater_client::{ClusterId, ErrorCode, Offset, PartitionId, TopicId, Topic
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::FrameReader;
-use highwater_protocol::messages as m;
 use highwater_protocol::metadata_record::MetadataRecord;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -21,7 +20,7 @@ use tokio::task::JoinHandle;
 use super::answers::handle;
 use super::compacted::{as_control, with_first_records};
 use super::groups::{GroupCall, GroupVerdict};
-use super::log::{Appended, Log, Topic, records};
+use super::log::{Appended, Partition, Topic, records};
 use super::transactions::write_markers;
 use super::world::World;
 
@@ -69,7 +68,7 @@ pub(super) struct Shared {
     pub(super) named: AtomicUsize,
     connections: AtomicUsize,
     address: Mutex<String>,
-    pub(super) apis: Mutex<Vec<m::ApiRange>>,
+    pub(super) apis: Mutex<Vec<ApiKey>>,
     hang_up: watch::Sender<u64>,
     pub(super) corrupt_fetches: Mutex<bool>,
     /// Requests are neither read nor answered.
@@ -94,6 +93,13 @@ impl FakeBroker {
         Self::start_in(Arc::default(), 1).await
     }
 
+    /// Starts the only broker of a cluster, with the topic `t`.
+    pub async fn with_topic(partitions: usize) -> Self {
+        let broker = Self::start().await;
+        broker.topic("t", partitions);
+        broker
+    }
+
     /// Starts brokers 1 to `count` of one cluster. They share the logs, so every leader has all records.
     pub async fn cluster(count: u32) -> Vec<Self> {
         let world = Arc::<World>::default();
@@ -105,14 +111,6 @@ impl FakeBroker {
     }
 
     async fn start_in(world: Arc<World>, node: u32) -> Self {
-        let all = ApiKey::ALL.iter().map(|api| {
-            let (low, high) = api.versions();
-            m::ApiRange {
-                api: api.code(),
-                version_min: low.0,
-                version_max: high.0,
-            }
-        });
         let shared = Arc::new(Shared {
             world,
             node,
@@ -120,7 +118,7 @@ impl FakeBroker {
             named: AtomicUsize::new(0),
             connections: AtomicUsize::new(0),
             address: Mutex::default(),
-            apis: Mutex::new(all.collect()),
+            apis: Mutex::new(ApiKey::ALL.to_vec()),
             hang_up: watch::Sender::new(0),
             corrupt_fetches: Mutex::new(false),
             frozen: Mutex::new(false),
@@ -138,10 +136,10 @@ impl FakeBroker {
 
     async fn listen(&mut self, address: &str) {
         let listener = TcpListener::bind(address).await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        *self.shared.address.lock() = address.clone();
+        let address = listener.local_addr().unwrap();
+        *self.shared.address.lock() = address.to_string();
         let (world, node) = (&self.shared.world, self.shared.node);
-        world.addresses.lock().insert(node, address.clone());
+        world.addresses.lock().insert(node, address);
         world.live.lock().insert(node, address);
         let shared = Arc::clone(&self.shared);
         self.accepting = Some(tokio::spawn(async move {
@@ -171,7 +169,7 @@ impl FakeBroker {
                 isr_min: 1,
                 configs: Vec::new(),
             });
-        let partitions = (0..partitions).map(|_| Log::led_by(1)).collect();
+        let partitions = (0..partitions).map(|_| Partition::led_by(1)).collect();
         let mut topics = self.shared.world.topics.lock();
         topics.insert(name.to_owned(), Topic { id, partitions });
         id
@@ -180,7 +178,7 @@ impl FakeBroker {
     pub fn add_partition(&self, name: &str) {
         let mut topics = self.shared.world.topics.lock();
         let topic = topics.get_mut(name).unwrap();
-        topic.partitions.push(Log::led_by(1));
+        topic.partitions.push(Partition::led_by(1));
         let (id, total) = (topic.id, u32::try_from(topic.partitions.len()).unwrap());
         drop(topics);
         self.shared
@@ -220,7 +218,7 @@ impl FakeBroker {
     /// Deletes the records before an offset.
     pub fn trim(&self, name: &str, partition: u32, start: u64) {
         let mut topics = self.shared.world.topics.lock();
-        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize];
+        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize].log;
         log.start = Offset::new(start);
     }
 
@@ -238,8 +236,8 @@ impl FakeBroker {
 
     fn rewrite(&self, name: &str, partition: u32, batch: usize, to: impl Fn(&Bytes) -> Bytes) {
         let mut topics = self.shared.world.topics.lock();
-        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize];
-        log.batches[batch] = to(&log.batches[batch]);
+        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize].log;
+        log.batches[batch].1 = to(&log.batches[batch].1);
     }
 
     /// Sets the script that decides about every partition of every produce request from now on.
@@ -255,7 +253,7 @@ impl FakeBroker {
 
     /// The records of a partition.
     pub fn records(&self, name: &str, partition: u32) -> Vec<Appended> {
-        records(&self.shared.world.topics.lock()[name].partitions[partition as usize])
+        records(&self.shared.world.topics.lock()[name].partitions[partition as usize].log)
     }
 
     /// Number of partitions in all produce requests so far.
@@ -311,10 +309,7 @@ impl FakeBroker {
 
     /// Removes an API from the supported ones.
     pub fn drop_api(&self, api: ApiKey) {
-        self.shared
-            .apis
-            .lock()
-            .retain(|range| range.api != api.code());
+        self.shared.apis.lock().retain(|offered| *offered != api);
     }
 
     /// Hides a topic from this broker, or shows it again.
@@ -360,7 +355,7 @@ impl FakeBroker {
     /// Limits the high watermark of a partition for readers, as after a change of leader.
     pub fn limit_visible(&self, name: &str, partition: u32, end: Option<u64>) {
         let mut topics = self.shared.world.topics.lock();
-        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize];
+        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize].log;
         log.visible = end.map(Offset::new);
         drop(topics);
         self.shared.world.appended.notify_waiters();
@@ -379,8 +374,8 @@ impl FakeBroker {
     /// Deletes the state of all producers, as when all their records were deleted.
     pub fn forget_producers(&self) {
         for topic in self.shared.world.topics.lock().values_mut() {
-            for log in &mut topic.partitions {
-                log.producers = Default::default();
+            for partition in &mut topic.partitions {
+                partition.log.producers = Default::default();
             }
         }
     }

@@ -1,9 +1,8 @@
 //! Transactions in the fake cluster: the coordinator has the real rules, and all markers are written at once.
 
-use std::collections::BTreeMap;
-
-use bytes::BytesMut;
-use highwater_client::{ErrorCode, LeaderEpoch, Offset, PartitionId, Timestamp, TopicId};
+use bytes::Bytes;
+use highwater_client::{ErrorCode, LeaderEpoch, PartitionId, TopicId};
+use highwater_conformance::log::Log;
 use highwater_coordination::groups::{GroupRequest, TransactionEnd};
 use highwater_coordination::transactions::{
     Identity, Markers, MarkersWritten, ProducerRequest, Reply as Answer, Request, TopicPartition,
@@ -11,67 +10,16 @@ use highwater_coordination::transactions::{
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::control_batch::Marker;
-use highwater_protocol::ids::{ProducerEpoch, ProducerId};
 use highwater_protocol::messages as m;
-use highwater_protocol::record_batch::{BatchHeader, stamp};
-use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
+use highwater_protocol::record_batch::BatchHeader;
+use highwater_protocol::transaction_record::TransactionVersion;
 
 use super::answers::{Outbox, Reply, body};
-use super::log::Log;
 use super::server::Shared;
 use super::world::World;
 
 /// The partition with the offsets of all groups.
 pub(super) const OFFSETS: TopicPartition = (TopicId::from_bytes([0xff; 16]), PartitionId::new(0));
-
-/// The transactions of a partition.
-#[derive(Debug, Default)]
-pub(super) struct PartitionTransactions {
-    open: BTreeMap<ProducerId, (ProducerEpoch, Offset)>,
-    /// Aborted ones, with the offsets of their markers.
-    aborted: Vec<(m::AbortedBatches, Offset)>,
-}
-
-impl PartitionTransactions {
-    pub(super) fn appended(&mut self, header: &BatchHeader, base: Offset) {
-        if let Some(stamp) = header.producer.filter(|_| header.is_transactional) {
-            self.open.entry(stamp.id).or_insert((stamp.epoch, base));
-        }
-    }
-
-    /// The transactions that concern records from this offset on.
-    pub(super) fn aborted(&self, from: Offset) -> Vec<m::AbortedBatches> {
-        let concerned = self.aborted.iter().filter(|(_, marker)| *marker >= from);
-        concerned.map(|(aborted, _)| aborted.clone()).collect()
-    }
-}
-
-impl Log {
-    /// The end for readers of committed records.
-    pub(super) fn last_stable(&self) -> Offset {
-        let open = self.transactions.open.values().map(|(_, first)| *first);
-        open.chain([self.visible_end()]).min().unwrap()
-    }
-
-    fn end_transaction(&mut self, marker: &Marker) {
-        let mut batch = BytesMut::from(&marker.to_batch(Timestamp::from_millis(1))[..]);
-        stamp(&mut batch, self.end, LeaderEpoch::new(self.epoch));
-        let header = BatchHeader::parse(&batch).unwrap();
-        self.producers.appended(&header, self.end);
-        if let Some((_, first_offset)) = self.transactions.open.remove(&marker.producer)
-            && marker.result == TransactionResult::Abort
-        {
-            let producer_id = marker.producer;
-            let aborted = m::AbortedBatches {
-                producer_id,
-                first_offset,
-            };
-            self.transactions.aborted.push((aborted, self.end));
-        }
-        self.batches.push(batch.freeze());
-        self.end = self.end.next();
-    }
-}
 
 /// Handles a request to the coordinator. `is_answered`: otherwise the response is lost.
 pub(super) fn handle(
@@ -178,17 +126,13 @@ pub(super) fn verify(
     transactional_id: Option<&str>,
     partition: TopicPartition,
     log: &Log,
-    batch: &[u8],
+    batch: &Bytes,
 ) -> Result<(), ErrorCode> {
     let header = BatchHeader::parse(batch).unwrap();
     assert_eq!(header.is_transactional, transactional_id.is_some());
-    let (Some(id), Some(stamp)) = (transactional_id, header.producer) else {
+    let (Some(id), Some(stamp)) = (transactional_id, log.begins(batch)) else {
         return Ok(());
     };
-    let open = log.transactions.open.get(&stamp.id);
-    if open.is_some_and(|(epoch, _)| *epoch == stamp.epoch) {
-        return Ok(());
-    }
     let identity = Identity {
         producer_id: stamp.id,
         epoch: stamp.epoch,
@@ -245,6 +189,9 @@ fn write_marker(world: &World, markers: &Markers, partition: TopicPartition) {
     };
     let mut topics = world.topics.lock();
     if let Some(topic) = topics.values_mut().find(|topic| topic.id == partition.0) {
-        topic.partitions[partition.1.get() as usize].end_transaction(&marker);
+        let partition = &mut topic.partitions[partition.1.get() as usize];
+        partition
+            .log
+            .put_marker(&marker, LeaderEpoch::new(partition.epoch));
     }
 }

@@ -1,6 +1,7 @@
 //! The shared state of the fake brokers of one cluster.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
@@ -35,14 +36,14 @@ pub(super) struct World {
     pub(super) calls: AtomicUsize,
     pub(super) appended: Notify,
     /// The addresses of the running brokers.
-    pub(super) live: Mutex<BTreeMap<u32, String>>,
+    pub(super) live: Mutex<BTreeMap<u32, SocketAddr>>,
     pub(super) next_producer: AtomicU64,
     pub(super) refuse_ids: Mutex<Vec<ErrorCode>>,
     pub(super) refuse_changes: Mutex<Vec<ErrorCode>>,
     pub(super) beyond_end: Mutex<Option<ErrorCode>>,
     pub(super) late: Mutex<Vec<Late>>,
     /// The addresses of all brokers, also of stopped ones.
-    pub(super) addresses: Mutex<BTreeMap<u32, String>>,
+    pub(super) addresses: Mutex<BTreeMap<u32, SocketAddr>>,
     /// All groups and transactional ids have the same coordinator.
     pub(super) coordinator: AtomicU32,
     pub(super) shard: Mutex<Shard<Groups>>,
@@ -121,9 +122,9 @@ impl World {
         let mut topics = self.topics.lock();
         for late in due {
             if let Some(topic) = topics.values_mut().find(|topic| topic.id == late.topic_id) {
-                let log = &mut topic.partitions[late.partition.get() as usize];
+                let partition = &mut topic.partitions[late.partition.get() as usize];
                 // The connection is closed, so the result does not matter.
-                let _ = log.append(&late.records);
+                let _ = partition.append(&late.records);
             }
         }
     }

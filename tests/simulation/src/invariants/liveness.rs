@@ -1,6 +1,6 @@
 //! Recovery after all faults have ended.
 //!
-//! - X3 (`docs/TRANSACTIONS.md`): every transaction has ended in all partitions.
+//! - X3: every transaction has ended in all partitions.
 //! - R17: no broker stays fenced; every partition has a leader (after an operator has given up the records that no
 //!   replica has); all replicas are in sync; no proposal is pending.
 //! - R18: every move has ended.

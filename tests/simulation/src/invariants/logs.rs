@@ -8,7 +8,7 @@
 //! - R9: the offsets in a log have no gaps, epochs never decrease, and the leader epoch cache of the log matches its
 //!   batches.
 //! - R13: a log is truncated below its own high watermark only after a declared unclean election.
-//! - S1, S4 (`docs/STORAGE.md`): after a crash, a log is a prefix of its earlier contents and includes everything below
+//! - S1, S4: after a crash, a log is a prefix of its earlier contents and includes everything below
 //!   its durable end.
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
@@ -148,8 +148,11 @@ impl Oracle {
         let is_unclean = self.is_unclean(key);
         let shadow = self.shadows.entry((node, key)).or_default();
         shadow.durable = shadow.durable.min(end.get());
+        if restarted {
+            shadow.high_watermark = 0;
+        }
         let high_watermark = shadow.high_watermark;
-        if end.get() < high_watermark && !restarted && !is_unclean {
+        if end.get() < high_watermark && !is_unclean {
             let what = format!(
                 "broker {node} cut {} to {end}, below its high watermark {high_watermark}, and failed",
                 Name(key)
@@ -160,7 +163,9 @@ impl Oracle {
             Ok(found) => found.facts,
             Err(error) => return self.broken("R9", error),
         };
-        let Some(first) = facts.first().map(|fact| fact.base) else {
+        // A log that was emptied before the first of these batches has appended none of them.
+        let first = facts.first().map(|fact| fact.base);
+        let Some(first) = first.filter(|first| !restarted || *first <= end.get()) else {
             return;
         };
         let shadow = self.shadows.entry((node, key)).or_default();
@@ -168,7 +173,8 @@ impl Oracle {
             shadow.batches.clear();
             shadow.empty_end = first;
             shadow.start = first;
-            shadow.high_watermark = 0;
+            // The restart is durable, and nothing after it is.
+            shadow.durable = first;
             shadow.witness_end = 0;
         }
         let end = shadow.end();
@@ -213,7 +219,9 @@ impl Oracle {
             } else if known_before != before && !is_trimmed {
                 self.broken(
                     "R3",
-                    format!("broker {node} has {fact:?} behind {before:?}, others behind {known_before:?}"),
+                    format!(
+                        "broker {node} has {fact:?} after {before:?}, others after {known_before:?}"
+                    ),
                 );
             }
             self.check_sequence(node, key, *fact);

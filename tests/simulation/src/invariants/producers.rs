@@ -73,7 +73,7 @@ impl Oracle {
         let next = first + count;
         let what = || {
             format!(
-                "broker {node} has sequence {sequence} of {id} in epoch {epoch} behind {first} and {count} records in \
+                "broker {node} has sequence {sequence} of {id} in epoch {epoch} after {first} and {count} records in \
                  epoch {last_epoch}"
             )
         };
@@ -203,6 +203,16 @@ impl Oracle {
             .get(&(writer, sequence))
             .copied()
             .flatten();
+        // A leader whose log began after a deletion does not know the producer, and appends the retry of a deleted batch again.
+        let is_second_copy = |offset: &Offset| {
+            let mut earlier = truth.committed.range(..offset.get());
+            earlier.any(|(_, fact)| {
+                let is_same =
+                    |(by, first, records)| (by, first) == (writer, sequence) && records > 0;
+                fact.next <= truth.trimmed_to && fact.producer.is_some_and(is_same)
+            })
+        };
+        let offset = offset.filter(|offset| known.is_some() || !is_second_copy(offset));
         truth
             .acknowledged
             .insert((writer, sequence), offset.or(known));

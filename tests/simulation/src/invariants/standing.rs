@@ -4,6 +4,7 @@
 //!   decrease.
 //! - R15: a broker that is fenced in its own metadata has no lease.
 //! - R16: the metadata of a broker never goes back to an earlier index (checked where the broker applies it).
+//! - R28: a broker that has a lease and acts as the leader has every committed record, also if it was replaced.
 //! - Q3: every entry can be applied. Q4: a registration has a higher broker epoch than all earlier ones, and fences the
 //!   broker.
 
@@ -96,6 +97,17 @@ impl Oracle {
             }
         }
         self.check_members(before, after);
+    }
+
+    /// Checks a broker that answers clients from a log with this end.
+    pub(crate) fn check_answering(&mut self, node: usize, key: Key, end: u64) {
+        let committed = self.truth(key).high_watermark;
+        if end < committed && !self.is_unclean(key) {
+            let name = crate::message::Name(key);
+            let what =
+                format!("broker {node} answers for {name} with {end} of {committed} records");
+            self.broken("R28", what);
+        }
     }
 
     /// Checks whether a broker may have a lease.

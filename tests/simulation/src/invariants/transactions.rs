@@ -236,7 +236,7 @@ impl Oracle {
         let Some(truth) = self.truths.get(&key).filter(|truth| !truth.is_unclean) else {
             return;
         };
-        // As in `client/src/reader/aborted.rs`.
+        // As in `protocol/src/aborted.rs`.
         let mut ahead: Vec<_> = aborted.iter().collect();
         ahead.sort_unstable_by_key(|one| Reverse(one.first_offset));
         let mut left_out = BTreeSet::new();

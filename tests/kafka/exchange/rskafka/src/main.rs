@@ -1,4 +1,4 @@
-//! rskafka, as a driver of tests/tests/kafka_clients/exchange.rs. It has no consumer groups.
+//! rskafka, as a driver of tests/external/kafka_clients/exchange.rs. It has no consumer groups.
 
 use std::time::UNIX_EPOCH;
 

@@ -1,0 +1,257 @@
+//! The policy of the active controller: which brokers are alive, and what the controller does on its own initiative.
+//!
+//! ```text
+//! heartbeat -> on_heartbeat -> nothing changes:   answer
+//!                           -> something changes: turn: decide_heartbeat -> applied -> answer_heartbeat
+//! tick      -> turn: on_tick -> applied -> turn: on_tick -> ... until there is no next step
+//! ```
+//!
+//! A *turn* means that one decision is made at a time, on an image with every earlier one. [`on_tick`] and all
+//! functions called `decide_...` need one. Only [`on_heartbeat`] does not: heartbeats must not wait for slow
+//! changes.
+//!
+//! The state here is never written to the metadata log. It starts empty in each term, except for the incarnations that
+//! are known to be dead.
+//!
+//! [`on_tick`]: ActiveController::on_tick
+//! [`on_heartbeat`]: ActiveController::on_heartbeat
+
+mod copies;
+mod deaths;
+mod heartbeats;
+mod moves;
+mod newcomers;
+mod upkeep;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use highwater_protocol::ids::{BrokerEpoch, IncarnationId, NodeId, TopicId};
+
+use crate::balance::BalancePlan;
+use crate::broker_registry::BrokerRegistry;
+use crate::cluster_image::ClusterImage;
+use crate::controller::{ControllerError, registered_broker};
+use crate::healing::HealingSettings;
+use crate::node_loads::{NodeLoad, NodeLoads};
+use crate::quorum_members::{Members, MembersPlan, plan_members};
+use crate::reassignment::MovesBegun;
+use crate::safe_mode::SafeMode;
+
+pub use heartbeats::Judged;
+pub use upkeep::{Event, Tick, Ticked};
+
+/// What a decision is based on.
+#[derive(Debug, Clone, Copy)]
+pub struct Situation<'a> {
+    /// The term in which this node may decide. `None`: another node leads the metadata quorum, or `image` may
+    /// lack a change whose outcome is unknown.
+    pub term: Option<u64>,
+    /// The metadata. Must be taken after `term`, so that it has everything of earlier terms.
+    pub image: &'a ClusterImage,
+    /// Position in the metadata log up to which `image` is applied.
+    pub index: u64,
+    /// The time; ms of a monotonic clock that also counts while the machine is suspended.
+    pub now_ms: u64,
+}
+
+impl Situation<'_> {
+    /// A broker epoch higher than all earlier ones: the lowest position that the next entry of the metadata log can
+    /// have.
+    #[must_use]
+    pub const fn next_epoch(&self) -> BrokerEpoch {
+        BrokerEpoch::new(self.index + 1)
+    }
+}
+
+/// The settings of the policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PolicySettings {
+    /// A broker is fenced after this time without a heartbeat, in ms.
+    pub session_ms: u64,
+    /// Wanted number of voters of the metadata quorum.
+    pub voters: usize,
+    /// What is rebuilt, and how fast.
+    pub healing: HealingSettings,
+    /// Whether balancing starts when there is a broker without replicas.
+    pub balance_on_add: bool,
+    /// Interval at which leaderships return to the preferred leaders, in ms; `None`: never.
+    pub leader_balance_ms: Option<u64>,
+    /// `min.insync.replicas` of topics without one of their own; `None`: `auto`.
+    pub isr_min_default: Option<u16>,
+}
+
+/// Decides while this node leads the metadata quorum.
+#[derive(Debug, Clone)]
+pub struct ActiveController {
+    me: NodeId,
+    incarnation: IncarnationId,
+    settings: PolicySettings,
+    /// The term that `memory` belongs to; 0: none yet.
+    term: u64,
+    memory: Memory,
+    /// Per node: the last registered incarnation whose death was reported here.
+    dead: BTreeMap<NodeId, BrokerEpoch>,
+}
+
+/// What the controller knows and remembers in one term.
+#[derive(Debug, Clone)]
+struct Memory {
+    /// The sessions of the brokers.
+    registry: BrokerRegistry,
+    /// Per node: processes that wait for the session of its registered incarnation to end.
+    claims: BTreeMap<NodeId, Vec<copies::Claim>>,
+    /// The reasons for the moves under way.
+    begun: MovesBegun,
+    /// The balancing plan that is being carried out, in waves.
+    balancing: Option<Arc<BalancePlan>>,
+    safe_mode: SafeMode,
+    /// Since when each broker has been active without a break.
+    active_since: BTreeMap<NodeId, u64>,
+    /// Since when each broker has been fenced and silent.
+    absent_since: BTreeMap<NodeId, u64>,
+    /// For nodes that joined and never registered: when this controller first saw each of them.
+    newcomer_since: BTreeMap<NodeId, u64>,
+    /// Time of the last search for brokers without replicas.
+    empty_looked_at_ms: u64,
+    /// Nodes that an operator removed from the voters. They are not added again to fill up the quorum.
+    kept_from_voting: BTreeSet<NodeId>,
+    /// Why healing was paused at the last tick.
+    healing_paused: Option<String>,
+    /// Whether a broker was absent at the last tick.
+    has_absent: bool,
+    leaders_balanced_ms: u64,
+}
+
+impl Memory {
+    fn new(registry: BrokerRegistry, now_ms: u64, session_ms: u64) -> Self {
+        Self {
+            registry,
+            claims: BTreeMap::new(),
+            begun: MovesBegun::new(),
+            balancing: None,
+            safe_mode: SafeMode::at_activation(now_ms, session_ms),
+            active_since: BTreeMap::new(),
+            absent_since: BTreeMap::new(),
+            newcomer_since: BTreeMap::new(),
+            empty_looked_at_ms: 0,
+            kept_from_voting: BTreeSet::new(),
+            healing_paused: None,
+            has_absent: false,
+            leaders_balanced_ms: now_ms,
+        }
+    }
+}
+
+impl ActiveController {
+    /// The policy of the process `incarnation` on node `me`, before its first term.
+    #[must_use]
+    pub fn new(me: NodeId, incarnation: IncarnationId, settings: PolicySettings) -> Self {
+        Self {
+            me,
+            incarnation,
+            settings,
+            term: 0,
+            memory: Memory::new(BrokerRegistry::default(), 0, settings.session_ms),
+            dead: BTreeMap::new(),
+        }
+    }
+
+    /// Makes sure that this node may decide, and that nothing is remembered from an earlier term: other
+    /// controllers may have decided since.
+    fn enter(&mut self, now: &Situation<'_>) -> Result<(), ControllerError> {
+        match now.term {
+            Some(term) if term == self.term => Ok(()),
+            Some(term) if term > self.term => {
+                self.activate(term, now);
+                Ok(())
+            }
+            _ => Err(ControllerError::NotActive),
+        }
+    }
+
+    /// Begins a turn. No other decision is in flight, and the image has the outcome of each.
+    fn take_turn(&mut self, now: &Situation<'_>) -> Result<(), ControllerError> {
+        self.enter(now)?;
+        self.memory.registry.nothing_in_flight();
+        Ok(())
+    }
+
+    fn activate(&mut self, term: u64, now: &Situation<'_>) {
+        let mut registry = BrokerRegistry::default();
+        registry.activate(now.image, self.me, self.incarnation, now.now_ms);
+        for (node, epoch) in &self.dead {
+            if registered_broker(now.image, *node, *epoch).is_ok() {
+                registry.ended(*node);
+            }
+        }
+        self.term = term;
+        self.memory = Memory::new(registry, now.now_ms, self.settings.session_ms);
+    }
+
+    /// The sessions of the brokers.
+    #[must_use]
+    pub const fn registry(&self) -> &BrokerRegistry {
+        &self.memory.registry
+    }
+
+    /// Why no replica is moved for now; `None` if moves are allowed.
+    #[must_use]
+    pub fn safe_mode_reason(&self) -> Option<String> {
+        self.memory.safe_mode.reason()
+    }
+
+    /// A topic is about to become `synced`; see [`BrokerRegistry::becomes_synced`].
+    pub fn becomes_synced(&mut self, topic: TopicId) {
+        self.memory.registry.becomes_synced(topic);
+    }
+
+    /// An operator changed the voters. Nodes that were removed are not added again to fill up the quorum.
+    pub fn voters_changed(&mut self, added: &[NodeId], removed: &[NodeId]) {
+        let kept_from_voting = &mut self.memory.kept_from_voting;
+        kept_from_voting.extend(removed);
+        kept_from_voting.retain(|node| !added.contains(node));
+    }
+
+    /// Plans the members of the metadata quorum. `keeps_up`: see [`plan_members`].
+    #[must_use]
+    pub fn plan_members(
+        &self,
+        now: &Situation<'_>,
+        members: &Members,
+        keeps_up: impl Fn(NodeId) -> bool,
+    ) -> MembersPlan {
+        let is_lost = |node: NodeId| {
+            let since = self.memory.absent_since.get(&node);
+            matches!((since, self.settings.healing.after_ms), (Some(since), Some(after_ms))
+                if now.now_ms.saturating_sub(*since) >= after_ms)
+        };
+        plan_members(
+            now.image,
+            members,
+            self.settings.voters,
+            &self.memory.kept_from_voting,
+            is_lost,
+            keeps_up,
+        )
+    }
+
+    /// The loads of the brokers, as far as they are known.
+    fn loads(&self, now: &Situation<'_>) -> NodeLoads {
+        let load = |node: NodeId| {
+            let last = self.memory.registry.vitals(node);
+            NodeLoad {
+                log_bytes: last.map_or(0, |vitals| vitals.log_bytes),
+                disk_free_bytes: last.and_then(|vitals| vitals.disk_free_bytes).unwrap_or(0),
+                disk_total_bytes: last.and_then(|vitals| vitals.disk_total_bytes).unwrap_or(0),
+                silent_ms: self.memory.registry.silent_ms(node, now.now_ms),
+                absent_since_ms: self.memory.absent_since.get(&node).copied(),
+            }
+        };
+        let brokers = now.image.brokers();
+        brokers.map(|(node, _)| (node, load(node))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

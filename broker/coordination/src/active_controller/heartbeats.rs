@@ -1,0 +1,220 @@
+//! Sessions: heartbeats, registrations, removals.
+
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisterBrokerRequest, RemoveNodeRequest,
+    RemoveNodeResponse,
+};
+
+use super::{ActiveController, Situation};
+use crate::cluster_image::{BrokerImage, TopicImage};
+use crate::controller::{
+    ControllerError, Decision, HeartbeatOutcome, Registered, check_modes, heartbeat,
+    proves_end_of_last_life, register_broker, registered_broker, remove_node,
+};
+use crate::mutant::{self, Mutant};
+
+/// A routine heartbeat may wait for this share of a session: 250 ms by default.
+const PATIENCE_PER_SESSION: u64 = 24;
+
+/// A heartbeat is routine only within this share of a session after the last one, while the broker's lease is fresh.
+const FRESH_PER_SESSION: u64 = 4;
+
+/// The decision about a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Judged {
+    outcome: HeartbeatOutcome,
+    /// Whether the heartbeat changed the metadata.
+    has_changes: bool,
+}
+
+impl Judged {
+    /// Whether the broker is fenced after the heartbeat.
+    #[must_use]
+    pub const fn fenced(&self) -> bool {
+        self.outcome.fenced
+    }
+}
+
+impl ActiveController {
+    /// How long the confirmation of the leadership may delay a heartbeat, in ms. 0 unless the heartbeat is routine: it
+    /// has no news, and neither the broker's session nor its lease is about to end.
+    #[must_use]
+    pub fn patience_ms(&self, now: &Situation<'_>, request: &BrokerHeartbeatRequest) -> u64 {
+        let session_ms = self.settings.session_ms;
+        let vitals = self.memory.registry.vitals(request.node_id);
+        let is_as_before = vitals.is_some_and(|vitals| {
+            vitals.has_reported
+                && vitals.metadata_index == request.metadata_index
+                && now.now_ms.saturating_sub(vitals.last_seen_ms) <= session_ms / FRESH_PER_SESSION
+        });
+        let broker = now.image.broker(request.node_id);
+        let is_routine = is_as_before
+            && broker.is_some_and(BrokerImage::is_active)
+            && !(request.wants_fence || request.wants_shutdown)
+            && heartbeat(now.image, request, now.index)
+                .is_ok_and(|decision| decision.records.is_empty());
+        match is_routine {
+            true => session_ms / PATIENCE_PER_SESSION,
+            false => 0,
+        }
+    }
+
+    /// Handles a heartbeat on arrival: an overloaded controller must not fence brokers for its own delay. Returns the
+    /// answer, or `None` if the heartbeat may change something and has to be decided in a turn.
+    ///
+    /// The answer renews the broker's lease. So after the heartbeat has arrived, the caller must confirm that this node
+    /// still leads the quorum. `now.image` must be the latest image: the fencing of a broker is then either in the
+    /// image, or known here as not yet durable.
+    ///
+    /// # Errors
+    /// [`ControllerError::NotActive`]. [`ControllerError::UnknownNode`] and
+    /// [`ControllerError::StaleBrokerEpoch`] for an earlier incarnation; its heartbeat changes nothing.
+    pub fn on_heartbeat(
+        &mut self,
+        now: &Situation<'_>,
+        request: &BrokerHeartbeatRequest,
+    ) -> Result<Option<BrokerHeartbeatResponse>, ControllerError> {
+        self.enter(now)?;
+        let decision = self.judge(now, request)?;
+        if !self.is_dead(request.node_id, request.broker_epoch) {
+            self.memory.registry.touch(request, now.now_ms);
+        }
+        let registry = &self.memory.registry;
+        let must_wait = registry.is_being_fenced(request.node_id)
+            && !mutant::is_on(Mutant::AnsweredWhileFencing);
+        if decision.reply.has_changes || must_wait {
+            return Ok(None);
+        }
+        Ok(Some(self.answer_heartbeat(now, request, decision.reply, 0)))
+    }
+
+    /// Decides about a heartbeat that [`on_heartbeat`](Self::on_heartbeat) could not answer. In a turn.
+    ///
+    /// # Errors
+    /// As for `on_heartbeat`.
+    pub fn decide_heartbeat(
+        &mut self,
+        now: &Situation<'_>,
+        request: &BrokerHeartbeatRequest,
+    ) -> Result<Decision<Judged>, ControllerError> {
+        self.take_turn(now)?;
+        self.judge(now, request)
+    }
+
+    /// A fenced broker stays fenced until it has applied its fencing: with a lease, it would go on serving
+    /// partitions that other brokers lead by now.
+    fn judge(
+        &mut self,
+        now: &Situation<'_>,
+        request: &BrokerHeartbeatRequest,
+    ) -> Result<Decision<Judged>, ControllerError> {
+        let node = request.node_id;
+        let is_fenced = registered_broker(now.image, node, request.broker_epoch)?.fenced;
+        let mut request = request.clone();
+        request.wants_fence |= self.is_dead(node, request.broker_epoch);
+        let registry = &mut self.memory.registry;
+        if is_fenced {
+            request.wants_fence |=
+                !registry.has_applied_fence(node, request.metadata_index, now.index);
+        } else {
+            registry.is_unfenced(node);
+        }
+        let deposed_at = registry.deposed_at(now.image, node, now.index);
+        let decision = heartbeat(now.image, &request, deposed_at)?;
+        let has_changes = !decision.records.is_empty();
+        Ok(decision.map(|outcome| Judged {
+            outcome,
+            has_changes,
+        }))
+    }
+
+    /// The answer to a heartbeat, once its changes are applied. `index` is their position in the metadata log.
+    pub fn answer_heartbeat(
+        &mut self,
+        now: &Situation<'_>,
+        request: &BrokerHeartbeatRequest,
+        judged: Judged,
+        index: u64,
+    ) -> BrokerHeartbeatResponse {
+        let registry = &mut self.memory.registry;
+        // The other brokers must know the new leaders before this broker stops answering for its partitions.
+        let changed_at = if judged.has_changes { index } else { 0 };
+        let may_shut_down = judged.outcome.may_shut_down
+            && registry.have_applied(now.image, request.node_id, changed_at);
+        if may_shut_down {
+            registry.ended(request.node_id);
+        }
+        BrokerHeartbeatResponse {
+            fenced: judged.outcome.fenced,
+            may_shut_down,
+            session_timeout_ms: u32::try_from(self.settings.session_ms).unwrap_or(u32::MAX),
+            metadata_index: now.index,
+        }
+    }
+
+    /// Decides about the registration of a broker. In a turn. Only one process at a time can own a directory:
+    /// a broker that shows what its last incarnation left there proves that this incarnation has ended. Any
+    /// other has to wait for the end of the session: see [`Self::decide_claim`]. `is_synced`: see [`register_broker`].
+    ///
+    /// # Errors
+    /// [`ControllerError::NotActive`], or why the broker is refused.
+    pub fn decide_registration(
+        &mut self,
+        now: &Situation<'_>,
+        request: &RegisterBrokerRequest,
+        is_synced: &dyn Fn(&TopicImage) -> bool,
+    ) -> Result<Decision<Registered>, ControllerError> {
+        self.take_turn(now)?;
+        if let Some(answer) = self.answer_to_copy(request) {
+            return answer;
+        }
+        let registry = &self.memory.registry;
+        check_modes(now.image, request, |node| {
+            registry.is_alive(node, now.now_ms, self.settings.session_ms)
+        })?;
+        let has_live_session = !proves_end_of_last_life(now.image, request)
+            && self.memory.registry.has_live_session_of_another(
+                now.image,
+                request.node_id,
+                request.incarnation,
+                now.now_ms,
+                self.settings.session_ms,
+            );
+        register_broker(
+            now.image,
+            request,
+            now.next_epoch(),
+            has_live_session,
+            is_synced,
+        )
+    }
+
+    /// A broker is registered: its session begins.
+    pub fn registered(&mut self, node: NodeId, now_ms: u64) {
+        self.memory.registry.registered(node, now_ms);
+        self.memory.claims.remove(&node);
+    }
+
+    /// Decides about the removal of a node. In a turn.
+    ///
+    /// # Errors
+    /// [`ControllerError::NotActive`], or why the node is not removed.
+    pub fn decide_removal(
+        &mut self,
+        now: &Situation<'_>,
+        request: &RemoveNodeRequest,
+    ) -> Result<Decision<RemoveNodeResponse>, ControllerError> {
+        self.take_turn(now)?;
+        let registry = &self.memory.registry;
+        let is_alive = registry.is_alive(request.node_id, now.now_ms, self.settings.session_ms);
+        remove_node(now.image, request, is_alive)
+    }
+
+    /// A node was removed from the cluster.
+    pub fn removed(&mut self, node: NodeId) {
+        self.memory.registry.removed(node);
+        self.memory.claims.remove(&node);
+        self.dead.remove(&node);
+    }
+}

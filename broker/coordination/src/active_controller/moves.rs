@@ -1,0 +1,319 @@
+//! Moves of replicas and leaderships: healing, draining, balancing.
+//!
+//! A plan is made and carried out in the same turn. All its changes are one decision, so a partition changes in
+//! it at most once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
+use highwater_protocol::messages::{BalanceResponse, MoveReason, PlannedMove};
+use highwater_protocol::metadata_record::MetadataRecord;
+
+use super::{ActiveController, Event, Situation};
+use crate::balance::{BalancePlan, next_wave, plan_balance, preferred_leaders};
+use crate::cluster_image::ClusterImage;
+use crate::controller::{ControllerError, Decision, cancel_move, elect_nodes, set_replicas};
+use crate::healing::{HealingPlan, plan_healing};
+use crate::mutant::{self, Mutant};
+use crate::reassignment::{LeaderTarget, ReplicaTarget, under_way};
+
+/// How long a broker must be active again before it gets its leaderships back, in ms.
+const SETTLED_MS: u64 = 60_000;
+
+/// Pause between two searches for brokers without replicas, in ms.
+const EMPTY_LOOK_MS: u64 = 1000;
+
+/// Most leaderships that return to preferred leaders at a time.
+const LEADERS_MAX: usize = 50;
+
+impl ActiveController {
+    /// What healing has to do now.
+    #[must_use]
+    pub fn healing_plan(&self, now: &Situation<'_>) -> HealingPlan {
+        plan_healing(
+            now.image,
+            &self.loads(now),
+            &self.memory.begun,
+            &self.settings.healing,
+            now.now_ms,
+            self.safe_mode_reason().as_deref(),
+        )
+    }
+
+    pub(super) fn heal(
+        &mut self,
+        now: &Situation<'_>,
+        events: &mut Vec<Event>,
+    ) -> Vec<MetadataRecord> {
+        let plan = self.healing_plan(now);
+        let (leaders, mut records) = hand_leaderships(now.image, &plan.leaders, events);
+        for (topic, partition) in plan.cancel {
+            let cancelled = cancel_move(now.image, topic, partition);
+            // The move cannot be cancelled because its new replicas are needed, so do not try again.
+            self.memory.begun.remove(&(topic, partition));
+            events.push(match cancelled {
+                Ok(decision) => {
+                    records.extend(decision.records);
+                    Event::MoveCancelled { topic, partition }
+                }
+                Err(error) => Event::MoveRefused {
+                    topic,
+                    partition,
+                    error,
+                },
+            });
+        }
+        // The leadership moves first, and the replicas at the next tick.
+        let mut begin = plan.begin;
+        begin.retain(|target| !leaders.contains_key(&(target.topic_id, target.partition)));
+        records.extend(self.begin_moves(now.image, begin, events));
+        if plan.paused != self.memory.healing_paused
+            && let Some(reason) = plan.paused.clone()
+        {
+            events.push(Event::HealingPaused { reason });
+        }
+        self.memory.healing_paused = plan.paused;
+        self.memory.has_absent = !plan.absent.is_empty();
+        records
+    }
+
+    fn begin_moves(
+        &mut self,
+        image: &ClusterImage,
+        targets: Vec<ReplicaTarget>,
+        events: &mut Vec<Event>,
+    ) -> Vec<MetadataRecord> {
+        let mut records = Vec::new();
+        for target in targets {
+            let (topic, partition) = (target.topic_id, target.partition);
+            match set_replicas(image, topic, partition, &target.replicas) {
+                Ok(decision) if decision.records.is_empty() => {}
+                Ok(decision) => {
+                    records.extend(decision.records);
+                    self.move_begun(topic, partition, Some(target.reason));
+                    events.push(Event::MoveBegun(target));
+                }
+                Err(error) => events.push(Event::MoveRefused {
+                    topic,
+                    partition,
+                    error,
+                }),
+            }
+        }
+        records
+    }
+
+    /// Remembers the reason for a move, or forgets a move that was cancelled.
+    pub fn move_begun(
+        &mut self,
+        topic: TopicId,
+        partition: PartitionId,
+        reason: Option<MoveReason>,
+    ) {
+        match reason {
+            Some(reason) => self.memory.begun.insert((topic, partition), reason),
+            None => self.memory.begun.remove(&(topic, partition)),
+        };
+    }
+
+    pub(super) fn balance(
+        &mut self,
+        now: &Situation<'_>,
+        events: &mut Vec<Event>,
+    ) -> Vec<MetadataRecord> {
+        self.plan_for_added(now, events);
+        let is_held = self.safe_mode_reason().is_some();
+        let Some(plan) = self.memory.balancing.as_ref().filter(|_| !is_held) else {
+            return Vec::new();
+        };
+        let wave = next_wave(plan, now.image, self.settings.healing.moves_max);
+        if wave.begin.is_empty() && wave.waiting == 0 && wave.under_way == 0 {
+            self.memory.balancing = None;
+            events.push(Event::BalancingDone);
+            return Vec::new();
+        }
+        self.begin_moves(now.image, wave.begin, events)
+    }
+
+    /// Plans balancing for new brokers. Any active broker without replicas counts as new, because a
+    /// controller that took over meanwhile has no other way to tell.
+    fn plan_for_added(&mut self, now: &Situation<'_>, events: &mut Vec<Event>) {
+        let memory = &self.memory;
+        // While a broker is absent, the shares of the others would be wrong.
+        if !self.settings.balance_on_add
+            || memory.safe_mode.reason().is_some()
+            || memory.has_absent
+            || memory.balancing.is_some()
+            || now.now_ms.saturating_sub(memory.empty_looked_at_ms) < EMPTY_LOOK_MS
+        {
+            return;
+        }
+        self.memory.empty_looked_at_ms = now.now_ms;
+        let has_replicas = |node: &NodeId| {
+            let mut partitions = now.image.topics().flat_map(|topic| &topic.partitions);
+            partitions.any(|partition| partition.replicas.contains(node))
+        };
+        let added: Vec<NodeId> = now
+            .image
+            .brokers()
+            .filter(|(node, broker)| broker.is_active() && !broker.draining && !has_replicas(node))
+            .map(|(node, _)| node)
+            .collect();
+        if added.is_empty() {
+            return;
+        }
+        let disk_percent_max = self.settings.healing.disk_percent_max;
+        let plan = plan_balance(now.image, &self.loads(now), disk_percent_max);
+        if !plan.moves.is_empty() {
+            let moves = plan.moves.len();
+            events.push(Event::BalancingBegun { added, moves });
+            self.memory.balancing = Some(Arc::new(plan));
+        }
+    }
+
+    pub(super) fn give_leaders_back(
+        &mut self,
+        now: &Situation<'_>,
+        events: &mut Vec<Event>,
+    ) -> Vec<MetadataRecord> {
+        let Some(interval_ms) = self.settings.leader_balance_ms else {
+            return Vec::new();
+        };
+        let memory = &mut self.memory;
+        let is_soon = now.now_ms.saturating_sub(memory.leaders_balanced_ms) < interval_ms;
+        if is_soon || memory.safe_mode.reason().is_some() {
+            return Vec::new();
+        }
+        memory.leaders_balanced_ms = now.now_ms;
+        let settled_ms = SETTLED_MS.min(interval_ms);
+        let is_settled = |node: NodeId| {
+            let since = memory.active_since.get(&node);
+            since.is_some_and(|since| now.now_ms.saturating_sub(*since) >= settled_ms)
+        };
+        let leaders = preferred_leaders(now.image, is_settled, LEADERS_MAX);
+        hand_leaderships(now.image, &leaders, events).1
+    }
+
+    // ---- on request ----
+
+    /// Plans balancing. Returns the answer for the operator, and the plan.
+    #[must_use]
+    pub fn plan_balancing(&mut self, now: &Situation<'_>) -> (BalanceResponse, BalancePlan) {
+        let disk_percent_max = self.settings.healing.disk_percent_max;
+        let mut loads = self.loads(now);
+        let plan = plan_balance(now.image, &loads, disk_percent_max);
+        let mut without_room = 0;
+        // An empty plan must not pass for a balanced cluster if only the disks are in the way.
+        if plan.moves.is_empty() && !mutant::is_on(Mutant::NoRoomIsBalanced) {
+            for load in loads.values_mut() {
+                (load.disk_free_bytes, load.disk_total_bytes) = (u64::MAX, u64::MAX);
+            }
+            without_room = plan_balance(now.image, &loads, 100).moves.len();
+        }
+        let full = (without_room > 0).then(|| {
+            format!(
+                "the disks of the brokers that could take replicas are too full, or not yet \
+                 reported (heal.disk.max.percent = {disk_percent_max})"
+            )
+        });
+        let healing = self.healing_plan(now);
+        let moves = plan.moves.iter().map(|planned| PlannedMove {
+            topic: planned.target.topic.as_str().to_owned(),
+            partition: planned.target.partition,
+            from: planned.from.clone(),
+            to: planned.target.replicas.clone(),
+            reason: planned.target.reason,
+            progress: None,
+        });
+        let paused = match (healing.paused, full) {
+            (Some(first), Some(second)) => Some(format!("{first}; {second}")),
+            (first, second) => first.or(second),
+        };
+        let response = BalanceResponse {
+            moves: moves.collect(),
+            waiting: u32::try_from(without_room).unwrap_or(u32::MAX),
+            paused,
+            absent: healing.absent,
+        };
+        (response, plan)
+    }
+
+    /// Balances by this plan from the next tick on.
+    pub fn run_balancing(&mut self, plan: BalancePlan) {
+        self.memory.balancing = Some(Arc::new(plan));
+    }
+
+    /// The moves under way, and how many wait for their turn.
+    #[must_use]
+    pub fn moves_under_way(&self, now: &Situation<'_>) -> BalanceResponse {
+        let healing = self.healing_plan(now);
+        let waiting_balance = self.memory.balancing.as_ref().map_or(0, |plan| {
+            let wave = next_wave(plan, now.image, usize::MAX);
+            wave.begin.len() + wave.waiting
+        });
+        let moves = under_way(now.image, &self.memory.begun)
+            .into_iter()
+            .map(|moving| PlannedMove {
+                topic: moving.topic.as_str().to_owned(),
+                partition: moving.partition,
+                from: moving.from,
+                to: moving.to,
+                reason: moving.reason,
+                progress: None,
+            });
+        let waiting = healing.begin.len() + healing.waiting + waiting_balance;
+        BalanceResponse {
+            moves: moves.collect(),
+            waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
+            paused: healing.paused,
+            absent: healing.absent,
+        }
+    }
+
+    /// Ends the balancing, and cancels those of its moves that can be cancelled. In a turn.
+    ///
+    /// # Errors
+    /// [`ControllerError::NotActive`].
+    pub fn decide_end_of_balancing(
+        &mut self,
+        now: &Situation<'_>,
+    ) -> Result<Decision<()>, ControllerError> {
+        self.take_turn(now)?;
+        self.memory.balancing = None;
+        let mut records = Vec::new();
+        self.memory.begun.retain(|(topic, partition), reason| {
+            if *reason != MoveReason::Balance {
+                return true;
+            }
+            // A move that has just ended needs no cancelling.
+            if let Ok(cancelled) = cancel_move(now.image, *topic, *partition) {
+                records.extend(cancelled.records);
+            }
+            false
+        });
+        Ok(Decision { records, reply: () })
+    }
+}
+
+/// Moves leaderships. Returns the wanted leaders, and the records.
+fn hand_leaderships(
+    image: &ClusterImage,
+    targets: &[LeaderTarget],
+    events: &mut Vec<Event>,
+) -> (
+    BTreeMap<(TopicId, PartitionId), NodeId>,
+    Vec<MetadataRecord>,
+) {
+    let wanted: BTreeMap<_, _> = targets
+        .iter()
+        .map(|target| ((target.topic_id, target.partition), target.to))
+        .collect();
+    let elected = elect_nodes(image, &wanted);
+    if elected.reply > 0 {
+        events.push(Event::LeadersMoved {
+            leaders: elected.reply,
+        });
+    }
+    (wanted, elected.records)
+}

@@ -1,0 +1,461 @@
+use std::collections::BTreeSet;
+
+use highwater_protocol::ids::BrokerEpoch;
+use highwater_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, MoveReason, RemoveNodeRequest, SessionEnd,
+};
+use highwater_protocol::metadata_record::MetadataRecord;
+
+use super::*;
+use crate::controller::Decision;
+use crate::controller::test_cluster::{TestCluster, directory, is_synced, node, nodes};
+
+mod copies;
+mod deaths;
+
+const SESSION: u64 = 1000;
+const TICK: u64 = 100;
+
+fn settings() -> PolicySettings {
+    PolicySettings {
+        session_ms: SESSION,
+        voters: 3,
+        healing: HealingSettings {
+            after_ms: None,
+            moves_max: 1,
+            disk_percent_max: 100,
+        },
+        balance_on_add: false,
+        leader_balance_ms: None,
+        isr_min_default: Some(1),
+    }
+}
+
+/// A controller on broker 1, and the brokers that send heartbeats to it.
+struct Bed {
+    cluster: TestCluster,
+    policy: ActiveController,
+    term: Option<u64>,
+    now_ms: u64,
+    idle_since_ms: Option<u64>,
+    alive: BTreeSet<u32>,
+}
+
+impl Bed {
+    fn new(brokers: u32, settings: PolicySettings) -> Self {
+        let cluster = TestCluster::of(brokers);
+        let controller = cluster.image.broker(node(1)).unwrap();
+        let incarnation = controller.registration.as_ref().unwrap().incarnation;
+        Self {
+            policy: ActiveController::new(node(1), incarnation, settings),
+            cluster,
+            term: Some(1),
+            now_ms: 10_000,
+            idle_since_ms: None,
+            alive: (1..=brokers).collect(),
+        }
+    }
+
+    fn ask<R>(&mut self, ask: impl FnOnce(&mut ActiveController, &Situation<'_>) -> R) -> R {
+        let now = Situation {
+            term: self.term,
+            image: &self.cluster.image,
+            index: self.index(),
+            now_ms: self.now_ms,
+        };
+        ask(&mut self.policy, &now)
+    }
+
+    /// Every record is an entry of the metadata log, far behind the broker epochs of the test cluster.
+    fn index(&self) -> u64 {
+        1000 + self.cluster.log.len() as u64
+    }
+
+    fn heartbeat(&self, id: u32) -> BrokerHeartbeatRequest {
+        BrokerHeartbeatRequest {
+            metadata_index: self.index(),
+            log_bytes: 10,
+            disk_free_bytes: 1000,
+            disk_total_bytes: 1000,
+            ..self.cluster.beat(id)
+        }
+    }
+
+    fn hear(
+        &mut self,
+        request: &BrokerHeartbeatRequest,
+    ) -> Result<Option<BrokerHeartbeatResponse>, ControllerError> {
+        self.ask(|policy, now| policy.on_heartbeat(now, request))
+    }
+
+    /// Sends a heartbeat, and carries out the decision about it.
+    fn beat(&mut self, request: &BrokerHeartbeatRequest) -> BrokerHeartbeatResponse {
+        if let Some(answer) = self.hear(request).unwrap() {
+            return answer;
+        }
+        let decision = self.ask(|policy, now| policy.decide_heartbeat(now, request));
+        let judged = self.cluster.apply(decision);
+        let index = self.index();
+        self.ask(|policy, now| policy.answer_heartbeat(now, request, judged, index))
+    }
+
+    fn begin_tick(&self) -> Tick {
+        Tick::begin(self.idle_since_ms, self.now_ms)
+    }
+
+    fn decide(&mut self, tick: Tick) -> Decision<Ticked> {
+        let decision = self.ask(|policy, now| policy.on_tick(now, tick)).unwrap();
+        let mut changed = BTreeSet::new();
+        for record in &decision.records {
+            if let MetadataRecord::PartitionChanged {
+                topic_id,
+                partition,
+                ..
+            } = record
+            {
+                assert!(changed.insert((*topic_id, *partition)), "{decision:?}");
+            }
+        }
+        decision
+    }
+
+    /// Runs one round of upkeep. Returns the events of each decision that had any.
+    fn tick(&mut self) -> Vec<Vec<Event>> {
+        let mut all = Vec::new();
+        let mut next = Some(self.begin_tick());
+        while let Some(tick) = next {
+            let decision = self.decide(tick);
+            let ticked = self.cluster.apply(Ok(decision));
+            all.push(ticked.events);
+            next = ticked.next;
+        }
+        self.idle_since_ms = Some(self.now_ms);
+        all.retain(|events| !events.is_empty());
+        all
+    }
+
+    /// Lets time pass, with heartbeats and upkeep. Returns all events.
+    fn pass(&mut self, ms: u64) -> Vec<Event> {
+        let end = self.now_ms + ms;
+        let mut all = Vec::new();
+        while self.now_ms < end {
+            self.now_ms += TICK;
+            for id in self.alive.clone() {
+                self.beat(&self.heartbeat(id));
+            }
+            all.extend(self.tick().into_iter().flatten());
+        }
+        all
+    }
+
+    fn state(&self) -> String {
+        format!("{:?}", self.policy)
+    }
+}
+
+#[test]
+fn a_heartbeat_of_a_stale_incarnation_changes_nothing() {
+    let mut bed = Bed::new(3, settings());
+    bed.pass(TICK);
+    let stale = bed.heartbeat(2);
+    // The next incarnation is registered and fenced.
+    bed.cluster.register(2, SessionEnd::Unclean, &[]);
+    let now_ms = bed.now_ms;
+    bed.policy.registered(node(2), now_ms);
+    let before = bed.state();
+    bed.now_ms += SESSION / 2;
+    let refused = bed.hear(&stale).unwrap_err();
+    assert!(
+        matches!(refused, ControllerError::StaleBrokerEpoch { .. }),
+        "{refused}"
+    );
+    assert_eq!(bed.state(), before);
+    let unknown = BrokerHeartbeatRequest {
+        node_id: node(77),
+        ..stale
+    };
+    assert!(bed.hear(&unknown).is_err());
+    assert_eq!(bed.state(), before);
+}
+
+#[test]
+fn nothing_is_decided_on_an_image_that_may_lack_a_change() {
+    let mut bed = Bed::new(3, settings());
+    bed.pass(TICK);
+    bed.alive.remove(&3);
+    bed.now_ms += 2 * SESSION;
+    let before = bed.state();
+    let register = bed.cluster.register_request(2, SessionEnd::Unclean, &[]);
+    let heartbeat = bed.heartbeat(2);
+    let remove = RemoveNodeRequest {
+        node_id: node(3),
+        force: true,
+    };
+    let tick = bed.begin_tick();
+    // The outcome of a change is unknown, or this is an old image of an earlier term.
+    for term in [None, Some(0)] {
+        bed.term = term;
+        let refused = [
+            bed.ask(|policy, now| policy.on_tick(now, tick).err()),
+            bed.ask(|policy, now| policy.on_heartbeat(now, &heartbeat).err()),
+            bed.ask(|policy, now| policy.decide_heartbeat(now, &heartbeat).err()),
+            bed.ask(|policy, now| policy.decide_registration(now, &register, &is_synced).err()),
+            bed.ask(|policy, now| policy.decide_removal(now, &remove).err()),
+            bed.ask(|policy, now| policy.decide_room_for(now, directory(9), |_| true).err()),
+            bed.ask(|policy, now| policy.decide_end_of_balancing(now).err()),
+        ];
+        assert_eq!(refused, [const { Some(ControllerError::NotActive) }; 7]);
+        assert_eq!(bed.state(), before);
+    }
+}
+
+#[test]
+fn a_broker_that_is_being_fenced_gets_no_answer_before_that_is_done() {
+    let mut bed = Bed::new(3, settings());
+    bed.pass(TICK);
+    bed.alive.remove(&3);
+    bed.pass(SESSION - TICK);
+    bed.now_ms += TICK;
+    let late = bed.heartbeat(3);
+    let tick = bed.begin_tick();
+    let fencing = bed.decide(tick);
+    assert_eq!(fencing.reply.events, [Event::Fenced { node: node(3) }]);
+    // An answer based on this image would renew the lease, although other brokers are about to lead.
+    assert_eq!(bed.hear(&late), Ok(None));
+    bed.cluster.apply(Ok(fencing));
+    assert_eq!(bed.hear(&late), Ok(None));
+    assert!(bed.beat(&late).fenced, "it has not applied its fencing");
+    let applied = bed.heartbeat(3);
+    assert!(!bed.beat(&applied).fenced);
+    assert!(bed.hear(&applied).unwrap().is_some());
+}
+
+/// Broker 2 is fenced in term 1, comes back under another controller, and is fenced again there.
+#[test]
+fn a_new_term_does_not_take_an_old_fencing_for_the_last_one() {
+    let mut bed = Bed::new(3, settings());
+    bed.pass(TICK);
+    bed.cluster.fence(2);
+    let behind = BrokerHeartbeatRequest {
+        metadata_index: 1,
+        ..bed.heartbeat(2)
+    };
+    assert!(bed.beat(&behind).fenced);
+    let first = bed.index();
+    bed.cluster.unfence(2);
+    bed.cluster.fence(2);
+    bed.term = Some(3);
+    let between = BrokerHeartbeatRequest {
+        metadata_index: first,
+        ..behind
+    };
+    assert!(bed.beat(&between).fenced);
+    let applied = bed.heartbeat(2);
+    assert!(!bed.beat(&applied).fenced);
+}
+
+#[test]
+fn silent_brokers_are_fenced_one_by_one_before_safe_mode_stops_all_moves() {
+    let mut settings = settings();
+    settings.healing.after_ms = Some(0);
+    settings.leader_balance_ms = Some(1);
+    settings.balance_on_add = true;
+    let mut bed = Bed::new(6, settings);
+    bed.cluster.topic("t", &[4, 5, 1], 1);
+    let settled = bed.pass(3 * SESSION);
+    assert!(settled.contains(&Event::SafeMode { reason: None }));
+    bed.alive = BTreeSet::from([1, 2, 3]);
+    bed.now_ms += SESSION / 2;
+    bed.tick();
+    bed.now_ms += SESSION / 2;
+    for id in [1, 2, 3] {
+        bed.beat(&bed.heartbeat(id));
+    }
+    let events = bed.tick();
+    let fenced = |id| vec![Event::Fenced { node: node(id) }];
+    assert_eq!(events[..3], [fenced(4), fenced(5), fenced(6)]);
+    assert!(
+        matches!(&events[3][..], [Event::SafeMode { reason: Some(_) }]),
+        "{events:?}"
+    );
+    let moved = events.iter().flatten().any(|event| {
+        matches!(
+            event,
+            Event::MoveBegun(_) | Event::LeadersMoved { .. } | Event::BalancingBegun { .. }
+        )
+    });
+    assert!(!moved, "{events:?}");
+}
+
+#[test]
+fn healing_comes_before_balancing_and_takes_its_turns() {
+    let mut settings = settings();
+    settings.healing.after_ms = Some(2 * SESSION);
+    let mut bed = Bed::new(5, settings);
+    bed.cluster.topic("a", &[1, 2, 3], 2);
+    bed.cluster.topic("b", &[1, 2, 4], 2);
+    bed.cluster.topic("c", &[1, 2, 4], 2);
+    bed.pass(3 * SESSION);
+    bed.alive.remove(&3);
+    bed.pass(3 * SESSION - TICK);
+    let (_, plan) = bed.ask(ActiveController::plan_balancing);
+    assert!(!plan.moves.is_empty());
+    bed.policy.run_balancing(plan);
+    let events = bed.pass(TICK);
+    let [Event::MoveBegun(healed)] = &events[..] else {
+        panic!("{events:?}");
+    };
+    assert_eq!(healed.reason, MoveReason::Heal);
+    assert_eq!(bed.pass(SESSION), [], "one move at a time");
+}
+
+#[test]
+fn a_plan_says_when_full_disks_prevent_the_balance() {
+    let mut bed = Bed::new(2, settings());
+    bed.cluster.topic("a", &[1], 1);
+    bed.cluster.topic("b", &[1], 1);
+    bed.pass(3 * SESSION);
+    let (roomy, _) = bed.ask(ActiveController::plan_balancing);
+    assert_eq!((roomy.moves.len(), roomy.waiting), (1, 0));
+    assert_eq!(roomy.paused, None);
+
+    bed.beat(&BrokerHeartbeatRequest {
+        disk_free_bytes: 0,
+        ..bed.heartbeat(2)
+    });
+    let (full, _) = bed.ask(ActiveController::plan_balancing);
+    assert_eq!((full.moves.len(), full.waiting), (0, 1));
+    assert!(full.paused.unwrap().contains("too full"));
+}
+
+#[test]
+fn a_drained_broker_gives_its_leaderships_away_before_its_replicas() {
+    let mut bed = Bed::new(4, settings());
+    bed.cluster.topic("t", &[2, 1, 3], 2);
+    bed.pass(3 * SESSION);
+    bed.cluster.drain(2, true);
+    assert_eq!(bed.pass(TICK), [Event::LeadersMoved { leaders: 1 }]);
+    // A move that the next tick begins is still work to do.
+    let status = bed.ask(|policy, now| policy.moves_under_way(now));
+    assert_eq!((status.moves.len(), status.waiting), (0, 1));
+    let events = bed.pass(TICK);
+    let [Event::MoveBegun(target)] = &events[..] else {
+        panic!("{events:?}");
+    };
+    assert_eq!(target.replicas, nodes(&[4, 1, 3]));
+    assert_eq!(target.reason, MoveReason::Drain);
+}
+
+#[test]
+fn a_controller_that_was_suspended_fences_nobody_for_it() {
+    let mut bed = Bed::new(3, settings());
+    bed.pass(TICK);
+    bed.now_ms += 5 * SESSION;
+    let gap_ms = 5 * SESSION;
+    assert_eq!(bed.tick(), [[Event::Suspended { gap_ms }]]);
+    bed.now_ms += SESSION / 2;
+    assert_eq!(bed.tick(), [] as [Vec<Event>; 0]);
+
+    // The controller is suspended during a round, after the first decision.
+    let mut tick = bed.begin_tick();
+    bed.now_ms += 5 * SESSION;
+    loop {
+        let decision = bed.decide(tick);
+        let ticked = bed.cluster.apply(Ok(decision));
+        let fenced = |event: &Event| matches!(event, Event::Fenced { .. });
+        assert!(!ticked.events.iter().any(fenced), "{ticked:?}");
+        match ticked.next {
+            Some(next) => tick = next,
+            None => break,
+        }
+    }
+}
+
+/// While a change is in doubt, heartbeats are refused. After that, all brokers seem silent.
+#[test]
+fn a_controller_that_decides_again_in_the_same_term_gives_everybody_a_full_session() {
+    let mut bed = Bed::new(3, settings());
+    bed.pass(TICK);
+    bed.now_ms += 3 * SESSION;
+    bed.idle_since_ms = None;
+    let fenced = |event: &Event| matches!(event, Event::Fenced { .. });
+    assert!(!bed.tick().iter().flatten().any(fenced));
+    bed.alive.remove(&2);
+    let events = bed.pass(SESSION);
+    assert!(
+        events.contains(&Event::Fenced { node: node(2) }),
+        "{events:?}"
+    );
+}
+
+#[test]
+fn a_leaving_broker_waits_until_the_others_know_its_successors() {
+    let mut bed = Bed::new(3, settings());
+    bed.cluster.topic("t", &[2, 1, 3], 2);
+    bed.pass(TICK);
+    let leaving = |bed: &Bed| BrokerHeartbeatRequest {
+        wants_shutdown: true,
+        ..bed.heartbeat(2)
+    };
+    let request = leaving(&bed);
+    assert!(!bed.beat(&request).may_shut_down);
+    let request = leaving(&bed);
+    assert!(
+        !bed.beat(&request).may_shut_down,
+        "nothing changes any more"
+    );
+    for id in [1, 3] {
+        bed.beat(&bed.heartbeat(id));
+    }
+    assert!(bed.beat(&request).may_shut_down);
+    // The process has ended, so its successor need not wait.
+    let next = bed.cluster.register_request(2, SessionEnd::Unclean, &[]);
+    let registered = bed.ask(|policy, now| policy.decide_registration(now, &next, &is_synced));
+    assert!(registered.is_ok(), "{registered:?}");
+}
+
+#[test]
+fn a_newcomer_that_stores_nothing_makes_room_after_a_session() {
+    let mut bed = Bed::new(1, settings());
+    for id in 100..116 {
+        let request = crate::controller::test_cluster::join(id, Some(id));
+        let joined = crate::controller::join_cluster(&bed.cluster.image, &request);
+        bed.cluster.apply(joined);
+    }
+    bed.pass(TICK);
+    let room = |bed: &mut Bed, stored: u32| {
+        let has_stored = |id: NodeId| id.get() < stored;
+        let made = bed.ask(|policy, now| policy.decide_room_for(now, directory(200), has_stored));
+        bed.cluster.apply(made)
+    };
+    assert_eq!(room(&mut bed, 0), None, "it may still come");
+    bed.pass(SESSION);
+    assert_eq!(room(&mut bed, 200), None, "all of them store the metadata");
+    assert_eq!(room(&mut bed, 105), Some(node(105)));
+    assert_eq!(room(&mut bed, 105), None, "there is room");
+    let events = bed.pass(10 * 60 * 1000);
+    let removed = |event: &&Event| matches!(event, Event::NewcomerRemoved { .. });
+    assert_eq!(events.iter().filter(removed).count(), 15);
+    assert_eq!(bed.cluster.epoch(1), BrokerEpoch::new(2));
+}
+
+#[test]
+fn only_a_heartbeat_without_news_waits_for_its_confirmation_and_only_while_the_lease_is_fresh() {
+    let mut bed = Bed::new(3, settings());
+    let patience = |bed: &mut Bed, request| bed.ask(|policy, now| policy.patience_ms(now, request));
+    let routine = bed.heartbeat(2);
+    let [mut stopping, mut fenced, mut further] = [(); 3].map(|()| routine.clone());
+    stopping.wants_shutdown = true;
+    fenced.wants_fence = true;
+    further.metadata_index += 1;
+    bed.tick();
+    assert_eq!(patience(&mut bed, &routine), 0, "the first one");
+    bed.beat(&routine);
+    bed.now_ms += SESSION / 4;
+    assert_eq!(patience(&mut bed, &routine), SESSION / 24);
+    for news in [&stopping, &fenced, &further] {
+        assert_eq!(patience(&mut bed, news), 0, "{news:?}");
+    }
+    bed.now_ms += 1;
+    assert_eq!(patience(&mut bed, &routine), 0, "a late one");
+}

@@ -1,0 +1,319 @@
+//! What the controller does on its own initiative, step by step.
+//!
+//! A step works on the image that the steps before it have changed. The order matters: a broker whose session
+//! ended is fenced first, and safe mode sees that before anything is moved.
+
+use highwater_protocol::ids::{NodeId, PartitionId, TopicId, TopicName};
+use highwater_protocol::metadata_record::MetadataRecord;
+
+use super::{ActiveController, Situation};
+use crate::cluster_image::BrokerImage;
+use crate::controller::{
+    ControllerError, Decision, fence_broker, follow_moves, grow_internal_topics, settle_topics,
+};
+use crate::reassignment::{ReplicaTarget, forget_ended};
+use crate::safe_mode::SafeMode;
+
+/// A round of upkeep, and its progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Tick {
+    began_ms: u64,
+    /// When the last round ended; `None`: this node has just become the controller.
+    idle_since_ms: Option<u64>,
+    step: Step,
+}
+
+/// The steps, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    /// Finds out whether this process was suspended, or not the controller for a while.
+    Resume,
+    /// Fences brokers whose session ended, one in each decision.
+    Sessions,
+    /// Settles topics that became `synced` once all their replicas have synced their logs.
+    Topics,
+    /// Removes nodes that joined and never registered.
+    Newcomers,
+    /// Records which brokers are active or absent.
+    Observe,
+    /// Gives internal topics more replicas if there are more brokers, and others the replicas that moves gave them.
+    Grow,
+    /// Rebuilds lost replicas, and empties brokers that are drained.
+    Heal,
+    /// Begins the next moves of the balancing.
+    Balance,
+    /// Gives leaderships back to the first replicas.
+    Leaders,
+}
+
+impl Step {
+    const fn next(self) -> Option<Self> {
+        Some(match self {
+            Self::Resume => Self::Sessions,
+            Self::Sessions => Self::Topics,
+            Self::Topics => Self::Newcomers,
+            Self::Newcomers => Self::Observe,
+            Self::Observe => Self::Grow,
+            Self::Grow => Self::Heal,
+            Self::Heal => Self::Balance,
+            Self::Balance => Self::Leaders,
+            Self::Leaders => return None,
+        })
+    }
+}
+
+impl Tick {
+    /// Begins a round. `idle_since_ms`: when the last one ended; `None` for the first one after this node became
+    /// the controller, also for a second time in the same term.
+    #[must_use]
+    pub const fn begin(idle_since_ms: Option<u64>, now_ms: u64) -> Self {
+        Self {
+            began_ms: now_ms,
+            idle_since_ms,
+            step: Step::Resume,
+        }
+    }
+}
+
+/// The result of one decision of a round.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ticked {
+    /// What happened, once the records of the decision are applied.
+    pub events: Vec<Event>,
+    /// The rest of the round, to be decided in another turn; `None`: the round is over.
+    pub next: Option<Tick>,
+}
+
+/// Something that an operator may want to know.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Event {
+    /// This process was suspended for this long, so all sessions are extended.
+    Suspended {
+        /// The time in ms.
+        gap_ms: u64,
+    },
+    /// A broker was fenced because it sent no heartbeat for a whole session.
+    Fenced {
+        /// The broker.
+        node: NodeId,
+    },
+    /// Topics that became `synced` have all their records on disk.
+    TopicsSettled {
+        /// Number of topics.
+        topics: usize,
+    },
+    /// A topic gets more replicas, or needs more of them to be in sync.
+    TopicGrows {
+        /// The topic.
+        topic: TopicName,
+    },
+    /// A node was removed that joined and never registered.
+    NewcomerRemoved {
+        /// The node.
+        node: NodeId,
+    },
+    /// Safe mode began, or it ended.
+    SafeMode {
+        /// Why nothing is moved; `None`: safe mode ended.
+        reason: Option<String>,
+    },
+    /// Leaderships were moved.
+    LeadersMoved {
+        /// Number of partitions.
+        leaders: usize,
+    },
+    /// A move of a partition began.
+    MoveBegun(ReplicaTarget),
+    /// A rebuild was cancelled, because the broker is back.
+    MoveCancelled {
+        /// The topic.
+        topic: TopicId,
+        /// The partition.
+        partition: PartitionId,
+    },
+    /// A planned move, or the cancelling of one, is not possible now.
+    MoveRefused {
+        /// The topic.
+        topic: TopicId,
+        /// The partition.
+        partition: PartitionId,
+        /// The reason.
+        error: ControllerError,
+    },
+    /// Nothing is healed or moved, for another reason than at the last tick.
+    HealingPaused {
+        /// The reason.
+        reason: String,
+    },
+    /// Brokers without replicas get their share.
+    BalancingBegun {
+        /// The brokers.
+        added: Vec<NodeId>,
+        /// Number of planned moves.
+        moves: usize,
+    },
+    /// The balancing is done.
+    BalancingDone,
+}
+
+impl ActiveController {
+    /// Takes the next step of the upkeep. In a turn. Every round ends, because each step is taken once; only `Sessions`
+    /// is repeated while it fences a broker.
+    ///
+    /// # Errors
+    /// [`ControllerError::NotActive`]; others are faults of the policy.
+    pub fn on_tick(
+        &mut self,
+        now: &Situation<'_>,
+        tick: Tick,
+    ) -> Result<Decision<Ticked>, ControllerError> {
+        self.take_turn(now)?;
+        let mut events = Vec::new();
+        let mut step = Some(tick.step);
+        while let Some(current) = step {
+            let records = self.take_step(now, tick, current, &mut events)?;
+            let is_repeated = current == Step::Sessions && !records.is_empty();
+            step = if is_repeated { step } else { current.next() };
+            if !records.is_empty() || !events.is_empty() {
+                let next = step.map(|step| Tick { step, ..tick });
+                return Ok(Decision {
+                    records,
+                    reply: Ticked { events, next },
+                });
+            }
+        }
+        Ok(Decision::nothing(Ticked { events, next: None }))
+    }
+
+    fn take_step(
+        &mut self,
+        now: &Situation<'_>,
+        tick: Tick,
+        step: Step,
+        events: &mut Vec<Event>,
+    ) -> Result<Vec<MetadataRecord>, ControllerError> {
+        Ok(match step {
+            Step::Resume => {
+                self.resume(now, tick, events);
+                Vec::new()
+            }
+            Step::Sessions => self.end_session(now, tick, events)?,
+            Step::Topics => self.settle_topics(now, events),
+            Step::Newcomers => self.remove_old_newcomers(now, events)?,
+            Step::Observe => {
+                self.observe(now, events);
+                Vec::new()
+            }
+            Step::Grow => self.grow_topics(now, events),
+            Step::Heal => self.heal(now, events),
+            Step::Balance => self.balance(now, events),
+            Step::Leaders => self.give_leaders_back(now, events),
+        })
+    }
+
+    /// After the process or the machine was suspended, all brokers seem silent for that time, so their
+    /// sessions must be extended. Only the time between two rounds counts: a slow round, such as one that
+    /// waits for a slow quorum, must not keep sessions alive for ever.
+    ///
+    /// A node that was not the controller for a while, although the term is the same, refused heartbeats in that time.
+    /// Its memory starts empty, as in a new term.
+    fn resume(&mut self, now: &Situation<'_>, tick: Tick, events: &mut Vec<Event>) {
+        let Some(idle_since_ms) = tick.idle_since_ms else {
+            self.activate(self.term, now);
+            return;
+        };
+        let gap_ms = tick.began_ms.saturating_sub(idle_since_ms);
+        if gap_ms > self.settings.session_ms / 2 {
+            self.memory.registry.stood_still(tick.began_ms);
+            // Brokers that seem absent may be back already, and need time to send a heartbeat.
+            self.memory.safe_mode = SafeMode::at_activation(now.now_ms, self.settings.session_ms);
+            events.push(Event::Suspended { gap_ms });
+        }
+    }
+
+    /// Fences one broker that was silent for a whole session when the round began, and still is. A session
+    /// that ends during a round counts in the next one: this process may have been suspended in between.
+    fn end_session(
+        &mut self,
+        now: &Situation<'_>,
+        tick: Tick,
+        events: &mut Vec<Event>,
+    ) -> Result<Vec<MetadataRecord>, ControllerError> {
+        let registry = &mut self.memory.registry;
+        let expired = registry.expired(now.image, tick.began_ms, self.settings.session_ms);
+        let silent = expired.into_iter().find_map(|node| {
+            let epoch = now.image.broker(node).and_then(BrokerImage::epoch)?;
+            Some((node, epoch))
+        });
+        let Some((node, epoch)) = silent else {
+            return Ok(Vec::new());
+        };
+        let fenced = fence_broker(now.image, node, epoch)?;
+        registry.fencing(node);
+        events.push(Event::Fenced { node });
+        Ok(fenced.records)
+    }
+
+    fn settle_topics(
+        &mut self,
+        now: &Situation<'_>,
+        events: &mut Vec<Event>,
+    ) -> Vec<MetadataRecord> {
+        let registry = &mut self.memory.registry;
+        let settled = settle_topics(now.image, |topic| {
+            registry.holders_have_applied(topic, now.index)
+        });
+        if settled.reply > 0 {
+            events.push(Event::TopicsSettled {
+                topics: settled.reply,
+            });
+        }
+        settled.records
+    }
+
+    fn grow_topics(&self, now: &Situation<'_>, events: &mut Vec<Event>) -> Vec<MetadataRecord> {
+        if self.safe_mode_reason().is_some() {
+            return Vec::new();
+        }
+        let mut records = Vec::new();
+        let moved = follow_moves(now.image, self.settings.isr_min_default);
+        for grown in [grow_internal_topics(now.image), moved] {
+            let topics = grown.reply.into_iter();
+            events.extend(topics.map(|topic| Event::TopicGrows { topic }));
+            records.extend(grown.records);
+        }
+        records
+    }
+
+    fn observe(&mut self, now: &Situation<'_>, events: &mut Vec<Event>) {
+        let (now_ms, session_ms) = (now.now_ms, self.settings.session_ms);
+        let memory = &mut self.memory;
+        for (node, broker) in now.image.brokers() {
+            if broker.is_active() {
+                memory.active_since.entry(node).or_insert(now_ms);
+            } else {
+                memory.active_since.remove(&node);
+            }
+            let is_absent = broker.registration.is_some()
+                && broker.fenced
+                && !memory.registry.is_alive(node, now_ms, session_ms);
+            if is_absent {
+                memory.absent_since.entry(node).or_insert(now_ms);
+            } else {
+                memory.absent_since.remove(&node);
+            }
+        }
+        let is_member = |node: &NodeId| now.image.broker(*node).is_some();
+        memory.active_since.retain(|node, _| is_member(node));
+        memory.absent_since.retain(|node, _| is_member(node));
+        forget_ended(&mut memory.begun, now.image);
+        let loads = self.loads(now);
+        let safe_mode = &mut self.memory.safe_mode;
+        let before = safe_mode.reason();
+        safe_mode.observe(now.image, &loads, now_ms);
+        let reason = safe_mode.reason();
+        if before.is_some() != reason.is_some() {
+            events.push(Event::SafeMode { reason });
+        }
+    }
+}

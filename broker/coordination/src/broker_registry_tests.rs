@@ -1,0 +1,262 @@
+use highwater_protocol::ids::{BrokerEpoch, DirectoryId, StartNumber, TopicName};
+use highwater_protocol::messages::Listener;
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_version::MetadataVersions;
+
+use super::*;
+use crate::cluster_image::PartitionImage;
+use crate::controller::test_cluster::node;
+
+const SESSION: u64 = 6_000;
+
+fn incarnation(id: u32) -> IncarnationId {
+    IncarnationId::from_bytes(u128::from(id).to_be_bytes())
+}
+
+/// Registered and unfenced brokers, in the incarnation of their id.
+fn image(ids: &[u32]) -> ClusterImage {
+    let mut image = ClusterImage::default();
+    for id in ids {
+        let registered = MetadataRecord::BrokerRegistered {
+            node_id: node(*id),
+            broker_epoch: BrokerEpoch::new(1),
+            directory: DirectoryId::from_bytes([0; 16]),
+            incarnation: incarnation(*id),
+            start: StartNumber::FIRST,
+            listeners: vec![Listener::for_clients("h", 1)],
+            metadata_versions: MetadataVersions::KNOWN,
+            rack: None,
+            version: String::new(),
+        };
+        image.apply(&registered).unwrap();
+        set_fenced(&mut image, *id, false);
+    }
+    image
+}
+
+fn set_fenced(image: &mut ClusterImage, id: u32, fenced: bool) {
+    let broker = image.broker(node(id)).unwrap();
+    let record = broker.changed(node(id), |marks| marks.fenced = fenced);
+    image.apply(&record).unwrap();
+}
+
+fn beat(id: u32) -> BrokerHeartbeatRequest {
+    BrokerHeartbeatRequest {
+        node_id: node(id),
+        broker_epoch: BrokerEpoch::new(1),
+        metadata_index: 10,
+        wants_fence: false,
+        wants_shutdown: false,
+        offline: Vec::new(),
+        to_rebuild: Vec::new(),
+        log_bytes: 5,
+        disk_free_bytes: 6,
+        disk_total_bytes: 7,
+    }
+}
+
+fn active(image: &ClusterImage, now_ms: u64) -> BrokerRegistry {
+    let mut registry = BrokerRegistry::default();
+    registry.activate(image, node(1), incarnation(1), now_ms);
+    registry
+}
+
+#[test]
+fn a_new_controller_gives_everybody_a_full_session() {
+    let image = image(&[1, 2, 3]);
+    let mut registry = active(&image, 100_000);
+    assert!(
+        registry
+            .expired(&image, 100_000 + SESSION - 1, SESSION)
+            .is_empty()
+    );
+    assert_eq!(
+        registry.silent_ms(node(2), 100_500),
+        None,
+        "no heartbeat yet"
+    );
+    registry.touch(&beat(2), 100_500);
+    assert_eq!(
+        registry.expired(&image, 100_000 + SESSION, SESSION),
+        [node(1), node(3)]
+    );
+    assert_eq!(
+        registry.expired(&image, 100_500 + SESSION, SESSION),
+        [node(1), node(2), node(3)]
+    );
+    assert_eq!(registry.silent_ms(node(2), 101_000), Some(500));
+    let vitals = registry.vitals(node(2)).unwrap();
+    assert_eq!((vitals.log_bytes, vitals.disk_free_bytes), (5, Some(6)));
+
+    // A late heartbeat does not shorten the session.
+    registry.touch(&beat(2), 100_200);
+    assert_eq!(registry.silent_ms(node(2), 101_000), Some(500));
+}
+
+#[test]
+fn only_unfenced_brokers_expire() {
+    let mut image = image(&[1, 2]);
+    let registry = active(&image, 0);
+    set_fenced(&mut image, 2, true);
+    assert_eq!(registry.expired(&image, SESSION, SESSION), [node(1)]);
+    set_fenced(&mut image, 1, true);
+    assert_eq!(registry.expired(&image, SESSION, SESSION), []);
+}
+
+#[test]
+fn a_controller_that_stood_still_blames_nobody_for_it() {
+    let mut image = image(&[1, 2, 3]);
+    set_fenced(&mut image, 3, true);
+    let mut registry = active(&image, 0);
+    registry.ended(node(3));
+    assert_eq!(registry.expired(&image, 5000, 1000), [node(1), node(2)]);
+    registry.stood_still(5000);
+    assert!(registry.expired(&image, 5999, 1000).is_empty());
+    assert_eq!(registry.expired(&image, 6000, 1000), [node(1), node(2)]);
+    assert!(registry.is_alive(node(1), 5999, 1000));
+    assert!(
+        !registry.is_alive(node(3), 5999, 1000),
+        "a session that was over stays over"
+    );
+}
+
+#[test]
+fn a_heartbeat_during_the_fencing_begins_another_session() {
+    let image = image(&[1, 2]);
+    let mut registry = active(&image, 1_000);
+    registry.fencing(node(2));
+    assert!(registry.is_being_fenced(node(2)) && !registry.is_being_fenced(node(1)));
+    assert!(!registry.is_alive(node(2), 1_000, SESSION));
+    // The broker sends a heartbeat while the decision is made durable. That is too late, and the broker still
+    // counts as being fenced.
+    registry.touch(&beat(2), 1_001);
+    assert!(registry.is_being_fenced(node(2)));
+    assert!(registry.is_alive(node(2), 1_002, SESSION));
+    registry.nothing_in_flight();
+    assert!(!registry.is_being_fenced(node(2)));
+    assert!(registry.is_alive(node(2), 1_002, SESSION));
+    registry.fencing(node(2));
+    registry.registered(node(2), 1_020);
+    assert!(!registry.is_being_fenced(node(2)));
+}
+
+#[test]
+fn a_fenced_broker_must_have_applied_the_fence_and_nothing_later() {
+    let image = image(&[1, 2]);
+    let mut registry = active(&image, 0);
+    assert!(!registry.has_applied_fence(node(1), 19, 20));
+    assert!(!registry.has_applied_fence(node(1), 19, 30));
+    assert!(
+        registry.has_applied_fence(node(1), 20, 40),
+        "what came later is no reason to keep it out"
+    );
+    registry.is_unfenced(node(1));
+    assert!(!registry.has_applied_fence(node(1), 40, 50), "fenced again");
+    registry.fencing(node(1));
+    assert!(!registry.has_applied_fence(node(1), 50, 60), "and again");
+    registry.registered(node(1), 200);
+    assert!(registry.has_applied_fence(node(1), 60, 60), "another life");
+    assert!(
+        !registry.has_applied_fence(node(2), 10, 11),
+        "each for itself"
+    );
+}
+
+#[test]
+fn another_life_waits_for_the_session_of_the_old_one() {
+    let image = image(&[1, 2]);
+    let mut registry = active(&image, 0);
+    let waits = |registry: &BrokerRegistry, id, life, now| {
+        registry.has_live_session_of_another(&image, node(id), incarnation(life), now, SESSION)
+    };
+    assert!(waits(&registry, 2, 9, SESSION - 1));
+    assert!(!waits(&registry, 2, 9, SESSION), "expired");
+    assert!(!waits(&registry, 2, 2, 0), "a retry of the same");
+    assert!(!waits(&registry, 7, 9, 0), "unknown");
+
+    // The broker may stop. Its next incarnation need not wait, although this one sends heartbeats until it
+    // exits.
+    let mut last = beat(2);
+    last.wants_shutdown = true;
+    registry.touch(&last, 10);
+    assert!(waits(&registry, 2, 9, 20));
+    registry.ended(node(2));
+    registry.touch(&last, 20);
+    assert!(!waits(&registry, 2, 9, 30));
+    assert!(!registry.is_alive(node(2), 30, SESSION));
+    assert_eq!(
+        registry.expired(&image, 20 + SESSION, SESSION),
+        [node(1), node(2)],
+        "it is fenced all the same"
+    );
+
+    registry.registered(node(2), 40);
+    assert!(registry.is_alive(node(2), 50, SESSION));
+}
+
+#[test]
+fn an_earlier_life_of_the_controller_itself_is_over() {
+    let image = image(&[1, 2]);
+    let mut registry = BrokerRegistry::default();
+    registry.activate(&image, node(1), incarnation(99), 0);
+    assert!(!registry.is_alive(node(1), 0, SESSION));
+    assert!(registry.is_alive(node(2), 0, SESSION));
+}
+
+#[test]
+fn a_leaver_waits_until_the_others_have_applied_what_relieved_it() {
+    let mut image = image(&[1, 2, 3]);
+    let mut registry = active(&image, 0);
+    registry.touch(&beat(1), 0);
+    assert!(
+        !registry.have_applied(&image, node(3), 10),
+        "2 has sent no heartbeat"
+    );
+    registry.touch(&beat(2), 0);
+    assert!(registry.have_applied(&image, node(3), 10));
+    assert!(!registry.have_applied(&image, node(3), 11));
+    assert!(
+        !registry.have_applied(&image, node(3), 0),
+        "its next heartbeat changes nothing, and still they must know of the last"
+    );
+    set_fenced(&mut image, 2, true);
+    set_fenced(&mut image, 1, true);
+    assert!(registry.have_applied(&image, node(3), 0));
+    assert!(!registry.have_applied(&image, node(9), 0));
+}
+
+#[test]
+fn a_topic_has_settled_when_all_its_holders_have_applied_that_it_is_synced() {
+    let image = image(&[1, 2, 3]);
+    let mut registry = active(&image, 0);
+    let topic = TopicImage {
+        id: TopicId::from_bytes([1; 16]),
+        name: TopicName::new("orders").unwrap(),
+        replicas: 2,
+        isr_min: 1,
+        configs: BTreeMap::new(),
+        is_settled: false,
+        partitions: vec![PartitionImage {
+            replicas: vec![node(1), node(2)],
+            ..PartitionImage::default()
+        }],
+    };
+    let heard = |registry: &mut BrokerRegistry, id, metadata_index| {
+        let heartbeat = BrokerHeartbeatRequest {
+            metadata_index,
+            ..beat(id)
+        };
+        registry.touch(&heartbeat, 1);
+    };
+    assert!(!registry.holders_have_applied(&topic, 20));
+    heard(&mut registry, 1, 20);
+    heard(&mut registry, 3, 20);
+    assert!(!registry.holders_have_applied(&topic, 30));
+    heard(&mut registry, 2, 20);
+    // The topic was `replicated` again in between.
+    registry.becomes_synced(topic.id);
+    assert!(!registry.holders_have_applied(&topic, 40));
+    heard(&mut registry, 1, 40);
+    heard(&mut registry, 2, 41);
+    assert!(registry.holders_have_applied(&topic, 50));
+}

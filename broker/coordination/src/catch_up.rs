@@ -1,0 +1,165 @@
+//! Whether a broker has caught up, so that another one may stop.
+//!
+//! A disruption budget of Kubernetes counts ready pods. A broker that serves clients may still lack its replicas or its vote,
+//! and must not count until it has them.
+
+use std::collections::BTreeSet;
+
+use highwater_protocol::ids::NodeId;
+use thiserror::Error;
+
+use crate::cluster_image::{ClusterImage, PartitionImage};
+use crate::quorum_members::voters_of;
+
+/// Why a broker has not caught up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum Behind {
+    /// This many partitions lack its replica.
+    #[error("partitions that lack its replica: {0}")]
+    Replicas(usize),
+    /// It has the address of an absent node, as a pod has after the loss of its volume. No other pod stands for that node.
+    #[error("it has the address of node {0}, which is absent and still has replicas or a vote")]
+    Predecessor(NodeId),
+    /// The quorum has too few voters, and it is none of them.
+    #[error("the metadata quorum needs it as a voter")]
+    Vote,
+}
+
+/// Checks that the cluster lacks nothing that `node` has to provide. The absence of another broker does not count: a budget
+/// sees that by itself.
+///
+/// # Errors
+/// [`Behind`]
+pub fn check_caught_up(
+    image: &ClusterImage,
+    node: NodeId,
+    voters: &BTreeSet<NodeId>,
+    voters_wanted: usize,
+) -> Result<(), Behind> {
+    let partitions = || image.topics().flat_map(|topic| &topic.partitions);
+    let mut lacking = partitions().filter(|one| lacks(one, node)).count();
+    for topic in image.topics() {
+        // Healing has yet to replace the replica of a removed node, and may choose this one.
+        let vacant = topic.partitions.iter().filter(|one| {
+            one.replicas.len() < usize::from(topic.replicas) && !one.replicas.contains(&node)
+        });
+        lacking += vacant.count();
+    }
+    if lacking > 0 {
+        return Err(Behind::Replicas(lacking));
+    }
+    let address = |node| {
+        let listener = image.broker(node)?.for_clients();
+        Some((&listener.host, listener.port))
+    };
+    for (other, broker) in image.brokers() {
+        if other != node
+            && !broker.is_active()
+            && address(other) == address(node)
+            && (voters.contains(&other) || partitions().any(|one| lacks(one, other)))
+        {
+            return Err(Behind::Predecessor(other));
+        }
+    }
+    let members = voters.iter().filter(|one| !image.was_removed(**one));
+    if !voters.contains(&node) && members.count() < voters_of(image.brokers().len(), voters_wanted)
+    {
+        return Err(Behind::Vote);
+    }
+    Ok(())
+}
+
+/// A partition does not depend on a replica that is being moved while enough others are in sync.
+fn lacks(partition: &PartitionImage, node: NodeId) -> bool {
+    let is_moved = || partition.adding.contains(&node) || partition.removing.contains(&node);
+    partition.replicas.contains(&node)
+        && !partition.isr.contains(&node)
+        && !(is_moved() && partition.isr.len() >= partition.target().len())
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::{BrokerEpoch, IncarnationId, PartitionId, StartNumber};
+    use highwater_protocol::messages::Listener;
+    use highwater_protocol::metadata_record::MetadataRecord;
+    use highwater_protocol::metadata_version::MetadataVersions;
+
+    use super::*;
+    use crate::controller::test_cluster::{TestCluster, directory, node, nodes};
+
+    fn check(image: &ClusterImage, id: u32, voters: &[u32]) -> Result<(), Behind> {
+        check_caught_up(image, node(id), &nodes(voters).into_iter().collect(), 3)
+    }
+
+    #[test]
+    fn only_the_broker_whose_replica_is_missing_is_behind() {
+        let mut cluster = TestCluster::of(3);
+        cluster.topic("t", &[1, 2, 3], 2);
+        assert_eq!(check(&cluster.image, 3, &[1, 2, 3]), Ok(()));
+        cluster.fence(3);
+        cluster.unfence(3);
+        let found = [1, 2, 3].map(|id| check(&cluster.image, id, &[1, 2, 3]));
+        assert_eq!(found, [Ok(()), Ok(()), Err(Behind::Replicas(1))]);
+    }
+
+    #[test]
+    fn a_new_replica_is_needed_only_while_too_few_are_in_sync() {
+        let moving = |isr| PartitionImage {
+            replicas: nodes(&[1, 2, 3]),
+            isr,
+            adding: nodes(&[3]),
+            removing: nodes(&[2]),
+            ..PartitionImage::default()
+        };
+        assert!(!lacks(&moving(nodes(&[1, 2])), node(3)));
+        assert!(lacks(&moving(nodes(&[1])), node(3)));
+    }
+
+    #[test]
+    fn a_broker_that_could_replace_a_lost_replica_is_behind() {
+        let mut cluster = TestCluster::of(3);
+        let id = cluster.topic("t", &[1, 2], 1);
+        assert_eq!(check(&cluster.image, 3, &[1, 2, 3]), Ok(()));
+        let mut partition = cluster.partition("t").clone();
+        (partition.replicas, partition.isr) = (nodes(&[1]), nodes(&[1]));
+        partition.partition_epoch += 1;
+        let shrunk = partition.record(id, PartitionId::ZERO);
+        cluster.image.apply(&shrunk).unwrap();
+        let found = [1, 3].map(|id| check(&cluster.image, id, &[1, 2, 3]));
+        assert_eq!(found, [Ok(()), Err(Behind::Replicas(1))]);
+    }
+
+    #[test]
+    fn a_learner_is_behind_only_while_the_quorum_lacks_voters() {
+        let image = TestCluster::of(4).image;
+        assert_eq!(check(&image, 1, &[1]), Ok(()));
+        assert_eq!(check(&image, 4, &[1]), Err(Behind::Vote));
+        assert_eq!(check(&image, 4, &[1, 2, 3]), Ok(()));
+    }
+
+    #[test]
+    fn a_replacement_is_behind_while_its_predecessor_has_a_vote_or_a_replica() {
+        for has_replica in [false, true] {
+            let mut cluster = TestCluster::of(3);
+            cluster.topic("t", &[1, if has_replica { 3 } else { 2 }], 1);
+            cluster.fence(3);
+            let replacement = MetadataRecord::BrokerRegistered {
+                node_id: node(4),
+                broker_epoch: BrokerEpoch::new(100),
+                directory: directory(4),
+                incarnation: IncarnationId::from_bytes([4; 16]),
+                start: StartNumber::FIRST,
+                listeners: vec![Listener::for_clients("host3", 7171)],
+                metadata_versions: MetadataVersions::KNOWN,
+                rack: None,
+                version: String::new(),
+            };
+            cluster.image.apply(&replacement).unwrap();
+            let behind = Err(Behind::Predecessor(node(3)));
+            assert_eq!(check(&cluster.image, 4, &[1, 2, 3]), behind);
+            let after_the_vote = if has_replica { behind } else { Ok(()) };
+            assert_eq!(check(&cluster.image, 4, &[1, 2, 4]), after_the_vote);
+            assert_eq!(check(&cluster.image, 1, &[1, 2, 3]), Ok(()));
+        }
+    }
+}

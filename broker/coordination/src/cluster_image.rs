@@ -1,0 +1,800 @@
+//! The state of the cluster that results from the metadata log.
+//!
+//! The state changes only in [`ClusterImage::apply`], whether a record was just decided, is replayed at a
+//! start, or comes from a snapshot. Applying a record twice gives the same image, so a replay over a snapshot
+//! that already contains the record is harmless; so is any part of a snapshot of the image. Epochs ensure
+//! that: records of an earlier incarnation of a broker, of a removed node or of an earlier state of a
+//! partition are ignored.
+
+mod error;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use highwater_protocol::ids::{
+    BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataVersion, NodeId,
+    PartitionId, ProducerId, StartNumber, TopicId, TopicName,
+};
+use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
+use highwater_protocol::messages::{BrokerEndpoint, ConfigEntry, Listener};
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_version::MetadataVersions;
+
+pub use self::error::ApplyError;
+use crate::security_image::SecurityImage;
+
+/// The cluster's state. Cheap to clone, because clones share the topics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterImage {
+    cluster_id: Option<ClusterId>,
+    metadata_version: MetadataVersion,
+    topics: BTreeMap<TopicName, Arc<TopicImage>>,
+    names: BTreeMap<TopicId, TopicName>,
+    brokers: BTreeMap<NodeId, BrokerImage>,
+    /// Ids of removed nodes, which are never assigned again.
+    removed: BTreeSet<NodeId>,
+    producer_id_next: ProducerId,
+    deleted: Arc<DeletedTopics>,
+    security: SecurityImage,
+}
+
+impl Default for ClusterImage {
+    fn default() -> Self {
+        Self {
+            cluster_id: None,
+            metadata_version: MetadataVersion::FIRST,
+            topics: BTreeMap::new(),
+            names: BTreeMap::new(),
+            brokers: BTreeMap::new(),
+            removed: BTreeSet::new(),
+            producer_id_next: ProducerId::ZERO,
+            deleted: Arc::default(),
+            security: SecurityImage::default(),
+        }
+    }
+}
+
+/// The topics that were deleted last: a broker that was away meanwhile may remove its data of them. Data of a
+/// topic that is not known to be deleted is kept, so forgetting the oldest costs disk space and never data.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct DeletedTopics {
+    in_order: VecDeque<TopicId>,
+    known: BTreeSet<TopicId>,
+}
+
+/// How many deleted topics are remembered.
+const DELETED_TOPICS_MAX: usize = 10_000;
+
+impl DeletedTopics {
+    fn note(&mut self, id: TopicId) {
+        if !self.known.insert(id) {
+            return;
+        }
+        self.in_order.push_back(id);
+        if self.in_order.len() > DELETED_TOPICS_MAX
+            && let Some(oldest) = self.in_order.pop_front()
+        {
+            self.known.remove(&oldest);
+        }
+    }
+}
+
+/// A topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicImage {
+    /// The topic id, which is never reused.
+    pub id: TopicId,
+    /// The name. No two topics have the same name at the same time.
+    pub name: TopicName,
+    /// Number of replicas of each partition.
+    pub replicas: u16,
+    /// `min.insync.replicas`: with fewer in-sync replicas nothing commits.
+    pub isr_min: u16,
+    /// Settings that differ from the brokers' defaults.
+    pub configs: BTreeMap<String, String>,
+    /// Whether the topic's durability holds for all its records. False from the moment at which the topic
+    /// becomes `synced` until every replica has on disk what it acknowledged from memory before.
+    pub is_settled: bool,
+    /// The partitions, in order.
+    pub partitions: Vec<PartitionImage>,
+}
+
+/// A partition.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct PartitionImage {
+    /// Grows with every change of the partition.
+    pub partition_epoch: u32,
+    /// The leader, if there is one.
+    pub leader: Option<NodeId>,
+    /// Grows with every change of the leader, and whenever earlier progress of the replicas must no longer
+    /// count.
+    pub leader_epoch: LeaderEpoch,
+    /// The leader came from an unclean election and no replica has joined the ISR since. In this leader epoch
+    /// followers may truncate below their high watermark.
+    pub recovering: bool,
+    /// All replicas, the preferred leader first.
+    pub replicas: Vec<NodeId>,
+    /// The in-sync replicas.
+    pub isr: Vec<NodeId>,
+    /// Eligible leader replicas: not in sync, but complete (KIP-966).
+    pub elr: Vec<NodeId>,
+    /// Replicas that were eligible before their brokers may have lost data.
+    pub last_known_elr: Vec<NodeId>,
+    /// Replicas that a move adds; among `replicas`.
+    pub adding: Vec<NodeId>,
+    /// Replicas that a move removes; among `replicas`.
+    pub removing: Vec<NodeId>,
+}
+
+/// A node of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BrokerImage {
+    /// The current registration; `None` if the node has joined but never started.
+    pub registration: Option<Registration>,
+    /// The data directory.
+    pub directory: DirectoryId,
+    /// Metadata versions that the node's build knows, as of its last registration.
+    pub metadata_versions: MetadataVersions,
+    /// Where the broker listens; includes [`Listener::CLIENTS`].
+    listeners: Vec<Listener>,
+    /// The broker must neither lead nor be in sync.
+    pub fenced: bool,
+    /// The broker is shutting down in a controlled way.
+    pub shutting_down: bool,
+    /// All replicas are being moved to other nodes.
+    pub draining: bool,
+    /// The latest broker epoch in which the broker was not fenced. The data directory knows this epoch or a later one,
+    /// unless it was restored.
+    pub last_active: Option<BrokerEpoch>,
+}
+
+/// The registration of one incarnation of a broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Registration {
+    /// Grows with every registration of any broker.
+    pub epoch: BrokerEpoch,
+    /// Id that the process drew at its start.
+    pub incarnation: IncarnationId,
+    /// Number of the start.
+    pub start: StartNumber,
+    /// The failure domain of the broker.
+    pub rack: Option<String>,
+    /// Version of the broker's software.
+    pub version: String,
+}
+
+impl BrokerImage {
+    /// The broker epoch, if the broker is registered.
+    #[must_use]
+    pub fn epoch(&self) -> Option<BrokerEpoch> {
+        self.registration.as_ref().map(|life| life.epoch)
+    }
+
+    /// The failure domain of the broker.
+    #[must_use]
+    pub fn rack(&self) -> Option<&str> {
+        self.registration.as_ref()?.rack.as_deref()
+    }
+
+    /// Where the broker listens; includes [`Listener::CLIENTS`].
+    #[must_use]
+    pub fn listeners(&self) -> &[Listener] {
+        &self.listeners
+    }
+
+    /// Where clients connect, and brokers without certificates.
+    ///
+    /// # Panics
+    /// Never: a record without such a listener is not applied.
+    #[must_use]
+    pub fn for_clients(&self) -> &Listener {
+        clients_among(&self.listeners).expect("a broker without a listener for clients is refused")
+    }
+
+    /// Where other brokers connect with their certificates; `None` if its security is off.
+    #[must_use]
+    pub fn for_brokers(&self) -> Option<&Listener> {
+        let mut listeners = self.listeners.iter();
+        listeners.find(|listener| {
+            listener.security == highwater_protocol::messages::ListenerSecurity::MutualTls
+        })
+    }
+
+    /// The broker's address for clients.
+    #[must_use]
+    pub fn endpoint(&self, node_id: NodeId) -> BrokerEndpoint {
+        let listener = self.for_clients();
+        BrokerEndpoint {
+            node_id,
+            host: listener.host.clone(),
+            port: listener.port,
+            rack: self.rack().map(str::to_owned),
+        }
+    }
+
+    /// Whether the broker may lead partitions and be in sync.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.registration.is_some() && !self.fenced && !self.shutting_down
+    }
+}
+
+fn clients_among(listeners: &[Listener]) -> Option<&Listener> {
+    listeners
+        .iter()
+        .find(|listener| listener.name == Listener::CLIENTS)
+}
+
+impl ClusterImage {
+    /// The cluster, once it exists.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster_id
+    }
+
+    /// The version of the metadata in force, which decides which records may be written.
+    #[must_use]
+    pub fn metadata_version(&self) -> MetadataVersion {
+        self.metadata_version
+    }
+
+    /// Who is known, and who may do what.
+    #[must_use]
+    pub fn security(&self) -> &SecurityImage {
+        &self.security
+    }
+
+    /// The first producer id that has not been allocated.
+    #[must_use]
+    pub fn producer_id_next(&self) -> ProducerId {
+        self.producer_id_next
+    }
+
+    /// Whether a topic may have been deleted since an earlier image.
+    #[must_use]
+    pub fn has_deletions_since(&self, before: &Self) -> bool {
+        !Arc::ptr_eq(&self.deleted, &before.deleted)
+    }
+
+    /// Whether the topic with this id was deleted. Only the last deletions are known.
+    #[must_use]
+    pub fn was_deleted(&self, id: TopicId) -> bool {
+        self.deleted.known.contains(&id)
+    }
+
+    /// Whether a node of this id was removed.
+    #[must_use]
+    pub fn was_removed(&self, id: NodeId) -> bool {
+        self.removed.contains(&id)
+    }
+
+    /// The number of nodes that were removed.
+    #[must_use]
+    pub fn removed_count(&self) -> usize {
+        self.removed.len()
+    }
+
+    /// A node id that was never assigned: the one after the highest.
+    #[must_use]
+    pub fn node_id_next(&self) -> NodeId {
+        let is_used = |id: &NodeId| self.brokers.contains_key(id) || self.removed.contains(id);
+        let highest = self.brokers.keys().chain(&self.removed).max();
+        let after = highest.map_or(Some(1), |id| id.get().checked_add(1));
+        after.map_or_else(
+            // An operator assigned the largest possible id.
+            || {
+                (1..=u32::MAX)
+                    .map(NodeId::new)
+                    .find(|id| !is_used(id))
+                    .unwrap_or_default()
+            },
+            NodeId::new,
+        )
+    }
+
+    /// The topic of this name.
+    #[must_use]
+    pub fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
+        self.topics.get(name)
+    }
+
+    /// The topic with this id.
+    #[must_use]
+    pub fn topic_by_id(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
+        self.names.get(&id).and_then(|name| self.topics.get(name))
+    }
+
+    /// All topics by name.
+    pub fn topics(&self) -> impl ExactSizeIterator<Item = &Arc<TopicImage>> {
+        self.topics.values()
+    }
+
+    /// All nodes by id, registered or not.
+    pub fn brokers(&self) -> impl ExactSizeIterator<Item = (NodeId, &BrokerImage)> {
+        self.brokers.iter().map(|(id, broker)| (*id, broker))
+    }
+
+    /// A node of the cluster.
+    #[must_use]
+    pub fn broker(&self, id: NodeId) -> Option<&BrokerImage> {
+        self.brokers.get(&id)
+    }
+
+    /// Number of partitions of all topics.
+    #[must_use]
+    pub fn partition_count(&self) -> usize {
+        self.topics
+            .values()
+            .map(|topic| topic.partitions.len())
+            .sum()
+    }
+
+    /// Applies one record. After an error the image is unchanged.
+    ///
+    /// # Errors
+    /// [`ApplyError`] if the record contradicts the records before it.
+    pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
+        match record {
+            MetadataRecord::TopicCreated {
+                id,
+                name,
+                partitions,
+                replicas,
+                isr_min,
+                configs,
+            } => self.apply_created(*id, name, *partitions, *replicas, *isr_min, configs),
+            MetadataRecord::TopicDeleted { id } => {
+                if let Some(name) = self.names.remove(id) {
+                    self.topics.remove(&name);
+                }
+                if !self.deleted.known.contains(id) {
+                    Arc::make_mut(&mut self.deleted).note(*id);
+                }
+                Ok(())
+            }
+            MetadataRecord::PartitionsAdded { id, total } => self.apply_added(*id, *total),
+            MetadataRecord::TopicConfigChanged {
+                id,
+                isr_min,
+                changes,
+            } => {
+                let topic = self.topic_mut(*id)?;
+                topic.isr_min = *isr_min;
+                for change in changes {
+                    match &change.value {
+                        Some(value) => topic.configs.insert(change.key.clone(), value.clone()),
+                        None => topic.configs.remove(&change.key),
+                    };
+                }
+                Ok(())
+            }
+            MetadataRecord::BrokerRegistered {
+                node_id,
+                broker_epoch,
+                directory,
+                incarnation,
+                start,
+                listeners,
+                rack,
+                version,
+                metadata_versions,
+            } => {
+                if self.removed.contains(node_id) {
+                    return Ok(());
+                }
+                has_clients(*node_id, listeners)?;
+                let old = self.brokers.get(node_id);
+                // The flags belong to the incarnation: a repeated registration does not change them.
+                if old.is_some_and(|old| old.epoch() >= Some(*broker_epoch)) {
+                    return Ok(());
+                }
+                let draining = old.is_some_and(|old| old.draining);
+                let last_active = old.and_then(|old| old.last_active);
+                let broker = BrokerImage {
+                    registration: Some(Registration {
+                        epoch: *broker_epoch,
+                        incarnation: *incarnation,
+                        start: *start,
+                        rack: rack.clone(),
+                        version: version.clone(),
+                    }),
+                    directory: *directory,
+                    metadata_versions: metadata_versions.clone(),
+                    listeners: listeners.clone(),
+                    fenced: true,
+                    shutting_down: false,
+                    draining,
+                    last_active,
+                };
+                self.brokers.insert(*node_id, broker);
+                Ok(())
+            }
+            MetadataRecord::PartitionChanged { .. } => self.apply_partition(record),
+            MetadataRecord::ClusterCreated { cluster_id } => {
+                self.cluster_id = Some(*cluster_id);
+                Ok(())
+            }
+            MetadataRecord::NodeJoined {
+                node_id,
+                directory,
+                listeners,
+                metadata_versions,
+            } => {
+                if self.removed.contains(node_id) {
+                    return Ok(());
+                }
+                has_clients(*node_id, listeners)?;
+                self.brokers.entry(*node_id).or_insert_with(|| BrokerImage {
+                    registration: None,
+                    directory: *directory,
+                    metadata_versions: metadata_versions.clone(),
+                    listeners: listeners.clone(),
+                    fenced: true,
+                    shutting_down: false,
+                    draining: false,
+                    last_active: None,
+                });
+                Ok(())
+            }
+            MetadataRecord::NewcomerRemoved { node_id, directory } => {
+                let is_newcomer = self.brokers.get(node_id).is_some_and(|broker| {
+                    broker.registration.is_none() && broker.directory == *directory
+                });
+                if is_newcomer {
+                    self.brokers.remove(node_id);
+                }
+                Ok(())
+            }
+            MetadataRecord::NodeRemoved { node_id } => {
+                self.brokers.remove(node_id);
+                self.removed.insert(*node_id);
+                Ok(())
+            }
+            MetadataRecord::BrokerChanged {
+                node_id,
+                broker_epoch,
+                fenced,
+                shutting_down,
+                draining,
+                last_active,
+            } => {
+                if self.removed.contains(node_id) {
+                    return Ok(());
+                }
+                let node = self
+                    .brokers
+                    .get_mut(node_id)
+                    .ok_or(ApplyError::UnknownNode { node_id: *node_id })?;
+                if node.epoch() > Some(*broker_epoch) {
+                    return Ok(());
+                }
+                node.fenced = *fenced;
+                node.shutting_down = *shutting_down;
+                node.draining = *draining;
+                let active_now = (!fenced).then_some(*broker_epoch);
+                node.last_active = node.last_active.max(*last_active).max(active_now);
+                Ok(())
+            }
+            MetadataRecord::ProducerIdsAllocated { next } => {
+                self.producer_id_next = self.producer_id_next.max(*next);
+                Ok(())
+            }
+            MetadataRecord::TopicSettled { id, settled } => {
+                self.topic_mut(*id)?.is_settled = *settled;
+                Ok(())
+            }
+            MetadataRecord::TopicReplicasChanged {
+                id,
+                replicas,
+                isr_min,
+            } => {
+                let topic = self.topic_mut(*id)?;
+                (topic.replicas, topic.isr_min) = (*replicas, *isr_min);
+                Ok(())
+            }
+            MetadataRecord::UserChanged { .. }
+            | MetadataRecord::UserDeleted { .. }
+            | MetadataRecord::TokenChanged { .. }
+            | MetadataRecord::LoginSecretChosen { .. } => {
+                self.security.apply_identity(record);
+                Ok(())
+            }
+            MetadataRecord::AclAdded { acl } => {
+                self.security.acls.insert(acl);
+                Ok(())
+            }
+            MetadataRecord::AclRemoved { acl } => {
+                self.security.acls.remove(acl);
+                Ok(())
+            }
+            MetadataRecord::QuotaChanged { quota } => {
+                Arc::make_mut(&mut self.security.quotas).set(quota);
+                Ok(())
+            }
+            MetadataRecord::StorageQuotaReached { prefix, reached } => {
+                Arc::make_mut(&mut self.security.quotas).set_full(prefix, *reached);
+                Ok(())
+            }
+            MetadataRecord::MetadataVersionRaised { version } => {
+                self.metadata_version = self.metadata_version.max(*version);
+                Ok(())
+            }
+        }
+    }
+
+    /// Records that rebuild this image from nothing. The metadata version comes first: a build that does not
+    /// know it must notice before it reads records that it cannot understand.
+    #[must_use]
+    pub fn snapshot(&self) -> Vec<MetadataRecord> {
+        let version = MetadataRecord::MetadataVersionRaised {
+            version: self.metadata_version,
+        };
+        let cluster = self
+            .cluster_id
+            .map(|cluster_id| MetadataRecord::ClusterCreated { cluster_id });
+        let ids = MetadataRecord::ProducerIdsAllocated {
+            next: self.producer_id_next,
+        };
+        let removed = self
+            .removed
+            .iter()
+            .map(|node_id| MetadataRecord::NodeRemoved { node_id: *node_id });
+        let brokers = self
+            .brokers
+            .iter()
+            .flat_map(|(node_id, broker)| broker.records(*node_id));
+        let topics = self.topics.values().flat_map(|topic| {
+            let created = MetadataRecord::TopicCreated {
+                id: topic.id,
+                name: topic.name.clone(),
+                // Cannot truncate: no record makes more than PARTITIONS_PER_TOPIC_MAX.
+                partitions: topic.partitions.len() as u32,
+                replicas: topic.replicas,
+                isr_min: topic.isr_min,
+                configs: topic
+                    .configs
+                    .iter()
+                    .map(|(key, value)| ConfigEntry {
+                        key: key.clone(),
+                        value: value.clone(),
+                    })
+                    .collect(),
+            };
+            let settled = MetadataRecord::TopicSettled {
+                id: topic.id,
+                settled: topic.is_settled,
+            };
+            [created, settled]
+                .into_iter()
+                .chain(topic.partition_records())
+        });
+        let deleted = self
+            .deleted
+            .in_order
+            .iter()
+            .map(|id| MetadataRecord::TopicDeleted { id: *id });
+        std::iter::once(version)
+            .chain(cluster)
+            .chain(std::iter::once(ids))
+            .chain(deleted)
+            .chain(removed)
+            .chain(brokers)
+            .chain(topics)
+            .chain(self.security.identities().records())
+            .chain(self.security.acls.records())
+            .chain(self.security.quotas.records())
+            .collect()
+    }
+
+    fn apply_created(
+        &mut self,
+        id: TopicId,
+        name: &TopicName,
+        partitions: u32,
+        replicas: u16,
+        isr_min: u16,
+        configs: &[ConfigEntry],
+    ) -> Result<(), ApplyError> {
+        let name = name.clone();
+        if self.topics.get(&name).is_some_and(|topic| topic.id != id) {
+            return Err(ApplyError::NameTaken { name });
+        }
+        if partitions > PARTITIONS_PER_TOPIC_MAX {
+            return Err(ApplyError::Partitions {
+                topic: name,
+                now: 0,
+                total: partitions,
+            });
+        }
+        // If a crash cuts a snapshot off after this record, the state that later records describe must stay
+        // as it was; for example, the partitions must keep their leaders.
+        let before = self.topics.get(&name);
+        let is_settled = before.is_none_or(|topic| topic.is_settled);
+        let mut placed = before
+            .map(|topic| topic.partitions.clone())
+            .unwrap_or_default();
+        if placed.len() < partitions as usize {
+            placed.resize(partitions as usize, PartitionImage::default());
+        }
+        let topic = TopicImage {
+            id,
+            name: name.clone(),
+            replicas,
+            isr_min,
+            configs: configs
+                .iter()
+                .map(|c| (c.key.clone(), c.value.clone()))
+                .collect(),
+            is_settled,
+            partitions: placed,
+        };
+        self.names.insert(id, name.clone());
+        self.topics.insert(name, Arc::new(topic));
+        Ok(())
+    }
+
+    fn apply_added(&mut self, id: TopicId, total: u32) -> Result<(), ApplyError> {
+        let topic = self.topic_mut(id)?;
+        let now = topic.partitions.len();
+        if (total as usize) < now || total > PARTITIONS_PER_TOPIC_MAX {
+            return Err(ApplyError::Partitions {
+                topic: topic.name.clone(),
+                now,
+                total,
+            });
+        }
+        topic
+            .partitions
+            .resize(total as usize, PartitionImage::default());
+        Ok(())
+    }
+
+    fn apply_partition(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
+        let MetadataRecord::PartitionChanged {
+            topic_id,
+            partition,
+            partition_epoch,
+            leader,
+            leader_epoch,
+            recovering,
+            replicas,
+            isr,
+            elr,
+            last_known_elr,
+            adding,
+            removing,
+        } = record
+        else {
+            return Ok(());
+        };
+        let topic = self.topic_mut(*topic_id)?;
+        let name = topic.name.clone();
+        let slot = topic.partitions.get_mut(partition.get() as usize).ok_or(
+            ApplyError::UnknownPartition {
+                topic: name,
+                partition: *partition,
+            },
+        )?;
+        if slot.partition_epoch > *partition_epoch {
+            return Ok(());
+        }
+        *slot = PartitionImage {
+            partition_epoch: *partition_epoch,
+            leader: *leader,
+            leader_epoch: *leader_epoch,
+            recovering: *recovering,
+            replicas: replicas.clone(),
+            isr: isr.clone(),
+            elr: elr.clone(),
+            last_known_elr: last_known_elr.clone(),
+            adding: adding.clone(),
+            removing: removing.clone(),
+        };
+        Ok(())
+    }
+
+    fn topic_mut(&mut self, id: TopicId) -> Result<&mut TopicImage, ApplyError> {
+        self.names
+            .get(&id)
+            .and_then(|name| self.topics.get_mut(name))
+            .map(Arc::make_mut)
+            .ok_or(ApplyError::UnknownTopic { id })
+    }
+}
+
+fn has_clients(node_id: NodeId, listeners: &[Listener]) -> Result<(), ApplyError> {
+    clients_among(listeners)
+        .map(|_| ())
+        .ok_or(ApplyError::NoListener { node_id })
+}
+
+impl BrokerImage {
+    fn records(&self, node_id: NodeId) -> Vec<MetadataRecord> {
+        let joined = MetadataRecord::NodeJoined {
+            node_id,
+            directory: self.directory,
+            listeners: self.listeners.clone(),
+            metadata_versions: self.metadata_versions.clone(),
+        };
+        let changed = self.changed(node_id, |_| {});
+        let Some(life) = &self.registration else {
+            return vec![joined, changed];
+        };
+        let registered = MetadataRecord::BrokerRegistered {
+            node_id,
+            broker_epoch: life.epoch,
+            directory: self.directory,
+            incarnation: life.incarnation,
+            start: life.start,
+            listeners: self.listeners.clone(),
+            rack: life.rack.clone(),
+            version: life.version.clone(),
+            metadata_versions: self.metadata_versions.clone(),
+        };
+        vec![joined, registered, changed]
+    }
+
+    /// The record that changes the flags (fenced, shutting down, draining) as `change` does.
+    #[must_use]
+    pub fn changed(&self, node_id: NodeId, change: impl FnOnce(&mut Self)) -> MetadataRecord {
+        let mut after = self.clone();
+        change(&mut after);
+        MetadataRecord::BrokerChanged {
+            node_id,
+            broker_epoch: self.epoch().unwrap_or_default(),
+            fenced: after.fenced,
+            shutting_down: after.shutting_down,
+            draining: after.draining,
+            last_active: after.last_active,
+        }
+    }
+}
+
+impl TopicImage {
+    /// A partition of the topic.
+    #[must_use]
+    pub fn partition(&self, partition: PartitionId) -> Option<&PartitionImage> {
+        self.partitions.get(partition.get() as usize)
+    }
+
+    fn partition_records(&self) -> impl Iterator<Item = MetadataRecord> + '_ {
+        self.partitions
+            .iter()
+            .zip(0u32..)
+            .map(|(partition, index)| partition.record(self.id, PartitionId::new(index)))
+    }
+}
+
+impl PartitionImage {
+    /// Whether replicas of the partition are being moved.
+    #[must_use]
+    pub fn is_moving(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
+    /// The replicas that the partition has after the move under way, if there is one.
+    #[must_use]
+    pub fn target(&self) -> Vec<NodeId> {
+        let stays = |node: &&NodeId| !self.removing.contains(node);
+        self.replicas.iter().filter(stays).copied().collect()
+    }
+
+    /// The record that brings the partition into this state.
+    #[must_use]
+    pub fn record(&self, topic_id: TopicId, partition: PartitionId) -> MetadataRecord {
+        MetadataRecord::PartitionChanged {
+            topic_id,
+            partition,
+            partition_epoch: self.partition_epoch,
+            leader: self.leader,
+            leader_epoch: self.leader_epoch,
+            recovering: self.recovering,
+            replicas: self.replicas.clone(),
+            isr: self.isr.clone(),
+            elr: self.elr.clone(),
+            last_known_elr: self.last_known_elr.clone(),
+            adding: self.adding.clone(),
+            removing: self.removing.clone(),
+        }
+    }
+}

@@ -1,0 +1,558 @@
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{BrokerEpoch, DirectoryId, PartitionId, StartNumber};
+use highwater_protocol::messages::{ConfigChange, ReplicaToRebuild, SessionEnd};
+
+use super::super::test_cluster::{TestCluster, is_synced, join, node, nodes};
+use super::super::*;
+use crate::cluster_image::BrokerImage;
+use crate::partition_change::check_image;
+
+fn code<R: std::fmt::Debug>(result: Result<Decision<R>, ControllerError>) -> ErrorCode {
+    result.unwrap_err().code()
+}
+
+#[test]
+fn the_same_incarnation_gets_the_same_answer_and_another_waits_for_the_session() {
+    let mut cluster = TestCluster::of(1);
+    let request = cluster.register_request(1, SessionEnd::Clean, &[]);
+    let epoch = cluster.new_epoch();
+    let refused = register_broker(&cluster.image, &request, epoch, true, &is_synced);
+    assert_eq!(code(refused), ErrorCode::DuplicateBroker);
+
+    let taken = register_broker(&cluster.image, &request, epoch, false, &is_synced);
+    assert_eq!(cluster.apply(taken), Registered::As(epoch));
+    cluster.unfence(1);
+    let later = cluster.new_epoch();
+    let retry = register_broker(&cluster.image, &request, later, true, &is_synced).unwrap();
+    assert_eq!(
+        (retry.reply, retry.records.len()),
+        (Registered::As(epoch), 0)
+    );
+
+    let other = cluster.register_request(1, SessionEnd::Clean, &[]);
+    let used = register_broker(&cluster.image, &other, epoch, false, &is_synced);
+    assert_eq!(code(used), ErrorCode::Internal);
+}
+
+/// The scenario: a process sends its registration and dies; the next start registers, pauses and is fenced;
+/// then the old request arrives.
+#[test]
+fn a_registration_of_an_earlier_start_changes_nothing() {
+    let mut cluster = TestCluster::of(2);
+    let late = cluster.register_request(1, SessionEnd::Clean, &[]);
+    cluster.register(1, SessionEnd::Clean, &[]);
+    cluster.unfence(1);
+    cluster.fence(1);
+    let (living, before) = (cluster.epoch(1), cluster.image.clone());
+    let epoch = cluster.new_epoch();
+    let by = late.start.next();
+    let refused = register_broker(&cluster.image, &late, epoch, false, &is_synced);
+    assert_eq!(cluster.apply(refused), Registered::Outdated { by });
+    assert_eq!((cluster.epoch(1), &cluster.image), (living, &before));
+
+    // A process that still runs, on a copy of the directory, registers with the next number.
+    let mut copy = late;
+    copy.start = by.next();
+    let taken = register_broker(&cluster.image, &copy, epoch, false, &is_synced);
+    assert_eq!(cluster.apply(taken), Registered::As(epoch));
+}
+
+/// A node can always register again with the next number, whatever number was registered in its name.
+#[test]
+fn no_start_number_locks_a_node_out() {
+    let mut cluster = TestCluster::of(1);
+    let half = u64::MAX / 2;
+    for ahead in [half, half, half, 1, half] {
+        let mut forged = cluster.register_request(1, SessionEnd::Clean, &[]);
+        let registered = cluster.image.broker(node(1)).unwrap().registration.clone();
+        let number = registered.unwrap().start.get().wrapping_add(ahead);
+        forged.start = StartNumber::new(number);
+        let epoch = cluster.new_epoch();
+        let taken = register_broker(&cluster.image, &forged, epoch, false, &is_synced);
+        assert_eq!(cluster.apply(taken), Registered::As(epoch));
+
+        let mut honest = cluster.register_request(1, SessionEnd::Clean, &[]);
+        honest.start = forged.start;
+        let epoch = cluster.new_epoch();
+        let refused = register_broker(&cluster.image, &honest, epoch, false, &is_synced);
+        let Registered::Outdated { by } = cluster.apply(refused) else {
+            panic!("an equal number was taken");
+        };
+        honest.start = by.next();
+        let taken = register_broker(&cluster.image, &honest, epoch, false, &is_synced);
+        assert_eq!(cluster.apply(taken), Registered::As(epoch));
+    }
+}
+
+#[test]
+fn who_does_not_belong_is_refused_with_the_remedy() {
+    let mut cluster = TestCluster::of(2);
+    let epoch = cluster.new_epoch();
+    let good = cluster.register_request(2, SessionEnd::Clean, &[]);
+    let refusal = |cluster: &TestCluster, request| {
+        let refused = register_broker(&cluster.image, request, epoch, false, &is_synced);
+        let error = refused.unwrap_err();
+        assert_eq!(error.code(), ErrorCode::NodeRefused);
+        error.to_string()
+    };
+    let mut non_member = good.clone();
+    non_member.node_id = node(9);
+    assert!(refusal(&cluster, &non_member).contains("empty data directory"));
+    let mut other_disk = good.clone();
+    other_disk.directory = DirectoryId::from_bytes([9; 16]);
+    assert!(refusal(&cluster, &other_disk).contains("node remove 2"));
+
+    cluster.fence(2);
+    cluster.remove(2, false);
+    assert!(refusal(&cluster, &good).contains("removed"));
+}
+
+#[test]
+fn a_new_life_begins_fenced_and_out_of_everything() {
+    let mut cluster = TestCluster::of(3);
+    cluster.topic("synced", &[1, 2, 3], 2);
+    cluster.topic("fast", &[1, 2], 2);
+    cluster.register(1, SessionEnd::Clean, &[]);
+    assert!(cluster.image.broker(node(1)).unwrap().fenced);
+    let synced = cluster.partition("synced");
+    assert_eq!(synced.leader, Some(node(2)));
+    assert_eq!((&synced.isr, &synced.elr), (&nodes(&[2, 3]), &vec![]));
+    let fast = cluster.partition("fast");
+    assert_eq!(fast.leader, Some(node(2)));
+    assert_eq!((&fast.isr, &fast.elr), (&nodes(&[2]), &nodes(&[1])));
+}
+
+/// A start was killed between its registration and its first answer. The next start could only prove how an earlier
+/// incarnation had ended, not the registered one, so the replica lost its eligibility.
+#[test]
+fn a_start_that_never_served_takes_no_eligibility_away() {
+    let mut cluster = TestCluster::of(2);
+    cluster.topic("fast", &[1, 2], 2);
+    let registered = cluster.image.broker(node(1)).and_then(BrokerImage::epoch);
+    let killed = cluster.register_request(1, SessionEnd::ProcessCrash, &[]);
+    cluster.register_with(&killed);
+    let mut next = cluster.register_request(1, SessionEnd::ProcessCrash, &[]);
+    next.last_broker_epoch = registered;
+    assert!(!proves_end_of_last_life(&cluster.image, &next));
+    next.abandoned_starts = vec![next.incarnation, killed.incarnation];
+    assert!(proves_end_of_last_life(&cluster.image, &next));
+    cluster.register_with(&next);
+    assert_eq!(cluster.partition("fast").elr, nodes(&[1]));
+    // Without a proof, it does not matter which incarnation is registered.
+    let mut unclean = cluster.register_request(1, SessionEnd::Unclean, &[]);
+    unclean.abandoned_starts = vec![next.incarnation];
+    assert!(!proves_end_of_last_life(&cluster.image, &unclean));
+}
+
+/// How each end of an incarnation affects eligibility. With fewer in-sync replicas than
+/// `min.insync.replicas`, a replica can only be elected as a member of the ELR.
+#[test]
+fn only_a_proven_end_or_a_synced_topic_keeps_eligibility() {
+    let kept = |topic: &str, end: SessionEnd, other_epoch: Option<u64>, is_damaged: bool| {
+        let mut cluster = TestCluster::of(2);
+        cluster.topic(topic, &[1, 2], 2);
+        let damaged: &[(&str, u32)] = if is_damaged { &[(topic, 0)] } else { &[] };
+        let mut request = cluster.register_request(1, end, damaged);
+        if let Some(other) = other_epoch {
+            request.last_broker_epoch = Some(BrokerEpoch::new(other));
+        }
+        cluster.register_with(&request);
+        let partition = cluster.partition(topic);
+        assert_eq!(partition.isr, nodes(&[2]));
+        let is_kept = partition.elr == nodes(&[1]);
+        assert_eq!(partition.last_known_elr == nodes(&[1]), !is_kept);
+        is_kept
+    };
+    assert!(kept("fast", SessionEnd::Clean, None, false));
+    assert!(kept("fast", SessionEnd::ProcessCrash, None, false));
+    assert!(!kept("fast", SessionEnd::Unclean, None, false));
+    for other in [1, 1_000] {
+        // The disk was rolled back, or comes from elsewhere.
+        assert!(!kept("fast", SessionEnd::Clean, Some(other), false));
+        assert!(!kept("fast", SessionEnd::ProcessCrash, Some(other), false));
+    }
+    assert!(kept("synced", SessionEnd::ProcessCrash, Some(1_000), false));
+    assert!(!kept("synced", SessionEnd::ProcessCrash, Some(1), false));
+    assert!(kept("synced", SessionEnd::Unclean, None, false));
+    for end in [
+        SessionEnd::Clean,
+        SessionEnd::ProcessCrash,
+        SessionEnd::Unclean,
+    ] {
+        assert!(!kept("fast", end, None, true));
+        assert!(!kept("synced", end, None, true));
+    }
+}
+
+/// All brokers were stopped, and one gets last night's snapshot of its disk. It lacks a day of records that were
+/// synced and acknowledged, so it must not be elected before it has caught up.
+///
+/// The snapshot may even have a start number that follows the registered one, after a start that failed. Then it names
+/// an earlier incarnation than the last.
+#[test]
+fn a_restored_directory_is_eligible_only_where_it_is_the_only_copy() {
+    for (is_later_start, was_abandoned) in [(false, false), (true, false), (true, true)] {
+        restored_directory(is_later_start, was_abandoned);
+    }
+}
+
+fn restored_directory(is_later_start: bool, was_abandoned: bool) {
+    let mut cluster = TestCluster::of(2);
+    let in_snapshot = cluster.epoch(1);
+    cluster.register(1, SessionEnd::Clean, &[]);
+    cluster.unfence(1);
+    cluster.topic("synced", &[1, 2], 2);
+    cluster.topic("synced-alone", &[1], 1);
+    if was_abandoned {
+        // The last start on the disk as it was ended before it was active.
+        cluster.register(1, SessionEnd::Clean, &[]);
+    }
+    let mut request = cluster.register_request(1, SessionEnd::Clean, &[]);
+    if is_later_start {
+        request.last_broker_epoch = Some(in_snapshot);
+    } else {
+        request.restored_directory(request.start);
+    }
+    assert!(!proves_end_of_last_life(&cluster.image, &request));
+    cluster.register_with(&request);
+    let partition = cluster.partition("synced");
+    assert_eq!((&partition.isr, &partition.elr), (&nodes(&[2]), &vec![]));
+    assert_eq!(partition.last_known_elr, nodes(&[1]));
+    cluster.unfence(1);
+    assert_eq!(cluster.partition("synced-alone").leader, Some(node(1)));
+}
+
+/// Records that a topic acknowledged from memory before it became `synced` are lost in a power failure all
+/// the same.
+#[test]
+fn a_topic_that_becomes_synced_is_judged_as_replicated_until_it_has_settled() {
+    for has_settled in [false, true] {
+        let mut cluster = TestCluster::of(2);
+        cluster.topic("synced-later", &[1, 2], 2);
+        let before = cluster.partition("synced-later").leader_epoch;
+        let change = ConfigChange {
+            key: "durability".to_owned(),
+            value: Some("synced".to_owned()),
+        };
+        cluster.apply(alter_topic_config(
+            &cluster.image,
+            "synced-later",
+            2,
+            vec![change],
+            DurabilityChange::ToSynced,
+        ));
+        assert!(
+            cluster.partition("synced-later").leader_epoch > before,
+            "no follower hears of a leader that commits from memory"
+        );
+        let settled = settle_topics(&cluster.image, |_| has_settled);
+        assert_eq!(cluster.apply(Ok(settled)), usize::from(has_settled));
+        cluster.register(1, SessionEnd::Unclean, &[]);
+        let partition = cluster.partition("synced-later");
+        assert_eq!(partition.elr == nodes(&[1]), has_settled);
+    }
+}
+
+#[test]
+fn the_last_in_sync_replica_comes_back_as_leader_in_a_new_epoch() {
+    let mut cluster = TestCluster::of(3);
+    cluster.topic("fast", &[1, 2, 3], 1);
+    cluster.alter("fast", &[1]);
+    let before = cluster.partition("fast").leader_epoch;
+    cluster.register(1, SessionEnd::ProcessCrash, &[]);
+    let waiting = cluster.partition("fast");
+    assert_eq!(
+        (waiting.leader, &waiting.elr),
+        (None, &nodes(&[1])),
+        "2 and 3 are active and must not lead"
+    );
+    cluster.unfence(1);
+    let back = cluster.partition("fast");
+    assert_eq!((back.leader, &back.isr), (Some(node(1)), &nodes(&[1])));
+    assert!(back.leader_epoch > before && !back.recovering);
+
+    // After an unproven end, other replicas may be as good as this one: none of them leads by itself.
+    cluster.register(1, SessionEnd::Unclean, &[]);
+    cluster.unfence(1);
+    assert_eq!(cluster.partition("fast").leader, None);
+    assert_eq!(cluster.partition("fast").last_known_elr, nodes(&[1]));
+}
+
+#[test]
+fn the_only_copy_comes_back_after_any_end_unless_it_is_damaged() {
+    let mut cluster = TestCluster::of(2);
+    cluster.topic("fast", &[1], 1);
+    for end in [
+        SessionEnd::Unclean,
+        SessionEnd::ProcessCrash,
+        SessionEnd::Clean,
+    ] {
+        let before = cluster.partition("fast").leader_epoch;
+        cluster.register(1, end, &[]);
+        assert_eq!(cluster.partition("fast").leader, None);
+        cluster.unfence(1);
+        let partition = cluster.partition("fast");
+        assert_eq!(partition.leader, Some(node(1)));
+        assert!(partition.leader_epoch > before);
+    }
+    cluster.register(1, SessionEnd::Clean, &[("fast", 0)]);
+    cluster.unfence(1);
+    assert_eq!(cluster.partition("fast").leader, None, "damaged");
+
+    // The directory is back.
+    cluster.register(1, SessionEnd::Unclean, &[]);
+    cluster.unfence(1);
+    assert_eq!(cluster.partition("fast").leader, Some(node(1)));
+}
+
+#[test]
+fn replicas_that_a_move_still_fills_are_no_other_copy() {
+    let mut cluster = TestCluster::of(3);
+    let id = cluster.topic("fast", &[1], 1);
+    cluster.move_to(id, &[2, 3]);
+    cluster.register(1, SessionEnd::Unclean, &[]);
+    cluster.unfence(1);
+    assert_eq!(cluster.partition("fast").leader, Some(node(1)));
+
+    // Broker 2 was the last in-sync replica, and broker 1 is not a copy that a move was filling: neither
+    // leads by itself.
+    cluster.alter("fast", &[1, 2]);
+    cluster.register(1, SessionEnd::Unclean, &[]);
+    cluster.register(2, SessionEnd::Unclean, &[]);
+    cluster.unfence(1);
+    cluster.unfence(2);
+    let partition = cluster.partition("fast");
+    assert_eq!((partition.leader, &partition.elr), (None, &vec![]));
+    assert_eq!(partition.last_known_elr, nodes(&[2]));
+}
+
+#[test]
+fn a_replica_that_a_move_has_filled_is_a_better_copy_than_one_that_may_have_lost_data() {
+    let mut cluster = TestCluster::of(4);
+    let id = cluster.topic("fast", &[1, 4], 2);
+    cluster.fence(4);
+    cluster.remove(4, true);
+    cluster.move_to(id, &[1, 2, 3]);
+    cluster.alter("fast", &[1, 2]);
+    cluster.register(1, SessionEnd::Unclean, &[]);
+    let partition = cluster.partition("fast");
+    assert_eq!((partition.leader, &partition.elr), (Some(node(2)), &vec![]));
+    assert_eq!(partition.last_known_elr, nodes(&[1]));
+}
+
+#[test]
+fn a_heartbeat_unfences_only_who_is_ready_and_has_its_registration() {
+    let mut cluster = TestCluster::of(2);
+    cluster.topic("synced", &[1], 1);
+    cluster.register(1, SessionEnd::Clean, &[]);
+    let mut beat = cluster.beat(1);
+    beat.metadata_index = cluster.epoch(1).get() - 1;
+    let early = heartbeat(&cluster.image, &beat, 0).unwrap();
+    assert!(early.reply.fenced && early.records.is_empty());
+    beat.metadata_index += 1;
+    beat.wants_fence = true;
+    let starting = heartbeat(&cluster.image, &beat, 0).unwrap();
+    assert!(starting.reply.fenced && starting.records.is_empty());
+    beat.wants_fence = false;
+    let ready = cluster.apply(heartbeat(&cluster.image, &beat, 0));
+    assert!(!ready.fenced && !ready.may_shut_down);
+    assert_eq!(cluster.partition("synced").leader, Some(node(1)));
+    let idle = heartbeat(&cluster.image, &beat, 0).unwrap();
+    assert!(
+        idle.records.is_empty(),
+        "an ordinary heartbeat decides nothing"
+    );
+
+    beat.wants_fence = true;
+    assert!(cluster.apply(heartbeat(&cluster.image, &beat, 0)).fenced);
+    assert_eq!(cluster.partition("synced").leader, None);
+
+    beat.broker_epoch = BrokerEpoch::new(1);
+    assert_eq!(
+        code(heartbeat(&cluster.image, &beat, 0)),
+        ErrorCode::StaleBrokerEpoch
+    );
+    beat.node_id = node(7);
+    assert_eq!(
+        code(heartbeat(&cluster.image, &beat, 0)),
+        ErrorCode::UnknownNode
+    );
+}
+
+#[test]
+fn fencing_moves_leaderships_and_the_same_life_comes_back() {
+    let mut cluster = TestCluster::of(3);
+    cluster.topic("synced", &[1, 2, 3], 2);
+    let epoch = cluster.epoch(1);
+    cluster.fence(1);
+    assert_eq!(cluster.partition("synced").leader, Some(node(2)));
+    cluster.fence(2);
+    let one_left = cluster.partition("synced");
+    assert_eq!((&one_left.isr, &one_left.elr), (&nodes(&[3]), &nodes(&[2])));
+    cluster.fence(3);
+    assert_eq!(cluster.partition("synced").elr, nodes(&[2, 3]));
+    cluster.unfence(1);
+    assert_eq!(
+        cluster.partition("synced").leader,
+        None,
+        "1 is not complete"
+    );
+    cluster.unfence(3);
+    assert_eq!(cluster.partition("synced").leader, Some(node(3)));
+    assert_eq!(cluster.epoch(1), epoch);
+    let again = fence_broker(&cluster.image, node(2), cluster.epoch(2)).unwrap();
+    assert!(again.records.is_empty());
+    let stale = fence_broker(&cluster.image, node(1), BrokerEpoch::new(1));
+    assert_eq!(code(stale), ErrorCode::StaleBrokerEpoch);
+}
+
+#[test]
+fn a_shutdown_hands_over_and_waits_for_an_heir() {
+    let mut cluster = TestCluster::of(3);
+    cluster.topic("synced-a", &[1, 2], 1);
+    cluster.topic("synced-b", &[2, 1], 1);
+    cluster.topic("synced-c", &[1, 3], 1);
+    cluster.alter("synced-c", &[1]);
+    let mut beat = cluster.beat(1);
+    (beat.wants_shutdown, beat.metadata_index) = (true, 100);
+    cluster.apply(heartbeat(&cluster.image, &beat, 0));
+    assert_eq!(cluster.partition("synced-a").leader, Some(node(2)));
+    // Until the broker knows of its successor, the successor must not commit without it.
+    let unapplied = 101;
+    cluster.apply(heartbeat(&cluster.image, &beat, unapplied));
+    assert_eq!(cluster.partition("synced-a").isr, nodes(&[1, 2]));
+    let outcome = cluster.apply(heartbeat(&cluster.image, &beat, 0));
+    assert_eq!(cluster.partition("synced-a").isr, nodes(&[2]));
+    assert_eq!(cluster.partition("synced-b").isr, nodes(&[2]));
+    assert_eq!(cluster.partition("synced-c").leader, Some(node(1)));
+    assert_eq!((outcome.leads, outcome.may_shut_down), (1, false));
+    assert!(!outcome.fenced);
+
+    // The broker keeps shutting down even if the request is not repeated.
+    let outcome = cluster.apply(heartbeat(&cluster.image, &cluster.beat(1), 0));
+    assert!(!outcome.may_shut_down);
+    cluster.alter("synced-c", &[1, 3]);
+    assert_eq!(cluster.partition("synced-c").leader, Some(node(3)));
+    let outcome = cluster.apply(heartbeat(&cluster.image, &beat, unapplied));
+    assert_eq!((outcome.leads, outcome.may_shut_down), (0, false));
+    let outcome = cluster.apply(heartbeat(&cluster.image, &beat, 0));
+    assert_eq!((outcome.leads, outcome.may_shut_down), (0, true));
+    assert_eq!(cluster.partition("synced-c").isr, nodes(&[3]));
+}
+
+#[test]
+fn a_broker_that_is_alone_may_stop_and_leads_to_the_end() {
+    let mut cluster = TestCluster::of(2);
+    cluster.topic("synced", &[1, 2], 2);
+    cluster.fence(2);
+    let mut beat = cluster.beat(1);
+    beat.wants_shutdown = true;
+    let outcome = cluster.apply(heartbeat(&cluster.image, &beat, 0));
+    assert_eq!((outcome.leads, outcome.may_shut_down), (1, true));
+    assert_eq!(cluster.partition("synced").leader, Some(node(1)));
+    cluster.fence(1);
+    assert_eq!(cluster.partition("synced").elr, nodes(&[1, 2]));
+    // The next incarnation begins without the flag.
+    cluster.register(1, SessionEnd::Clean, &[]);
+    cluster.unfence(1);
+    assert!(cluster.image.broker(node(1)).unwrap().is_active());
+    assert_eq!(cluster.partition("synced").leader, Some(node(1)));
+}
+
+#[test]
+fn an_eligible_replica_takes_over_from_the_last_in_sync_one_that_stops() {
+    let mut cluster = TestCluster::of(2);
+    cluster.topic("synced", &[1, 2], 2);
+    cluster.alter("synced", &[1]);
+    assert_eq!(cluster.partition("synced").elr, nodes(&[2]));
+    cluster.apply(shut_down_broker(&cluster.image, node(1), cluster.epoch(1)));
+    assert_eq!(cluster.partition("synced").isr, nodes(&[1, 2]));
+    cluster.apply(heartbeat(&cluster.image, &cluster.beat(1), 0));
+    let partition = cluster.partition("synced");
+    assert_eq!(partition.leader, Some(node(2)));
+    assert_eq!(
+        (&partition.isr, &partition.elr),
+        (&nodes(&[2]), &nodes(&[1]))
+    );
+}
+
+#[test]
+fn a_damaged_log_leaves_isr_elr_and_leadership() {
+    let mut cluster = TestCluster::of(3);
+    cluster.topic("synced-a", &[1, 2, 3], 3);
+    cluster.topic("synced-b", &[1, 2], 1);
+    cluster.topic("synced-c", &[1], 1);
+    let mut beat = cluster.beat(1);
+    beat.offline = cluster.partitions(&[("synced-a", 0), ("synced-c", 0)]);
+    cluster.apply(heartbeat(&cluster.image, &beat, 0));
+    let a = cluster.partition("synced-a");
+    assert_eq!(a.leader, Some(node(2)));
+    assert_eq!((&a.isr, &a.elr), (&nodes(&[2, 3]), &vec![]));
+    assert_eq!(a.last_known_elr, nodes(&[1]));
+    assert_eq!(cluster.partition("synced-b").leader, Some(node(1)));
+    assert_eq!(cluster.partition("synced-c").leader, None);
+    let again = heartbeat(&cluster.image, &beat, 0).unwrap();
+    assert!(again.records.is_empty());
+
+    // The same holds for a replica that is only eligible.
+    cluster.alter("synced-a", &[2]);
+    assert_eq!(cluster.partition("synced-a").elr, nodes(&[3]));
+    let lost = cluster.partitions(&[("synced-a", 0), ("synced-a", 99)]);
+    cluster.apply(take_offline(
+        &cluster.image,
+        node(3),
+        cluster.epoch(3),
+        &lost,
+    ));
+    assert!(cluster.partition("synced-a").elr.is_empty());
+    assert_eq!(cluster.partition("synced-a").last_known_elr, nodes(&[1, 3]));
+
+    // Once it is repaired from its peers, it may join the ISR again.
+    cluster.alter("synced-a", &[1, 2]);
+    assert_eq!(cluster.partition("synced-a").isr, nodes(&[1, 2]));
+}
+
+#[test]
+fn a_replica_that_is_to_be_begun_anew_begins_one_leader_epoch_in_sync_or_not() {
+    for isr in [&[1, 2, 3][..], &[1, 2]] {
+        let mut cluster = TestCluster::of(3);
+        let topic_id = cluster.topic("synced-a", &[1, 2, 3], 2);
+        if isr.len() < 3 {
+            cluster.alter("synced-a", isr);
+        }
+        let before = cluster.partition("synced-a").clone();
+        let mut beat = cluster.beat(3);
+        beat.offline = cluster.partitions(&[("synced-a", 0)]);
+        beat.to_rebuild = vec![ReplicaToRebuild {
+            topic_id,
+            partition: PartitionId::new(0),
+            leader_epoch: before.leader_epoch,
+        }];
+        cluster.apply(heartbeat(&cluster.image, &beat, 0));
+        let after = cluster.partition("synced-a");
+        assert_eq!(after.leader, before.leader);
+        assert!(after.leader_epoch > before.leader_epoch, "{isr:?}");
+        assert_eq!(after.isr, nodes(&[1, 2]));
+        let again = heartbeat(&cluster.image, &beat, 0).unwrap();
+        assert!(
+            again.records.is_empty(),
+            "the leader epoch in which the old log reported is over"
+        );
+    }
+}
+
+#[test]
+fn a_node_that_joined_and_never_started_is_no_obstacle() {
+    let mut cluster = TestCluster::of(1);
+    cluster.apply(join_cluster(&cluster.image, &join(2, None)));
+    check_image(&cluster.image).unwrap();
+    let mut beat = cluster.beat(1);
+    beat.node_id = node(2);
+    assert_eq!(
+        code(heartbeat(&cluster.image, &beat, 0)),
+        ErrorCode::StaleBrokerEpoch
+    );
+    cluster.register(2, SessionEnd::Unclean, &[]);
+    cluster.unfence(2);
+    cluster.topic("synced", &[2, 1], 2);
+}

@@ -1,0 +1,190 @@
+//! Tests of the decisions about users and tokens.
+
+use super::*;
+use crate::controller::test_cluster::replay;
+
+fn cluster() -> ClusterImage {
+    replay(&[MetadataRecord::MetadataVersionRaised { version: SECURITY }])
+}
+
+/// Applies a decision twice, and checks that a snapshot has its result.
+fn decide<R>(
+    image: &mut ClusterImage,
+    decide: impl FnOnce(&ClusterImage) -> Result<Decision<R>, ControllerError>,
+) -> Result<R, ErrorCode> {
+    let decision = decide(image).map_err(|error| error.code())?;
+    for record in decision.records.iter().chain(&decision.records) {
+        image.apply(record).unwrap();
+    }
+    assert_eq!(replay(&image.snapshot()), *image);
+    Ok(decision.reply)
+}
+
+fn keys(hash: ScramHash, salt: u8) -> PasswordKeys {
+    PasswordKeys {
+        hash,
+        salt: Masked::new([salt; 16]),
+        iterations: 4096,
+        stored_key: Masked::new(vec![1; hash.key_bytes()]),
+        server_key: Masked::new(vec![2; hash.key_bytes()]),
+    }
+}
+
+fn alter(
+    image: &mut ClusterImage,
+    name: &str,
+    change: impl FnOnce(&mut AlterUserRequest),
+) -> Result<User, ErrorCode> {
+    let mut request = AlterUserRequest {
+        name: name.to_owned(),
+        presence: UserPresence::Any,
+        administrator: None,
+        set: Vec::new(),
+        remove: Vec::new(),
+    };
+    change(&mut request);
+    decide(image, |image| {
+        alter_user(image, &request, &Masked::new(name))
+    })
+}
+
+fn token(image: &mut ClusterImage, name: &str, user: &str, digest: u8) -> Result<Token, ErrorCode> {
+    let request = CreateTokenRequest {
+        name: name.to_owned(),
+        user: user.to_owned(),
+        digest: Masked::new([digest; 32]),
+        expires: None,
+    };
+    decide(image, |image| create_token(image, &request))
+}
+
+#[test]
+fn a_change_keeps_what_it_does_not_name() {
+    let image = &mut cluster();
+    let [short, long] = ScramHash::ALL.map(|hash| keys(hash, 1));
+    alter(image, "a", |r| r.set = vec![long.clone()]).unwrap();
+    alter(image, "a", |r| r.administrator = Some(true)).unwrap();
+    let user = alter(image, "a", |r| r.set = vec![short.clone()]).unwrap();
+    assert_eq!(user.passwords, [short, long.clone()]);
+    let user = alter(image, "a", |r| r.remove = vec![ScramHash::Sha256]).unwrap();
+    assert_eq!(user.passwords, [long]);
+    assert!(image.security().is_administrator("a"));
+    alter(image, "b", |_| {}).unwrap();
+    assert!(!image.security().is_administrator("b"));
+    let secret = image.security().identities().secret();
+    assert_eq!(secret, Some(&Masked::new("a")), "it never changes");
+}
+
+#[test]
+fn a_creation_can_be_repeated_and_replaces_nobody() {
+    let image = &mut cluster();
+    let mut create = |set: Vec<PasswordKeys>| {
+        alter(image, "a", |r| {
+            (r.presence, r.set) = (UserPresence::Absent, set);
+        })
+    };
+    create(vec![keys(ScramHash::Sha256, 1)]).unwrap();
+    create(vec![keys(ScramHash::Sha256, 1)]).unwrap();
+    for other in [vec![keys(ScramHash::Sha256, 2)], Vec::new()] {
+        assert_eq!(create(other), Err(ErrorCode::IdentityExists));
+    }
+    let missing = alter(image, "b", |r| r.presence = UserPresence::Present);
+    assert_eq!(missing, Err(ErrorCode::IdentityNotFound));
+}
+
+#[test]
+fn invalid_names_and_keys_are_refused() {
+    let image = &mut cluster();
+    for name in ["", "*", "ANONYMOUS", "a\nb", &"a".repeat(257)] {
+        assert_eq!(alter(image, name, |_| {}), Err(ErrorCode::InvalidRequest));
+    }
+    let damages: [fn(&mut AlterUserRequest); 6] = [
+        |r| r.set[0].iterations = 4095,
+        |r| r.set[0].iterations = 65_537,
+        |r| r.set[0].salt = Masked::new([0; 7]),
+        |r| r.set[0].stored_key = Masked::default(),
+        |r| r.set.push(keys(ScramHash::Sha256, 2)),
+        |r| r.remove.push(ScramHash::Sha256),
+    ];
+    for damage in damages {
+        let refused = alter(image, "a", |r| {
+            r.set = vec![keys(ScramHash::Sha256, 1)];
+            damage(r);
+        });
+        assert_eq!(refused, Err(ErrorCode::InvalidRequest));
+    }
+    let old = alter(&mut ClusterImage::default(), "a", |_| {});
+    assert_eq!(old, Err(ErrorCode::Unsupported));
+}
+
+#[test]
+fn the_first_user_is_created_once_and_the_last_administrator_stays() {
+    let image = &mut cluster();
+    let first = |image: &ClusterImage| create_first_user(image, Vec::new(), &Masked::new("s"));
+    assert_eq!(decide(&mut ClusterImage::default(), first), Ok(false));
+    assert_eq!(decide(image, first), Ok(true));
+    let delete = |image: &ClusterImage| delete_user(image, FIRST_USER);
+    assert_eq!(decide(image, delete), Err(ErrorCode::PreconditionFailed));
+    let demoted = alter(image, FIRST_USER, |r| r.administrator = Some(false));
+    assert_eq!(demoted, Err(ErrorCode::PreconditionFailed));
+    alter(image, "b", |r| r.administrator = Some(true)).unwrap();
+    assert_eq!(decide(image, delete), Ok(0));
+    assert_eq!(decide(image, first), Ok(false));
+}
+
+#[test]
+fn some_administrator_keeps_a_way_to_log_in() {
+    let image = &mut cluster();
+    let with_password = alter(image, "a", |r| {
+        (r.administrator, r.set) = (Some(true), vec![keys(ScramHash::Sha256, 1)]);
+    });
+    let with_password = with_password.unwrap();
+    let without = alter(image, "b", |r| r.administrator = Some(true)).unwrap();
+    let plain = alter(image, "c", |r| r.set = vec![keys(ScramHash::Sha256, 1)]).unwrap();
+    for (name, after, certified, is_allowed) in [
+        ("a", None, None, false),
+        ("a", Some(&plain), None, false),
+        ("a", Some(&without), None, false),
+        ("a", None, Some("a"), false),
+        ("a", None, Some("c"), false),
+        ("a", None, Some("b"), true),
+        ("a", Some(&without), Some("a"), true),
+        ("a", Some(&with_password), None, true),
+        ("b", None, None, true),
+        ("c", None, None, true),
+    ] {
+        let checked = check_login_remains(image, name, after, certified);
+        assert_eq!(
+            checked.is_ok(),
+            is_allowed,
+            "{name} {after:?} {certified:?}"
+        );
+    }
+}
+
+#[test]
+fn a_token_ends_with_its_revocation_or_its_user() {
+    let image = &mut cluster();
+    assert_eq!(token(image, "t", "a", 1), Err(ErrorCode::IdentityNotFound));
+    for name in ["a", "b"] {
+        alter(image, name, |_| {}).unwrap();
+    }
+    for (name, user, digest) in [("t", "a", 1), ("t", "a", 1), ("u", "a", 2), ("v", "b", 3)] {
+        token(image, name, user, digest).unwrap();
+    }
+    assert_eq!(token(image, "t", "a", 4), Err(ErrorCode::IdentityExists));
+    assert_eq!(token(image, "w", "b", 1), Err(ErrorCode::InvalidRequest));
+    let valid = |image: &ClusterImage| {
+        let identities = image.security().identities();
+        [1, 2, 3].map(|byte| {
+            identities
+                .token_by_digest(&Masked::new([byte; 32]))
+                .is_some()
+        })
+    };
+    decide(image, |image| revoke_token(image, "t")).unwrap();
+    assert_eq!(valid(image), [false, true, true]);
+    assert_eq!(decide(image, |image| delete_user(image, "a")), Ok(1));
+    alter(image, "a", |_| {}).unwrap();
+    assert_eq!(valid(image), [false, false, true]);
+}

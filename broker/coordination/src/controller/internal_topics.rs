@@ -1,0 +1,342 @@
+//! Internal topics: created when they are first needed, and replicated by as many brokers as there are, up to three.
+//!
+//! The first broker of a cluster creates them with one replica. When more brokers join, the topics grow, in two decisions:
+//! first the number of replicas, so that healing adds the missing ones, and `min.insync.replicas` only when all partitions
+//! have three replicas in sync. Otherwise nothing could be committed until the new replicas are complete.
+
+use highwater_protocol::ids::{TopicId, TopicName};
+use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::messages::{ConfigChange, ConfigEntry, CoordinatorKind};
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_version::COORDINATORS;
+
+use crate::cluster_image::{ClusterImage, TopicImage};
+use crate::placement::candidates;
+
+use super::topics::{CreateTopic, create, with_minimum};
+use super::{ControllerError, Decision};
+
+/// Number of replicas of an internal topic, if there are enough brokers.
+const REPLICAS: u16 = 3;
+
+/// `min.insync.replicas` of an internal topic with [`REPLICAS`] replicas.
+const ISR_MIN: u16 = 2;
+
+/// The setting with which an operator determines `min.insync.replicas` of a topic.
+pub const ISR_MIN_KEY: &str = "min.insync.replicas";
+
+/// The settings of internal topics that operators may change. With others, such as another durability or a retention time,
+/// committed offsets would be lost.
+pub const CHANGEABLE: [&str; 5] = [
+    ISR_MIN_KEY,
+    "segment.bytes",
+    "segment.ms",
+    "delete.retention.ms",
+    "min.cleanable.dirty.ratio",
+];
+
+/// An internal topic to create.
+#[derive(Debug, Clone)]
+pub struct CreateInternalTopic {
+    /// The topic's id, chosen by the caller: randomness is an input.
+    pub id: TopicId,
+    /// The coordinators that need it.
+    pub kind: CoordinatorKind,
+    /// Number of partitions.
+    pub partitions: u32,
+    /// Its settings.
+    pub configs: Vec<ConfigEntry>,
+}
+
+/// The topic of these coordinators, if it exists. Before [`COORDINATORS`], a topic of that name is one that a user made
+/// with release 07874dc, and its records are not theirs.
+#[must_use]
+pub fn internal_topic(image: &ClusterImage, kind: CoordinatorKind) -> Option<&TopicImage> {
+    let topic = image.topic(kind.topic())?;
+    (image.metadata_version() >= COORDINATORS).then_some(topic.as_ref())
+}
+
+/// Refuses to introduce coordinators while a topic of a user has the name of theirs.
+pub(super) fn check_names_are_free(image: &ClusterImage) -> Result<(), ControllerError> {
+    for kind in CoordinatorKind::ALL {
+        if image.topic(kind.topic()).is_some() && internal_topic(image, kind).is_none() {
+            return Err(ControllerError::NameOfInternalTopic { name: kind.topic() });
+        }
+    }
+    Ok(())
+}
+
+/// Creates an internal topic, unless it exists. Returns the number of its partitions, which never changes.
+///
+/// # Errors
+/// [`ControllerError::NotInForce`] before the `metadata.version` that introduces coordinators. Others if no broker can take
+/// replicas.
+pub fn create_internal_topic(
+    image: &ClusterImage,
+    command: &CreateInternalTopic,
+) -> Result<Decision<u32>, ControllerError> {
+    let name = command.kind.topic();
+    if let Some(topic) = internal_topic(image, command.kind) {
+        // Cannot truncate: at most PARTITIONS_PER_TOPIC_MAX.
+        return Ok(Decision::nothing(topic.partitions.len() as u32));
+    }
+    if image.metadata_version() < COORDINATORS {
+        return Err(ControllerError::NotInForce {
+            what: "coordinators of groups and transactions",
+            since: COORDINATORS,
+            in_force: image.metadata_version(),
+        });
+    }
+    let replicas = replicas_wanted(image).max(1);
+    let topic = CreateTopic {
+        id: command.id,
+        name,
+        partitions: command.partitions,
+        replicas,
+        isr_min: if replicas == REPLICAS { ISR_MIN } else { 1 },
+        configs: command.configs.clone(),
+        assigned: Vec::new(),
+    };
+    Ok(create(image, &topic)?.map(|_| command.partitions))
+}
+
+/// Gives internal topics more replicas if there are more brokers, and a higher `min.insync.replicas` once all of the
+/// replicas are in sync. After nodes were removed, their replication factor is at most the number of nodes.
+/// The reply names the topics that change.
+#[must_use]
+pub fn grow_internal_topics(image: &ClusterImage) -> Decision<Vec<TopicName>> {
+    let mut decision = Decision::nothing(Vec::new());
+    // While a node is drained, its replicas need the places that the other brokers have.
+    if image.brokers().any(|(_, broker)| broker.draining) {
+        return decision;
+    }
+    let wanted = replicas_wanted(image);
+    let nodes = u16::try_from(image.brokers().len()).unwrap_or(u16::MAX);
+    let topics = CoordinatorKind::ALL.map(|kind| internal_topic(image, kind));
+    for topic in topics.into_iter().flatten() {
+        let replicas = topic.replicas.min(nodes.max(topic.isr_min)).max(wanted);
+        let isr_min = if may_raise_minimum(topic) {
+            ISR_MIN
+        } else {
+            topic.isr_min
+        };
+        if (replicas, isr_min) == (topic.replicas, topic.isr_min) {
+            continue;
+        }
+        decision.records.push(MetadataRecord::TopicReplicasChanged {
+            id: topic.id,
+            replicas,
+            isr_min,
+        });
+        if isr_min != topic.isr_min {
+            decision
+                .records
+                .extend(with_minimum(image, topic, isr_min, false));
+        }
+        decision.reply.push(topic.name.clone());
+    }
+    decision
+}
+
+/// Refuses requests that would create, delete or enlarge an internal topic.
+pub(super) fn check_not_internal(name: &str) -> Result<(), ControllerError> {
+    if is_internal(name) {
+        return Err(ControllerError::InternalTopic {
+            name: name.to_owned(),
+        });
+    }
+    Ok(())
+}
+
+/// Refuses changes of settings that coordinators depend on.
+pub(super) fn check_settings(name: &str, changes: &[ConfigChange]) -> Result<(), ControllerError> {
+    let fixed = |change: &&ConfigChange| !CHANGEABLE.contains(&change.key.as_str());
+    match changes.iter().find(fixed) {
+        Some(change) if is_internal(name) => Err(ControllerError::InternalSetting {
+            name: name.to_owned(),
+            key: change.key.clone(),
+        }),
+        _ => Ok(()),
+    }
+}
+
+fn replicas_wanted(image: &ClusterImage) -> u16 {
+    // Cannot truncate: at most REPLICAS.
+    candidates(image).len().min(usize::from(REPLICAS)) as u16
+}
+
+/// Whether an operator has set the topic's `min.insync.replicas` to a number. Settings are stored as they were written.
+pub(super) fn has_own_minimum(topic: &TopicImage) -> bool {
+    let own = topic.configs.get(ISR_MIN_KEY);
+    own.is_some_and(|value| !value.trim().eq_ignore_ascii_case("auto"))
+}
+
+fn may_raise_minimum(topic: &TopicImage) -> bool {
+    topic.replicas >= REPLICAS
+        && topic.isr_min < ISR_MIN
+        && !has_own_minimum(topic)
+        && topic
+            .partitions
+            .iter()
+            .all(|partition| partition.isr.len() >= usize::from(REPLICAS))
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::error_code::ErrorCode;
+    use highwater_protocol::ids::MetadataVersion;
+    use highwater_protocol::ids::PartitionId;
+    use highwater_protocol::messages::SessionEnd;
+
+    use super::super::test_cluster::{TestCluster, join, nodes};
+    use super::super::*;
+    use super::*;
+
+    const OFFSETS: &str = CoordinatorKind::Group.topic();
+
+    fn new_offsets() -> CreateInternalTopic {
+        CreateInternalTopic {
+            id: TopicId::from_bytes([7; 16]),
+            kind: CoordinatorKind::Group,
+            partitions: 4,
+            configs: Vec::new(),
+        }
+    }
+
+    fn shape(cluster: &TestCluster) -> (u16, u16) {
+        let topic = cluster.image.topic(OFFSETS).unwrap();
+        (topic.replicas, topic.isr_min)
+    }
+
+    /// Grows the topics, and returns how many changed.
+    fn grow(cluster: &mut TestCluster) -> usize {
+        let decision = grow_internal_topics(&cluster.image);
+        cluster.apply(Ok(decision)).len()
+    }
+
+    #[test]
+    fn an_internal_topic_is_created_once_and_only_by_brokers() {
+        let mut cluster = TestCluster::of(3);
+        let created = cluster.apply(create_internal_topic(&cluster.image, &new_offsets()));
+        assert_eq!((created, shape(&cluster)), (4, (3, 2)));
+        // A broker with another setting learns the number that counts.
+        let mut again = new_offsets();
+        again.partitions = 9;
+        let again = create_internal_topic(&cluster.image, &again).unwrap();
+        assert_eq!((again.records.len(), again.reply), (0, 4));
+
+        let refused = [
+            delete_topic(&cluster.image, OFFSETS).map(|_| ()),
+            add_partitions(&cluster.image, OFFSETS, 5, &[]).map(|_| ()),
+            create_topic(
+                &TestCluster::of(1).image,
+                &CreateTopic {
+                    id: TopicId::from_bytes([8; 16]),
+                    name: OFFSETS,
+                    partitions: 1,
+                    replicas: 1,
+                    isr_min: 1,
+                    configs: Vec::new(),
+                    assigned: Vec::new(),
+                },
+            )
+            .map(|_| ()),
+        ];
+        for refused in refused {
+            assert_eq!(refused.unwrap_err().code(), ErrorCode::InvalidTopic);
+        }
+
+        let alter = |key: &str| cluster.config_change(OFFSETS, 2, &[(key, "5000000")]);
+        assert!(alter("segment.bytes").is_ok());
+        let refused = alter("retention.ms").unwrap_err();
+        assert_eq!(refused.code(), ErrorCode::InvalidConfig);
+    }
+
+    #[test]
+    fn no_coordinator_exists_before_its_metadata_version() {
+        let cluster = TestCluster::of(1);
+        let mut image = ClusterImage::default();
+        for record in cluster.log {
+            if !matches!(record, MetadataRecord::MetadataVersionRaised { .. }) {
+                image.apply(&record).unwrap();
+            }
+        }
+        assert_eq!(image.metadata_version(), MetadataVersion::FIRST);
+        let refused = create_internal_topic(&image, &new_offsets()).unwrap_err();
+        assert_eq!(refused.code(), ErrorCode::Unsupported);
+        assert!(refused.to_string().contains("cluster upgrade"), "{refused}");
+    }
+
+    #[test]
+    fn a_topic_of_the_first_broker_grows_with_the_cluster() {
+        let mut cluster = TestCluster::of(1);
+        cluster.apply(create_internal_topic(&cluster.image, &new_offsets()));
+        assert_eq!((grow(&mut cluster), shape(&cluster)), (0, (1, 1)));
+        for id in [2, 3] {
+            cluster.apply(join_cluster(&cluster.image, &join(id, Some(id))));
+            cluster.register(id, SessionEnd::Unclean, &[]);
+            cluster.unfence(id);
+            cluster.drain(id, true);
+            assert_eq!(grow(&mut cluster), 0, "a node is drained");
+            cluster.drain(id, false);
+            assert_eq!(grow(&mut cluster), 1);
+            assert_eq!(shape(&cluster), (id as u16, 1));
+            assert_eq!(grow(&mut cluster), 0, "the replicas are not there yet");
+        }
+        let topic = cluster.id(OFFSETS);
+        for index in 0..4 {
+            let index = PartitionId::new(index);
+            assert_eq!(grow(&mut cluster), 0, "partition {index} has one replica");
+            let targets = nodes(&[1, 2, 3]);
+            cluster.apply(set_replicas(&cluster.image, topic, index, &targets));
+            let mut partition =
+                cluster.image.topic(OFFSETS).unwrap().partitions[index.get() as usize].clone();
+            partition.partition_epoch += 1;
+            partition.isr = targets;
+            partition.adding.clear();
+            let record = partition.record(topic, index);
+            cluster.apply(Ok(Decision {
+                records: vec![record],
+                reply: (),
+            }));
+        }
+        assert_eq!((grow(&mut cluster), shape(&cluster)), (1, (3, 2)));
+        assert_eq!(grow(&mut cluster), 0);
+        // Losing a broker takes nothing back.
+        cluster.fence(3);
+        assert_eq!((grow(&mut cluster), shape(&cluster)), (0, (3, 2)));
+        // Without the node, no operator could give the topic its third replica, or lower the number.
+        cluster.remove(3, true);
+        assert_eq!((grow(&mut cluster), shape(&cluster)), (1, (2, 2)));
+    }
+
+    #[test]
+    fn a_users_topic_with_an_internal_name_holds_the_upgrade_back_until_it_is_deleted() {
+        use highwater_protocol::messages::RaiseMetadataVersionRequest;
+
+        let mut image = ClusterImage::default();
+        let created = MetadataRecord::TopicCreated {
+            id: TopicId::from_bytes([9; 16]),
+            name: TopicName::new(OFFSETS).unwrap(),
+            partitions: 1,
+            replicas: 1,
+            isr_min: 1,
+            configs: Vec::new(),
+        };
+        image.apply(&created).unwrap();
+        assert!(internal_topic(&image, CoordinatorKind::Group).is_none());
+        assert!(create_internal_topic(&image, &new_offsets()).is_err());
+        let raise = RaiseMetadataVersionRequest {
+            version: Some(COORDINATORS),
+        };
+        let refused = raise_metadata_version(&image, &raise).unwrap_err();
+        assert_eq!(
+            refused,
+            ControllerError::NameOfInternalTopic { name: OFFSETS }
+        );
+        for record in delete_topic(&image, OFFSETS).unwrap().records {
+            image.apply(&record).unwrap();
+        }
+        raise_metadata_version(&image, &raise).unwrap();
+    }
+}

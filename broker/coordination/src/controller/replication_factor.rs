@@ -1,0 +1,302 @@
+//! The replication factor of a topic: the number of replicas that healing gives each of its partitions at least.
+//!
+//! | Change | The stored number | The replicas |
+//! |---|---|---|
+//! | raised on request | at once | added by healing, at its pace |
+//! | lowered on request | at once | removed by moves that begin in the same decision |
+//! | a move to fewer replicas | at once, or healing would add them again | removed by that move |
+//! | moves to more replicas | when the last partition has them ([`follow_moves`]) | added by those moves |
+//!
+//! Every step leaves all that the next one needs in the metadata, so another controller can go on. A lowering that is
+//! cancelled is undone by the last row. Where the topic has no `min.insync.replicas` of its own, the minimum falls with
+//! the factor at once, and rises when the new replicas are in sync.
+
+use std::collections::BTreeMap;
+
+use highwater_protocol::ids::{NodeId, PartitionId, TopicName};
+use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::limits::isr_min_auto;
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_version::REPLICATION_FACTOR;
+
+use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use crate::mutant::{self, Mutant};
+use crate::node_loads::NodeLoads;
+use crate::partition_change::{PartitionChange, Standings};
+use crate::placement::{Spread, candidates};
+use crate::reassignment::Factor;
+use crate::surplus::Surplus;
+
+use super::internal_topics::{ISR_MIN_KEY, has_own_minimum};
+use super::moves::with_target;
+use super::topics::check_room;
+use super::{ControllerError, Decision, topic};
+
+/// The outcome of [`set_replication_factor`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FactorSet {
+    /// The replication factor before.
+    pub before: u16,
+    /// Number of partitions that gain or lose replicas.
+    pub partitions: u32,
+    /// The partitions whose moves this decision begins or replaces.
+    pub moved: Vec<PartitionId>,
+}
+
+/// Gives every partition of a topic this number of replicas. It replaces an earlier change that is not complete.
+/// `isr_min_default` is the brokers' `min.insync.replicas`, unless that is `auto`.
+///
+/// # Errors
+/// [`ControllerError`] if the topic is unknown or internal, if the number is 0 or below `min.insync.replicas`, or if the
+/// brokers cannot take the new replicas.
+pub fn set_replication_factor(
+    image: &ClusterImage,
+    name: &str,
+    replicas: u16,
+    isr_min_default: Option<u16>,
+) -> Result<Decision<FactorSet>, ControllerError> {
+    if is_internal(name) {
+        let name = name.to_owned();
+        return Err(ControllerError::InternalReplicas { name });
+    }
+    let topic = topic(image, name)?;
+    if replicas == 0 {
+        return Err(ControllerError::NoReplicas);
+    }
+    let mut change = TopicChange::of(topic, isr_min_default);
+    let before = change.factor;
+    if replicas > before {
+        check_growth(image, topic, replicas)?;
+    } else if replicas < before {
+        change.isr_min = change.minimum_for(replicas)?;
+    }
+    change.check_in_force(image, replicas)?;
+    change.replicas = replicas;
+
+    let count = usize::from(replicas);
+    let mut surplus = Surplus::of(image, topic);
+    let mut partitions = 0;
+    for (now, index) in topic.partitions.iter().zip(0u32..) {
+        partitions += u32::from(!now.has_exactly(count));
+        let kept = now.target();
+        // An earlier lowering would wait for a replica that has failed since it was chosen.
+        let chooses_again = kept.len() == count
+            && now.adding.is_empty()
+            && !now.removing.is_empty()
+            && kept.iter().any(|node| !now.isr.contains(node));
+        if kept.len() > count || chooses_again {
+            let index = PartitionId::new(index);
+            let target = surplus.keep(now, count);
+            let (factor, isr_min) = (Factor::MayChange, change.isr_min);
+            let after = with_target(image, topic, index, now, &target, factor, isr_min)?;
+            change.set(index, after);
+        }
+    }
+    let moved = change.partitions.keys().copied().collect();
+    Ok(Decision {
+        records: change.into_records(image),
+        reply: FactorSet {
+            before,
+            partitions,
+            moved,
+        },
+    })
+}
+
+/// Stores the replication factor of topics whose partitions were all moved to more replicas, and raises a minimum that is
+/// still that of a topic with few replicas. The reply names the topics that change.
+#[must_use]
+pub fn follow_moves(
+    image: &ClusterImage,
+    isr_min_default: Option<u16>,
+) -> Decision<Vec<TopicName>> {
+    let mut decision = Decision::nothing(Vec::new());
+    for topic in image.topics() {
+        if is_internal(topic.name.as_str()) {
+            continue;
+        }
+        let mut change = TopicChange::of(topic, isr_min_default);
+        let factor = change.factor;
+        if change.check_in_force(image, factor).is_ok()
+            && !mutant::is_on(Mutant::RaisedFactorForgotten)
+        {
+            change.replicas = factor;
+        }
+        // Never above `auto`: without a request, a topic must not begin to need all of its replicas.
+        let auto = isr_min_auto(factor.into());
+        let default = change.isr_min_default;
+        let isr_min = default.map_or(auto, |default| default.min(auto));
+        let is_in_sync = |partition: &PartitionImage| partition.isr.len() >= usize::from(factor);
+        if isr_min > topic.isr_min
+            && !has_own_minimum(topic)
+            && topic.partitions.iter().all(is_in_sync)
+        {
+            change.isr_min = isr_min;
+        }
+        let records = change.into_records(image);
+        if !records.is_empty() {
+            decision.records.extend(records);
+            decision.reply.push(topic.name.clone());
+        }
+    }
+    decision
+}
+
+/// Checks that healing will find brokers for the missing replicas.
+fn check_growth(
+    image: &ClusterImage,
+    topic: &TopicImage,
+    replicas: u16,
+) -> Result<(), ControllerError> {
+    let candidates = candidates(image);
+    if usize::from(replicas) > candidates.len() {
+        let brokers = candidates.len();
+        return Err(ControllerError::ReplicationFactor { replicas, brokers });
+    }
+    let mut spread = Spread::of(image, &NodeLoads::new(), &candidates);
+    let mut added = Vec::with_capacity(topic.partitions.len());
+    for partition in &topic.partitions {
+        let mut nodes = partition.target();
+        let held = nodes.len();
+        while nodes.len() < usize::from(replicas)
+            && let Some(node) = spread.choose(&nodes, |_| true)
+        {
+            spread.take(node);
+            nodes.push(node);
+        }
+        added.push(nodes.split_off(held));
+    }
+    check_room(image, &added)
+}
+
+/// The changes of one decision to a topic's replication factor, its minimum and its partitions.
+#[derive(Debug)]
+pub(super) struct TopicChange<'a> {
+    topic: &'a TopicImage,
+    isr_min_default: Option<u16>,
+    /// The replication factor before the change.
+    factor: u16,
+    /// The number to store.
+    replicas: u16,
+    isr_min: u16,
+    partitions: BTreeMap<PartitionId, PartitionImage>,
+}
+
+impl<'a> TopicChange<'a> {
+    pub(super) fn of(topic: &'a TopicImage, isr_min_default: Option<u16>) -> Self {
+        Self {
+            topic,
+            // The topic's own value overrides the default, also if it is `auto`.
+            isr_min_default: isr_min_default.filter(|_| !topic.configs.contains_key(ISR_MIN_KEY)),
+            factor: topic.replication_factor(),
+            replicas: topic.replicas,
+            isr_min: topic.isr_min,
+            partitions: BTreeMap::new(),
+        }
+    }
+
+    /// Begins a move that an operator requested. If it takes replicas away, and leaves fewer than the replication
+    /// factor, it lowers the factor. After an error nothing is changed.
+    pub(super) fn move_to(
+        &mut self,
+        image: &ClusterImage,
+        index: PartitionId,
+        now: &PartitionImage,
+        target: &[NodeId],
+    ) -> Result<(), ControllerError> {
+        let topic = self.topic;
+        let count = u16::try_from(target.len()).unwrap_or(u16::MAX);
+        let (mut replicas, mut isr_min) = (self.replicas, self.isr_min);
+        let mut factor = Factor::MayChange;
+        if is_internal(topic.name.as_str()) {
+            factor = Factor::MayGrow;
+        } else if (1..self.factor).contains(&count) && target.len() < now.target().len() {
+            isr_min = isr_min.min(self.minimum_for(count)?);
+            if !mutant::is_on(Mutant::LoweredFactorForgotten) {
+                replicas = replicas.min(count);
+            }
+            self.check_in_force(image, replicas)?;
+        }
+        let after = with_target(image, topic, index, now, target, factor, isr_min)?;
+        (self.replicas, self.isr_min) = (replicas, isr_min);
+        self.set(index, after);
+        Ok(())
+    }
+
+    /// Sets the next state of a partition; `None`: it stays as it is.
+    pub(super) fn set(&mut self, index: PartitionId, after: Option<PartitionImage>) {
+        self.partitions.extend(after.map(|after| (index, after)));
+    }
+
+    /// `min.insync.replicas` after a lowering to this number of replicas.
+    fn minimum_for(&self, replicas: u16) -> Result<u16, ControllerError> {
+        let topic = self.topic;
+        let isr_min = if has_own_minimum(topic) {
+            topic.isr_min
+        } else {
+            let auto = isr_min_auto(replicas.into());
+            topic.isr_min.min(self.isr_min_default.unwrap_or(auto))
+        };
+        if isr_min > replicas {
+            return Err(ControllerError::FewerThanMinimum {
+                name: topic.name.clone(),
+                replicas,
+                isr_min,
+            });
+        }
+        Ok(isr_min)
+    }
+
+    /// Checks that this number can be stored.
+    fn check_in_force(&self, image: &ClusterImage, replicas: u16) -> Result<(), ControllerError> {
+        let in_force = image.metadata_version();
+        if replicas != self.topic.replicas && in_force < REPLICATION_FACTOR {
+            return Err(ControllerError::NotInForce {
+                what: "changes of the replication factor",
+                since: REPLICATION_FACTOR,
+                in_force,
+            });
+        }
+        Ok(())
+    }
+
+    /// The records, at most one for a partition. With another minimum every partition changes, as in
+    /// [`alter_topic_config`](super::alter_topic_config).
+    pub(super) fn into_records(mut self, image: &ClusterImage) -> Vec<MetadataRecord> {
+        let (topic, id, isr_min) = (self.topic, self.topic.id, self.isr_min);
+        let mut records = Vec::new();
+        if self.replicas != topic.replicas {
+            records.push(MetadataRecord::TopicReplicasChanged {
+                id,
+                replicas: self.replicas,
+                isr_min,
+            });
+        } else if isr_min != topic.isr_min {
+            records.push(MetadataRecord::TopicConfigChanged {
+                id,
+                isr_min,
+                changes: Vec::new(),
+            });
+        }
+        if isr_min != topic.isr_min {
+            let standings = Standings::of(image);
+            for (now, index) in topic.partitions.iter().zip(0u32..) {
+                let index = PartitionId::new(index);
+                let moved = self.partitions.get(&index).unwrap_or(now);
+                let change = PartitionChange::new(moved, isr_min, &standings).forced();
+                let after = change.build().map(|after| PartitionImage {
+                    partition_epoch: now.partition_epoch.saturating_add(1),
+                    ..after
+                });
+                self.set(index, after);
+            }
+        }
+        let partitions = self.partitions.iter();
+        records.extend(partitions.map(|(index, after)| after.record(id, *index)));
+        records
+    }
+}
+
+#[cfg(test)]
+#[path = "replication_factor_tests.rs"]
+mod tests;

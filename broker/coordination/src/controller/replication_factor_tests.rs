@@ -1,0 +1,407 @@
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
+use highwater_protocol::messages::{CoordinatorKind, ReplicaMove, SessionEnd};
+use highwater_protocol::metadata_record::MetadataRecord;
+
+use super::super::test_cluster::{TestCluster, node, nodes};
+use super::super::*;
+use crate::cluster_image::{ClusterImage, PartitionImage};
+use crate::healing::{HealingSettings, plan_healing};
+use crate::node_loads::{NodeLoad, NodeLoads};
+use crate::partition_change::{PartitionChange, Standings};
+use crate::partition_health::PartitionHealth;
+use crate::reassignment::MovesBegun;
+
+const ID: TopicId = TopicId::from_bytes([9; 16]);
+
+/// Brokers, and the topic `t` with the minimum of `auto`.
+fn with_topic(brokers: u32, partitions: u32, replicas: u16) -> TestCluster {
+    let mut cluster = TestCluster::of(brokers);
+    create(&mut cluster, partitions, replicas);
+    cluster
+}
+
+fn create(cluster: &mut TestCluster, partitions: u32, replicas: u16) {
+    let command = CreateTopic {
+        id: ID,
+        name: "t",
+        partitions,
+        replicas,
+        isr_min: if replicas >= 3 { 2 } else { 1 },
+        configs: Vec::new(),
+        assigned: Vec::new(),
+    };
+    cluster.apply(create_topic(&cluster.image, &command));
+}
+
+fn partitions(cluster: &TestCluster) -> Vec<PartitionImage> {
+    cluster.image.topic("t").unwrap().partitions.clone()
+}
+
+fn counts(cluster: &TestCluster) -> Vec<usize> {
+    let partitions = partitions(cluster);
+    partitions.iter().map(|one| one.replicas.len()).collect()
+}
+
+fn under_replicated(cluster: &TestCluster) -> u64 {
+    PartitionHealth::of_cluster(&cluster.image).under_replicated
+}
+
+/// The stored replication factor, and `min.insync.replicas`.
+fn shape(cluster: &TestCluster) -> (u16, u16) {
+    let topic = cluster.image.topic("t").unwrap();
+    (topic.replicas, topic.isr_min)
+}
+
+fn set(cluster: &mut TestCluster, replicas: u16) -> FactorSet {
+    cluster.apply(set_replication_factor(&cluster.image, "t", replicas, None))
+}
+
+fn wanted(topic: &str, partition: u32, replicas: Option<Vec<NodeId>>) -> ReplicaMove {
+    ReplicaMove {
+        topic: topic.to_owned(),
+        partition: PartitionId::new(partition),
+        replicas,
+    }
+}
+
+fn reassign(cluster: &mut TestCluster, partition: u32, replicas: Option<&[u32]>) {
+    let moves = [wanted("t", partition, replicas.map(nodes))];
+    let results = cluster.apply(Ok(move_replicas(&cluster.image, &moves, None)));
+    assert_eq!(results[0].message, None);
+}
+
+/// Every replica on an active broker catches up.
+fn catch_up(cluster: &mut TestCluster) {
+    let standings = Standings::of(&cluster.image);
+    let isr_min = shape(cluster).1;
+    for (now, index) in partitions(cluster).iter().zip(0u32..) {
+        let replicas = now.replicas.iter().copied();
+        let isr = replicas.filter(|id| standings.is_active(*id));
+        let after = PartitionChange::new(now, isr_min, &standings).isr(isr);
+        let after = after.confirmed().build();
+        let record = after.map(|after| after.record(ID, PartitionId::new(index)));
+        let records = record.into_iter().collect();
+        cluster.apply(Ok(Decision { records, reply: () }));
+    }
+}
+
+/// One round of a controller that has just taken over, with two moves at a time. Returns the number of moves begun.
+fn keep_up(cluster: &mut TestCluster) -> usize {
+    cluster.apply(Ok(follow_moves(&cluster.image, None)));
+    let settings = HealingSettings {
+        after_ms: None,
+        moves_max: 2,
+        disk_percent_max: 100,
+    };
+    let load = NodeLoad {
+        disk_free_bytes: 1 << 30,
+        disk_total_bytes: 1 << 30,
+        ..NodeLoad::default()
+    };
+    let loads: NodeLoads = cluster.image.brokers().map(|(id, _)| (id, load)).collect();
+    let plan = plan_healing(
+        &cluster.image,
+        &loads,
+        &MovesBegun::new(),
+        &settings,
+        0,
+        None,
+    );
+    for one in &plan.begin {
+        let (topic, partition) = (one.topic_id, one.partition);
+        cluster.apply(set_replicas(
+            &cluster.image,
+            topic,
+            partition,
+            &one.replicas,
+        ));
+    }
+    plan.begin.len()
+}
+
+fn settle(cluster: &mut TestCluster) {
+    for _ in 0..12 {
+        catch_up(cluster);
+        keep_up(cluster);
+    }
+    assert!(!partitions(cluster).iter().any(PartitionImage::is_moving));
+}
+
+fn remove(cluster: &mut TestCluster, id: u32) {
+    cluster.fence(id);
+    cluster.remove(id, true);
+}
+
+fn set_minimum(cluster: &TestCluster, isr_min: u16) -> Result<Decision<TopicId>, ControllerError> {
+    let value = isr_min.to_string();
+    cluster.config_change("t", isr_min, &[("min.insync.replicas", &value)])
+}
+
+#[test]
+fn healing_raises_a_topic_at_its_pace_and_the_minimum_follows_last() {
+    let mut cluster = with_topic(4, 5, 1);
+    let answer = set(&mut cluster, 3);
+    assert_eq!((answer.before, answer.partitions), (1, 5));
+    assert_eq!(under_replicated(&cluster), 5);
+    for begun in [2, 2, 1] {
+        assert_eq!((keep_up(&mut cluster), shape(&cluster)), (begun, (3, 1)));
+        assert_eq!(keep_up(&mut cluster), 0);
+        catch_up(&mut cluster);
+    }
+    assert_eq!((keep_up(&mut cluster), shape(&cluster)), (0, (3, 2)));
+    assert_eq!(counts(&cluster), [3; 5]);
+    assert_eq!(under_replicated(&cluster), 0);
+    let again = set_replication_factor(&cluster.image, "t", 3, None).unwrap();
+    assert_eq!((again.records.len(), again.reply.partitions), (0, 0));
+}
+
+#[test]
+fn a_lowered_topic_stays_balanced_and_healing_adds_nothing() {
+    let mut cluster = with_topic(3, 6, 3);
+    for (replicas, each) in [(2, 4), (1, 2)] {
+        set(&mut cluster, replicas);
+        settle(&mut cluster);
+        assert_eq!(shape(&cluster), (replicas, 1));
+        assert_eq!(counts(&cluster), [usize::from(replicas); 6]);
+        for id in 1..=3 {
+            let held = replicas_on(&cluster.image, node(id));
+            assert!(held.abs_diff(each) < u32::from(replicas), "{id}: {held}");
+        }
+    }
+}
+
+#[test]
+fn replicas_that_are_not_in_sync_go_first() {
+    let mut cluster = with_topic(3, 3, 3);
+    cluster.fence(1);
+    set(&mut cluster, 2);
+    settle(&mut cluster);
+    assert_eq!(replicas_on(&cluster.image, node(1)), 0);
+    assert_eq!(counts(&cluster), [2; 3]);
+}
+
+#[test]
+fn a_repeated_lowering_does_not_wait_for_a_replica_that_has_failed() {
+    let mut cluster = with_topic(3, 1, 3);
+    set(&mut cluster, 1);
+    let failed = partitions(&cluster)[0].target()[0];
+    cluster.fence(failed.get());
+    catch_up(&mut cluster);
+    assert_eq!(counts(&cluster), [3]);
+    set(&mut cluster, 1);
+    settle(&mut cluster);
+    assert_eq!(counts(&cluster), [1]);
+    assert_ne!(partitions(&cluster)[0].replicas, [failed]);
+}
+
+#[test]
+fn replicas_are_spread_over_racks_in_both_directions() {
+    let mut cluster = TestCluster::of(4);
+    for id in 1..=4 {
+        cluster.fence(id);
+        let mut request = cluster.register_request(id, SessionEnd::Unclean, &[]);
+        request.rack = Some(if id <= 3 { "a" } else { "b" }.to_owned());
+        cluster.register_with(&request);
+        cluster.unfence(id);
+    }
+    create(&mut cluster, 8, 1);
+    for replicas in [2, 4, 2] {
+        set(&mut cluster, replicas);
+        settle(&mut cluster);
+        assert_eq!(counts(&cluster), [usize::from(replicas); 8]);
+        assert_eq!(replicas_on(&cluster.image, node(4)), 8);
+    }
+}
+
+#[test]
+fn the_old_number_undoes_a_change_under_way() {
+    let mut cluster = with_topic(3, 5, 1);
+    set(&mut cluster, 3);
+    keep_up(&mut cluster);
+    catch_up(&mut cluster);
+    keep_up(&mut cluster);
+    assert_eq!(set(&mut cluster, 1).moved.len(), 4);
+    settle(&mut cluster);
+    assert_eq!((shape(&cluster), counts(&cluster)), ((1, 1), vec![1; 5]));
+}
+
+#[test]
+fn a_bad_number_is_refused_with_its_cause() {
+    let mut cluster = with_topic(4, 1, 3);
+    cluster.fence(4);
+    let refused = |cluster: &TestCluster, name: &str, replicas, default| {
+        let error = set_replication_factor(&cluster.image, name, replicas, default).unwrap_err();
+        (error.code(), error.to_string())
+    };
+    let invalid = ErrorCode::InvalidReplicationFactor;
+    for (name, replicas, default, code, cause) in [
+        ("t", 0, None, invalid, "at least 1"),
+        ("t", 4, None, invalid, "only 3 can take"),
+        ("t", u16::MAX, None, invalid, "only 3 can take"),
+        (
+            "t",
+            1,
+            Some(2),
+            invalid,
+            "min.insync.replicas of topic t is 2",
+        ),
+        (
+            "x",
+            1,
+            None,
+            ErrorCode::UnknownTopicOrPartition,
+            "does not exist",
+        ),
+        ("__offsets", 1, None, ErrorCode::InvalidTopic, "internal"),
+    ] {
+        let error = refused(&cluster, name, replicas, default);
+        assert!(error.0 == code && error.1.contains(cause), "{error:?}");
+    }
+    cluster.apply(set_minimum(&cluster, 2));
+    assert_eq!(refused(&cluster, "t", 1, None).0, invalid);
+    let moves = [wanted("t", 0, Some(nodes(&[1])))];
+    let moved = move_replicas(&cluster.image, &moves, None);
+    assert_eq!((moved.records.len(), moved.reply[0].error), (0, invalid));
+    set(&mut cluster, 2);
+    assert_eq!(shape(&cluster), (2, 2));
+}
+
+#[test]
+fn a_completed_move_sets_the_number_for_settings_new_partitions_and_healing() {
+    let mut cluster = with_topic(4, 1, 1);
+    reassign(&mut cluster, 0, Some(&[1, 2, 3]));
+    keep_up(&mut cluster);
+    assert_eq!(shape(&cluster), (1, 1), "the move may be cancelled");
+    assert!(set_minimum(&cluster, 2).is_err());
+    catch_up(&mut cluster);
+    // This is also the state that earlier builds leave: the stored number is still 1.
+    assert!(set_minimum(&cluster, 3).is_ok());
+    cluster.apply(add_partitions(&cluster.image, "t", 2, &[]));
+    assert_eq!(counts(&cluster), [3, 3]);
+    keep_up(&mut cluster);
+    assert_eq!(shape(&cluster), (3, 2));
+    remove(&mut cluster, 2);
+    settle(&mut cluster);
+    assert_eq!(counts(&cluster), [3, 3]);
+}
+
+#[test]
+fn the_minimum_rises_neither_above_auto_nor_against_a_setting() {
+    let minimum = |default, own: Option<u16>| {
+        let mut cluster = with_topic(3, 1, 1);
+        if let Some(own) = own {
+            cluster.apply(set_minimum(&cluster, own));
+        }
+        reassign(&mut cluster, 0, Some(&[1, 2, 3]));
+        catch_up(&mut cluster);
+        cluster.apply(Ok(follow_moves(&cluster.image, default)));
+        shape(&cluster).1
+    };
+    assert_eq!(minimum(Some(3), None), 2);
+    assert_eq!(minimum(Some(1), None), 1);
+    assert_eq!(minimum(None, Some(1)), 1);
+}
+
+#[test]
+fn a_minimum_that_the_topic_sets_to_auto_follows_the_number() {
+    let mut cluster = with_topic(3, 1, 1);
+    cluster.apply(cluster.config_change("t", 1, &[("min.insync.replicas", "Auto")]));
+    reassign(&mut cluster, 0, Some(&[1, 2, 3]));
+    catch_up(&mut cluster);
+    // The brokers' default counts in neither direction.
+    cluster.apply(Ok(follow_moves(&cluster.image, Some(1))));
+    assert_eq!(shape(&cluster), (3, 2));
+    cluster.apply(set_replication_factor(&cluster.image, "t", 1, Some(2)));
+    assert_eq!(shape(&cluster), (1, 1));
+}
+
+#[test]
+fn every_partition_keeps_its_own_number_after_a_partial_reassignment() {
+    let mut cluster = with_topic(4, 3, 2);
+    reassign(&mut cluster, 0, Some(&[1, 2, 3]));
+    reassign(&mut cluster, 1, Some(&[4]));
+    settle(&mut cluster);
+    assert_eq!((shape(&cluster), counts(&cluster)), ((1, 1), vec![3, 1, 2]));
+    remove(&mut cluster, 2);
+    settle(&mut cluster);
+    assert_eq!(counts(&cluster), [3, 1, 2]);
+    assert_eq!(replicas_on(&cluster.image, node(2)), 0);
+    set(&mut cluster, 2);
+    settle(&mut cluster);
+    assert_eq!(counts(&cluster), [2; 3]);
+}
+
+#[test]
+fn a_cancelled_lowering_brings_back_the_number_and_the_minimum() {
+    let mut cluster = TestCluster::of(4);
+    let id = cluster.topic("t", &[1, 2, 3], 2);
+    reassign(&mut cluster, 0, Some(&[4]));
+    assert_eq!((keep_up(&mut cluster), shape(&cluster)), (0, (1, 1)));
+    cluster.apply(cancel_move(&cluster.image, id, PartitionId::ZERO));
+    assert_eq!((keep_up(&mut cluster), shape(&cluster)), (0, (3, 2)));
+}
+
+#[test]
+fn moving_a_partition_that_lacks_a_replica_does_not_lower_the_number() {
+    let mut cluster = with_topic(3, 1, 3);
+    remove(&mut cluster, 3);
+    assert_eq!(under_replicated(&cluster), 1);
+    let mut reversed: Vec<u32> = partitions(&cluster)[0]
+        .replicas
+        .iter()
+        .map(|id| id.get())
+        .collect();
+    reversed.reverse();
+    reassign(&mut cluster, 0, Some(&reversed));
+    assert_eq!(shape(&cluster), (3, 2));
+}
+
+#[test]
+fn a_move_that_loses_a_node_does_not_raise_the_number() {
+    let mut cluster = TestCluster::of(6);
+    cluster.topic("t", &[1, 2, 3], 2);
+    reassign(&mut cluster, 0, Some(&[4, 5, 6]));
+    cluster.alter("t", &[1, 4]);
+    remove(&mut cluster, 6);
+    assert_eq!(cluster.partition("t").target(), nodes(&[4, 5, 1]));
+    keep_up(&mut cluster);
+    assert_eq!(shape(&cluster), (3, 2));
+}
+
+#[test]
+fn an_internal_topic_is_not_lowered_by_a_move() {
+    let mut cluster = TestCluster::of(3);
+    let kind = CoordinatorKind::Group;
+    let command = CreateInternalTopic {
+        id: ID,
+        kind,
+        partitions: 1,
+        configs: Vec::new(),
+    };
+    cluster.apply(create_internal_topic(&cluster.image, &command));
+    let moves = [wanted(kind.topic(), 0, Some(nodes(&[1, 2])))];
+    let moved = move_replicas(&cluster.image, &moves, None);
+    let invalid = ErrorCode::InvalidReplicationFactor;
+    assert_eq!((moved.records.len(), moved.reply[0].error), (0, invalid));
+}
+
+#[test]
+fn the_first_metadata_version_keeps_a_raised_topic_without_storing_the_number() {
+    let mut cluster = with_topic(4, 1, 1);
+    let mut image = ClusterImage::default();
+    for record in &cluster.log {
+        if !matches!(record, MetadataRecord::MetadataVersionRaised { .. }) {
+            image.apply(record).unwrap();
+        }
+    }
+    cluster.image = image;
+    let refused = set_replication_factor(&cluster.image, "t", 3, None).unwrap_err();
+    assert!(refused.to_string().contains("cluster upgrade"), "{refused}");
+    reassign(&mut cluster, 0, Some(&[1, 2, 3]));
+    settle(&mut cluster);
+    remove(&mut cluster, 3);
+    settle(&mut cluster);
+    assert_eq!(shape(&cluster), (1, 2));
+    assert_eq!(cluster.partition("t").isr, nodes(&[1, 2, 4]));
+}

@@ -1,0 +1,24 @@
+//! Rules of groups that tests can break on purpose ([`highwater_protocol::mutants`]).
+
+highwater_protocol::mutants! {
+    /// A partition that moves between two members in one decision loses its owner.
+    OwnerLostWhenReassigned,
+    /// A heartbeat that waits for its response releases partitions that were revoked after it had arrived.
+    HeldReportReleases,
+    /// A member gets another assignment without being told.
+    AdvancedUnheard,
+    /// A heartbeat that arrives after a later one counts.
+    LateHeartbeatCounts,
+    /// The assignments of the last generation count as those of the present one.
+    OldAssignmentIsStable,
+    /// Offsets of a producer's next transaction replace those that a marker is about to commit.
+    PendingOffsetReplaced,
+    /// A commit that arrives after a later one of the same member counts, and moves the offset back.
+    LateCommitCounts,
+    /// A commit in a transaction counts although the marker of its transaction has arrived: nothing ends it.
+    CommitAfterMarker,
+    /// The end of a transaction undoes a later commit.
+    EarlierOffsetReturns,
+    /// A marker that finds no pending offsets is acknowledged without a write, also by a former coordinator that lacks them.
+    EmptyMarkerNotWritten,
+}

@@ -1,0 +1,641 @@
+//! Groups of clients with Kafka's classic protocol.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::group_record::ClassicProtocol;
+use highwater_protocol::ids::GroupEpoch;
+use highwater_protocol::messages::GroupState;
+use highwater_protocol::random::Random;
+
+use super::host::{Host, at, code, seeds};
+use super::readers::{GROUP, commit, joining, member, request};
+use crate::groups::classic::*;
+use crate::groups::{GroupReply, GroupRequest, limits};
+use crate::shard::Ticket;
+
+const SESSION_MS: u32 = 10_000;
+const REBALANCE_MS: u32 = 30_000;
+
+fn join(id: &str) -> ClassicJoin {
+    ClassicJoin {
+        group_id: GROUP.to_owned(),
+        member_id: String::new(),
+        fresh_member_id: id.to_owned(),
+        instance_id: None,
+        session_timeout_ms: SESSION_MS,
+        rebalance_timeout_ms: REBALANCE_MS,
+        protocol_type: "consumer".to_owned(),
+        protocols: vec![ClassicProtocol {
+            name: "range".to_owned(),
+            metadata: Bytes::from(id.to_owned()),
+        }],
+        client_name: "test".to_owned(),
+        client_host: "localhost".to_owned(),
+        joins_twice: false,
+        may_skip_assignment: false,
+    }
+}
+
+fn again(id: &str) -> ClassicJoin {
+    ClassicJoin {
+        member_id: id.to_owned(),
+        ..join(id)
+    }
+}
+
+fn fixed(join: ClassicJoin) -> ClassicJoin {
+    ClassicJoin {
+        instance_id: Some("pod-7".to_owned()),
+        ..join
+    }
+}
+
+fn sender(id: &str, generation: u32) -> ClassicSender {
+    ClassicSender {
+        group_id: GROUP.to_owned(),
+        generation: GroupEpoch::new(generation),
+        member_id: id.to_owned(),
+        instance_id: None,
+    }
+}
+
+fn sync(id: &str, generation: u32, assignments: &[(&str, &str)]) -> GroupRequest {
+    let assignments = assignments.iter();
+    GroupRequest::SyncClassic(ClassicSync {
+        sender: sender(id, generation),
+        protocol_type: None,
+        protocol: None,
+        assignments: assignments
+            .map(|(id, bytes)| ((*id).to_owned(), Bytes::from((*bytes).to_owned())))
+            .collect(),
+    })
+}
+
+impl Host {
+    fn join(&mut self, request: ClassicJoin) -> Ticket {
+        self.ask(GroupRequest::JoinClassic(request))
+    }
+
+    fn joined(&mut self, ticket: Ticket) -> ClassicJoined {
+        match self.answer(ticket) {
+            Some(GroupReply::JoinClassic(joined)) => joined,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn synced(&mut self, ticket: Ticket) -> Bytes {
+        match self.answer(ticket) {
+            Some(GroupReply::SyncClassic(synced)) => synced.assignment,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn alive(&mut self, id: &str, generation: u32) -> ErrorCode {
+        let reply = self.ask_now(GroupRequest::HeartbeatClassic(sender(id, generation)));
+        code(&reply)
+    }
+
+    fn commit_as(&mut self, id: &str, generation: u32) -> ErrorCode {
+        let member = member(id, generation, 0);
+        let reply = self.ask_now(GroupRequest::Commit(commit(at("a", 0), 1, Some(member))));
+        code(&reply)
+    }
+}
+
+/// `x` leads, `y` follows, generation 1.
+fn two_members() -> Host {
+    let mut host = Host::new(&[("a", 4)]);
+    let x = host.join(join("x"));
+    host.pass(300);
+    let y = host.join(join("y"));
+    host.pass(300);
+    assert!(
+        host.answer(x).is_none(),
+        "the first members wait for others"
+    );
+    host.pass(300);
+    let joined = host.joined(x);
+    assert_eq!(
+        (joined.generation.get(), &*joined.leader, &*joined.protocol),
+        (1, "x", "range")
+    );
+    let ids: Vec<_> = joined
+        .members
+        .iter()
+        .map(|member| member.member_id.as_str())
+        .collect();
+    assert_eq!(ids, ["x", "y"]);
+    assert_eq!(joined.members[1].metadata, "y");
+    assert!(host.joined(y).members.is_empty());
+
+    let y = host.ask(sync("y", 1, &[]));
+    assert!(host.answer(y).is_none());
+    assert_eq!(host.commit_as("x", 1), ErrorCode::RebalanceInProgress);
+    assert_eq!(host.state(GROUP), GroupState::Assigning);
+    let x = host.ask(sync("x", 1, &[("x", "0 1"), ("y", "2 3")]));
+    assert_eq!(
+        (host.synced(x), host.synced(y)),
+        ("0 1".into(), "2 3".into())
+    );
+    assert_eq!(host.state(GROUP), GroupState::Stable);
+    host
+}
+
+/// A group shows the type of its protocols, since Java's tools give up at a group of Connect that passes for one of
+/// consumers. A group with only offsets is not dead.
+#[test]
+fn groups_are_shown_with_the_type_of_their_protocols() {
+    let mut host = Host::new(&[("a", 1)]);
+    let connect = ClassicJoin {
+        protocol_type: "connect".to_owned(),
+        ..join("x")
+    };
+    let x = host.join(connect);
+    host.pass(10_000);
+    host.joined(x);
+    let mut offsets_alone = commit(at("a", 0), 5, None);
+    offsets_alone.group_id = "simple".to_owned();
+    host.ask_now(GroupRequest::Commit(offsets_alone));
+    let GroupReply::List(listed) = host.ask_now(GroupRequest::List { states: Vec::new() }) else {
+        panic!("no list");
+    };
+    let types = listed
+        .iter()
+        .map(|group| (&*group.group_id, &*group.protocol_type));
+    assert_eq!(
+        types.collect::<Vec<_>>(),
+        [(GROUP, "connect"), ("simple", "")]
+    );
+    let GroupReply::DescribeClassic(simple) =
+        host.ask_now(GroupRequest::DescribeClassic("simple".to_owned()))
+    else {
+        panic!("no description");
+    };
+    assert_eq!(
+        (simple.state, simple.members.len()),
+        (ClassicState::Empty, 0)
+    );
+    let unknown = host.ask_now(GroupRequest::DescribeClassic("unknown".to_owned()));
+    assert_eq!(code(&unknown), ErrorCode::GroupNotFound);
+}
+
+/// Clients that join and leave, or are never heard again, a thousand times.
+#[test]
+fn clients_that_join_and_go_use_no_memory() {
+    let mut host = Host::new(&[("a", 4)]);
+    for n in 0..1000 {
+        let id = format!("m-{n}");
+        let ticket = host.join(ClassicJoin {
+            joins_twice: n % 4 == 0,
+            ..join(&id)
+        });
+        match n % 3 {
+            0 => host.forget(ticket),
+            1 => {
+                let leave = GroupRequest::LeaveClassic(ClassicLeave {
+                    group_id: GROUP.to_owned(),
+                    members: vec![(id, None)],
+                });
+                host.ask_now(leave);
+            }
+            _ => {}
+        }
+        host.pass(10);
+    }
+    host.pass(u64::from(SESSION_MS + REBALANCE_MS) * 3);
+    assert!(host.groups.held.is_empty());
+    for group in host.groups.groups.values() {
+        assert!(group.stored.members.is_empty());
+        assert!(group.live.sessions.is_empty() && group.live.invited.is_empty());
+    }
+}
+
+#[test]
+fn a_generation_begins_when_all_have_joined() {
+    let mut host = two_members();
+    // Lost answers: the same again, without a rebalance.
+    let y = host.join(again("y"));
+    assert_eq!(host.joined(y).generation.get(), 1);
+    let y = host.ask(sync("y", 1, &[]));
+    assert_eq!(host.synced(y), "2 3");
+
+    // A leader that joins again wants a new assignment.
+    let x = host.join(again("x"));
+    assert_eq!(host.alive("y", 1), ErrorCode::RebalanceInProgress);
+    assert_eq!(
+        host.commit_as("y", 1),
+        ErrorCode::None,
+        "the next owner goes on there"
+    );
+    assert_eq!(host.commit_as("y", 2), ErrorCode::IllegalGeneration);
+    assert!(host.answer(x).is_none());
+    let y = host.join(again("y"));
+    assert_eq!(
+        (
+            host.joined(x).generation.get(),
+            host.joined(y).generation.get()
+        ),
+        (2, 2)
+    );
+    assert_eq!(host.alive("y", 1), ErrorCode::IllegalGeneration);
+    assert_eq!(host.alive("y", 2), ErrorCode::None);
+    let too_large = "x".repeat(limits::ASSIGNMENTS_BYTES_MAX + 1);
+    let refused = host.ask_now(sync("x", 2, &[("x", &too_large)]));
+    assert_eq!(code(&refused), ErrorCode::InvalidRequest);
+
+    let leave = GroupRequest::LeaveClassic(ClassicLeave {
+        group_id: GROUP.to_owned(),
+        members: vec![
+            ("x".to_owned(), None),
+            ("z".to_owned(), None),
+            ("y".to_owned(), None),
+        ],
+    });
+    let results = vec![ErrorCode::None, ErrorCode::UnknownMember, ErrorCode::None];
+    assert_eq!(host.ask_now(leave), GroupReply::LeaveClassic(results));
+    assert_eq!(host.state(GROUP), GroupState::Empty);
+    host.check(&mut Random::new(1));
+}
+
+/// The stored assignments are those of the last generation until the leader has written new ones. Loaded as stable, the group
+/// would give them to new members.
+#[test]
+fn a_new_coordinator_knows_that_an_assignment_is_missing() {
+    let mut host = two_members();
+    let z = host.join(join("z"));
+    for id in ["x", "y"] {
+        host.join(again(id));
+    }
+    assert_eq!(host.joined(z).generation.get(), 2);
+    host.fail_over(&mut Random::new(7));
+    assert_eq!(host.state(GROUP), GroupState::Assigning);
+    let z = host.ask(sync("z", 2, &[]));
+    assert!(host.answer(z).is_none());
+    host.ask(sync("x", 2, &[("z", "3")]));
+    assert_eq!(host.synced(z), "3");
+}
+
+#[test]
+fn missing_members_are_removed_and_waiting_ones_stay() {
+    let mut host = two_members();
+    // x waits for longer than its session, and cannot send heartbeats meanwhile. y is alive, but does not join.
+    let x = host.join(again("x"));
+    for _ in 0..2 * REBALANCE_MS / SESSION_MS {
+        assert!(host.answer(x).is_none());
+        assert_eq!(host.alive("y", 1), ErrorCode::RebalanceInProgress);
+        host.pass(u64::from(SESSION_MS) / 2);
+    }
+    host.pass(200);
+    assert_eq!(host.joined(x).members.len(), 1);
+    assert_eq!(host.alive("y", 1), ErrorCode::UnknownMember);
+    // The leader does not assign anything, although it is alive.
+    while host.alive("x", 2) == ErrorCode::None {
+        host.pass(u64::from(SESSION_MS) / 2);
+    }
+    host.pass(200);
+    assert_eq!(host.state(GROUP), GroupState::Empty);
+}
+
+#[test]
+fn a_member_that_waited_for_a_dead_leader_has_time_to_join_again() {
+    let mut host = two_members();
+    for id in ["x", "y"] {
+        host.join(again(id));
+    }
+    host.pass(200);
+    let y = host.ask(sync("y", 2, &[]));
+    host.pass(u64::from(SESSION_MS) + 2000);
+    assert_eq!(
+        code(&host.answer(y).unwrap()),
+        ErrorCode::RebalanceInProgress
+    );
+    // Another member's request makes the coordinator look at the group.
+    host.join(join("z"));
+    host.pass(200);
+    let y = host.join(again("y"));
+    assert_eq!(host.joined(y).generation.get(), 3);
+}
+
+#[test]
+fn a_generation_that_cannot_be_written_costs_no_member_that_had_joined() {
+    let mut host = two_members();
+    let x = host.join(again("x"));
+    host.refuses = true;
+    while host.answer(x).is_none() {
+        host.alive("y", 1);
+        host.pass(1000);
+    }
+    host.refuses = false;
+    host.pass(1000);
+    assert_eq!(host.alive("x", 1), ErrorCode::RebalanceInProgress);
+}
+
+#[test]
+fn a_static_member_can_restart_in_a_full_group() {
+    let with_metadata = |id: &str, bytes| {
+        let mut request = join(id);
+        request.protocols[0].metadata = vec![0; bytes].into();
+        request
+    };
+    let mut host = Host::new(&[]);
+    let too_large = host.ask_now(GroupRequest::JoinClassic(with_metadata("x", (1 << 20) + 1)));
+    assert_eq!(code(&too_large), ErrorCode::InvalidRequest);
+    let large = |id| with_metadata(id, 1_000_000);
+    for request in [
+        large("a"),
+        large("b"),
+        large("c"),
+        large("d"),
+        fixed(large("e")),
+    ] {
+        host.join(request);
+    }
+    host.pass(1000);
+    host.ask(sync("a", 1, &[]));
+    assert_eq!(
+        code(&host.ask_now(GroupRequest::JoinClassic(large("f")))),
+        ErrorCode::GroupFull
+    );
+    let restarted = host.join(fixed(large("f")));
+    assert_eq!(host.joined(restarted).generation.get(), 1);
+}
+
+#[test]
+fn new_members_come_back_with_their_id() {
+    let mut host = Host::new(&[]);
+    let first = ClassicJoin {
+        joins_twice: true,
+        ..join("x")
+    };
+    let required = host.ask_now(GroupRequest::JoinClassic(first));
+    assert_eq!(required, GroupReply::MemberIdRequired("x".to_owned()));
+    let stranger = host.ask_now(GroupRequest::JoinClassic(again("z")));
+    assert_eq!(code(&stranger), ErrorCode::UnknownMember);
+    let x = host.join(again("x"));
+    host.pass(1000);
+    assert_eq!(host.joined(x).leader, "x");
+
+    // Ids that nobody uses are forgotten, and so is the group.
+    let other = ClassicJoin {
+        group_id: "other".to_owned(),
+        joins_twice: true,
+        ..join("y")
+    };
+    host.join(other);
+    assert_eq!(host.groups.groups.len(), 2);
+    host.pass(11_000);
+    assert!(!host.groups.groups.contains_key("other"));
+}
+
+#[test]
+fn a_static_member_takes_over_the_assignment_of_its_predecessor() {
+    for may_skip_assignment in [false, true] {
+        let mut host = Host::new(&[]);
+        host.join(fixed(join("x")));
+        host.join(join("y"));
+        host.pass(1000);
+        host.ask(sync("x", 1, &[("x", "0 1"), ("y", "2 3")]));
+
+        let restarted = ClassicJoin {
+            may_skip_assignment,
+            ..fixed(join("x2"))
+        };
+        let x2 = host.join(restarted);
+        let joined = host.joined(x2);
+        assert_eq!(joined.generation.get(), 1);
+        assert_eq!(joined.skip_assignment, may_skip_assignment);
+        assert_eq!(joined.leader, if may_skip_assignment { "x2" } else { "x" });
+        assert_eq!(
+            joined.members.len(),
+            if may_skip_assignment { 2 } else { 0 }
+        );
+        assert_eq!(host.alive("y", 1), ErrorCode::None, "no rebalance");
+        let x2 = host.ask(sync("x2", 1, &[]));
+        assert_eq!(host.synced(x2), "0 1");
+        let old = ClassicSender {
+            instance_id: Some("pod-7".to_owned()),
+            ..sender("x", 1)
+        };
+        let old = host.ask_now(GroupRequest::HeartbeatClassic(old));
+        assert_eq!(code(&old), ErrorCode::FencedInstance);
+        let old = host.ask_now(GroupRequest::JoinClassic(fixed(again("x"))));
+        assert_eq!(code(&old), ErrorCode::FencedInstance);
+
+        // It stays over a rebalance that it misses, until its session ends.
+        let mut z = host.join(join("z"));
+        host.join(again("y"));
+        while host.answer(z).is_none() {
+            host.alive("x2", 1);
+            host.pass(1000);
+        }
+        let members = host.describe(GROUP).members;
+        assert_eq!(members.len(), 3, "{members:?}");
+        host.pass(u64::from(SESSION_MS) + 200);
+        z = host.join(join("z2"));
+        host.pass(u64::from(REBALANCE_MS) + 200);
+        assert_eq!(host.joined(z).members.len(), 1);
+    }
+}
+
+#[test]
+fn a_group_has_one_protocol_at_a_time() {
+    let mut host = two_members();
+    let modern = || request(joining("m", &["a"]));
+    let refused = host.ask_now(modern());
+    assert_eq!(code(&refused), ErrorCode::InconsistentGroupProtocol);
+    for other in [
+        ClassicJoin {
+            protocol_type: "connect".to_owned(),
+            ..join("z")
+        },
+        ClassicJoin {
+            protocols: Vec::new(),
+            ..join("z")
+        },
+        ClassicJoin {
+            protocols: vec![ClassicProtocol {
+                name: "sticky".to_owned(),
+                metadata: Bytes::new(),
+            }],
+            ..join("z")
+        },
+    ] {
+        let refused = host.ask_now(GroupRequest::JoinClassic(other));
+        assert_eq!(code(&refused), ErrorCode::InconsistentGroupProtocol);
+    }
+    assert_eq!(
+        host.alive("y", 1),
+        ErrorCode::None,
+        "a refused member disturbs nobody"
+    );
+    host.pass(u64::from(SESSION_MS) + 1000);
+    host.pass(u64::from(REBALANCE_MS) + 1000);
+    assert_eq!(host.state(GROUP), GroupState::Empty);
+    assert_eq!(code(&host.ask_now(modern())), ErrorCode::None);
+    let refused = host.ask_now(GroupRequest::JoinClassic(join("z")));
+    assert_eq!(code(&refused), ErrorCode::InconsistentGroupProtocol);
+    host.check(&mut Random::new(1));
+}
+
+/// A client of the classic protocol.
+#[derive(Debug, Default)]
+struct Client {
+    id: String,
+    generation: u32,
+    assignment: Option<Bytes>,
+    waiting: Option<Ticket>,
+}
+
+struct World {
+    host: Host,
+    source: Random,
+    clients: Vec<Client>,
+    fresh: usize,
+    /// What the leader of each generation has assigned.
+    assigned: BTreeMap<u32, BTreeMap<String, Bytes>>,
+}
+
+impl World {
+    fn act(&mut self, chosen: usize) {
+        let client = &mut self.clients[chosen];
+        if let Some(ticket) = client.waiting {
+            let Some(reply) = self.host.answer(ticket) else {
+                return;
+            };
+            client.waiting = None;
+            self.hear(chosen, reply);
+            return;
+        }
+        if client.generation == 0 {
+            self.fresh += 1;
+            let fresh = format!("m{}", self.fresh);
+            let join = ClassicJoin {
+                member_id: client.id.clone(),
+                ..join(&fresh)
+            };
+            client.waiting = Some(self.host.join(join));
+        } else {
+            let sender = sender(&client.id, client.generation);
+            client.waiting = Some(self.host.ask(GroupRequest::HeartbeatClassic(sender)));
+        }
+    }
+
+    fn hear(&mut self, chosen: usize, reply: GroupReply) {
+        let client = &mut self.clients[chosen];
+        match reply {
+            GroupReply::JoinClassic(joined) => {
+                assert!(
+                    joined.generation.get() >= client.generation,
+                    "generations never fall"
+                );
+                client.id = joined.member_id;
+                client.generation = joined.generation.get();
+                client.assignment = None;
+                let mut assignments = BTreeMap::new();
+                if joined.leader == client.id {
+                    for member in &joined.members {
+                        let share = format!("{} of {}", member.member_id, client.generation);
+                        assignments.insert(member.member_id.clone(), Bytes::from(share));
+                    }
+                    self.assigned.insert(client.generation, assignments.clone());
+                }
+                client.waiting = Some(self.host.ask(GroupRequest::SyncClassic(ClassicSync {
+                    sender: sender(&client.id, client.generation),
+                    protocol_type: Some("consumer".to_owned()),
+                    protocol: Some(joined.protocol),
+                    assignments: assignments.into_iter().collect(),
+                })));
+            }
+            GroupReply::SyncClassic(synced) => {
+                let expected = &self.assigned[&client.generation][&client.id];
+                assert_eq!(
+                    &synced.assignment, expected,
+                    "the assignment of its generation"
+                );
+                client.assignment = Some(synced.assignment);
+            }
+            GroupReply::HeartbeatClassic => {}
+            GroupReply::Refused(refusal) => {
+                if refusal.code == ErrorCode::UnknownMember {
+                    client.id.clear();
+                }
+                client.generation = 0;
+                client.assignment = None;
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn fault(&mut self, chosen: usize) {
+        match self.source.below(7) {
+            0 => self.host.refuses = !self.host.refuses,
+            1 => {
+                self.host.lags = !self.host.lags;
+                self.host.commit();
+            }
+            2 | 3 => {
+                match self.source.below(2) {
+                    0 => self.host.fail_over(&mut self.source),
+                    _ => self.host.resume(5_000),
+                }
+                for client in &mut self.clients {
+                    if client.waiting.take().is_some() {
+                        client.generation = 0;
+                    }
+                }
+            }
+            4 => {
+                // The connection breaks.
+                let client = &mut self.clients[chosen];
+                if let Some(ticket) = client.waiting.take() {
+                    self.host.forget(ticket);
+                    client.generation = 0;
+                }
+            }
+            5 => self.clients[chosen] = Client::default(),
+            _ => self.host.pass(12_000),
+        }
+    }
+}
+
+#[test]
+fn every_generation_has_one_assignment_whatever_happens() {
+    for seed in seeds(150) {
+        let mut world = World {
+            host: Host::new(&[]),
+            source: Random::new(seed),
+            clients: (0..4).map(|_| Client::default()).collect(),
+            fresh: 0,
+            assigned: BTreeMap::new(),
+        };
+        for _ in 0..250 {
+            let chosen = world.source.below(4);
+            match world.source.below(10) {
+                0 => world.fault(chosen),
+                1..3 => {
+                    let millis = world.source.below(2000) as u64;
+                    world.host.pass(millis);
+                }
+                _ => world.act(chosen),
+            }
+            world.host.check(&mut world.source);
+        }
+        world.host.refuses = false;
+        world.host.lags = false;
+        world.host.commit();
+        let end = world.host.now + 2 * u64::from(REBALANCE_MS) + u64::from(SESSION_MS);
+        while world.host.now < end {
+            (0..4).for_each(|chosen| world.act(chosen));
+            world.host.pass(200);
+        }
+        assert_eq!(world.host.state(GROUP), GroupState::Stable, "seed {seed}");
+        let generation = world.clients[0].generation;
+        for client in &world.clients {
+            assert_eq!(client.generation, generation, "seed {seed}");
+            assert!(client.assignment.is_some(), "seed {seed}");
+        }
+        assert_eq!(world.assigned[&generation].len(), 4, "seed {seed}");
+    }
+}

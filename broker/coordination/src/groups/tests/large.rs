@@ -1,0 +1,165 @@
+//! A group as large as the limits allow.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_protocol::codec::{ApiVersion, Decoder, Encoder, Wire};
+use highwater_protocol::frame::decode_body;
+use highwater_protocol::group_record::{GroupRecord, GroupValue, MemberValue};
+use highwater_protocol::ids::{GroupEpoch, TopicName};
+use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
+use highwater_protocol::messages::{
+    GroupEngine, GroupHeartbeatRequest, GroupIntent, GroupState, OffsetFetchGroup,
+    OffsetFetchRequest,
+};
+
+use super::host::Host;
+use super::readers::{GROUP, REBALANCE_MS, heartbeat, joining, request, subscription};
+use crate::groups::GroupReply;
+use crate::groups::limits::{MEMBERS_MAX, PARTITIONS_MAX, PROFILES_BYTES_MAX};
+use crate::shard::Machine;
+
+const TOPICS: usize = 4_000;
+const PARTITIONS: u32 = 10;
+const NAMES_OF_MEMBER: usize = 140;
+
+fn name(topic: usize) -> String {
+    let letters = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_";
+    let letters = [topic / letters.len(), topic % letters.len()].map(|at| char::from(letters[at]));
+    letters.into_iter().collect()
+}
+
+/// A member with names of topics that no other member has in this combination.
+fn member(number: usize, names: &[TopicName], pattern: Option<&str>) -> MemberValue {
+    let names =
+        (0..NAMES_OF_MEMBER).map(|n| &names[(number * 31 + n * (1 + number % 20)) % TOPICS]);
+    let mut topics: Vec<TopicName> = names.cloned().collect();
+    topics.sort();
+    topics.dedup();
+    MemberValue {
+        instance_id: None,
+        rack: None,
+        client_name: String::new(),
+        client_host: String::new(),
+        session_timeout_ms: 3_600_000,
+        rebalance_timeout_ms: REBALANCE_MS,
+        epoch: GroupEpoch::ZERO,
+        previous_epoch: GroupEpoch::ZERO,
+        is_away: false,
+        topics,
+        pattern: pattern.map(str::to_owned),
+        assignor: None,
+        assigned: Vec::new(),
+        revoking: Vec::new(),
+        protocols: Vec::new(),
+        assignment: Bytes::new(),
+    }
+}
+
+/// A group never has more partitions than one request may name, or its only member would be refused for ever.
+#[test]
+fn one_member_can_report_all_partitions_of_a_group() {
+    for partitions in [1, 100, 100_000] {
+        let mut host = Host::new(&[]);
+        let topics = 2 + PARTITIONS_MAX / (partitions as usize + 2);
+        let names: Vec<String> = (0..topics).map(|number| format!("t{number}")).collect();
+        for name in &names {
+            host.create_topic(name, partitions);
+        }
+        let names: Vec<&str> = names.iter().map(|name| &**name).collect();
+        let join = joining("x", &names);
+        let GroupReply::Heartbeat(response) = host.ask_now(request(join)) else {
+            panic!("the member was refused");
+        };
+        let owned = response.assignment.unwrap();
+        let count: usize = owned.iter().map(|topic| topic.partitions.len()).sum();
+        assert!(count > PARTITIONS_MAX / 4, "{count}");
+        // Kafka's clients repeat their subscription after a failure.
+        let names: Vec<&str> = names[..owned.len()].to_vec();
+        let report = GroupHeartbeatRequest {
+            subscription: Some(subscription(&names)),
+            owned: Some(owned.clone()),
+            ..heartbeat("x", GroupIntent::Stay, 1)
+        };
+        let fetch = OffsetFetchRequest {
+            groups: vec![OffsetFetchGroup {
+                group_id: GROUP.to_owned(),
+                topics: Some(owned),
+            }],
+            stable_only: true,
+        };
+        assert_eq!(received(&report), report);
+        assert_eq!(received(&fetch), fetch);
+    }
+}
+
+/// A message as a broker decodes it.
+fn received<M: Wire>(message: &M) -> M {
+    const VERSION: ApiVersion = ApiVersion(1);
+    let mut sent = Encoder::new();
+    message.encode(&mut sent, VERSION);
+    let body = Bytes::from(sent.finish().concat());
+    let input = Decoder::new(body).limit_elements(REQUEST_ELEMENTS_MAX);
+    decode_body(input, VERSION).unwrap()
+}
+
+/// All groups of a coordinator wait for an assignment. Only a time far beyond the expected one fails, because machines
+/// differ.
+#[test]
+fn very_different_subscriptions_are_assigned_quickly() {
+    let names: Vec<String> = (0..TOPICS).map(name).collect();
+    let topics: Vec<(&str, u32)> = names.iter().map(|name| (&**name, PARTITIONS)).collect();
+    let names: Vec<TopicName> = names
+        .iter()
+        .map(|name| TopicName::new(name).unwrap())
+        .collect();
+    for pattern in [None, Some(".*")] {
+        let mut host = Host::new(&topics);
+        let group_id = || GROUP.to_owned();
+        host.groups.apply(GroupRecord::Group {
+            group_id: group_id(),
+            value: Some(GroupValue {
+                engine: GroupEngine::Consumer,
+                epoch: GroupEpoch::new(1),
+                target_epoch: GroupEpoch::ZERO,
+                assignor: String::new(),
+                topics_hash: 0,
+                empty_since: None,
+                protocol_type: String::new(),
+                leader: String::new(),
+            }),
+        });
+        for number in 0..MEMBERS_MAX {
+            host.groups.apply(GroupRecord::Member {
+                group_id: group_id(),
+                member_id: format!("m-{number}"),
+                value: Some(Box::new(member(number, &names, pattern))),
+            });
+        }
+        let stored = &host.groups.groups[GROUP].stored;
+        let profiles = stored.profiles_bytes();
+        assert!(
+            (PROFILES_BYTES_MAX * 8 / 10..PROFILES_BYTES_MAX).contains(&profiles),
+            "{profiles}"
+        );
+        host.resume(0);
+
+        let began = processor_time();
+        host.pass(100);
+        let took = processor_time() - began;
+        println!("pattern {pattern:?}: {took:?}");
+        assert_eq!(host.state(GROUP), GroupState::Reconciling);
+        let targets = host.groups.groups[GROUP].stored.targets.values();
+        let loads: Vec<usize> = targets.map(Vec::len).collect();
+        let partitions = TOPICS * PARTITIONS as usize;
+        assert_eq!(loads.iter().sum::<usize>(), partitions);
+        assert!(loads.iter().max() <= Some(&(partitions / MEMBERS_MAX + 2)));
+        assert!(took < Duration::from_secs(2), "{took:?}");
+    }
+}
+
+/// The processor time of this thread, which does not depend on how busy the machine is.
+fn processor_time() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+    Duration::from_nanos(stat.split(' ').next().unwrap().parse().unwrap())
+}

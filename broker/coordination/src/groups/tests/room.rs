@@ -1,0 +1,171 @@
+//! A shard whose groups use all of their memory.
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{ProducerEpoch, ProducerId};
+use highwater_protocol::messages::{
+    CommitInTransaction, GroupHeartbeatRequest, GroupIntent, OffsetCommitRequest,
+};
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::random::Random;
+
+use super::host::{Host, at, code, topic};
+use super::readers::{GROUP, commit, heartbeat, member, request, subscription};
+use crate::groups::{GroupReply, GroupRequest, GroupSettings, limits};
+
+const ROOM: usize = 256 << 10;
+
+fn host(topics: &[(&str, u32)]) -> Host {
+    let settings = GroupSettings {
+        bytes_max: ROOM,
+        ..GroupSettings::default()
+    };
+    Host::with(settings, topics)
+}
+
+/// A commit with as much text as possible.
+fn large(group_id: String, partition: u32) -> OffsetCommitRequest {
+    let mut large = commit(at("a", partition), 5, None);
+    large.group_id = group_id;
+    large.topics[0].partitions[0].metadata = Some("x".repeat(limits::METADATA_BYTES_MAX));
+    large
+}
+
+/// Strangers commit until there is no room. Returns the number of their groups.
+fn fill(host: &mut Host) -> usize {
+    let mut groups = 0;
+    while code(&host.ask_now(GroupRequest::Commit(large(format!("g-{groups}"), 0))))
+        == ErrorCode::None
+    {
+        groups += 1;
+    }
+    groups
+}
+
+/// Joins the group, or sends a heartbeat. Returns the number of the member's partitions if the response has an assignment.
+fn beat(
+    host: &mut Host,
+    member_id: &str,
+    epoch: &mut u32,
+    topics: &[&str],
+) -> Result<Option<usize>, ErrorCode> {
+    let is_new = *epoch == 0;
+    let (intent, subscription) = match is_new {
+        true => (GroupIntent::Join, Some(subscription(topics))),
+        false => (GroupIntent::Stay, None),
+    };
+    let reply = host.ask_now(request(GroupHeartbeatRequest {
+        subscription,
+        wait_ms_max: 0,
+        ..heartbeat(member_id, intent, *epoch)
+    }));
+    let GroupReply::Heartbeat(response) = reply else {
+        return Err(code(&reply));
+    };
+    *epoch = response.member_epoch.get();
+    let partitions = response.assignment.map(|topics| {
+        let partitions = topics.iter().map(|topic| topic.partitions.len());
+        partitions.sum()
+    });
+    Ok(partitions)
+}
+
+/// The memory of groups is limited, not only their number: a few large ones could use all of it.
+#[test]
+fn a_full_coordinator_accepts_no_growth_and_its_groups_go_on() {
+    let mut host = host(&[("a", 20)]);
+    let mut epoch = 0;
+    assert_eq!(beat(&mut host, "m", &mut epoch, &["a"]), Ok(Some(20)));
+    let mut own = commit(at("a", 0), 5, Some(member("m", epoch, 0)));
+    let ask = |host: &mut Host, request| code(&host.ask_now(GroupRequest::Commit(request)));
+    assert_eq!(ask(&mut host, own.clone()), ErrorCode::None);
+
+    let groups = fill(&mut host);
+    let expected = ROOM / 2 / (limits::METADATA_BYTES_MAX + 100);
+    assert!((expected - 2..=expected).contains(&groups), "{groups}");
+    // Another offset needs room, and the next one of the same partition does not.
+    let another = large("g-0".to_owned(), 1);
+    assert_eq!(ask(&mut host, another.clone()), ErrorCode::Busy);
+    assert_eq!(ask(&mut host, large("g-0".to_owned(), 0)), ErrorCode::None);
+    own.topics[0].partitions[0].offset = highwater_protocol::ids::Offset::new(6);
+    assert_eq!(ask(&mut host, own), ErrorCode::None);
+    assert_eq!(host.fetch(GROUP, at("a", 0)), Some(6));
+    assert_eq!(beat(&mut host, "m", &mut epoch, &["a"]), Ok(None));
+    // So do transactions.
+    let transaction = OffsetCommitRequest {
+        transaction: Some(CommitInTransaction {
+            transactional_id: "t".to_owned(),
+            producer_id: ProducerId::new(7),
+            producer_epoch: ProducerEpoch::ZERO,
+        }),
+        ..large("g-0".to_owned(), 0)
+    };
+    assert_eq!(ask(&mut host, transaction), ErrorCode::None);
+
+    // The next coordinator has the same limit.
+    let mut source = Random::new(1);
+    host.fail_over(&mut source);
+    host.check(&mut source);
+    assert_eq!(ask(&mut host, another.clone()), ErrorCode::Busy);
+    for group in ["g-1", "g-2"] {
+        host.ask_now(GroupRequest::Delete(group.to_owned()));
+    }
+    assert_eq!(ask(&mut host, another), ErrorCode::None);
+}
+
+/// Small groups could otherwise become large ones at once, with a new topic or with new partitions.
+///
+/// A full coordinator still assigns the partitions of a member that leaves.
+#[test]
+fn new_partitions_are_assigned_when_there_is_room() {
+    for is_new in [true, false] {
+        let mut host = host(&[("a", 20), ("b", 10)]);
+        let topics = &["a", "b", "c"];
+        let mut members = [("m", 0), ("n", 0)];
+        // The last assignments that the members have heard of, while heartbeats go on for more than a minute.
+        let wait = |host: &mut Host, members: &mut [(&str, u32)]| {
+            let mut told = vec![None; members.len()];
+            for _ in 0..10 {
+                host.pass(7_000);
+                for ((id, epoch), told) in members.iter_mut().zip(&mut told) {
+                    *told = beat(host, id, epoch, topics).unwrap().or(*told);
+                }
+            }
+            told
+        };
+        assert_eq!(wait(&mut host, &mut members), [Some(15), Some(15)]);
+        let groups = fill(&mut host);
+        if is_new {
+            host.create_topic("c", 4_000);
+        } else {
+            let (id, total) = (topic("a"), 4_000);
+            host.change(&MetadataRecord::PartitionsAdded { id, total });
+        }
+        assert_eq!(wait(&mut host, &mut members), [None, None]);
+        let message = host.describe(GROUP).message.unwrap();
+        assert!(
+            message.contains("no memory for more partitions"),
+            "{message}"
+        );
+
+        host.fail_over(&mut Random::new(1));
+        host.pass(200);
+        host.ask_now(request(heartbeat("m", GroupIntent::Leave, members[0].1)));
+        assert_eq!(wait(&mut host, &mut members[1..]), [Some(30)]);
+        for group in 0..groups {
+            host.ask_now(GroupRequest::Delete(format!("g-{group}")));
+        }
+        let all = if is_new { 4_030 } else { 4_010 };
+        assert_eq!(wait(&mut host, &mut members[1..]), [Some(all)]);
+        host.check(&mut Random::new(1));
+    }
+}
+
+/// A short name of a topic takes ten times its length in memory.
+#[test]
+fn a_subscription_counts_with_the_memory_of_its_names() {
+    let mut host = host(&[]);
+    let names: Vec<_> = (0..ROOM / 48).map(|number| number.to_string()).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    beat(&mut host, "x", &mut 0, &names).unwrap();
+    assert_eq!(beat(&mut host, "y", &mut 0, &names), Err(ErrorCode::Busy));
+}

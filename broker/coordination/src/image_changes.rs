@@ -1,0 +1,231 @@
+//! What a broker has to do when the cluster image changes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId, TopicId};
+
+use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+
+/// A task for a broker because of a change of the image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LocalChange {
+    /// This broker has a replica of the partition, and the partition or its topic's settings have changed:
+    /// see [`LocalRole::of`]. The role, the in-sync replicas and the settings must be applied together,
+    /// because they are only valid together.
+    Hold {
+        /// The topic.
+        topic: Arc<TopicImage>,
+        /// The partition.
+        partition: PartitionId,
+        /// The replica is new on this broker, so there is no log yet.
+        is_new: bool,
+    },
+    /// Remove this partition and its data: the topic was deleted.
+    Delete {
+        /// The topic as it was.
+        topic: Arc<TopicImage>,
+        /// The partition.
+        partition: PartitionId,
+    },
+    /// Remove this replica and its data: other brokers have the partition's replicas now.
+    Release {
+        /// The topic.
+        topic: Arc<TopicImage>,
+        /// The partition.
+        partition: PartitionId,
+    },
+}
+
+/// The role of a broker for one of its partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LocalRole {
+    /// The broker leads the partition.
+    Lead,
+    /// The broker follows this leader.
+    Follow(NodeId),
+    /// The partition has no leader.
+    Wait,
+}
+
+impl LocalRole {
+    /// The role of `node` for the partition; `None` if it has no replica.
+    #[must_use]
+    pub fn of(partition: &PartitionImage, node: NodeId) -> Option<Self> {
+        if !partition.replicas.contains(&node) {
+            return None;
+        }
+        Some(match partition.leader {
+            Some(leader) if leader == node => Self::Lead,
+            Some(leader) => Self::Follow(leader),
+            None => Self::Wait,
+        })
+    }
+}
+
+/// All tasks for `node` when the image changes from `before` to `after`. Deletions come first, so that they
+/// free space.
+///
+/// A replica is removed only if `before` has it on the node and `after` explicitly does not. A topic that
+/// neither image has is not touched.
+#[must_use]
+pub fn local_changes(
+    before: &ClusterImage,
+    after: &ClusterImage,
+    node: NodeId,
+) -> Vec<LocalChange> {
+    let mut changes = Vec::new();
+    for old in changed_topics(after, before) {
+        if after.topic_by_id(old.id).is_some() {
+            continue;
+        }
+        for (index, _) in held(old, node) {
+            changes.push(LocalChange::Delete {
+                topic: Arc::clone(old),
+                partition: index,
+            });
+        }
+    }
+    let brokers = changed_brokers(before, after);
+    let topics: Vec<_> = if brokers.is_empty() {
+        changed_topics(before, after).collect()
+    } else {
+        after.topics().collect()
+    };
+    for new in topics {
+        let old = before.topic_by_id(new.id);
+        let is_reconfigured =
+            old.is_some_and(|old| old.configs != new.configs || old.isr_min != new.isr_min);
+        for (partition, index) in new.partitions.iter().zip(0u32..) {
+            let was = old.and_then(|old| old.partitions.get(index as usize));
+            let held_before = was.is_some_and(|was| was.replicas.contains(&node));
+            let holds = partition.replicas.contains(&node);
+            let index = PartitionId::new(index);
+            if held_before && !holds {
+                changes.push(LocalChange::Release {
+                    topic: Arc::clone(new),
+                    partition: index,
+                });
+            }
+            let matters = is_reconfigured
+                || was != Some(partition)
+                || partition.replicas.iter().any(|node| brokers.contains(node));
+            if holds && matters {
+                changes.push(LocalChange::Hold {
+                    topic: Arc::clone(new),
+                    partition: index,
+                    is_new: !held_before,
+                });
+            }
+        }
+    }
+    changes
+}
+
+/// Partitions that `node` does not lead in `after`, each with its leader epoch there, of all topics that have changed
+/// since `before`. Deleted topics are not included.
+///
+/// It does not matter whether the node led them in `before`: its current roles may come from an image between the two,
+/// which this function has not seen.
+#[must_use]
+pub fn led_elsewhere(
+    before: &ClusterImage,
+    after: &ClusterImage,
+    node: NodeId,
+) -> Vec<(TopicId, PartitionId, LeaderEpoch)> {
+    changed_topics(before, after)
+        .flat_map(|topic| {
+            let numbered = topic.partitions.iter().zip(0u32..);
+            numbered
+                .filter(|(partition, _)| partition.leader != Some(node))
+                .map(|(partition, index)| {
+                    (topic.id, PartitionId::new(index), partition.leader_epoch)
+                })
+        })
+        .collect()
+}
+
+/// The topics of `after` that are new or may have changed since `before`. Images share the topics that have not changed and
+/// have them in the same order, so each of those costs one comparison of pointers.
+pub(crate) fn changed_topics<'a>(
+    before: &'a ClusterImage,
+    after: &'a ClusterImage,
+) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+    let mut olds = before.topics().peekable();
+    after.topics().filter(move |new| {
+        while let Some(old) = olds.next_if(|old| Arc::ptr_eq(old, new) || old.name <= new.name) {
+            if Arc::ptr_eq(old, new) {
+                return false;
+            }
+        }
+        true
+    })
+}
+
+/// The partitions of a topic that have a replica on a node.
+fn held(
+    topic: &TopicImage,
+    node: NodeId,
+) -> impl Iterator<Item = (PartitionId, &PartitionImage)> + '_ {
+    let numbered = topic.partitions.iter().zip(0u32..);
+    numbered
+        .filter(move |(partition, _)| partition.replicas.contains(&node))
+        .map(|(partition, index)| (PartitionId::new(index), partition))
+}
+
+/// Brokers whose eligibility to be in sync may have changed.
+fn changed_brokers(before: &ClusterImage, after: &ClusterImage) -> BTreeSet<NodeId> {
+    let state = |image: &ClusterImage, node| {
+        image
+            .broker(node)
+            .map(|broker| (broker.epoch(), broker.is_active()))
+    };
+    let nodes = before
+        .brokers()
+        .chain(after.brokers())
+        .map(|(node, _)| node);
+    nodes
+        .filter(|node| state(before, *node) != state(after, *node))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::TopicName;
+    use highwater_protocol::metadata_record::MetadataRecord;
+
+    use super::*;
+
+    fn created(name: &str, id: u8) -> MetadataRecord {
+        MetadataRecord::TopicCreated {
+            id: TopicId::from_bytes([id; 16]),
+            name: TopicName::new(name).unwrap(),
+            partitions: 1,
+            replicas: 1,
+            isr_min: 1,
+            configs: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_topics_that_two_images_do_not_share_count_as_changed() {
+        let mut before = ClusterImage::default();
+        for (name, id) in [("b", 1), ("d", 2), ("f", 3), ("h", 4), ("j", 5)] {
+            before.apply(&created(name, id)).unwrap();
+        }
+        let mut after = before.clone();
+        let deleted = |id| MetadataRecord::TopicDeleted {
+            id: TopicId::from_bytes([id; 16]),
+        };
+        let changes = [created("a", 6), deleted(2), deleted(4), created("h", 7)];
+        for record in &changes {
+            after.apply(record).unwrap();
+        }
+        let names = |from, to| -> Vec<&str> {
+            let changed = changed_topics(from, to);
+            changed.map(|topic| topic.name.as_str()).collect()
+        };
+        assert_eq!(names(&before, &after), ["a", "h"]);
+        assert_eq!(names(&after, &before), ["d", "h"]);
+    }
+}

@@ -1,0 +1,69 @@
+//! The decisions of Highwater, separate from all code that acts on them.
+//!
+//! Each state machine here takes events (and, where necessary, the time) and returns its decisions as plain
+//! data: records for the metadata log, or the effects of an event on a partition. This crate has no I/O, no
+//! clock, no async and no randomness, so that every decision can be tested alone and replayed.
+//!
+//! - [`cluster_image`] the state that results from the metadata log; changes only by applying a record
+//! - [`security_image`] its part about users and what they may do
+//! - [`authorizer`] the rules, and whether they allow an operation
+//! - [`quotas`] how much users, clients, addresses and topics may use
+//! - [`controller`] commands in, records and a reply out
+//! - [`active_controller`] what the controller decides unasked: sessions, fencing, healing, balancing
+//! - [`partition_change`] the rules of in-sync replicas, eligible replicas and elections
+//! - [`broker_registry`] the sessions of brokers, and their last heartbeats
+//! - [`placement`] chooses the brokers for new partitions
+//! - [`reassignment`] moves of replicas: their targets and their progress
+//! - [`healing`] rebuilds replicas of lost or drained nodes on other nodes
+//! - [`balance`] gives every node its share of replicas and leaders
+//! - [`safe_mode`] holds back moves until the state of the brokers has settled
+//! - [`node_loads`] the load of each node, as far as the controller knows it
+//! - [`quorum_members`] the learners and voters of the metadata log
+//! - [`image_changes`] what a broker has to do when the image changes
+//! - [`partition_health`] counts of partitions by state, for operators
+//! - [`catch_up`] whether a broker has its replicas and its vote, so that another one may stop
+//! - [`partition_leader`] the leader's view of a partition: ends, high watermark, in-sync replicas
+//! - [`partition_follower`] the follower's view: where its log diverges from the leader's
+//! - [`lease`] until when a broker may answer clients
+//! - [`groups`] consumer groups: members, their assignments, and committed offsets
+//! - [`shard`] coordinators of groups and transactions: what they promise each other and their host
+//! - [`transactions`] the coordinator of transactions
+//! - [`moment`] time, as an input
+//! - [`clock_watch`] jumps of the wall clock
+//! - [`mutant`] rules that tests can break on purpose
+#![forbid(unsafe_code)]
+
+pub mod active_controller;
+pub mod authorizer;
+pub mod balance;
+mod balance_board;
+pub mod broker_registry;
+pub mod catch_up;
+pub mod clock_watch;
+pub mod cluster_image;
+pub mod controller;
+mod failure_domains;
+pub mod groups;
+pub mod healing;
+pub mod identities;
+pub mod image_changes;
+mod leader_spread;
+pub mod lease;
+pub mod moment;
+pub mod mutant;
+pub mod node_loads;
+mod outage;
+pub mod partition_change;
+pub mod partition_follower;
+pub mod partition_health;
+pub mod partition_leader;
+pub mod placement;
+pub mod quorum_members;
+pub mod quotas;
+pub mod reassignment;
+mod replica_sizes;
+pub mod safe_mode;
+pub mod security_image;
+pub mod shard;
+mod surplus;
+pub mod transactions;

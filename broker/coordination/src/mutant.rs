@@ -1,0 +1,64 @@
+//! Rules of replication that tests can break on purpose ([`highwater_protocol::mutants`]).
+
+highwater_protocol::mutants! {
+    /// The high watermark waits for the committed in-sync replicas only, not for those of a proposal in
+    /// flight.
+    CommittedIsrOnly,
+    /// A follower joins the ISR as soon as it reaches the high watermark, although the high watermark of a
+    /// new leader may be behind the true one, which is at most the start of its epoch.
+    JoinsBelowEpochStart,
+    /// A follower that has not fetched in this epoch is assumed to hold what the previous epoch required.
+    UnseenCounts,
+    /// The controller adds a replica to the ISR on the progress of an earlier incarnation.
+    BrokerEpochIgnored,
+    /// The high watermark moves while fewer replicas are in sync than `min.insync.replicas`.
+    CommitsBelowMinimum,
+    /// A replica that may have lost records stays eligible.
+    LostStaysEligible,
+    /// A follower accepts the high watermark of a leader although their logs diverge.
+    WatermarkBeforeDivergence,
+    /// A follower that has not received a record in a leader epoch does not report the last epoch of its log.
+    LastEpochForgotten,
+    /// A follower whose log diverges from the leader's truncates it at its own high watermark.
+    CutAtWatermark,
+    /// With `synced`, records in a follower's memory count as written.
+    MemoryCountsAsDisk,
+    /// The leader gives up a proposal whose outcome is unknown.
+    RollBackWhenUnknown,
+    /// `min.insync.replicas` changes, but the eligible replicas stay the same.
+    MinimumKeepsEligible,
+    /// A late registration of a dead process replaces that of the running process.
+    LateRegistrationCounts,
+    /// A leader applies new topic settings before the in-sync replicas that were decided with them.
+    SettingsBeforeIsr,
+    /// A topic that becomes `synced` counts as synced at once, although earlier records were acknowledged
+    /// from memory.
+    SyncedAtOnce,
+    /// A broker on a restored data directory stays eligible in `synced` topics.
+    RestoredStaysEligible,
+    /// The controller renews the lease of a broker while it makes the fencing of that broker durable.
+    AnsweredWhileFencing,
+    /// A late report of a death fences the incarnation that has registered since.
+    DeathOfAnyIncarnation,
+    /// A late heartbeat unfences an incarnation whose death was reported.
+    DeadUnfenced,
+    /// A topic whose partitions were all moved to more replicas keeps its stored replication factor.
+    RaisedFactorForgotten,
+    /// A move to fewer replicas leaves the replication factor as it is, so healing adds them again.
+    LoweredFactorForgotten,
+    /// A partition with more replicas than its topic's factor forgets those of a removed node.
+    ExtraReplicaForgotten,
+    /// A move takes the leadership from a running broker and removes it from the ISR in one change: it answers clients from
+    /// an outdated log while its successor commits.
+    MoveDropsFormerLeader,
+    /// A broker that shuts down leaves the ISRs before it has given up its leaderships.
+    ShutdownDropsFormerLeader,
+    /// A leader has an in-sync replica removed that has not fetched in its epoch, while that replica may still have a lease.
+    UnheardReplicaDropped,
+    /// A follower joins the ISR with records that the leader has deleted: they come back if it is elected.
+    JoinsWithDeletedRecords,
+    /// A deletion of records is acknowledged while eligible replicas, which do not fetch, still have them.
+    TrimmedWithoutEligible,
+    /// A balance plan that is empty for lack of room passes for a balanced cluster.
+    NoRoomIsBalanced,
+}

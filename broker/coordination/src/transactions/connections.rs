@@ -1,0 +1,67 @@
+//! Recognizes late requests of version 1 by their connection (KAFKA-17754).
+//!
+//! A producer repeats a request only after it has given up the connection, and then uses a later one. The first attempt may
+//! still arrive, and has the same identity as the requests of the next transaction.
+//!
+//! | the last connection of the producer at this coordinator is | the request |
+//! |---|---|
+//! | this one, or an earlier one | counts |
+//! | a later one | is refused, and the broker closes its connection |
+//! | unknown, and the request would end a transaction | is refused once: only a producer that reads the response asks again |
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::transaction_record::{Transaction, TransactionState};
+
+use super::mutant::{Mutant, is_on};
+use super::request::{Identity, ProducerRequest};
+use super::rules::{identity, refusal};
+use crate::shard::ShardRefusal;
+
+/// The code of the refusal after which a connection must be closed. A producer that still uses it opens a new one.
+pub const OUTDATED_CONNECTION: ErrorCode = ErrorCode::PreconditionFailed;
+
+/// The last connection that the producer of a transactional id has used. It is not stored: its number has a meaning only in
+/// this process.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct LastConnection(Option<(Identity, u64)>);
+
+impl LastConnection {
+    /// Records the connection of a request, unless it is outdated.
+    ///
+    /// # Errors
+    /// The request may be late, and must not be decided.
+    pub(super) fn admit(
+        &mut self,
+        transaction: &Transaction,
+        connection: u64,
+        request: &ProducerRequest,
+    ) -> Result<(), ShardRefusal> {
+        let (asked, is_end) = match request {
+            ProducerRequest::Add { identity, .. } => (*identity, false),
+            ProducerRequest::End { identity, .. } => (*identity, true),
+            _ => return Ok(()),
+        };
+        // The rules refuse it.
+        if asked != identity(transaction) {
+            return Ok(());
+        }
+        let last = self.0.filter(|(of, _)| *of == asked);
+        if last.is_some_and(|(_, last)| connection < last)
+            && !is_on(Mutant::OutdatedConnectionCounts)
+        {
+            return refusal(
+                OUTDATED_CONNECTION,
+                "the producer has used a later connection",
+            );
+        }
+        self.0 = Some((asked, connection));
+        let would_end = is_end && transaction.state == TransactionState::Ongoing;
+        if would_end && last.is_none() && !is_on(Mutant::UnknownConnectionCounts) {
+            return refusal(
+                ErrorCode::CoordinatorLoading,
+                "the transaction began at another coordinator: send the request again",
+            );
+        }
+        Ok(())
+    }
+}

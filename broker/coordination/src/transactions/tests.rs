@@ -1,0 +1,613 @@
+//! Single rules of the coordinator, as a producer or an operator notices them.
+
+use highwater_protocol::error_code::ErrorCode::{
+    self, CoordinatorUnavailable, InvalidTransactionState, ProducerFenced, TransactionAbortable,
+    TransactionNotFound,
+};
+use highwater_protocol::ids::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, Timestamp};
+use highwater_protocol::transaction_record::{
+    Transaction, TransactionRecord, TransactionResult, TransactionState, TransactionVersion,
+};
+
+use super::idle::{IDLE_MS_MIN, INITIALIZED_MS_MIN};
+use super::{IDS_MAX, Identity, ProducerRequest, Reply, Request, Transactions};
+use crate::shard::{Machine, Ticket};
+use coordinator::{Coordinator, topic};
+
+mod connections;
+mod coordinator;
+mod partitions;
+
+const ABORT: TransactionResult = TransactionResult::Abort;
+const COMMIT: TransactionResult = TransactionResult::Commit;
+const ONE: TransactionVersion = TransactionVersion::One;
+const TWO: TransactionVersion = TransactionVersion::Two;
+const DAY: u64 = 24 * 3600 * 1000;
+
+fn code(reply: Option<Reply>) -> ErrorCode {
+    match reply {
+        Some(Reply::Refused(refusal)) => refusal.code,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The first request of a new producer.
+fn start(timeout_ms: u32) -> ProducerRequest {
+    ProducerRequest::Initialize {
+        timeout_ms,
+        present: None,
+    }
+}
+
+fn after(identity: Identity, epochs: u16) -> Identity {
+    let epoch = ProducerEpoch::new(identity.epoch.get() + epochs);
+    Identity { epoch, ..identity }
+}
+
+#[test]
+fn every_transaction_has_an_epoch_of_its_own() {
+    let mut coordinator = Coordinator::new();
+    let first = coordinator.initialize(None);
+    assert_eq!(coordinator.add(first, TWO, 0), Ok(()));
+    let second = after(first, 1);
+    assert_eq!(coordinator.end(first, TWO, COMMIT), Ok(second));
+    assert_eq!(
+        coordinator.end(first, TWO, COMMIT),
+        Ok(second),
+        "a repetition"
+    );
+    assert_eq!(
+        coordinator.end(first, TWO, ABORT),
+        Err(InvalidTransactionState)
+    );
+    assert_eq!(coordinator.add(first, TWO, 1), Err(InvalidTransactionState));
+    coordinator.write_markers();
+    assert_eq!(coordinator.state(), TransactionState::CompleteCommit);
+    assert_eq!(
+        coordinator.end(first, TWO, COMMIT),
+        Ok(second),
+        "a repetition"
+    );
+    assert_eq!(coordinator.add(second, TWO, 0), Ok(()));
+    assert_eq!(coordinator.end(first, TWO, COMMIT), Err(ProducerFenced));
+    assert_eq!(coordinator.state(), TransactionState::Ongoing);
+}
+
+/// A request that adds a partition may arrive after the abort. With the old epoch it would open a transaction that no
+/// producer ends.
+#[test]
+fn an_abort_without_a_transaction_begins_another_epoch() {
+    let mut coordinator = Coordinator::new();
+    let first = coordinator.initialize(None);
+    let second = after(first, 1);
+    assert_eq!(coordinator.end(first, TWO, ABORT), Ok(second));
+    assert_eq!(coordinator.add(first, TWO, 0), Err(TransactionAbortable));
+    assert_eq!(coordinator.add(second, TWO, 0), Ok(()));
+}
+
+#[test]
+fn the_next_transaction_waits_for_the_markers_of_the_last() {
+    let (mut coordinator, first) = Coordinator::with_transaction();
+    coordinator.end(first, TWO, COMMIT).unwrap();
+    let second = after(first, 1);
+    let partitions = vec![(topic(1), PartitionId::new(2))];
+    let (identity, version) = (second, TWO);
+    let add = coordinator.send(
+        "t",
+        ProducerRequest::Add {
+            identity,
+            version,
+            partitions,
+        },
+    );
+    let end = coordinator.send(
+        "t",
+        ProducerRequest::End {
+            identity,
+            version,
+            result: ABORT,
+        },
+    );
+    assert!(coordinator.replies.is_empty(), "held");
+    coordinator.write_markers();
+    assert_eq!(coordinator.reply_to(add), Some(Reply::Done));
+    assert_eq!(
+        coordinator.reply_to(end),
+        Some(Reply::Identity(after(first, 2)))
+    );
+    assert_eq!(coordinator.state(), TransactionState::PrepareAbort);
+    let markers = coordinator.markers(false);
+    assert_eq!(markers.len(), 1);
+    assert_eq!(markers[0].partitions, [(topic(1), PartitionId::new(2))]);
+    assert_eq!(
+        (markers[0].identity, markers[0].result),
+        (after(first, 2), ABORT)
+    );
+    assert_eq!(markers[0].coordinator_epoch, LeaderEpoch::new(5));
+}
+
+#[test]
+fn a_new_producer_aborts_the_transaction_of_the_old_one_with_a_single_epoch() {
+    let (mut coordinator, old) = Coordinator::with_transaction();
+    let ticket = coordinator.send("t", start(1));
+    assert_eq!(
+        coordinator.reply_to(ticket),
+        None,
+        "held until the transaction has ended"
+    );
+    assert_eq!(
+        coordinator.machine.state("t").unwrap().producer_epoch,
+        after(old, 1).epoch
+    );
+    coordinator.write_markers();
+    let new = after(old, 2);
+    assert_eq!(coordinator.reply_to(ticket), Some(Reply::Identity(new)));
+    for result in [COMMIT, ABORT] {
+        assert_eq!(coordinator.end(old, TWO, result), Err(ProducerFenced));
+    }
+    assert_eq!(coordinator.add(old, TWO, 0), Err(ProducerFenced));
+}
+
+#[test]
+fn the_result_of_a_replaced_producer_cannot_be_asked_for() {
+    let (mut coordinator, old) = Coordinator::with_transaction();
+    coordinator.end(old, TWO, COMMIT).unwrap();
+    coordinator.write_markers();
+    let new = coordinator.initialize(None);
+    assert_eq!(new, after(old, 2));
+    // A repetition would return the identity of the new producer.
+    assert_eq!(
+        coordinator.end(after(old, 1), TWO, ABORT),
+        Err(ProducerFenced)
+    );
+    assert_eq!(coordinator.end(old, TWO, COMMIT), Err(ProducerFenced));
+}
+
+#[test]
+fn a_producer_goes_on_after_a_timeout() {
+    let (mut coordinator, producer) = Coordinator::with_transaction();
+    coordinator.tick(0);
+    coordinator.tick(59_999);
+    assert_eq!(coordinator.state(), TransactionState::Ongoing);
+    coordinator.tick(1);
+    assert_eq!(coordinator.state(), TransactionState::PrepareAbort);
+    assert_eq!(
+        coordinator.end(producer, TWO, COMMIT),
+        Err(TransactionAbortable)
+    );
+    assert_eq!(coordinator.add(producer, TWO, 1), Err(TransactionAbortable));
+    let next = after(producer, 1);
+    assert_eq!(coordinator.end(producer, TWO, ABORT), Ok(next));
+    coordinator.write_markers();
+    assert_eq!(coordinator.add(next, TWO, 1), Ok(()));
+}
+
+#[test]
+fn a_transaction_survives_a_change_of_the_coordinator_for_the_rest_of_its_time() {
+    let (mut coordinator, _) = Coordinator::with_transaction();
+    coordinator.now_ms += 40_000;
+    coordinator.fail_over();
+    coordinator.tick(19_999);
+    assert_eq!(coordinator.state(), TransactionState::Ongoing);
+    // The producer could not reach a coordinator for a while: it has at least some seconds.
+    coordinator.now_ms += DAY;
+    coordinator.fail_over();
+    coordinator.tick(4_999);
+    assert_eq!(coordinator.state(), TransactionState::Ongoing);
+    coordinator.tick(1);
+    assert_eq!(coordinator.state(), TransactionState::PrepareAbort);
+}
+
+#[test]
+fn an_end_that_the_log_refuses_is_still_due() {
+    let (mut coordinator, producer) = Coordinator::with_transaction();
+    coordinator.tick(0);
+    // A fence that is refused has changed nothing (KAFKA-9666), and its request is still held.
+    let request = || start(60_000);
+    let ticket = Ticket(1_000);
+    for _ in 0..100 {
+        let transactional_id = "t".to_owned();
+        let request = Request::Of {
+            transactional_id,
+            request: request(),
+        };
+        let decision = coordinator.with_at(|machine, at| machine.decide(ticket, request, at));
+        assert_eq!(decision.records.len(), 1);
+        coordinator.with_at(|machine, at| machine.refused(&[], at));
+        coordinator.machine.forget(ticket);
+    }
+    assert_eq!(
+        coordinator.machine.state("t").unwrap().producer_epoch,
+        producer.epoch
+    );
+    let held = coordinator.send("t", request());
+    coordinator.write_markers();
+    assert_eq!(
+        coordinator.reply_to(held),
+        Some(Reply::Identity(after(producer, 2)))
+    );
+    // So is a timeout.
+    coordinator.add(after(producer, 2), TWO, 0).unwrap();
+    coordinator.tick(0);
+    coordinator.now_ms += 60_000;
+    for _ in 0..3 {
+        let decision = coordinator.with_at(Transactions::tick);
+        assert_eq!(decision.records.len(), 1);
+        coordinator.with_at(|machine, at| machine.refused(&[], at));
+    }
+    coordinator.tick(0);
+    assert_eq!(coordinator.state(), TransactionState::PrepareAbort);
+}
+
+#[test]
+fn markers_lost_with_a_refused_decision_are_sent_again() {
+    let (mut coordinator, producer) = Coordinator::with_transaction();
+    let poll = coordinator.ask(Request::Markers { again: false });
+    let end = ProducerRequest::End {
+        identity: producer,
+        version: TWO,
+        result: COMMIT,
+    };
+    let request = || Request::Of {
+        transactional_id: "t".to_owned(),
+        request: end.clone(),
+    };
+    let decision = coordinator.with_at(|machine, at| machine.decide(Ticket(1_000), request(), at));
+    let answered: Vec<_> = decision.replies.iter().map(|(ticket, _)| *ticket).collect();
+    assert_eq!(answered, [Ticket(1_000), poll]);
+    coordinator.with_at(|machine, at| machine.refused(&answered, at));
+    assert!(coordinator.markers(false).is_empty());
+    coordinator.ask(request());
+    let markers: Vec<_> = coordinator
+        .replies
+        .iter()
+        .filter(|(_, reply)| matches!(reply, Reply::Markers(all) if !all.is_empty()))
+        .collect();
+    assert_eq!(markers.len(), 1, "once");
+}
+
+#[test]
+fn a_producer_gets_another_id_when_its_epochs_are_used_up() {
+    let mut coordinator = Coordinator::new();
+    let mut producer = coordinator.initialize(None);
+    let first = producer;
+    for _ in 0..3 {
+        coordinator.add(producer, TWO, 0).unwrap();
+        coordinator.end(producer, TWO, COMMIT).unwrap();
+        coordinator.write_markers();
+        producer = after(producer, 1);
+    }
+    assert_eq!(producer.epoch, ProducerEpoch::new(3), "the last one");
+    coordinator.add(producer, TWO, 0).unwrap();
+    let next = Identity {
+        producer_id: ProducerId::new(101),
+        epoch: ProducerEpoch::ZERO,
+    };
+    assert_eq!(coordinator.end(producer, TWO, COMMIT), Ok(next));
+    // The new id is in the log before the producer uses it (KAFKA-20310).
+    coordinator.fail_over();
+    assert_eq!(coordinator.end(producer, TWO, COMMIT), Ok(next));
+    let markers = coordinator.markers(true);
+    assert_eq!(markers[0].identity, after(first, 4));
+    coordinator.write_markers();
+    assert_eq!(
+        coordinator.end(producer, TWO, COMMIT),
+        Ok(next),
+        "a repetition"
+    );
+    assert_eq!(coordinator.add(next, TWO, 0), Ok(()));
+
+    // Without a fresh id, the transaction stays as it is.
+    let mut coordinator = Coordinator::new();
+    coordinator.fresh_ids = 100..101;
+    let mut producer = coordinator.initialize(None);
+    while producer.epoch < ProducerEpoch::new(3) {
+        producer = coordinator.initialize(None);
+    }
+    coordinator.add(producer, TWO, 0).unwrap();
+    assert_eq!(
+        coordinator.end(producer, TWO, COMMIT),
+        Err(CoordinatorUnavailable)
+    );
+    coordinator.tick(0);
+    coordinator.tick(60_000);
+    assert_eq!(coordinator.state(), TransactionState::Ongoing);
+    coordinator.fresh_ids = 500..501;
+    coordinator.tick(0);
+    assert_eq!(coordinator.state(), TransactionState::PrepareAbort);
+}
+
+#[test]
+fn a_producer_can_initialize_itself_again_until_another_one_has_started() {
+    let mut coordinator = Coordinator::new();
+    let first = coordinator.initialize(None);
+    let second = coordinator.initialize(Some(first));
+    assert_eq!(second, after(first, 1));
+    assert_eq!(coordinator.initialize(Some(first)), second, "a repetition");
+    let other = coordinator.initialize(None);
+    for present in [first, second] {
+        let request = ProducerRequest::Initialize {
+            timeout_ms: 1,
+            present: Some(present),
+        };
+        assert_eq!(code(coordinator.request(request)), ProducerFenced);
+    }
+    assert_eq!(coordinator.initialize(Some(other)), after(other, 1));
+}
+
+#[test]
+fn a_transaction_of_version_one_keeps_its_epoch() {
+    let mut coordinator = Coordinator::new();
+    let producer = coordinator.initialize(None);
+    assert_eq!(
+        coordinator.end(producer, ONE, ABORT),
+        Err(InvalidTransactionState)
+    );
+    for _ in 0..3 {
+        coordinator.add(producer, ONE, 0).unwrap();
+        let verify = |number| {
+            let partitions = vec![(topic(number), PartitionId::ZERO)];
+            ProducerRequest::Verify {
+                identity: producer,
+                partitions,
+            }
+        };
+        assert_eq!(coordinator.request(verify(0)), Some(Reply::Done));
+        assert_eq!(
+            code(coordinator.request(verify(1))),
+            InvalidTransactionState
+        );
+        assert_eq!(
+            coordinator.end(producer, TWO, COMMIT),
+            Err(InvalidTransactionState)
+        );
+        assert_eq!(coordinator.end(producer, ONE, COMMIT), Ok(producer));
+        assert_eq!(coordinator.end(producer, ONE, COMMIT), Ok(producer));
+        assert_eq!(
+            coordinator.end(producer, ONE, ABORT),
+            Err(InvalidTransactionState)
+        );
+        let markers = coordinator.markers(true);
+        assert_eq!((markers[0].identity, markers[0].version), (producer, ONE));
+        coordinator.write_markers();
+        assert_eq!(coordinator.end(producer, ONE, COMMIT), Ok(producer));
+    }
+    // The client cannot learn of another epoch, so a timeout ends it.
+    coordinator.add(producer, ONE, 0).unwrap();
+    coordinator.tick(0);
+    coordinator.tick(60_000);
+    assert_eq!(coordinator.markers(true)[0].identity, after(producer, 1));
+    assert_eq!(coordinator.end(producer, ONE, ABORT), Err(ProducerFenced));
+}
+
+#[test]
+fn what_cannot_be_right_is_refused() {
+    let mut coordinator = Coordinator::new();
+    for id in [String::new(), "x".repeat(256)] {
+        let ticket = coordinator.send(&id, start(1));
+        assert_eq!(
+            code(coordinator.reply_to(ticket)),
+            ErrorCode::InvalidRequest
+        );
+    }
+    for timeout_ms in [0, 15 * 60 * 1000 + 1] {
+        assert_eq!(
+            code(coordinator.request(start(timeout_ms))),
+            ErrorCode::InvalidTransactionTimeout
+        );
+    }
+    let stranger = Identity {
+        producer_id: ProducerId::new(1),
+        epoch: ProducerEpoch::ZERO,
+    };
+    assert_eq!(
+        coordinator.end(stranger, TWO, ABORT),
+        Err(TransactionNotFound)
+    );
+    assert!(
+        coordinator.machine.map.is_empty(),
+        "strangers need no memory"
+    );
+    let producer = coordinator.initialize(None);
+    assert_eq!(coordinator.end(stranger, TWO, ABORT), Err(ProducerFenced));
+    assert_eq!(
+        coordinator.end(producer, TWO, COMMIT),
+        Err(InvalidTransactionState)
+    );
+    let none = ProducerRequest::Add {
+        identity: producer,
+        version: TWO,
+        partitions: Vec::new(),
+    };
+    assert_eq!(code(coordinator.request(none)), ErrorCode::InvalidRequest);
+}
+
+#[test]
+fn held_requests_are_bounded_and_can_be_given_up() {
+    let (mut coordinator, producer) = Coordinator::with_transaction();
+    coordinator.end(producer, TWO, COMMIT).unwrap();
+    let request = || start(1);
+    let held: Vec<_> = (0..16).map(|_| coordinator.send("t", request())).collect();
+    assert!(coordinator.replies.is_empty());
+    assert_eq!(
+        code(coordinator.request(request())),
+        ErrorCode::ConcurrentTransactions
+    );
+    for ticket in &held[1..] {
+        coordinator.machine.forget(*ticket);
+    }
+    coordinator.write_markers();
+    assert_eq!(
+        coordinator.reply_to(held[0]),
+        Some(Reply::Identity(after(producer, 2)))
+    );
+}
+
+#[test]
+fn unused_transactional_ids_expire_and_open_ones_do_not() {
+    let mut coordinator = Coordinator::new();
+    for number in 0..250 {
+        coordinator.send(&format!("unused-{number}"), start(1));
+    }
+    let producer = coordinator.initialize(None);
+    coordinator.add(producer, TWO, 0).unwrap();
+    coordinator.end(producer, TWO, COMMIT).unwrap();
+    coordinator.tick(0);
+    coordinator.now_ms += 7 * DAY - 1;
+    for _ in 0..4 {
+        coordinator.tick(0);
+    }
+    assert_eq!(coordinator.machine.map.len(), 251);
+    coordinator.now_ms += 1;
+    for _ in 0..4 {
+        coordinator.tick(0);
+    }
+    assert_eq!(
+        coordinator.machine.map.len(),
+        1,
+        "the markers of one are still due"
+    );
+    let unknown = after(producer, 1);
+    coordinator.write_markers();
+    assert_eq!(coordinator.add(unknown, TWO, 0), Ok(()));
+}
+
+#[test]
+fn a_jump_of_the_wall_clock_does_not_remove_transactional_ids_at_once() {
+    let mut coordinator = Coordinator::new();
+    coordinator.initialize(None);
+    coordinator.tick(0);
+    coordinator.now_ms += DAY;
+    coordinator.tick(0);
+    coordinator.wall_skew_ms = 30 * DAY;
+    for _ in 0..9 {
+        coordinator.tick(60_000);
+    }
+    assert!(coordinator.machine.state("t").is_some());
+    // Nobody has corrected it.
+    coordinator.tick(2 * 60_000);
+    assert!(coordinator.machine.state("t").is_none());
+}
+
+/// Clients that invent ids must not lock out all others until these ids expire.
+#[test]
+fn a_full_coordinator_gives_up_invented_ids_first() {
+    let (mut coordinator, producer) = Coordinator::with_transaction();
+    coordinator.end(producer, TWO, COMMIT).unwrap();
+    coordinator.write_markers();
+    let used = coordinator.machine.state("t").unwrap().clone();
+    let fill = |coordinator: &mut Coordinator, state: TransactionState| {
+        for number in 1..IDS_MAX {
+            let later = if number == 1 { 1 } else { 2 };
+            let changed = Timestamp::from_millis(used.changed.millis() + later);
+            let transaction = Transaction {
+                changed,
+                state,
+                ..used.clone()
+            };
+            coordinator.machine.apply(TransactionRecord {
+                transactional_id: format!("invented-{number}"),
+                transaction: Some(transaction),
+            });
+        }
+    };
+    let initialize = |coordinator: &mut Coordinator, id: &str| {
+        let ticket = coordinator.send(id, start(1));
+        coordinator.reply_to(ticket)
+    };
+
+    fill(&mut coordinator, TransactionState::Empty);
+    coordinator.now_ms += INITIALIZED_MS_MIN as u64;
+    assert_eq!(code(initialize(&mut coordinator, "new")), ErrorCode::Busy);
+    coordinator.now_ms += 2;
+    let started = initialize(&mut coordinator, "new");
+    assert!(matches!(started, Some(Reply::Identity(_))), "{started:?}");
+    let newest = format!("invented-{}", IDS_MAX - 1);
+    assert!(coordinator.machine.state(&newest).is_none());
+    assert!(coordinator.machine.state("invented-1").is_some());
+    assert!(coordinator.machine.state("t").is_some(), "it was used");
+    assert_eq!(coordinator.machine.map.len(), IDS_MAX);
+
+    // Ids with transactions give way later.
+    fill(&mut coordinator, TransactionState::CompleteCommit);
+    coordinator.machine.apply(TransactionRecord {
+        transactional_id: "new".to_owned(),
+        transaction: None,
+    });
+    assert_eq!(coordinator.machine.map.len(), IDS_MAX);
+    coordinator.now_ms += (IDLE_MS_MIN - INITIALIZED_MS_MIN) as u64 - 3;
+    assert_eq!(code(initialize(&mut coordinator, "new")), ErrorCode::Busy);
+    coordinator.now_ms += 1;
+    let started = initialize(&mut coordinator, "new");
+    assert!(matches!(started, Some(Reply::Identity(_))), "{started:?}");
+    assert!(coordinator.machine.state("t").is_none());
+    assert_eq!(code(initialize(&mut coordinator, "newer")), ErrorCode::Busy);
+}
+
+#[test]
+fn transactions_are_listed_page_by_page() {
+    let mut coordinator = Coordinator::new();
+    for id in ["a", "b", "c"] {
+        coordinator.send(id, start(60_000));
+    }
+    let identity = Identity {
+        producer_id: ProducerId::new(101),
+        epoch: ProducerEpoch::ZERO,
+    };
+    let partitions = vec![(topic(0), PartitionId::ZERO)];
+    coordinator.send(
+        "b",
+        ProducerRequest::Add {
+            identity,
+            version: TWO,
+            partitions,
+        },
+    );
+    let mut listed = |after: Option<&str>, open_since, limit| {
+        let after = after.map(str::to_owned);
+        let ticket = coordinator.ask(Request::List {
+            after,
+            producer_id: None,
+            open_since,
+            limit,
+        });
+        let Some(Reply::Listed(listed)) = coordinator.reply_to(ticket) else {
+            panic!()
+        };
+        listed
+            .into_iter()
+            .map(|one| one.transactional_id)
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(listed(None, None, 2), ["a", "b"]);
+    assert_eq!(listed(Some("b"), None, 2), ["c"]);
+    assert_eq!(
+        listed(None, Some(Timestamp::from_millis(DAY as i64)), 9),
+        ["b"]
+    );
+    assert!(listed(None, Some(Timestamp::from_millis(DAY as i64 - 1)), 9).is_empty());
+    let ticket = coordinator.ask(Request::Describe(vec!["b".to_owned(), "x".to_owned()]));
+    let Some(Reply::Described(described)) = coordinator.reply_to(ticket) else {
+        panic!()
+    };
+    assert_eq!(
+        described[0].1.as_ref().map(Transaction::partition_count),
+        Some(1)
+    );
+    assert_eq!(described[1], ("x".to_owned(), None));
+}
+
+/// The sender of markers may still wait for a response to what it sent before the pause.
+#[test]
+fn a_transaction_keeps_its_number_over_a_pause() {
+    let mut coordinator = Coordinator::new();
+    coordinator.fail_over();
+    let identity = coordinator.initialize(None);
+    coordinator.add(identity, TWO, 0).unwrap();
+    coordinator.end(identity, TWO, COMMIT).unwrap();
+    let before = coordinator.markers(true);
+    coordinator.with_at(Transactions::resumed);
+    assert_eq!(coordinator.markers(true), before);
+    coordinator.fail_over();
+    assert_ne!(coordinator.markers(true)[0].number, before[0].number);
+}

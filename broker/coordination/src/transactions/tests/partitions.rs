@@ -1,0 +1,141 @@
+//! Which partitions can be part of a transaction, and need its marker.
+
+use highwater_protocol::error_code::ErrorCode::{Busy, InvalidTopic, UnknownTopicId};
+use highwater_protocol::ids::PartitionId;
+use highwater_protocol::messages::{ConfigChange, CoordinatorKind, RESTORE_ID};
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::transaction_record::{
+    TransactionRecord, TransactionState, TransactionTopic,
+};
+
+use super::coordinator::{Coordinator, topic};
+use super::{COMMIT, ONE, TWO, code};
+use crate::shard::Machine;
+use crate::transactions::{PARTITIONS_MAX, ProducerRequest};
+
+#[test]
+fn deleted_topics_need_no_marker_and_unknown_ones_are_not_added() {
+    let mut coordinator = Coordinator::new();
+    let producer = coordinator.initialize(None);
+    assert_eq!(coordinator.add(producer, TWO, 9), Err(UnknownTopicId));
+    let beyond = vec![(topic(0), PartitionId::new(4))];
+    let request = ProducerRequest::Add {
+        identity: producer,
+        version: TWO,
+        partitions: beyond,
+    };
+    assert_eq!(code(coordinator.request(request)), UnknownTopicId);
+    assert_eq!(coordinator.state(), TransactionState::Empty);
+    coordinator.add(producer, TWO, 0).unwrap();
+    coordinator.add(producer, TWO, 1).unwrap();
+    coordinator.tick(0);
+    for number in [0, 1] {
+        coordinator
+            .cluster
+            .apply(&MetadataRecord::TopicDeleted { id: topic(number) })
+            .unwrap();
+        coordinator.cluster_index += 1;
+        if number == 0 {
+            coordinator.end(producer, TWO, COMMIT).unwrap();
+        }
+        coordinator.tick(0);
+        let is_over = coordinator.state() == TransactionState::CompleteCommit;
+        assert_eq!(is_over, number == 1);
+    }
+}
+
+/// A tick may see metadata from before a topic was created. The transaction has not ended until that topic has its
+/// marker.
+#[test]
+fn a_topic_that_is_newer_than_the_metadata_of_a_tick_still_needs_its_marker() {
+    let (mut coordinator, producer) = Coordinator::with_transaction();
+    coordinator.end(producer, TWO, COMMIT).unwrap();
+    let newest = std::mem::take(&mut coordinator.cluster);
+    coordinator.cluster_index -= 1;
+    coordinator.tick(0);
+    assert_eq!(coordinator.state(), TransactionState::PrepareCommit);
+    coordinator.cluster = newest;
+    coordinator.cluster_index += 1;
+    coordinator.tick(0);
+    assert_eq!(coordinator.markers(true)[0].partitions.len(), 1);
+    coordinator.write_markers();
+    assert_eq!(coordinator.state(), TransactionState::CompleteCommit);
+}
+
+/// That log takes no markers, so the transactional id would be blocked for ever.
+#[test]
+fn the_log_of_the_coordinators_cannot_be_part_of_a_transaction() {
+    let mut coordinator = Coordinator::new();
+    for (number, kind) in [
+        (7, CoordinatorKind::Group),
+        (8, CoordinatorKind::Transaction),
+    ] {
+        coordinator.create_topic(number, kind.topic());
+    }
+    let producer = coordinator.initialize(None);
+    for version in [ONE, TWO] {
+        let refused = coordinator.add(producer, version, 8);
+        assert_eq!(refused, Err(InvalidTopic));
+    }
+    assert_eq!(coordinator.state(), TransactionState::Empty);
+    assert_eq!(coordinator.add(producer, TWO, 7), Ok(()));
+
+    // An earlier build has added it.
+    let mut stuck = coordinator.machine.state("t").unwrap().clone();
+    stuck.add(topic(8), PartitionId::ZERO);
+    coordinator.machine.apply(TransactionRecord {
+        transactional_id: "t".to_owned(),
+        transaction: Some(stuck),
+    });
+    coordinator.end(producer, TWO, COMMIT).unwrap();
+    coordinator.tick(0);
+    assert_eq!(
+        coordinator.markers(true)[0].partitions,
+        [(topic(7), PartitionId::ZERO)]
+    );
+    coordinator.write_markers();
+    assert_eq!(coordinator.state(), TransactionState::CompleteCommit);
+}
+
+/// A marker would take the offset of a record in the backup, and the restore could never finish.
+#[test]
+fn a_topic_is_not_added_while_it_is_being_restored() {
+    let lock = |value: Option<&str>| MetadataRecord::TopicConfigChanged {
+        id: topic(0),
+        isr_min: 1,
+        changes: vec![ConfigChange {
+            key: RESTORE_ID.to_owned(),
+            value: value.map(str::to_owned),
+        }],
+    };
+    let mut coordinator = Coordinator::new();
+    let producer = coordinator.initialize(None);
+    coordinator.cluster.apply(&lock(Some("7"))).unwrap();
+    for version in [ONE, TWO] {
+        let refused = coordinator.add(producer, version, 0).unwrap_err();
+        assert!(refused.is_retriable());
+    }
+    assert_eq!(coordinator.state(), TransactionState::Empty);
+    coordinator.cluster.apply(&lock(None)).unwrap();
+    assert_eq!(coordinator.add(producer, ONE, 0), Ok(()));
+}
+
+/// The records of all open transactions have to fit into memory, whoever opens them.
+#[test]
+fn the_partitions_of_all_transactions_are_bounded() {
+    let mut coordinator = Coordinator::new();
+    let identity = coordinator.initialize(None);
+    let mut huge = coordinator.machine.state("t").unwrap().clone();
+    huge.topics.push(TransactionTopic {
+        topic_id: topic(0),
+        partitions: (0..PARTITIONS_MAX as u32).map(PartitionId::new).collect(),
+    });
+    let record = |transaction| TransactionRecord {
+        transactional_id: "huge".to_owned(),
+        transaction,
+    };
+    coordinator.machine.apply(record(Some(huge)));
+    assert_eq!(coordinator.add(identity, TWO, 0), Err(Busy));
+    coordinator.machine.apply(record(None));
+    assert_eq!(coordinator.add(identity, TWO, 0), Ok(()));
+}

@@ -1,0 +1,52 @@
+//! The first version of the protocol, for Kafka's clients before KIP-890.
+//!
+//! | state | `End`, epoch e |
+//! |---|---|
+//! | Ongoing | e = epoch → Prepare, with the *same* epoch |
+//! | Prepare, Complete | e = epoch and the same result: the same response |
+//! | otherwise | refused |
+//!
+//! All other requests have the rules of version 2. The producer keeps its epoch and its sequence numbers over many
+//! transactions, so a request that arrives very late can concern the wrong one: an `End` of one transaction ends the next
+//! one, and a batch opens a transaction that nobody ends. These flaws are part of the protocol, and the reason for
+//! version 2; `connections.rs` recognizes a late `End` by its connection. A timeout or another producer raises the epoch, as in
+//! version 2.
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::transaction_record::{
+    Transaction, TransactionResult, TransactionState, TransactionVersion,
+};
+
+use super::request::{Identity, Reply};
+use super::rules::{Circumstances, Outcome, decided, identity, refusal};
+
+/// Ends a transaction of version 1.
+pub(super) fn end(
+    transaction: &mut Transaction,
+    asked: Identity,
+    result: TransactionResult,
+    at: &Circumstances<'_>,
+) -> Outcome {
+    if asked != identity(transaction) {
+        return refusal(
+            ErrorCode::ProducerFenced,
+            "the transaction was aborted after its timeout, or another producer was started with this transactional id",
+        );
+    }
+    let is_open = transaction.state == TransactionState::Ongoing;
+    if transaction.version != TransactionVersion::One {
+        return refusal(
+            ErrorCode::InvalidTransactionState,
+            "the producer has no open transaction of version 1",
+        );
+    }
+    if is_open {
+        decided(transaction, result, at);
+    } else if transaction.state.result() != Some(result) {
+        return refusal(
+            ErrorCode::InvalidTransactionState,
+            "the producer has no open transaction, or it has ended otherwise",
+        );
+    }
+    Ok(Some(Reply::Identity(asked)))
+}

@@ -1,0 +1,9 @@
+//! Tests of the planners on clusters of all shapes: placement, balancing, healing, moves and safe mode.
+
+mod balance;
+mod cluster;
+mod healing;
+mod placement;
+mod reassignment;
+mod safe_mode;
+mod tick_cost;

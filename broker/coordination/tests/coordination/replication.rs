@@ -1,0 +1,8 @@
+//! Leaders and followers of a partition: alone, and two logs against each other. A whole cluster of them
+//! runs in `tests/simulation`.
+
+mod divergence;
+mod handover;
+mod in_sync;
+mod leader;
+mod model_log;

@@ -1,0 +1,158 @@
+//! What must hold of any bytes whatever: the bodies of the fuzz targets. They take hostile bytes, and panic only on a bug. The
+//! crate `fuzz` wraps them for cargo-fuzz; a test here runs them over random messages and mutations of these, without
+//! nightly tools.
+
+use std::cell::Cell;
+use std::fmt::Debug;
+
+use bytes::Bytes;
+use highwater_protocol::ids::Timestamp;
+use highwater_protocol::record_batch::verify_batch;
+
+use crate::api::{
+    ApiKey, Request, RequestStart, encode_request, read_body, read_client, read_start,
+};
+use crate::codec::Reader;
+use crate::messages::*;
+use crate::records::with_timestamps;
+
+/// A target: its name, and its function.
+pub type Target = (&'static str, fn(&[u8]));
+
+/// Every target of this crate.
+pub const TARGETS: &[Target] = &[
+    ("kafka_request", kafka_request),
+    ("kafka_timestamps", kafka_timestamps),
+];
+
+const ELEMENTS_MAX: usize = 100_000;
+
+/// The frame of a client's request, without its length. What was written once is the same when it is read and written again;
+/// before that, a field may be null in a version that does not know it as null.
+///
+/// # Panics
+/// On a bug.
+pub fn kafka_request(data: &[u8]) {
+    let Some((start, body, api)) = read(Bytes::copy_from_slice(data)) else {
+        return;
+    };
+    macro_rules! check_each {
+        ($( $name:ident $module:ident $request:ident $response:ident; )+) => {
+            match api { $( ApiKey::$name => check::<$module::$request>(start, body), )+ }
+        };
+    }
+    for_each_kafka_api!(check_each);
+}
+
+fn read(frame: Bytes) -> Option<(RequestStart, Reader, ApiKey)> {
+    let (start, rest) = read_start(frame).ok()?;
+    let api = ApiKey::from_number(start.api)?;
+    if !api.versions().contains(&start.version) {
+        return None;
+    }
+    let (_, body) = read_client(api, start.version, rest, ELEMENTS_MAX).ok()?;
+    Some((start, body, api))
+}
+
+fn check<R: Request + PartialEq + Debug>(start: RequestStart, body: Reader) {
+    let Ok(request) = read_body::<R>(body) else {
+        return;
+    };
+    let written = |request: &R| {
+        let frame = encode_request(request, start.version, start.correlation_id, "").concat();
+        let (again, body, _) = read(Bytes::from(frame).slice(4..)).expect("it was written here");
+        assert_eq!(again, start);
+        read_body::<R>(body).expect("it was written here")
+    };
+    let once = written(&request);
+    assert_eq!(written(&once), once);
+}
+
+/// Record batches of a producer. Only batches without a largest timestamp change, and none becomes valid by that.
+///
+/// # Panics
+/// On a bug.
+pub fn kafka_timestamps(data: &[u8]) {
+    let records = Bytes::copy_from_slice(data);
+    let now = Timestamp::from_millis(1_700_000_000_000);
+    let corrected = with_timestamps(&records, &Cell::new(1 << 20), now);
+    assert_eq!(corrected.len(), records.len());
+    assert_eq!(
+        verify_batch(&corrected).is_ok(),
+        verify_batch(&records).is_ok()
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::batch_builder::BatchBuilder;
+    use highwater_protocol::compression::Compression;
+    use highwater_protocol::record_batch::set_max_timestamp;
+
+    use super::*;
+    use crate::sample::{Sample, Source};
+
+    const MUTATIONS: u64 = 30;
+
+    /// The input as it is, and with up to four damaged bytes, or cut off.
+    fn run(target: fn(&[u8]), input: &[u8], source: &mut Source) {
+        target(input);
+        for _ in 0..MUTATIONS {
+            let mut input = input.to_vec();
+            for _ in 0..=source.next() % 4 {
+                let at = source.next() as usize % input.len();
+                input[at] =
+                    [0, 1, 0x7f, 0x80, 0xff, source.next() as u8][source.next() as usize % 6];
+            }
+            if source.next().is_multiple_of(4) {
+                input.truncate(source.next() as usize % input.len());
+            }
+            target(&input);
+        }
+    }
+
+    #[test]
+    fn every_target_holds_over_messages_and_mutations() {
+        macro_rules! run_each {
+            ($( $name:ident $module:ident $request:ident $response:ident; )+) => {$(
+                for version in ApiKey::$name.versions() {
+                    for seed in 0..20 {
+                        let mut source = Source::new(seed, version);
+                        let request = $module::$request::sample(&mut source);
+                        let frame = encode_request(&request, version, 1, "test").concat();
+                        run(kafka_request, &frame[4..], &mut source);
+                    }
+                }
+            )+};
+        }
+        for_each_kafka_api!(run_each);
+        for codec in Compression::ALL.iter().copied() {
+            let mut builder = BatchBuilder::new(codec, None);
+            for time in 1..20 {
+                builder.push(Timestamp::from_millis(time), None, Some(&[7; 90]), &[]);
+            }
+            let mut batch = builder.build().to_vec();
+            set_max_timestamp(&mut batch, Timestamp::from_millis(-1));
+            let mut source = Source::new(codec as u64, 0);
+            run(kafka_timestamps, &batch, &mut source);
+        }
+    }
+
+    #[test]
+    fn every_target_is_wired_up() {
+        let fuzz = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
+        let manifest = std::fs::read_to_string(fuzz.join("Cargo.toml")).unwrap();
+        for (name, _) in TARGETS {
+            assert!(
+                manifest.contains(&format!("\nname = \"{name}\"\n")),
+                "{name}"
+            );
+            let wrapper = fuzz.join("fuzz_targets").join(format!("{name}.rs"));
+            let wrapper = std::fs::read_to_string(wrapper).unwrap();
+            assert!(
+                wrapper.contains(&format!("fuzzing::{name}(data)")),
+                "{name}"
+            );
+        }
+    }
+}

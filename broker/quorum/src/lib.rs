@@ -1,0 +1,645 @@
+//! The metadata quorum: Raft over the brokers' connections, with a log in our own storage engine.
+//!
+//! - `types`, `wire`: type definitions for openraft, and conversions to our messages
+//! - `log_store`, `log_writer`, `state_files`: the log and the vote
+//! - `state_machine`, `snapshot_store`, `snapshot_file`: the image that results from the committed
+//!   entries
+//! - `preflight`: refuses unreadable files before a start has changed anything
+//! - `patience`: waits for disk space instead of stopping
+//! - `peers`: what the quorum needs of the broker's connections
+//! - `network`: messages to other nodes; `incoming`: validation of their messages
+//! - `followers`: the entries that the other nodes have stored, according to their responses
+//! - `elections`: when this node stands for election; `absence`: when there can be no leader
+//! - `resignation`: a leader that was started again lets the others elect at once
+//! - `recovery`: a new quorum after the old one was lost permanently
+//! - `proposals`: changes; `leadership`: whether this node may decide; `confirmation`: the proof
+//!   that it still leads; `members`: voters and learners
+//!
+//! Every broker runs a node, as a voter or as a learner. A single broker is a quorum of one.
+//!
+//! No type of openraft leaves this crate, and public functions return boxed futures: an `async fn` would be compiled, with
+//! all the generic code of openraft that it uses, in the crate that awaits it.
+#![forbid(unsafe_code)]
+
+mod absence;
+mod confirmation;
+mod elections;
+mod error;
+mod followers;
+mod incoming;
+mod leadership;
+mod log_store;
+mod log_writer;
+mod members;
+pub mod mutant;
+mod network;
+mod patience;
+mod peers;
+mod preflight;
+mod proposals;
+mod recovery;
+mod resignation;
+mod snapshot_file;
+mod snapshot_store;
+mod state_files;
+mod state_machine;
+#[cfg(test)]
+mod tests;
+mod types;
+mod wire;
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{ClusterId, NodeId, QuorumGeneration};
+use highwater_protocol::messages::{
+    RaftAppendOutcome, RaftAppendRequest, RaftAppendResponse, RaftBallot, RaftProbeRequest,
+    RaftProbeResponse, RaftSnapshotRequest, RaftSnapshotResponse, RaftVoteRequest,
+    RaftVoteResponse,
+};
+use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_replica::refusal::Refusal;
+use highwater_storage::Engine;
+use openraft::SnapshotPolicy;
+use openraft::error::{InitializeError, RaftError};
+use openraft::network::snapshot_transport::{Chunked, SnapshotTransport, Streaming};
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::warn;
+
+use elections::{Elections, LeaderContact};
+pub use error::{ProposeError, QuorumError};
+use followers::Followers;
+use futures_util::future::BoxFuture;
+use incoming::{InvalidMessage, Known};
+use leadership::{Watcher, in_contact};
+use log_store::LogStore;
+pub use log_store::{LogStoreError, RAFT_TOPIC, is_raft, raft_log_options, raft_partition};
+use mutant::{Mutant, is_on};
+use network::Network;
+pub use peers::Connections;
+use peers::Peers;
+pub use preflight::check_files;
+use proposals::Doubts;
+pub use recovery::{Stored, raft_dir, write_first_snapshot};
+use resignation::Resignation;
+pub use snapshot_file::SnapshotError;
+pub use state_machine::Applied;
+use state_machine::StateMachine;
+use types::{Member, Metrics, Raft, TypeConfig, node_id, raft_id};
+
+/// A snapshot is made after this many entries.
+pub const SNAPSHOT_ENTRIES: u64 = 5_000;
+
+/// Entries that stay in the log after a snapshot, for followers that are slightly behind.
+const KEPT_ENTRIES: u64 = 1_000;
+
+/// Size of the parts in which a snapshot is sent.
+const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
+
+/// Time limit for a part of a snapshot. Installing the last part includes building the image.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Maximum size of a snapshot. Parts beyond it are rejected.
+const SNAPSHOT_BYTES_MAX: u64 = 16 << 30;
+
+/// Maximum number of requests with entries that are processed at the same time.
+const APPENDS_MAX: usize = 8;
+
+/// The configuration of a node.
+#[derive(Debug)]
+pub struct QuorumOptions {
+    /// This node.
+    pub node: NodeId,
+    /// The cluster, for logs.
+    pub cluster: ClusterId,
+    /// The storage engine, which has opened the log.
+    pub engine: Arc<Engine>,
+    /// The generation of the quorum. Each has its own log.
+    pub generation: QuorumGeneration,
+    /// Directory of the vote and the snapshots; created if it is missing.
+    pub dir: PathBuf,
+    /// Connections to the other nodes.
+    pub connections: Arc<dyn Connections>,
+    /// `cluster.election.timeout`
+    pub election_timeout: Duration,
+    /// Number of entries after which a snapshot is made: [`SNAPSHOT_ENTRIES`].
+    pub snapshot_entries: u64,
+    /// The versions of the metadata that this build supports.
+    pub metadata_versions: MetadataVersions,
+}
+
+/// This broker's node of the metadata quorum.
+pub struct Quorum {
+    me: NodeId,
+    raft: Raft,
+    log: LogStore,
+    applied: watch::Receiver<Arc<Applied>>,
+    leadership: watch::Receiver<Option<u64>>,
+    /// openraft's task is blocked, for example by the disk, so its metrics are outdated.
+    is_blocked: Arc<AtomicBool>,
+    failure: watch::Receiver<Option<Arc<str>>>,
+    leader_contact: Arc<LeaderContact>,
+    resignation: Arc<Resignation>,
+    followers: Arc<Followers>,
+    peers: Arc<Peers>,
+    doubts: Doubts,
+    /// Limits the requests that wait for the disk. A leader repeats those that time out.
+    appends: Arc<Semaphore>,
+    /// The snapshot that is being received.
+    receiving: tokio::sync::Mutex<Option<Streaming<TypeConfig>>>,
+    /// Serializes changes of the membership.
+    changing: tokio::sync::Mutex<()>,
+    election_timeout: Duration,
+    metadata_versions: MetadataVersions,
+    /// The runtime on which the quorum was started.
+    runtime: Handle,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl fmt::Debug for Quorum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Quorum")
+            .field("me", &self.me)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Quorum {
+    /// Opens the existing state and starts the node. Its tasks run on the current runtime; the
+    /// other functions may be called from any runtime.
+    ///
+    /// # Errors
+    /// The log, the vote or the snapshot is damaged or missing; the disk fails.
+    pub fn start(options: QuorumOptions) -> BoxFuture<'static, Result<Arc<Self>, QuorumError>> {
+        Box::pin(async move {
+            let config = raft_config(&options)?;
+            let me = options.node;
+            let peers = Arc::new(Peers(options.connections));
+            let (engine, dir) = (Arc::clone(&options.engine), options.dir.clone());
+            let known = options.metadata_versions.clone();
+            let node = (me, options.generation);
+            let opened = tokio::task::spawn_blocking(move || open(&engine, &dir, node, known));
+            let (log, machine) = opened.await.map_err(std::io::Error::other)??;
+            let applied = machine.watch();
+            let followers = Arc::new(Followers::new(options.election_timeout));
+            let network = Network {
+                peers: Arc::clone(&peers),
+                followers: Arc::clone(&followers),
+            };
+            let raft = Raft::new(raft_id(me), Arc::new(config), network, log.clone(), machine);
+            let raft = raft.await.map_err(stopped)?;
+            let (leadership, leads) = watch::channel(None);
+            let (failure, failed) = watch::channel(None);
+            let quorum = Arc::new(Self {
+                me,
+                raft: raft.clone(),
+                log: log.clone(),
+                applied,
+                leadership: leads,
+                is_blocked: Arc::default(),
+                failure: failed,
+                leader_contact: Arc::default(),
+                resignation: Arc::new(Resignation::new(options.election_timeout)),
+                followers,
+                peers: Arc::clone(&peers),
+                doubts: Doubts::default(),
+                appends: Arc::new(Semaphore::new(APPENDS_MAX)),
+                receiving: tokio::sync::Mutex::default(),
+                changing: tokio::sync::Mutex::default(),
+                election_timeout: options.election_timeout,
+                metadata_versions: options.metadata_versions,
+                runtime: Handle::current(),
+                stop: CancellationToken::new(),
+                tasks: TaskTracker::new(),
+            });
+            quorum.tasks.spawn(
+                Watcher {
+                    me,
+                    raft: raft.clone(),
+                    log,
+                    election_timeout: options.election_timeout,
+                    doubts: quorum.doubts.watch(),
+                    leadership,
+                    failure,
+                    is_blocked: Arc::clone(&quorum.is_blocked),
+                    stop: quorum.stop.clone(),
+                }
+                .run(),
+            );
+            let elections = Elections {
+                me,
+                raft: raft.clone(),
+                log: quorum.log.clone(),
+                peers,
+                leader_contact: Arc::clone(&quorum.leader_contact),
+                resignation: Arc::clone(&quorum.resignation),
+                timeout: options.election_timeout,
+                stop: quorum.stop.clone(),
+            };
+            // No other node can lead, so a single broker is ready at once.
+            let membership = raft.with_raft_state(|state| {
+                let effective = state.membership_state.effective();
+                effective.voter_ids().collect::<Vec<_>>()
+            });
+            if membership.await.map_err(stopped)? == [raft_id(me)] {
+                raft.trigger().elect().await.map_err(stopped)?;
+            }
+            quorum.tasks.spawn(elections.run());
+            let finish = Self::finish_changes(Arc::downgrade(&quorum), quorum.stop.clone());
+            quorum.tasks.spawn(finish);
+            quorum.tasks.close();
+            Ok(quorum)
+        })
+    }
+
+    /// Starts a new quorum with this node as its only voter. Does nothing if the node is already a
+    /// member of one.
+    ///
+    /// # Errors
+    /// [`QuorumError::Raft`] when openraft has stopped.
+    pub fn form<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, Result<(), QuorumError>> {
+        Box::pin(async move {
+            if self.raft.is_initialized().await.map_err(stopped)? {
+                return Ok(());
+            }
+            let member = Member {
+                host: host.to_owned(),
+                port,
+            };
+            let members = std::collections::BTreeMap::from([(raft_id(self.me), member)]);
+            match self.raft.initialize(members).await {
+                Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+                Err(error) => Err(QuorumError::Raft(error.to_string())),
+            }
+        })
+    }
+
+    /// The state that this node has applied.
+    pub fn applied(&self) -> Arc<Applied> {
+        Arc::clone(&self.applied.borrow())
+    }
+
+    /// Watches the state that this node has applied.
+    pub fn watch_applied(&self) -> watch::Receiver<Arc<Applied>> {
+        self.applied.clone()
+    }
+
+    /// The current term, as far as this node knows.
+    pub fn term(&self) -> u64 {
+        self.metrics(|metrics| metrics.current_term)
+    }
+
+    /// The leader, if there was recent contact: of this node with the leader, or, if this node
+    /// leads, with a quorum. openraft also reports a leader that is cut off.
+    pub fn leader(&self) -> Option<NodeId> {
+        let lately = self.election_timeout * 2;
+        let (leader, in_contact) =
+            self.metrics(|metrics| (metrics.current_leader, in_contact(metrics, lately)));
+        let leader = leader.map(node_id)?;
+        let has_contact = match leader == self.me {
+            true => in_contact && !self.is_blocked.load(Ordering::Acquire),
+            false => self.leader_contact.within(lately) == Some(leader),
+        };
+        has_contact.then_some(leader)
+    }
+
+    /// `Some(term)` while this node leads and may decide. It must have applied the first entry of
+    /// its own term, have had a recent response from a quorum, and know the outcome of all its
+    /// proposals.
+    pub fn watch_leadership(&self) -> watch::Receiver<Option<u64>> {
+        self.leadership.clone()
+    }
+
+    /// The reason if the node has stopped because of an error. The broker must not serve metadata
+    /// any more.
+    pub fn watch_failure(&self) -> watch::Receiver<Option<Arc<str>>> {
+        self.failure.clone()
+    }
+
+    /// Handles entries or a heartbeat from the leader.
+    pub fn on_append(
+        &self,
+        request: RaftAppendRequest,
+    ) -> BoxFuture<'_, Result<RaftAppendResponse, Refusal>> {
+        Box::pin(async move {
+            self.check_target(request.target)?;
+            let known = self.known();
+            reject_invalid(incoming::check_leader(&known, &request))?;
+            let ballot = request.ballot.clone();
+            let leader = ballot.node;
+            let request = wire::append_in(request).map_err(|error| Refusal {
+                code: ErrorCode::MalformedRequest,
+                message: error.to_string(),
+            })?;
+            reject_invalid(incoming::check_entries(&known, &request))?;
+            self.check_claim(&known, &ballot).await?;
+            // Before the entries are stored, so that a slow disk does not look like a leader without
+            // heartbeats.
+            self.note_leader(&ballot);
+            let Ok(turn) = Arc::clone(&self.appends).try_acquire_owned() else {
+                return Err(Refusal {
+                    code: ErrorCode::Busy,
+                    message: "earlier entries are still waiting for the disk".to_owned(),
+                });
+            };
+            // The permit is held until the entries are stored, even if the sender no longer waits for
+            // the response. openraft counts the contact from then on, too, and grants no vote before an
+            // election timeout has passed.
+            let raft = self.raft.clone();
+            let contact = Arc::clone(&self.leader_contact);
+            let append = self.runtime.spawn(async move {
+                let _turn = turn;
+                let answer = raft.append_entries(request).await?;
+                let response = wire::append_answer_out(&answer);
+                if response.outcome != RaftAppendOutcome::HigherBallot {
+                    contact.note(leader);
+                }
+                Ok::<_, RaftError<u64>>(response)
+            });
+            append.await.map_err(refusal)?.map_err(refusal)
+        })
+    }
+
+    /// Handles a candidate's request for a vote.
+    pub fn on_vote(
+        &self,
+        request: RaftVoteRequest,
+    ) -> BoxFuture<'_, Result<RaftVoteResponse, Refusal>> {
+        Box::pin(async move {
+            self.check_target(request.target)?;
+            let known = self.known();
+            reject_invalid(incoming::check_vote(&known, &request))?;
+            if self.leads_in_contact() && !is_on(Mutant::PeersBelieved) {
+                // A real candidate does not stand for election while a majority receives heartbeats
+                // from a leader. openraft rejects such requests on followers, but not on the leader
+                // itself.
+                return Ok(RaftVoteResponse {
+                    ballot: wire::ballot_out(&known.vote),
+                    granted: false,
+                    last: None,
+                });
+            }
+            if request.last.as_ref().map(wire::log_id_in) >= self.log.last_id() {
+                self.resignation.yield_to(request.ballot.term);
+            }
+            let answer = self.raft.vote(wire::vote_in(&request)).await;
+            Ok(wire::vote_answer_out(&answer.map_err(refusal)?))
+        })
+    }
+
+    /// Handles a part of a snapshot.
+    pub fn on_snapshot(
+        &self,
+        request: RaftSnapshotRequest,
+    ) -> BoxFuture<'_, Result<RaftSnapshotResponse, Refusal>> {
+        Box::pin(async move {
+            self.check_target(request.target)?;
+            if request.offset > SNAPSHOT_BYTES_MAX {
+                return Err(Refusal {
+                    code: ErrorCode::InvalidRequest,
+                    message: "the snapshot is larger than the limit of 16 GiB".to_owned(),
+                });
+            }
+            let known = self.known();
+            reject_invalid(incoming::check_snapshot(&known, &request))?;
+            self.check_claim(&known, &request.ballot).await?;
+            self.note_leader(&request.ballot);
+            let leader = request.ballot.clone();
+            let own = self.metrics(|metrics| metrics.vote);
+            if wire::ballot_in(&leader) < own {
+                let ballot = wire::ballot_out(&own);
+                return Ok(RaftSnapshotResponse { ballot });
+            }
+            let mut receiving = self.receiving.lock().await;
+            let part = wire::snapshot_in(request);
+            let received = Chunked::receive_snapshot(&mut *receiving, &self.raft, part).await;
+            drop(receiving);
+            let vote = match received {
+                Ok(None) => own,
+                Ok(Some(snapshot)) => {
+                    // openraft would stop permanently because of a damaged snapshot.
+                    let known = self.metadata_versions.clone();
+                    let snapshot =
+                        snapshot_store::verified(snapshot, known)
+                            .await
+                            .map_err(|error| {
+                                warn!(%error, from = %leader.node, "rejected a received snapshot");
+                                precondition(&error)
+                            })?;
+                    let vote = wire::ballot_in(&leader);
+                    let installed = self.raft.install_full_snapshot(vote, snapshot).await;
+                    installed.map_err(refusal)?.vote
+                }
+                // The sender starts again with the first part.
+                Err(RaftError::APIError(error)) => return Err(precondition(&error)),
+                Err(error) if self.metrics(|metrics| metrics.running_state.is_ok()) => {
+                    // The part could not be stored. Discard the received parts to free their disk
+                    // space.
+                    *self.receiving.lock().await = None;
+                    return Err(Refusal {
+                        code: ErrorCode::Busy,
+                        message: format!("cannot store a snapshot of the metadata: {error}"),
+                    });
+                }
+                Err(error) => return Err(refusal(error)),
+            };
+            self.note_leader(&leader);
+            Ok(RaftSnapshotResponse {
+                ballot: wire::ballot_out(&vote),
+            })
+        })
+    }
+
+    /// Reports this node's knowledge of a leader to another voter.
+    pub fn on_probe(&self, request: &RaftProbeRequest) -> Result<RaftProbeResponse, Refusal> {
+        self.check_target(request.target)?;
+        let leads = self.leadership.borrow().map(|_| self.me);
+        Ok(RaftProbeResponse {
+            term: self.term(),
+            leader: leads.or_else(|| self.leader_contact.within(self.election_timeout)),
+            last: self.log.last_id().map(wire::log_id_out),
+        })
+    }
+
+    /// Stops the node. Pending requests are answered or fail, and the log is closed.
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.stop.cancel();
+            self.log.stop_waiting();
+            // An error means that openraft's task panicked, so it has stopped, too.
+            if let Err(error) = self.raft.shutdown().await {
+                tracing::error!(%error, "the task of the metadata quorum panicked");
+            }
+            self.tasks.wait().await;
+            self.log.close().await;
+        })
+    }
+
+    fn metrics<T>(&self, look: impl FnOnce(&Metrics) -> T) -> T {
+        look(&self.raft.metrics().borrow())
+    }
+
+    fn known(&self) -> Known {
+        self.metrics(|metrics| Known {
+            me: self.me,
+            vote: metrics.vote,
+            applied: metrics.last_applied,
+        })
+    }
+
+    fn not_leader(&self) -> ProposeError {
+        ProposeError::NotLeader {
+            leader: self.leader(),
+        }
+    }
+
+    /// Whether this node leads, and had a response from a quorum within an election timeout.
+    fn leads_in_contact(&self) -> bool {
+        self.leadership.borrow().is_some()
+            && self.metrics(|metrics| in_contact(metrics, self.election_timeout))
+    }
+
+    /// While there is a leader, a leader of a newer term must confirm its term at its own address.
+    /// Otherwise an attacker could depose the leader with messages in the name of another voter.
+    /// Without a leader the new one is accepted at once, so that a node which others cannot connect
+    /// to may still lead.
+    async fn check_claim(&self, known: &Known, ballot: &RaftBallot) -> Result<(), Refusal> {
+        let is_led =
+            self.leads_in_contact() || self.leader_contact.within(self.election_timeout).is_some();
+        let is_newer = wire::ballot_in(ballot).leader_id > known.vote.leader_id;
+        if !is_newer || !is_led || is_on(Mutant::PeersBelieved) {
+            return Ok(());
+        }
+        let request = RaftProbeRequest {
+            target: ballot.node,
+            from: self.me,
+        };
+        let timeout = self.election_timeout / 2;
+        match self.peers.call(ballot.node, &request, timeout).await {
+            Ok(answer)
+                if answer.term >= ballot.term
+                    && (ballot.term > known.vote.leader_id.term
+                        || answer.leader == Some(ballot.node)) =>
+            {
+                Ok(())
+            }
+            answer => {
+                warn!(node = %ballot.node, term = ballot.term, ?answer, "rejected a leader that does not confirm its term");
+                Err(Refusal {
+                    code: ErrorCode::NodeRefused,
+                    message: format!(
+                        "there is a leader, and node {} does not confirm that it is in term {}",
+                        ballot.node, ballot.term
+                    ),
+                })
+            }
+        }
+    }
+
+    /// Records contact with a leader, unless a newer leader or candidate is known.
+    fn note_leader(&self, ballot: &RaftBallot) {
+        if wire::ballot_in(ballot) >= self.metrics(|metrics| metrics.vote) {
+            self.leader_contact.note(ballot.node);
+        }
+    }
+
+    /// Rejects a message for another node that had this address before.
+    fn check_target(&self, target: NodeId) -> Result<(), Refusal> {
+        if target == self.me {
+            return Ok(());
+        }
+        Err(Refusal {
+            code: ErrorCode::NodeRefused,
+            message: format!(
+                "this is node {}, but the message is for node {target}",
+                self.me
+            ),
+        })
+    }
+}
+
+fn open(
+    engine: &Arc<Engine>,
+    dir: &std::path::Path,
+    node: (NodeId, QuorumGeneration),
+    known: MetadataVersions,
+) -> Result<(LogStore, StateMachine), QuorumError> {
+    let disk = engine.disk();
+    disk.create_dir_all(dir)?;
+    if let Some(parent) = dir.parent() {
+        disk.sync_dir(parent)?;
+    }
+    let log = LogStore::open(engine, dir, node)?;
+    let machine = StateMachine::open(dir, log.purged(), log.patience(), known)?;
+    Ok((log, machine))
+}
+
+fn raft_config(options: &QuorumOptions) -> Result<openraft::Config, QuorumError> {
+    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let timeout = millis(options.election_timeout).max(10);
+    let config = openraft::Config {
+        cluster_name: options.cluster.to_string(),
+        // openraft checks every one and a half intervals whether a heartbeat is due, so the leader
+        // sends five heartbeats per election timeout.
+        heartbeat_interval: (timeout * 2 / 15).max(1),
+        // The time limit for a vote, which must be stored first. `elections` may stand again sooner.
+        election_timeout_min: timeout * 9 / 10,
+        election_timeout_max: timeout,
+        install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_entries),
+        // More than the entries between two snapshots, otherwise a follower could receive snapshots
+        // forever.
+        replication_lag_threshold: options.snapshot_entries.saturating_mul(2),
+        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
+        max_in_snapshot_log_to_keep: KEPT_ENTRIES.min(options.snapshot_entries / 5),
+        purge_batch_size: 64.min(options.snapshot_entries / 5).max(1),
+        // `elections` starts the elections.
+        enable_elect: false,
+        ..openraft::Config::default()
+    };
+    config
+        .validate()
+        .map_err(|error| QuorumError::Raft(error.to_string()))
+}
+
+fn stopped(error: impl fmt::Display) -> QuorumError {
+    QuorumError::Raft(error.to_string())
+}
+
+/// Rejects a message that no correct node sends.
+fn reject_invalid(checked: Result<(), InvalidMessage>) -> Result<(), Refusal> {
+    let Err(error) = checked else {
+        return Ok(());
+    };
+    if is_on(Mutant::PeersBelieved) {
+        return Ok(());
+    }
+    warn!(%error, "rejected an invalid message of the metadata quorum");
+    Err(Refusal {
+        code: ErrorCode::InvalidRequest,
+        message: format!("invalid message of the metadata quorum: {error}"),
+    })
+}
+
+fn precondition(error: &impl fmt::Display) -> Refusal {
+    Refusal {
+        code: ErrorCode::PreconditionFailed,
+        message: error.to_string(),
+    }
+}
+
+/// openraft has stopped on this node.
+fn refusal(error: impl fmt::Display) -> Refusal {
+    Refusal {
+        code: ErrorCode::ShuttingDown,
+        message: format!("the metadata quorum is not running on this node: {error}"),
+    }
+}

@@ -1,0 +1,378 @@
+//! The thread that writes the Raft log and the vote, in the order of the requests.
+//!
+//! Appends that wait at the same time share one sync. After a failed write nothing more is written,
+//! because the contents of the disk are unknown. Shortages of the machine are waited out
+//! (`patience`).
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use highwater_protocol::record_batch::stamp;
+use highwater_storage::durable_file::DurableFileError;
+use highwater_storage::{AppendError, LogHealth, StorageError as DiskError};
+use openraft::storage::LogFlushed;
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::sync::{mpsc, oneshot};
+use tracing::{error, warn};
+
+use super::log_store::{Inner, LogStoreError, finish_purge};
+use super::patience::Patience;
+use super::types::{Entry, LogId, TypeConfig, Vote};
+use super::wire::{encoded, entry_out};
+
+/// Maximum number of waiting jobs. openraft waits for each before it requests the next.
+const JOBS_MAX: usize = 64;
+
+/// Pause before a sync that could not be attempted is repeated.
+const SYNC_PAUSE: Duration = Duration::from_millis(200);
+
+/// A failed write. The thread writes nothing after it.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("metadata log: {0}")]
+pub(super) struct WriteError(String);
+
+type Done = oneshot::Sender<Result<(), WriteError>>;
+
+/// A write request.
+pub(super) enum Job {
+    Append {
+        entries: Vec<Entry>,
+        /// Called when the entries can be read.
+        readable: Done,
+        /// Called when the entries are durable.
+        flushed: LogFlushed<TypeConfig>,
+    },
+    Vote {
+        vote: Vote,
+        done: Done,
+    },
+    /// Removes this entry and all after it.
+    Truncate {
+        from: u64,
+        done: Done,
+    },
+    /// Deletes this entry and all before it.
+    Purge {
+        upto: LogId,
+        done: Done,
+    },
+    Close(Done),
+}
+
+/// Sends jobs to the thread.
+#[derive(Clone)]
+pub(super) struct LogWriter {
+    /// Dropped before `thread`, which waits until all senders are gone.
+    jobs: mpsc::Sender<Job>,
+    patience: Patience,
+    thread: Arc<WriterThread>,
+}
+
+/// Waits for the end of the thread when the last [`LogWriter`] is dropped, also after a failed start: the thread
+/// holds the storage engine, and with it the lock of the data directory.
+struct WriterThread {
+    handle: Mutex<Option<std::thread::JoinHandle<()>>>,
+    patience: Patience,
+}
+
+impl Drop for WriterThread {
+    fn drop(&mut self) {
+        self.patience.end();
+        if let Some(thread) = self.handle.get_mut().take() {
+            // A panic has been logged, and the log is closed either way.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl fmt::Debug for LogWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LogWriter").finish_non_exhaustive()
+    }
+}
+
+impl LogWriter {
+    pub(super) fn start(inner: Arc<Inner>) -> std::io::Result<Self> {
+        let (jobs, waiting) = mpsc::channel(JOBS_MAX);
+        let patience = Patience::default();
+        let worker = Worker {
+            inner,
+            patience: patience.clone(),
+            failed: None,
+        };
+        let thread = std::thread::Builder::new()
+            .name("metadata-log".to_owned())
+            .spawn(move || worker.run(waiting))?;
+        let thread = WriterThread {
+            handle: Mutex::new(Some(thread)),
+            patience: patience.clone(),
+        };
+        Ok(Self {
+            jobs,
+            patience,
+            thread: Arc::new(thread),
+        })
+    }
+
+    /// Runs a job and waits for it.
+    pub(super) async fn run(&self, job: impl FnOnce(Done) -> Job) -> Result<(), WriteError> {
+        let closed = || WriteError("the writer is closed".to_owned());
+        let (done, result) = oneshot::channel();
+        self.jobs.send(job(done)).await.map_err(|_| closed())?;
+        result.await.unwrap_or_else(|_| Err(closed()))
+    }
+
+    /// Ends with [`Self::stop_waiting`].
+    pub(super) fn patience(&self) -> Patience {
+        self.patience.clone()
+    }
+
+    pub(super) fn stop_waiting(&self) {
+        self.patience.end();
+    }
+
+    /// Completes the pending jobs and ends the thread.
+    pub(super) async fn close(&self) {
+        self.stop_waiting();
+        // An error means that the writer is already closed.
+        let _ = self.run(Job::Close).await;
+        let thread = self.thread.handle.lock().take();
+        if let Some(thread) = thread {
+            // The thread has answered its last job, so this wait is short.
+            let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+        }
+    }
+}
+
+struct Worker {
+    inner: Arc<Inner>,
+    patience: Patience,
+    failed: Option<WriteError>,
+}
+
+impl Worker {
+    fn run(mut self, mut waiting: mpsc::Receiver<Job>) {
+        let mut next = None;
+        loop {
+            let Some(job) = next.take().or_else(|| waiting.blocking_recv()) else {
+                return;
+            };
+            match job {
+                Job::Append {
+                    entries,
+                    readable,
+                    flushed,
+                } => {
+                    let mut unsynced = Vec::new();
+                    self.append(&entries, readable, flushed, &mut unsynced);
+                    loop {
+                        match waiting.try_recv() {
+                            Ok(Job::Append {
+                                entries,
+                                readable,
+                                flushed,
+                            }) => self.append(&entries, readable, flushed, &mut unsynced),
+                            Ok(other) => {
+                                next = Some(other);
+                                break;
+                            }
+                            Err(_) => break,
+                        }
+                    }
+                    self.sync(unsynced);
+                }
+                Job::Vote { vote, done } => {
+                    let result = self.unless_failed(|worker| worker.vote(&vote));
+                    let _ = done.send(result);
+                }
+                Job::Truncate { from, done } => {
+                    let result = self.unless_failed(|worker| worker.truncate(from));
+                    let _ = done.send(result);
+                }
+                Job::Purge { upto, done } => {
+                    let result = self.unless_failed(|worker| worker.purge(upto));
+                    let _ = done.send(result);
+                }
+                Job::Close(done) => {
+                    let _ = done.send(Ok(()));
+                    return;
+                }
+            }
+        }
+    }
+
+    fn unless_failed(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> Result<(), WriteError>,
+    ) -> Result<(), WriteError> {
+        if let Some(error) = &self.failed {
+            return Err(error.clone());
+        }
+        write(self).inspect_err(|error| {
+            error!(%error, "this broker stops serving metadata");
+            self.failed = Some(error.clone());
+        })
+    }
+
+    fn append(
+        &mut self,
+        entries: &[Entry],
+        readable: Done,
+        flushed: LogFlushed<TypeConfig>,
+        unsynced: &mut Vec<LogFlushed<TypeConfig>>,
+    ) {
+        let result = self.unless_failed(|worker| worker.append_entries(entries));
+        match &result {
+            Ok(()) => unsynced.push(flushed),
+            Err(error) => flushed.log_io_completed(Err(std::io::Error::other(error.clone()))),
+        }
+        let _ = readable.send(result);
+    }
+
+    fn append_entries(&mut self, entries: &[Entry]) -> Result<(), WriteError> {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+            return Ok(());
+        };
+        let batches = encode_batches(entries)?;
+        let log = &self.inner.log;
+        let start = Offset::new(first.log_id.index);
+        if log.log_start() == log.end() && log.end() < start {
+            // The first entries after a snapshot that this node has received.
+            self.wait(|| log.restart_at(start), DiskError::is_transient)
+                .map_err(failed)?;
+        }
+        // Entries need no timestamp. Records that need the time contain it.
+        let now = Timestamp::default();
+        self.wait(
+            || log.append_replicated(&batches, now),
+            AppendError::is_transient,
+        )
+        .map_err(failed)?;
+        self.inner.state.lock().last = Some(last.log_id);
+        Ok(())
+    }
+
+    fn sync(&mut self, unsynced: Vec<LogFlushed<TypeConfig>>) {
+        if unsynced.is_empty() {
+            return;
+        }
+        let result = self.unless_failed(Self::sync_log);
+        for flushed in unsynced {
+            flushed.log_io_completed(result.clone().map_err(std::io::Error::other));
+        }
+    }
+
+    fn sync_log(&mut self) -> Result<(), WriteError> {
+        let log = &self.inner.log;
+        let end = log.end();
+        loop {
+            let error = match log.sync() {
+                Ok(_) => return Ok(()),
+                Err(error) => error,
+            };
+            if log.durable_end() >= end {
+                // The error occurred after the sync of the entries, for example in a checkpoint.
+                warn!(%error, "metadata log: the entries are durable, but an operation after their sync failed");
+                return Ok(());
+            }
+            // The log is still online, so no sync was attempted, for lack of file handles or
+            // memory.
+            if matches!(log.health(), LogHealth::Offline(_)) || self.patience.is_over() {
+                return Err(failed(error));
+            }
+            warn!(%error, "metadata log: repeating the sync");
+            std::thread::sleep(SYNC_PAUSE);
+        }
+    }
+
+    fn vote(&mut self, vote: &Vote) -> Result<(), WriteError> {
+        let files = &self.inner.files;
+        self.wait(|| files.save_vote(vote), DurableFileError::is_transient)
+            .map_err(failed)?;
+        self.inner.state.lock().vote = Some(*vote);
+        Ok(())
+    }
+
+    fn truncate(&mut self, from: u64) -> Result<(), WriteError> {
+        let log = &self.inner.log;
+        self.wait(
+            || log.truncate_suffix(Offset::new(from)),
+            DiskError::is_transient,
+        )
+        .map_err(failed)?;
+        self.inner.find_last().map_err(failed)
+    }
+
+    fn purge(&mut self, upto: LogId) -> Result<(), WriteError> {
+        let files = &self.inner.files;
+        // The state file is written first: a log that starts after the recorded position has lost
+        // entries.
+        self.wait(|| files.save_purged(upto), DurableFileError::is_transient)
+            .map_err(failed)?;
+        self.inner.state.lock().purged = Some(upto);
+        let log = &self.inner.log;
+        self.wait(|| finish_purge(log, upto), DiskError::is_transient)
+            .map_err(failed)?;
+        self.inner.find_last().map_err(failed)
+    }
+
+    /// No response has been sent yet, so an operation that failed for a shortage can be repeated.
+    fn wait<T, E: fmt::Display>(
+        &self,
+        mut write: impl FnMut() -> Result<T, E>,
+        is_transient: impl Fn(&E) -> bool,
+    ) -> Result<T, E> {
+        let mut wait = self.patience.for_operation("the metadata log");
+        loop {
+            match write() {
+                Err(error) if is_transient(&error) => {
+                    highwater_storage::ballast::release_if_full(self.inner.files.data_dir());
+                    if !wait.again_blocking(&error.to_string()) {
+                        return Err(error);
+                    }
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+fn failed(error: impl fmt::Display) -> WriteError {
+    WriteError(error.to_string())
+}
+
+impl From<LogStoreError> for WriteError {
+    fn from(error: LogStoreError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+/// Encodes one batch per entry, so that the log can be truncated before any entry.
+fn encode_batches(entries: &[Entry]) -> Result<BytesMut, WriteError> {
+    let mut batches = BytesMut::new();
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    for entry in entries {
+        let term = entry.log_id.leader_id.term;
+        // Leader epochs are signed 32-bit integers in a batch.
+        let epoch = i32::try_from(term)
+            .ok()
+            .and_then(|term| u32::try_from(term).ok())
+            .ok_or_else(|| WriteError(format!("term {term} is out of range")))?;
+        let value = encoded(&entry_out(entry));
+        builder.push(Timestamp::default(), None, Some(&value), &[]);
+        let start = batches.len();
+        batches.put_slice(&builder.build());
+        stamp(
+            &mut batches[start..],
+            Offset::new(entry.log_id.index),
+            LeaderEpoch::new(epoch),
+        );
+    }
+    Ok(batches)
+}

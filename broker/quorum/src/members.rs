@@ -1,0 +1,256 @@
+//! Voters and learners of the metadata quorum.
+
+use std::collections::BTreeSet;
+use std::sync::Weak;
+
+use futures_util::future::BoxFuture;
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::{DescribeQuorumResponse, QuorumMember};
+use openraft::ChangeMembers;
+use openraft::ServerState;
+use openraft::error::{ClientWriteError, RaftError};
+use tokio_util::sync::CancellationToken;
+
+use super::types::{Member, node_id, raft_id};
+use super::{ProposeError, Quorum};
+use crate::mutant::{Mutant, is_on};
+
+/// The outcome of a membership change is unknown if it is not committed after this many election
+/// timeouts.
+const CHANGE_TIMEOUTS: u32 = 30;
+
+impl Quorum {
+    /// Adds a node as a learner: it receives the log, but does not vote. Does not wait until the
+    /// node has the log. Does nothing if the node is already a member.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotLeader`], [`ProposeError::Members`], [`ProposeError::Unknown`]
+    pub fn add_learner<'a>(
+        &'a self,
+        node: NodeId,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, Result<(), ProposeError>> {
+        Box::pin(async move {
+            if self.is_member(node) {
+                return Ok(());
+            }
+            let member = Member {
+                host: host.to_owned(),
+                port,
+            };
+            let nodes = std::collections::BTreeMap::from([(raft_id(node), member)]);
+            self.change(ChangeMembers::AddNodes(nodes)).await
+        })
+    }
+
+    /// Sets the voters. They must be members, and new voters must [keep up](Self::keeps_up). Former
+    /// voters become learners. The change takes two entries, through a joint configuration; if the
+    /// leader is lost in between, the next leader completes it.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotLeader`], [`ProposeError::Members`], [`ProposeError::Unknown`]
+    pub fn set_voters<'a>(
+        &'a self,
+        voters: &'a BTreeSet<NodeId>,
+    ) -> BoxFuture<'a, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let wanted: BTreeSet<u64> = voters.iter().map(|node| raft_id(*node)).collect();
+            let is_so = self.metrics(|metrics| {
+                metrics.membership_config.membership().get_joint_config()[..] == [wanted.clone()]
+            });
+            if is_so && self.leadership.borrow().is_some() {
+                return Ok(());
+            }
+            let (present, _) = self.members();
+            let unproven = voters
+                .difference(&present)
+                .find(|node| !self.keeps_up(**node));
+            if let Some(node) = unproven {
+                return Err(ProposeError::Members(format!(
+                    "node {node} does not keep up with the metadata log, so it cannot vote yet; check that it is running and reachable"
+                )));
+            }
+            self.change(ChangeMembers::ReplaceAllVoters(wanted)).await
+        })
+    }
+
+    /// Whether a node has responded to this leader for a whole election timeout, and has the log
+    /// except for its last entries. Only such a node gets a vote: if nodes that do not exist had
+    /// votes, a majority could be missing permanently.
+    pub fn keeps_up(&self, node: NodeId) -> bool {
+        let (term, last) = self.metrics(|metrics| (metrics.current_term, metrics.last_log_index));
+        node == self.me
+            || is_on(Mutant::VotesForTheAsking)
+            || self
+                .followers
+                .keeps_up(node, term, last.unwrap_or_default())
+    }
+
+    /// Index of the last entry that a node has acknowledged to this leader; 0 without a response.
+    pub fn stored_index(&self, node: NodeId) -> u64 {
+        let (term, last) = self.metrics(|metrics| (metrics.current_term, metrics.last_log_index));
+        if node == self.me {
+            return last.unwrap_or_default();
+        }
+        self.followers.stored(node, term).unwrap_or_default()
+    }
+
+    /// Removes a learner. Does nothing if the node is not a member.
+    ///
+    /// # Errors
+    /// [`ProposeError::NotLeader`], [`ProposeError::Members`], [`ProposeError::Unknown`]
+    pub fn remove_node(&self, node: NodeId) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let votes = self.metrics(|metrics| {
+                let mut voters = metrics.membership_config.membership().voter_ids();
+                voters.any(|id| id == raft_id(node))
+            });
+            if votes {
+                return Err(ProposeError::Members(format!("node {node} is a voter")));
+            }
+            if !self.is_member(node) {
+                return Ok(());
+            }
+            let nodes = BTreeSet::from([raft_id(node)]);
+            self.change(ChangeMembers::RemoveNodes(nodes)).await
+        })
+    }
+
+    /// Records the node as one that stores the metadata, for tests that only send requests in its
+    /// name.
+    #[doc(hidden)]
+    pub fn pretend_stored(&self, node: NodeId) {
+        let sent = tokio::time::Instant::now();
+        self.followers.note(node, self.term(), sent, u64::MAX >> 1);
+    }
+
+    /// The number of voters, as far as this node knows; `None` while the voters change.
+    pub fn settled_voters(&self) -> Option<usize> {
+        self.metrics(
+            |metrics| match &metrics.membership_config.membership().get_joint_config()[..] {
+                [voters] => Some(voters.len()),
+                _ => None,
+            },
+        )
+    }
+
+    /// Voters and learners, as far as this node knows. During a change, the voters of both sets.
+    pub fn members(&self) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
+        self.metrics(|metrics| {
+            let membership = metrics.membership_config.membership();
+            let voters = membership.voter_ids().map(node_id).collect();
+            let learners = membership.learner_ids().map(node_id).collect();
+            (voters, learners)
+        })
+    }
+
+    /// Whether a change of voters is in progress, or was interrupted.
+    pub fn is_changing_voters(&self) -> bool {
+        self.voters_to_come().is_some()
+    }
+
+    /// Whether the last change of the members is committed. Until then, the quorum depends on the previous voters.
+    pub fn are_members_committed(&self) -> bool {
+        self.metrics(|metrics| metrics.last_applied >= *metrics.membership_config.log_id())
+    }
+
+    /// The new voters of a change that is in progress or was interrupted; `None` without a change.
+    pub(super) fn voters_to_come(&self) -> Option<BTreeSet<u64>> {
+        self.metrics(|metrics| {
+            let membership = metrics.membership_config.membership();
+            match &membership.get_joint_config()[..] {
+                [_, .., last] => Some(last.clone()),
+                _ => None,
+            }
+        })
+    }
+
+    /// Completes a change of voters whose leader or caller is gone. Until then every decision needs
+    /// majorities of both sets.
+    pub(super) async fn finish_changes(quorum: Weak<Self>, stop: CancellationToken) {
+        loop {
+            let Some(quorum) = quorum.upgrade() else {
+                return;
+            };
+            let pause = quorum.election_timeout;
+            let is_ours =
+                quorum.leadership.borrow().is_some() && quorum.changing.try_lock().is_ok();
+            if is_ours && let Some(voters) = quorum.voters_to_come() {
+                let outcome = quorum.change(ChangeMembers::ReplaceAllVoters(voters)).await;
+                tracing::info!(?outcome, "resumed an interrupted change of voters");
+            }
+            drop(quorum);
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = stop.cancelled() => return,
+            }
+        }
+    }
+
+    /// The quorum as its leader sees it; `None` on any other node.
+    pub fn describe(&self) -> Option<DescribeQuorumResponse> {
+        self.metrics(|metrics| {
+            if metrics.state != ServerState::Leader {
+                return None;
+            }
+            let membership = metrics.membership_config.membership();
+            let voters: BTreeSet<u64> = membership.voter_ids().collect();
+            let matched = |id: u64| {
+                let replication = metrics.replication.as_ref()?;
+                replication.get(&id)?.map(|id| id.index)
+            };
+            let mut members: Vec<_> = membership
+                .nodes()
+                .map(|(id, member)| QuorumMember {
+                    node_id: node_id(*id),
+                    host: member.host.clone(),
+                    port: member.port,
+                    voter: voters.contains(id),
+                    matched_index: if *id == raft_id(self.me) {
+                        metrics.last_log_index
+                    } else {
+                        matched(*id)
+                    },
+                })
+                .collect();
+            members.sort_by_key(|member| (!member.voter, member.node_id));
+            Some(DescribeQuorumResponse {
+                leader_id: self.me,
+                term: metrics.current_term,
+                last_index: metrics.last_log_index.unwrap_or_default(),
+                commit_index: metrics.last_applied.map_or(0, |id| id.index),
+                snapshot_index: metrics.snapshot.map(|id| id.index),
+                members,
+            })
+        })
+    }
+
+    fn is_member(&self, node: NodeId) -> bool {
+        self.metrics(|metrics| {
+            let membership = metrics.membership_config.membership();
+            membership.get_node(&raft_id(node)).is_some()
+        })
+    }
+
+    async fn change(&self, change: ChangeMembers<u64, Member>) -> Result<(), ProposeError> {
+        if self.leadership.borrow().is_none() {
+            return Err(self.not_leader());
+        }
+        let changed = async {
+            let _turn = self.changing.lock().await;
+            self.raft.change_membership(change, true).await
+        };
+        let limit = self.election_timeout * CHANGE_TIMEOUTS;
+        match tokio::time::timeout(limit, changed).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
+                Err(ProposeError::Members(error.to_string()))
+            }
+            Ok(Err(error)) => Err(ProposeError::Unknown(error.to_string())),
+            Err(_) => Err(ProposeError::Unknown(
+                "it was not committed in time".to_owned(),
+            )),
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! The state machine: the cluster image that results from the committed entries, published at every
+//! change.
+//!
+//! The image is in memory; the snapshots and the log after them are durable. Applying uses neither
+//! a clock nor randomness, so every node gets the same image.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::ids::IncarnationId;
+use highwater_protocol::messages::RaftRecords;
+use highwater_protocol::metadata_record::{MetadataRecord, MetadataRecordError};
+use highwater_protocol::metadata_version::MetadataVersions;
+use openraft::storage::RaftStateMachine;
+use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StorageIOError};
+use tokio::sync::watch;
+
+use super::patience::Patience;
+use super::snapshot_file::{self, Loaded, SnapshotError};
+use super::snapshot_store::{Builder, SnapshotStore};
+use super::types::{
+    Entry, LogId, Outcome, Snapshot, SnapshotMeta, StorageError, StoredMembership, TypeConfig,
+};
+
+/// The state that this node has applied.
+#[derive(Debug)]
+pub struct Applied {
+    /// Index of the last applied entry; also 0 before the first.
+    pub index: u64,
+    /// The cluster.
+    pub image: Arc<ClusterImage>,
+}
+
+/// The state machine.
+#[derive(Debug)]
+pub(crate) struct StateMachine {
+    last: Option<LogId>,
+    membership: StoredMembership,
+    image: Arc<ClusterImage>,
+    published: watch::Sender<Arc<Applied>>,
+    /// The versions of the metadata that this build supports. The node stops when the cluster uses
+    /// another.
+    known: MetadataVersions,
+    store: Arc<SnapshotStore>,
+}
+
+impl StateMachine {
+    /// Starts from the newest snapshot in `dir`. `purged` is the last entry that is only available
+    /// in a snapshot.
+    pub(crate) fn open(
+        dir: &Path,
+        purged: Option<LogId>,
+        patience: Patience,
+        known: MetadataVersions,
+    ) -> Result<Self, SnapshotError> {
+        snapshot_file::remove_unfinished(dir)?;
+        let mut newest = None;
+        for path in snapshot_file::find(dir)? {
+            match snapshot_file::read(&mut File::open(&path)?, &known) {
+                Ok(loaded) => {
+                    newest = Some((path, loaded));
+                    break;
+                }
+                Err(error @ SnapshotError::Build(_)) => return Err(error),
+                // Without purged entries the log is complete and no snapshot is needed. With purged
+                // entries only the newest snapshot will do, so an older one must not replace it.
+                Err(error) if purged.is_none() => {
+                    tracing::warn!(path = %path.display(), %error, "ignored a damaged snapshot; the log is complete");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let mut machine = Self {
+            last: None,
+            membership: StoredMembership::default(),
+            image: Arc::default(),
+            published: watch::Sender::new(Arc::new(Applied {
+                index: 0,
+                image: Arc::default(),
+            })),
+            store: Arc::new(SnapshotStore::new(dir.to_owned(), patience, known.clone())),
+            known,
+        };
+        if let Some((path, loaded)) = newest {
+            machine.store.found(loaded.meta.clone(), path);
+            machine.take(loaded);
+        }
+        if machine.last < purged {
+            return Err(SnapshotError::Damaged(
+                "entries were purged, but no snapshot contains them",
+            ));
+        }
+        Ok(machine)
+    }
+
+    /// Watches the applied state.
+    pub(crate) fn watch(&self) -> watch::Receiver<Arc<Applied>> {
+        self.published.subscribe()
+    }
+
+    fn take(&mut self, loaded: Loaded) {
+        self.last = loaded.meta.last_log_id;
+        self.membership = loaded.meta.last_membership;
+        self.image = Arc::new(loaded.image);
+        self.publish();
+    }
+
+    fn publish(&self) {
+        self.published.send_replace(Arc::new(Applied {
+            index: self.last.map_or(0, |id| id.index),
+            image: Arc::clone(&self.image),
+        }));
+    }
+}
+
+/// Applies the records of one entry: all or none.
+pub(super) fn apply_records(
+    image: &mut ClusterImage,
+    id: LogId,
+    entry: RaftRecords,
+) -> Result<Outcome, MetadataRecordError> {
+    // Decoded even if they are ignored: a node that cannot read an entry which others can read must
+    // stop.
+    let records: Vec<_> = entry
+        .records
+        .into_iter()
+        .map(MetadataRecord::decode_stored)
+        .collect::<Result<_, _>>()?;
+    if entry.decided_in != id.leader_id.term {
+        return Ok(Outcome::OtherTerm(id.leader_id.term));
+    }
+    let before = (records.len() > 1).then(|| image.clone());
+    for record in &records {
+        if let Err(error) = image.apply(record) {
+            // The leader had applied the records to the same image before it proposed them.
+            tracing::error!(index = id.index, %error, "an entry contradicts the metadata and is ignored");
+            if let Some(before) = before {
+                *image = before;
+            }
+            return Ok(Outcome::Contradiction(error.to_string()));
+        }
+    }
+    Ok(Outcome::Applied)
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+        Ok((self.last, self.membership.clone()))
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcome>, StorageError>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let mut outcomes = Vec::new();
+        let mut changed: Option<ClusterImage> = None;
+        for entry in entries {
+            let id = entry.log_id;
+            let outcome = match entry.payload {
+                EntryPayload::Blank => Outcome::Applied,
+                EntryPayload::Normal(records) => {
+                    let image = changed.get_or_insert_with(|| ClusterImage::clone(&self.image));
+                    let outcome = apply_records(image, id, records)
+                        .map_err(|error| StorageIOError::apply(id, AnyError::new(&error)))?;
+                    // This build might misread the following records as known ones.
+                    self.known
+                        .check(image.metadata_version())
+                        .map_err(|error| StorageIOError::apply(id, AnyError::new(&error)))?;
+                    outcome
+                }
+                EntryPayload::Membership(membership) => {
+                    self.membership = StoredMembership::new(Some(id), membership);
+                    Outcome::Applied
+                }
+            };
+            self.last = Some(id);
+            outcomes.push(outcome);
+        }
+        if let Some(image) = changed {
+            self.image = Arc::new(image);
+        }
+        self.publish();
+        Ok(outcomes)
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        let meta = SnapshotMeta {
+            last_log_id: self.last,
+            last_membership: self.membership.clone(),
+            // Distinguishes this snapshot from others of the same entries, whose bytes are
+            // otherwise equal.
+            snapshot_id: IncarnationId::random().to_string(),
+        };
+        Builder::new(meta, Arc::clone(&self.image), Arc::clone(&self.store))
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<tokio::fs::File>, StorageError> {
+        let file = self.store.unnamed_file().await;
+        let file =
+            file.map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)))?;
+        Ok(Box::new(tokio::fs::File::from_std(file)))
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Box<tokio::fs::File>,
+    ) -> Result<(), StorageError> {
+        let installed = self.store.install(meta, snapshot.into_std().await).await;
+        let loaded = installed.map_err(|error| {
+            StorageIOError::write_snapshot(Some(meta.signature()), AnyError::new(&error))
+        })?;
+        self.take(loaded);
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+        match self.store.open_verified().await {
+            Ok(snapshot) => Ok(snapshot),
+            // Another node would reject the damaged snapshot. Its contents are still in memory, so
+            // build a new one.
+            Err(error) => {
+                tracing::error!(%error, "the snapshot cannot be used; building a new one");
+                let mut builder = self.get_snapshot_builder().await;
+                builder.build_snapshot().await.map(Some)
+            }
+        }
+    }
+}

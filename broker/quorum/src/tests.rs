@@ -1,0 +1,15 @@
+//! Quorums of several nodes in one process, over real connections on the loopback interface.
+
+mod cluster;
+mod confirmation;
+mod conformance;
+mod elections;
+mod full_disk;
+mod invalid_messages;
+mod log;
+mod members;
+mod resignation;
+mod snapshots;
+#[expect(dead_code, reason = "the tests of the broker use the rest")]
+#[path = "../../src/cluster/peers/test_broker.rs"]
+mod test_broker;

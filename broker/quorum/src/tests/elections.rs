@@ -1,0 +1,353 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::{
+    RaftAppendRequest, RaftBallot, RaftLogId, RaftProbeRequest, RaftRecords, RaftVoteRequest,
+};
+use tokio::time::Instant;
+
+use super::cluster::{Cluster, ELECTION_TIMEOUT, PATIENCE, has_topic, node, topic, until};
+use crate::ProposeError;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_leads_decides_and_remembers() {
+    let mut cluster = Cluster::of(1).await;
+    let (_, first) = cluster.propose(1).await;
+    cluster
+        .quorum(1)
+        .confirm_leadership(Duration::ZERO)
+        .await
+        .unwrap();
+    cluster.stop(1).await;
+    cluster.start(1).await;
+    // Checked before there is a leader: the committed change must be visible at once.
+    assert!(has_topic(&cluster.quorum(1).applied(), 1));
+    let (_, term) = cluster.leader().await;
+    assert_eq!(term, 2);
+    let (_, second) = cluster.propose(2).await;
+    assert!(second > first);
+    // Every start of a single broker calls `form` again.
+    cluster.quorum(1).form("127.0.0.1", 1).await.unwrap();
+    assert!(has_topic(&cluster.quorum(1).applied(), 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_leader_is_replaced_and_catches_up_when_it_is_back() {
+    let mut cluster = Cluster::of(3).await;
+    let (leader, _) = cluster.propose(1).await;
+    cluster.all_have(1..=3, 1).await;
+    cluster.stop(leader).await;
+    let (next, _) = cluster.propose(2).await;
+    assert_ne!(next, leader);
+    cluster.start(leader).await;
+    cluster.all_have(1..=3, 2).await;
+    assert!(has_topic(&cluster.quorum(leader).applied(), 1));
+    let index = cluster.propose(3).await.1;
+    cluster.all_have(1..=3, 3).await;
+    for id in 1..=3 {
+        let applied = cluster.quorum(id).applied();
+        assert!(applied.index >= index);
+        assert_eq!(applied.image.topics().len(), 3);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn five_nodes_survive_two() {
+    let mut cluster = Cluster::of(5).await;
+    for number in 1..=2 {
+        let (leader, _) = cluster.propose(number).await;
+        cluster.stop(leader).await;
+    }
+    let (leader, _) = cluster.propose(3).await;
+    let applied = cluster.quorum(leader).applied();
+    assert!((1..=3).all(|number| has_topic(&applied, number)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_majority_of_processes_there_can_be_no_leader() {
+    let mut cluster = Cluster::of(3).await;
+    let node = Arc::clone(cluster.quorum(1));
+    let ended = async |within| {
+        tokio::time::timeout(within, node.majority_ended())
+            .await
+            .is_ok()
+    };
+    cluster.cut_off(1);
+    assert!(!ended(ELECTION_TIMEOUT).await, "the others may come back");
+    cluster.heal();
+    cluster.stop(2).await;
+    assert!(!ended(ELECTION_TIMEOUT).await, "two of three are left");
+    cluster.stop(3).await;
+    assert!(ended(PATIENCE).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
+    let cluster = Cluster::of(3).await;
+    let (leader, term) = cluster.leader().await;
+    let follower = (1..=3).find(|id| *id != leader).unwrap();
+    cluster.cut_off(follower);
+    cluster.propose(1).await;
+    // Cut off for longer than several election timeouts.
+    until("the follower misses its leader", || {
+        cluster.quorum(follower).leader().is_none()
+    })
+    .await;
+    let quiet = Instant::now() + ELECTION_TIMEOUT * 4;
+    tokio::time::sleep_until(quiet).await;
+    cluster.heal();
+    cluster.all_have([follower], 1).await;
+    cluster.propose(2).await;
+    cluster.all_have(1..=3, 2).await;
+    assert_eq!(cluster.leader().await, (leader, term));
+    assert_eq!(cluster.quorum(follower).leader(), Some(node(leader)));
+}
+
+/// openraft's voters keep their term when they reject a candidate. A voter that lacks an entry would
+/// be a term ahead of the other one, which alone can win, for many elections in a row.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_that_lacks_entries_does_not_stand_against_the_one_that_can_win() {
+    let mut cluster = Cluster::of(3).await;
+    for number in 1..=3 {
+        let (leader, term) = cluster.leader().await;
+        let short = (1..=3).find(|id| *id != leader).unwrap();
+        cluster.cut_off(short);
+        cluster.propose(number).await;
+        until("the voter misses its leader", || {
+            cluster.quorum(short).leader().is_none()
+        })
+        .await;
+        cluster.stop(leader).await;
+        cluster.heal();
+        let (next, next_term) = cluster.leader_other_than(leader).await;
+        assert_ne!(next, short);
+        assert_eq!(next_term, term + 1, "one election is enough");
+        cluster.start(leader).await;
+        cluster.all_have(1..=3, number).await;
+    }
+}
+
+/// Otherwise the voter could depose the new leader before it hears from it, and there would be no
+/// leader for another election timeout or two.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_gives_the_candidate_time_to_win() {
+    let deadline = Instant::now() + PATIENCE;
+    while !candidates_are_given_time().await {
+        assert!(Instant::now() < deadline, "the machine is too busy");
+    }
+}
+
+/// Votes for a new candidate all the time, which never wins. Returns false if the test stood still,
+/// so that the voter had to stand itself.
+async fn candidates_are_given_time() -> bool {
+    let mut cluster = Cluster::of(3).await;
+    cluster.propose(1).await;
+    cluster.all_have(1..=3, 1).await;
+    let (leader, term) = cluster.leader().await;
+    let mut others = (1..=3).filter(|id| *id != leader);
+    let (voter, candidate) = (others.next().unwrap(), others.next().unwrap());
+    // Without answers to its probes, no voter stands.
+    cluster.silence(&[voter, candidate]);
+    cluster.stop(leader).await;
+    until("the voters miss their leader", || {
+        let leaders = [voter, candidate].map(|id| cluster.quorum(id).leader());
+        leaders == [None, None]
+    })
+    .await;
+    let mut last_vote = Instant::now();
+    // Without a new vote the voter stands within one and a half election timeouts.
+    for term in term + 1..term + 50 {
+        let ballot = RaftBallot {
+            term,
+            node: node(candidate),
+            committed: false,
+        };
+        let request = RaftVoteRequest {
+            target: node(voter),
+            ballot,
+            last: Some(RaftLogId {
+                term,
+                node: node(candidate),
+                index: 1 << 30,
+            }),
+        };
+        let since = last_vote;
+        last_vote = Instant::now();
+        let answer = cluster.quorum(voter).on_vote(request).await.unwrap();
+        cluster.silence(&[candidate]);
+        tokio::time::sleep(ELECTION_TIMEOUT / 25).await;
+        let vote = cluster.quorum(voter).metrics(|metrics| metrics.vote);
+        if !answer.granted || vote.leader_id.node_id != u64::from(candidate) {
+            let pause = since.elapsed();
+            assert!(pause > ELECTION_TIMEOUT / 4, "it stood after {pause:?}");
+            return false;
+        }
+    }
+    true
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_cut_off_stops_deciding_and_its_entry_does_not_count() {
+    let cluster = Cluster::of(3).await;
+    let (leader, term) = cluster.leader().await;
+    cluster.cut_off(leader);
+    let orphan = [topic(1)];
+    let error = cluster.quorum(leader).propose(term, &orphan).await;
+    let error = error.expect_err("no other node has the entry");
+    assert!(matches!(error, ProposeError::Unknown(_)), "{error}");
+    let mut leadership = cluster.quorum(leader).watch_leadership();
+    let lost = leadership.wait_for(Option::is_none);
+    let lost = tokio::time::timeout(PATIENCE, lost).await;
+    lost.expect("it gives up").expect("it runs");
+    let error = cluster
+        .quorum(leader)
+        .confirm_leadership(Duration::ZERO)
+        .await;
+    assert!(error.is_err());
+    let (next, next_term) = cluster.leader_other_than(leader).await;
+    assert!(next_term > term);
+    let proposed = cluster.quorum(next).propose(next_term, &[topic(2)]).await;
+    proposed.expect("two of three are enough");
+    cluster.heal();
+    cluster.all_have(1..=3, 2).await;
+    for id in 1..=3 {
+        assert!(!has_topic(&cluster.quorum(id).applied(), 1));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_decided_in_another_term_do_not_count() {
+    let cluster = Cluster::of(1).await;
+    let quorum = cluster.quorum(1);
+    let (_, term) = cluster.leader().await;
+    let before = quorum.applied().index;
+    let stale = RaftRecords {
+        decided_in: term - 1,
+        records: vec![encoded(&topic(1))],
+    };
+    assert_eq!(quorum.write(stale).await, Err(ProposeError::NotApplied));
+    assert!(!has_topic(&quorum.applied(), 1));
+    assert_eq!(quorum.applied().index, before + 1);
+    let error = quorum.propose(term + 1, &[topic(1)]).await;
+    assert!(matches!(error, Err(ProposeError::NotLeader { .. })));
+    assert_eq!(quorum.applied().index, before + 1, "nothing was proposed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_entry_is_applied_completely_or_not_at_all() {
+    let cluster = Cluster::of(1).await;
+    let quorum = cluster.quorum(1);
+    let (_, term) = cluster.leader().await;
+    let mut second = topic(1);
+    if let highwater_protocol::metadata_record::MetadataRecord::TopicCreated { id, .. } =
+        &mut second
+    {
+        *id = highwater_protocol::ids::TopicId::from_bytes([9; 16]);
+    }
+    let error = quorum.propose(term, &[topic(1), second.clone()]).await;
+    assert!(matches!(error, Err(ProposeError::Contradiction(_))));
+    // Bypasses the proposer's check, as if applying behaved differently.
+    let entry = RaftRecords {
+        decided_in: term,
+        records: vec![encoded(&topic(1)), encoded(&second)],
+    };
+    let error = quorum.write(entry).await;
+    assert!(matches!(error, Err(ProposeError::Contradiction(_))));
+    assert!(!has_topic(&quorum.applied(), 1));
+    cluster.propose(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_for_another_node_are_refused() {
+    let cluster = Cluster::of(1).await;
+    let request = RaftProbeRequest {
+        target: node(2),
+        from: node(3),
+    };
+    let refusal = cluster.quorum(1).on_probe(&request).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::NodeRefused);
+    let request = RaftProbeRequest {
+        target: node(1),
+        from: node(3),
+    };
+    let answer = cluster.quorum(1).on_probe(&request).unwrap();
+    assert_eq!(answer.leader, Some(node(1)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_decided_while_the_outcome_of_an_abandoned_change_is_unknown() {
+    let mut cluster = Cluster::of(2).await;
+    let (leader, term) = cluster.leader().await;
+    let other = 3 - leader;
+    cluster.stop(other).await;
+    let quorum = Arc::clone(cluster.quorum(leader));
+    let abandoned = [topic(1)];
+    {
+        let propose = quorum.propose(term, &abandoned);
+        tokio::pin!(propose);
+        // This node alone cannot commit it.
+        tokio::select! {
+            result = &mut propose => panic!("{result:?}"),
+            () = tokio::time::sleep(Duration::from_millis(50)) => {}
+        }
+    }
+    assert_eq!(quorum.deciding_term(), None, "at once");
+    let error = quorum.propose(term, &[topic(2)]).await;
+    assert!(matches!(error, Err(ProposeError::NotLeader { .. })));
+    assert_eq!(quorum.applied().image.topics().len(), 0);
+    cluster.start(other).await;
+    // The abandoned change is in the leader's log, and is made before any other.
+    cluster.all_have([1, 2], 1).await;
+    cluster.propose(2).await;
+    cluster.all_have([1, 2], 2).await;
+    assert!(quorum.doubts.watch().borrow().is_empty());
+}
+
+fn encoded(record: &highwater_protocol::metadata_record::MetadataRecord) -> bytes::Bytes {
+    record
+        .encode(highwater_protocol::ids::MetadataVersion::FIRST)
+        .unwrap()
+}
+
+/// Anyone who can reach the port can claim in Hello to be a certain voter.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_in_the_name_of_another_voter_do_not_depose_the_leader() {
+    let cluster = Cluster::of(3).await;
+    cluster.propose(1).await;
+    let (leader, term) = cluster.leader().await;
+    let others: Vec<u32> = (1..=3).filter(|id| *id != leader).collect();
+    for (target, name) in [
+        (leader, others[0]),
+        (others[0], others[1]),
+        (others[0], leader),
+    ] {
+        let ballot = |committed| RaftBallot {
+            term: term + 5,
+            node: node(name),
+            committed,
+        };
+        let claim = RaftAppendRequest {
+            target: node(target),
+            ballot: ballot(true),
+            previous: None,
+            entries: Vec::new(),
+            commit: None,
+        };
+        let refused = cluster.quorum(target).on_append(claim).await.unwrap_err();
+        assert_eq!(refused.code, ErrorCode::NodeRefused, "{refused:?}");
+        let candidate = RaftVoteRequest {
+            target: node(target),
+            ballot: ballot(false),
+            last: Some(RaftLogId {
+                term,
+                node: node(leader),
+                index: 1 << 30,
+            }),
+        };
+        let answer = cluster.quorum(target).on_vote(candidate).await.unwrap();
+        assert!(!answer.granted);
+    }
+    assert_eq!(cluster.leader().await, (leader, term));
+    cluster.propose(2).await;
+}

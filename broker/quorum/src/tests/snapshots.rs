@@ -1,0 +1,146 @@
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom, Write};
+
+use highwater_coordination::cluster_image::ClusterImage;
+
+use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_version::MetadataVersions;
+
+use super::cluster::{Cluster, has_topic, topic, until};
+use crate::snapshot_file::{self, SnapshotError};
+use crate::types::{SnapshotMeta, StoredMembership};
+
+const KNOWN: MetadataVersions = MetadataVersions::KNOWN;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_far_behind_gets_a_snapshot() {
+    let mut cluster = Cluster::purged(70).await;
+    until("the log was purged after a snapshot", || {
+        let described = cluster.quorum(1).describe();
+        let snapshot = described.and_then(|quorum| quorum.snapshot_index);
+        snapshot.is_some() && cluster.quorum(1).log.purged().is_some()
+    })
+    .await;
+    cluster.start(2).await;
+    cluster.add_learner(2).await;
+    cluster.all_have([2], 69).await;
+    let applied = cluster.quorum(2).applied();
+    assert!((0..70).all(|number| has_topic(&applied, number)));
+    assert!(
+        cluster.quorum(2).log.purged().is_some(),
+        "entries that were purged can only come in a snapshot"
+    );
+    // Both nodes continue from their snapshots and the log entries after them.
+    cluster.propose(70).await;
+    cluster.all_have([2], 70).await;
+    for id in [1, 2] {
+        cluster.stop(id).await;
+        cluster.start(id).await;
+        let applied = cluster.quorum(id).applied();
+        assert!((0..=70).all(|number| has_topic(&applied, number)));
+        let snapshots = snapshot_file::find(&cluster.dir(id).join("raft"));
+        assert_eq!(snapshots.unwrap().len(), 1);
+    }
+    cluster.propose(71).await;
+    cluster.all_have([1, 2], 71).await;
+    let images = [1, 2].map(|id| cluster.quorum(id).applied().image.snapshot());
+    assert_eq!(images[0], images[1]);
+}
+
+fn image(topics: u32) -> ClusterImage {
+    let mut image = ClusterImage::default();
+    for number in 0..topics {
+        image.apply(&topic(number)).unwrap();
+    }
+    image
+}
+
+fn meta() -> SnapshotMeta {
+    SnapshotMeta {
+        last_log_id: Some(super::log::log_id(3, 17)),
+        last_membership: StoredMembership::default(),
+        snapshot_id: "one".to_owned(),
+    }
+}
+
+#[test]
+fn a_snapshot_restores_its_image() {
+    let dir = tempfile::tempdir().unwrap();
+    let written = snapshot_file::write(dir.path(), &meta(), &image(100)).unwrap();
+    let path = written.place().unwrap();
+    let loaded = snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN).unwrap();
+    assert_eq!(loaded.meta, meta());
+    assert_eq!(loaded.image, image(100));
+    std::fs::write(dir.path().join("00-00.snapshot.tmp"), b"half").unwrap();
+    assert_eq!(snapshot_file::find(dir.path()).unwrap(), [path]);
+    snapshot_file::remove_unfinished(dir.path()).unwrap();
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn a_snapshot_of_newer_formats_is_refused_with_the_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut newer = image(3);
+    let version = MetadataVersion::new(KNOWN.highest.get() + 1);
+    let raised = MetadataRecord::MetadataVersionRaised { version };
+    newer.apply(&raised).unwrap();
+    let written = snapshot_file::write(dir.path(), &meta(), &newer).unwrap();
+    let path = written.place().unwrap();
+    let error = snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN).unwrap_err();
+    assert!(matches!(error, SnapshotError::Build(_)), "{error}");
+    let next = MetadataVersions {
+        highest: version,
+        ..KNOWN
+    };
+    let loaded = snapshot_file::read(&mut File::open(&path).unwrap(), &next).unwrap();
+    assert_eq!(loaded.image, newer);
+}
+
+#[test]
+fn every_changed_byte_of_a_snapshot_is_detected() {
+    let dir = tempfile::tempdir().unwrap();
+    let written = snapshot_file::write(dir.path(), &meta(), &image(3)).unwrap();
+    let path = written.place().unwrap();
+    let length = std::fs::metadata(&path).unwrap().len();
+    for at in 0..length {
+        let mut file = File::options().read(true).write(true).open(&path).unwrap();
+        let mut byte = [0];
+        file.seek(SeekFrom::Start(at)).unwrap();
+        file.read_exact(&mut byte).unwrap();
+        let mut put = |byte| {
+            file.seek(SeekFrom::Start(at)).unwrap();
+            file.write_all(&[byte]).unwrap();
+        };
+        put(byte[0] ^ 0x10);
+        let error = snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN);
+        assert!(error.is_err(), "byte {at}");
+        put(byte[0]);
+    }
+    assert!(snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN).is_ok());
+    File::options()
+        .write(true)
+        .open(&path)
+        .unwrap()
+        .set_len(length - 1)
+        .unwrap();
+    let error = snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN);
+    assert!(matches!(error, Err(SnapshotError::Io(_))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_snapshot_is_not_sent_to_others() {
+    let mut cluster = Cluster::purged(50).await;
+    let found = snapshot_file::find(&cluster.dir(1).join("raft")).unwrap();
+    let mut file = File::options().write(true).open(&found[0]).unwrap();
+    file.seek(SeekFrom::Start(100)).unwrap();
+    file.write_all(b"rot").unwrap();
+    drop(file);
+    cluster.start(2).await;
+    cluster.add_learner(2).await;
+    cluster.all_have([2], 49).await;
+    assert!(cluster.quorum(2).watch_failure().borrow().is_none());
+    assert!(cluster.quorum(1).watch_failure().borrow().is_none());
+    let applied = cluster.quorum(2).applied();
+    assert!((0..50).all(|number| has_topic(&applied, number)));
+}

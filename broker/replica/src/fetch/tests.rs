@@ -1,0 +1,368 @@
+#![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
+
+use std::sync::Arc;
+
+use highwater_config::CleanupPolicy;
+use highwater_coordination::moment::Moment;
+use highwater_coordination::partition_leader::FollowerProgress;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{BrokerEpoch, Offset, Timestamp};
+use highwater_protocol::messages::{
+    Acks, FetchPartition, FetchRequest, FetchResponse, FetchTopic, Isolation,
+};
+use highwater_protocol::record_batch::Batches;
+use highwater_protocol::transaction_record::TransactionResult;
+use highwater_storage::{CompactionStep, Durability};
+
+use crate::fetcher::{Fetcher, Next, Sent, Situation};
+use crate::following::{Following, Source};
+use crate::test_replica::{Replica, broker_epoch, end_transaction, key, transactional};
+
+const NOW: Moment = Moment::from_millis(1);
+
+/// A leader and a follower in sync, whose disks sync when they are told to.
+struct Pair {
+    leader: Replica,
+    follower: Replica,
+    source: Arc<Source>,
+    fetcher: Fetcher,
+    rounds: u64,
+}
+
+impl Pair {
+    fn new(durability: Durability) -> Self {
+        let [leader, follower] = [1, 2].map(|node| Replica::manual(node, durability));
+        leader.lead(1, &[1, 2], 2);
+        follower.follow(&leader, 1, false);
+        Self::of(leader, follower, true)
+    }
+
+    fn of(leader: Replica, follower: Replica, in_sync: bool) -> Self {
+        let following = Following::default();
+        following.follow(leader.node, Arc::clone(&follower.partition), in_sync);
+        let source = following.sources().remove(0);
+        Self {
+            leader,
+            follower,
+            fetcher: Fetcher::new(Arc::clone(&source)),
+            source,
+            rounds: 0,
+        }
+    }
+
+    fn situation(&self) -> Situation {
+        Situation {
+            node: self.follower.node,
+            broker_epoch: broker_epoch(self.follower.node),
+            now: NOW,
+            random: self.rounds,
+            wait_ms_max: 0,
+            bytes_max: Some(1 << 20),
+            catchup_bytes: u64::MAX,
+            catchup_wait_ms: 0,
+        }
+    }
+
+    /// What the leader knows of the follower.
+    fn known(&self) -> Option<FollowerProgress> {
+        self.leader.partition.with_leader(|leader| {
+            let mut followers = leader?.followers();
+            let (_, progress) = followers.find(|(node, _)| *node == self.follower.node)?;
+            progress
+        })
+    }
+
+    fn known_end(&self) -> Option<Offset> {
+        self.known().map(|progress| progress.log_end)
+    }
+
+    fn plan(&mut self) -> (FetchRequest, Sent) {
+        self.rounds += 1;
+        match self.fetcher.next(&self.situation()) {
+            Next::Fetch(request, sent) => (request, sent),
+            Next::Pause(millis) => panic!("nothing to fetch for {millis} ms"),
+        }
+    }
+
+    fn answer(&self, request: FetchRequest) -> Result<FetchResponse, ErrorCode> {
+        self.answer_at(NOW, request)
+    }
+
+    fn answer_at(&self, now: Moment, request: FetchRequest) -> Result<FetchResponse, ErrorCode> {
+        let fetches = self.leader.fetches();
+        let fetch = fetches.answer(request, now);
+        let mut fetch = fetch.map_err(|refusal| refusal.code)?;
+        fetch.bring_in();
+        Ok(FetchResponse {
+            throttle_ms: 0,
+            topics: fetch.finish(fetches.sessions).topics,
+        })
+    }
+
+    /// Fetches once, and applies the answer. Returns the number of partitions in the request and in the answer.
+    fn fetch(&mut self) -> (usize, usize) {
+        let (request, sent) = self.plan();
+        assert!(request.replica.as_ref().unwrap().session.is_some());
+        let requested = request.topics.len();
+        let received = self.answer(request).unwrap();
+        let received = self.fetcher.on_answer(sent, received).unwrap();
+        let applied = received
+            .iter()
+            .map(|one| one.apply(Timestamp::from_millis(2)));
+        let applied: Vec<_> = applied.collect();
+        self.fetcher.on_applied(&applied, NOW, 0);
+        (requested, applied.len())
+    }
+}
+
+#[test]
+fn in_a_session_records_arrive_and_progress_is_reported() {
+    let mut pair = Pair::new(Durability::Replicated);
+    assert_eq!(pair.fetch(), (1, 1), "the first fetch has everything");
+    assert_eq!(pair.fetch(), (0, 0), "nothing has changed");
+    pair.leader.append(1, "x", Acks::All).unwrap();
+    assert_eq!(pair.fetch(), (0, 1));
+    assert_eq!(pair.follower.log().end(), Offset::new(1));
+    assert_eq!(pair.leader.partition.high_watermark(), Offset::ZERO);
+    assert_eq!(pair.fetch(), (1, 1));
+    assert_eq!(pair.leader.partition.high_watermark(), Offset::new(1));
+    assert_eq!(pair.follower.partition.high_watermark(), Offset::new(1));
+    assert_eq!(pair.fetch(), (0, 0));
+}
+
+/// Examining thousands of partitions is most of what an idle broker does.
+#[test]
+fn an_idle_session_is_examined_only_as_often_as_staying_in_sync_needs() {
+    let mut pair = Pair::new(Durability::Replicated);
+    pair.fetch();
+    for millis in (501..7000).step_by(500) {
+        let (request, sent) = pair.plan();
+        let fetches = pair.leader.fetches();
+        let fetch = fetches
+            .answer(request, Moment::from_millis(millis))
+            .unwrap();
+        assert!(fetch.found.topics.is_empty(), "nothing is read");
+        let response = FetchResponse {
+            throttle_ms: 0,
+            topics: fetch.finish(fetches.sessions).topics,
+        };
+        pair.fetcher.on_answer(sent, response).unwrap();
+        pair.leader
+            .partition
+            .on_isr_tick(Moment::from_millis(millis));
+    }
+    // The last examination was at 6001, and the follower has the lag time from then on.
+    pair.leader.append(1, "x", Acks::All).unwrap();
+    let partition = &pair.leader.partition;
+    for (millis, lags) in [
+        (11_000, false),
+        (15_000, false),
+        (16_001, false),
+        (16_002, true),
+    ] {
+        partition.on_isr_tick(Moment::from_millis(millis));
+        assert_eq!(partition.take_proposal().is_some(), lags, "{millis}");
+    }
+}
+
+#[test]
+fn the_examination_of_an_idle_session_reports_a_replica_that_went_offline() {
+    let mut pair = Pair::new(Durability::Replicated);
+    pair.fetch();
+    pair.leader.partition.quarantine("for the test".into());
+    let (request, _) = pair.plan();
+    let response = pair.answer_at(Moment::from_millis(2000), request).unwrap();
+    let result = &response.topics[0].partitions[0];
+    assert_eq!(result.error, ErrorCode::PartitionOffline);
+}
+
+/// Otherwise an acknowledgement would wait for the next record, or until the follower leaves the ISR.
+#[test]
+fn the_next_fetch_of_a_session_makes_up_for_a_lost_report() {
+    let mut pair = Pair::new(Durability::Synced);
+    pair.fetch();
+    pair.leader.append(1, "x", Acks::All).unwrap();
+    pair.leader.engine.run_pending();
+    pair.fetch();
+    pair.fetch();
+    assert_eq!(pair.follower.log().end(), Offset::new(1));
+    assert_eq!(pair.leader.partition.high_watermark(), Offset::ZERO);
+    pair.follower.engine.run_pending();
+    assert_eq!(pair.follower.log().durable_end(), Offset::new(1));
+    let keys = pair.source.reports().take();
+    assert!(pair.source.report(&keys, &pair.situation()).is_some());
+    pair.source.on_reported(&keys, None);
+    assert_eq!(pair.fetch(), (1, 1));
+    assert_eq!(pair.leader.partition.high_watermark(), Offset::new(1));
+}
+
+/// From time to time the leader looks at all partitions of a session, with what the last request said of each.
+#[test]
+fn a_session_does_not_take_a_report_back() {
+    let mut pair = Pair::new(Durability::Replicated);
+    for replica in [&pair.leader, &pair.follower] {
+        replica.set_policy(CleanupPolicy::Compact);
+    }
+    for _ in 0..3 {
+        pair.leader.append(1, "x", Acks::All).unwrap();
+        pair.fetch();
+    }
+    pair.fetch();
+    pair.fetch();
+    let clean_end = |pair: &Pair| pair.known().unwrap().clean_end;
+    assert_eq!(clean_end(&pair), Some(Offset::ZERO));
+
+    let follower = &pair.follower;
+    follower.log().roll().unwrap();
+    follower.engine.run_pending();
+    let now = Timestamp::from_millis(5);
+    let mut pass = follower
+        .partition
+        .begin_compaction(now, 1 << 20)
+        .unwrap()
+        .unwrap();
+    while let CompactionStep::Working { .. } = pass.step(1 << 20, now).unwrap() {}
+    follower.partition.on_compacted();
+    let keys = pair.source.reports().take();
+    let report = pair.source.report(&keys, &pair.situation()).unwrap();
+    pair.answer(report).unwrap();
+    assert_eq!(clean_end(&pair), Some(Offset::new(3)));
+
+    let (request, _sent) = pair.plan();
+    assert!(request.topics.is_empty(), "the partition has not changed");
+    let later = Moment::from_millis(5000);
+    pair.answer_at(later, request).unwrap();
+    assert_eq!(clean_end(&pair), Some(Offset::new(3)));
+}
+
+#[test]
+fn a_session_begins_once_and_ends_with_a_lost_answer() {
+    let mut pair = Pair::new(Durability::Replicated);
+    let (request, sent) = pair.plan();
+    let first = pair.answer(request.clone()).unwrap();
+    let refused = Err(ErrorCode::PreconditionFailed);
+    let copy = pair.answer(request).map(|_| ());
+    assert_eq!(copy, refused, "a copy of the first request");
+    pair.fetcher.on_answer(sent, first).unwrap();
+    let (request, lost) = pair.plan();
+    assert!(request.topics.is_empty());
+    pair.answer(request).unwrap();
+    drop(lost);
+    assert_eq!(pair.fetch(), (1, 1), "another session has everything again");
+}
+
+#[test]
+fn a_session_begins_once_although_an_earlier_one_begins_late() {
+    let mut pair = Pair::new(Durability::Replicated);
+    let (late, lost) = pair.plan();
+    drop(lost);
+    let (request, _sent) = pair.plan();
+    pair.answer(request.clone()).unwrap();
+    pair.answer(late).unwrap();
+    let copy = pair.answer(request).map(|_| ());
+    assert_eq!(copy, Err(ErrorCode::PreconditionFailed));
+}
+
+/// Its request lacks the partitions that have not changed: an answer without them would say that they have no
+/// news.
+#[test]
+fn a_broker_without_a_session_cannot_continue_one() {
+    let mut pair = Pair::new(Durability::Replicated);
+    let mut answer_to_stranger = || {
+        let (mut request, sent) = pair.plan();
+        request.replica.as_mut().unwrap().broker_epoch = BrokerEpoch::new(999);
+        let answer = pair.answer(request)?;
+        pair.fetcher.on_answer(sent, answer).unwrap();
+        Ok(())
+    };
+    assert_eq!(answer_to_stranger(), Ok(()), "it names all partitions");
+    assert_eq!(answer_to_stranger(), Err(ErrorCode::PreconditionFailed));
+}
+
+/// While its disk is full a follower only sends reports, and the leader ignores a report of a shorter log than it
+/// knows. If it did so for a replica that was recreated empty, that replica would count as complete.
+#[test]
+fn on_a_full_disk_an_empty_replica_does_not_pass_for_the_one_that_it_replaces() {
+    const REBUILT_IN: u32 = 2;
+    let mut pair = Pair::new(Durability::Replicated);
+    pair.leader.append(3, "x", Acks::All).unwrap();
+    pair.fetch();
+    pair.fetch();
+    assert_eq!(pair.known_end(), Some(Offset::new(3)));
+
+    let empty = Replica::new(2, Durability::Replicated);
+    pair.leader.lead(REBUILT_IN, &[1], 1);
+    empty.follow(&pair.leader, REBUILT_IN, false);
+    let mut pair = Pair::of(pair.leader, empty, false);
+    let full_disk = Situation {
+        bytes_max: None,
+        ..pair.situation()
+    };
+    let Next::Fetch(report, _) = pair.fetcher.next(&full_disk) else {
+        panic!("a follower reports while its disk is full");
+    };
+    pair.answer(report).unwrap();
+    assert_eq!(pair.known_end(), Some(Offset::ZERO));
+    assert!(pair.leader.partition.take_proposal().is_none());
+}
+
+#[test]
+fn readers_of_committed_records_get_ended_transactions_and_learn_which_were_aborted() {
+    let leader = Replica::new(1, Durability::Replicated);
+    leader.lead(1, &[1], 1);
+    let fetch = |offset: u64, isolation| {
+        let asked = FetchPartition {
+            partition: key().1,
+            leader_epoch: None,
+            offset: Offset::new(offset),
+            last_epoch: None,
+            durable_end: None,
+            log_start: None,
+            bytes_max: 1 << 20,
+            clean_end: None,
+        };
+        let request = FetchRequest {
+            replica: None,
+            wait_ms_max: 0,
+            bytes_min: 1,
+            bytes_max: 1 << 20,
+            isolation,
+            topics: vec![FetchTopic {
+                topic_id: key().0,
+                partitions: vec![asked],
+            }],
+        };
+        let fetches = leader.fetches();
+        let mut fetch = fetches.answer(request, NOW).unwrap();
+        fetch.bring_in();
+        let mut topics = fetch.finish(fetches.sessions).topics;
+        let result = topics.remove(0).partitions.remove(0);
+        let batches = Batches::new(&result.records);
+        let offsets: Vec<_> = batches
+            .map(|batch| batch.unwrap().0.base_offset.get())
+            .collect();
+        let aborted = result.aborted.iter();
+        let aborted: Vec<_> = aborted
+            .map(|one| (one.producer_id.get(), one.first_offset.get()))
+            .collect();
+        (result.last_stable.get(), offsets, aborted)
+    };
+    let (committed, uncommitted) = (Isolation::ReadCommitted, Isolation::ReadUncommitted);
+    let begin = |producer| {
+        leader.begin(&transactional(producer, 0, 2));
+    };
+    leader.append(1, "x", Acks::All).unwrap();
+    begin(7);
+    begin(8);
+    leader.append(1, "x", Acks::All).unwrap();
+    assert_eq!(fetch(0, committed), (1, vec![0], vec![]));
+    assert_eq!(fetch(0, uncommitted), (1, vec![0, 1, 3, 5], vec![]));
+    assert_eq!(fetch(4, committed), (1, vec![], vec![]), "it waits");
+    end_transaction(&leader.partition, 7, 1, TransactionResult::Abort);
+    assert_eq!(fetch(0, committed), (3, vec![0, 1], vec![(7, 1)]));
+    end_transaction(&leader.partition, 8, 1, TransactionResult::Commit);
+    let all = vec![0, 1, 3, 5, 6, 7];
+    assert_eq!(fetch(0, committed), (8, all.clone(), vec![(7, 1)]));
+    assert_eq!(fetch(0, uncommitted), (8, all, vec![]));
+    assert_eq!(fetch(7, committed), (8, vec![7], vec![]));
+}

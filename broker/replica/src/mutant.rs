@@ -1,0 +1,92 @@
+//! Rules of replicas that tests can break on purpose ([`highwater_protocol::mutants`]).
+
+highwater_protocol::mutants! {
+    /// The retry of a batch is acknowledged as soon as the leader has it, although the first attempt is not
+    /// committed and may still be lost.
+    DuplicateNotAwaited,
+    /// At a start, the directory of a partition that the metadata does not mention is deleted: lost metadata
+    /// takes the data along.
+    StrayDeleted,
+    /// A log keeps the settings with which it was opened: changes that were made while its broker was down
+    /// never reach it.
+    SettingsOfLastLife,
+    /// A full disk during a change of leaders counts as damage: a replica that lacks nothing is taken
+    /// offline.
+    FullDiskIsDamage,
+    /// A log that is missing at a start is taken for one that has never existed: an empty log passes for one that
+    /// has every committed record.
+    MissingLogIsNew,
+    /// Within a fetch session, a leader overlooks that a partition has grown since the last fetch.
+    GrowthNotFetched,
+    /// Within a fetch session, a follower does not report that it has appended the records of an answer.
+    ProgressNotFetched,
+    /// Within a fetch session, a follower does not repeat a report that the leader did not get.
+    LostReportForgotten,
+    /// A coordinator appends a decision in another leader epoch than the one in which it loaded its map.
+    DecisionInAnyEpoch,
+    /// A coordinator answers a change as soon as it is appended.
+    AnsweredBeforeWatermark,
+    /// A coordinator answers requests that only read at once, from a map with changes that are not committed.
+    ReadNotParked,
+    /// A coordinator answers without a lease.
+    AnsweredWithoutLease,
+    /// The records of a decision are appended in a batch each.
+    DecisionInParts,
+    /// Readers of committed records get those of open transactions.
+    OpenTransactionReadable,
+    /// The marker of a transaction of version 1 is repeated while the first one may be on its way to a broker without
+    /// fences: it can end the next transaction of the producer.
+    MarkerRepeatedAtOnce,
+    /// The marker of a transaction of version 1 is written after its repetition has arrived.
+    OvertakenMarkerWritten,
+    /// The marker of a transaction of version 1 is written in a later leader epoch than it names: its repetition may have gone
+    /// to another leader in between.
+    MarkerInAnyEpoch,
+    /// The marker of a transaction of version 1 is written again when its coordinator names the transaction once more, because it
+    /// has not heard yet that the partition has the marker: it can end the next transaction of the producer.
+    FinishedMarkerRepeated,
+    /// A broker accepts markers of a coordinator although it knows a later one: with version 1, they can end the next
+    /// transaction of the producer.
+    MarkerOfFormerCoordinator,
+    /// A replica that was away while tombstones were removed continues its log without them: deleted keys come back.
+    StaleLogContinued,
+    /// A replica that is being filled takes the records of a second leader for as compacted as those of the first: a value
+    /// stays whose tombstone the first has removed.
+    FillsMixed,
+    /// A replica that was away while compaction removed the marker of a transaction waits for it for ever.
+    LostMarkerAwaited,
+    /// A leader whose log is offline answers reads, while the controller gives the partition to another one.
+    OfflineLeaderAnswers,
+    /// A coordinator counts sessions while its predecessor may still renew them: two members read one partition.
+    SessionsCountBesideRival,
+    /// A new replica takes a marker for removed that compaction has not reached: it empties its log again and again.
+    LaterMarkerTakenForLost,
+    /// A former leader renews its lease while it leads a deleted topic, whose last records it may lack.
+    DeletedTopicLed,
+}
+
+impl Mutant {
+    /// Those that the simulation must notice. Others concern several brokers, too, but need several rare events at once, and
+    /// have their own tests:
+    ///
+    /// - `AnsweredWithoutLease`: a coordinator that is cut off soon has a change that is never committed, and its later answers
+    ///   wait for that. So stale ones are too rare.
+    /// - `DecisionInAnyEpoch`: a broker must lose the leadership and get it back while it decides.
+    /// - `DecisionInParts`: a leader must fail between two parts of one decision that are replicated apart.
+    /// - `FinishedMarkerRepeated`: a coordinator must lose its lease between a marker and the response, and get it back while its
+    ///   log waits for other replicas.
+    /// - `MarkerInAnyEpoch`: a partition must change its leader twice while one marker is on its way.
+    /// - `FillsMixed`: two leaders that have compacted to different offsets must fill one replica, one after the other.
+    /// - `LostMarkerAwaited`: replicas must have forgotten a silent producer at different times.
+    pub const IN_SIMULATION: [Self; 9] = [
+        Self::GrowthNotFetched,
+        Self::ProgressNotFetched,
+        Self::LostReportForgotten,
+        Self::AnsweredBeforeWatermark,
+        Self::ReadNotParked,
+        Self::OpenTransactionReadable,
+        Self::MarkerRepeatedAtOnce,
+        Self::OvertakenMarkerWritten,
+        Self::StaleLogContinued,
+    ];
+}

@@ -1,0 +1,526 @@
+//! Compacted partitions with several replicas: deleted keys stay deleted, whichever replica leads.
+
+#![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use highwater_config::CleanupPolicy;
+use highwater_coordination::partition_leader::ReplicaView;
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::{NodeId, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use highwater_protocol::messages::Acks;
+use highwater_protocol::record::RecordIter;
+use highwater_protocol::record_batch::{Batches, ProducerStamp, set_transactional};
+use highwater_protocol::transaction_record::TransactionResult;
+use highwater_storage::{CompactionStep, Durability};
+
+use super::Followed;
+use crate::test_replica::{Replica, broker_epoch, end_transaction, transactional};
+
+const NOW: Timestamp = Timestamp::from_millis(1000);
+
+/// A replica of a compacted topic whose tombstones may go at once.
+fn compacted(node: u32) -> Replica {
+    let replica = Replica::manual(node, Durability::Replicated);
+    replica.set_policy(CleanupPolicy::Compact);
+    replica
+}
+
+/// Appends a record in a batch of its own; without a value it is a tombstone.
+fn put(leader: &Replica, key: &str, value: Option<&str>) {
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    let value = value.map(str::as_bytes);
+    builder.push(NOW, Some(key.as_bytes()), value, &[]);
+    let batch = builder.build();
+    leader
+        .partition
+        .append_as_leader(&batch, Acks::Leader, NOW)
+        .unwrap();
+}
+
+/// Finishes the active segment and compacts the log, each time a bit later.
+fn compact(replica: &Replica) {
+    static PASSES: AtomicI64 = AtomicI64::new(0);
+    let now = Timestamp::from_millis(NOW.millis() + PASSES.fetch_add(1, Ordering::Relaxed));
+    replica.log().roll().unwrap();
+    replica.engine.run_pending();
+    let Some(mut pass) = replica.partition.begin_compaction(now, 1 << 20).unwrap() else {
+        return;
+    };
+    while let CompactionStep::Working { .. } = pass.step(1 << 20, now).unwrap() {}
+    replica.partition.on_compacted();
+}
+
+/// Leads three replicas, of which the broker of the third is down.
+fn lead_while_c_is_away(a: &Replica) {
+    let replicas = (1..=3).map(NodeId::new).map(|node| {
+        let view = ReplicaView {
+            epoch: Some(broker_epoch(node)),
+            is_active: node.get() < 3,
+        };
+        (node, view)
+    });
+    a.lead_with(1, &[1, 2], 1, replicas.collect());
+}
+
+/// What a consumer knows that reads the log from its start.
+fn map(replica: &Replica) -> BTreeMap<String, String> {
+    let bytes = bytes::Bytes::from(replica.bytes());
+    let mut map = BTreeMap::new();
+    for batch in Batches::new(&bytes) {
+        let batch = bytes.slice_ref(batch.unwrap().1);
+        for record in RecordIter::new(batch, Default::default()).unwrap() {
+            let record = record.unwrap();
+            let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
+            let key = text(&record.key.unwrap());
+            match record.value {
+                Some(value) => map.insert(key, text(&value)),
+                None => map.remove(&key),
+            };
+        }
+    }
+    map
+}
+
+fn records(replica: &Replica) -> u32 {
+    let bytes = replica.bytes();
+    let headers = Batches::new(&bytes).map(|batch| batch.unwrap().0);
+    headers.map(|header| header.record_count).sum()
+}
+
+/// A leads, B follows, and both have compacted several times. C has got `until` records.
+fn after_passes(a: &Replica, b: &Replica, c: Option<&Replica>) {
+    put(a, "k", Some("v"));
+    put(a, "other", Some("1"));
+    b.catch_up(a);
+    if let Some(c) = c {
+        c.catch_up(a);
+    }
+    put(a, "k", None);
+    for n in 0..6 {
+        put(a, "other", Some(&n.to_string()));
+        put(a, &format!("new {n}"), Some("x"));
+        for _ in 0..2 {
+            b.catch_up(a);
+        }
+        compact(a);
+        compact(b);
+    }
+    b.catch_up(a);
+}
+
+/// Fetches, and gets no more than this number of batches.
+fn pull_batches(follower: &Replica, leader: &Replica, count: usize) -> Followed {
+    follower.pull_changed(leader, |result| {
+        let batches = Batches::new(&result.records).take(count);
+        let bytes = batches.map(|batch| batch.unwrap().1.len()).sum();
+        result.records.truncate(bytes);
+    })
+}
+
+/// The first replica has removed a tombstone. The second one did not count, and still has it, with the value.
+fn one_without_a_tombstone() -> [Replica; 2] {
+    let [a, stale] = [1, 2].map(compacted);
+    a.lead_among(1, &[1], &[1]);
+    put(&a, "first", Some("1"));
+    put(&a, "k", Some("v"));
+    put(&a, "k", None);
+    copy_log(&a, &stale);
+    for n in 0..6 {
+        put(&a, "other", Some(&n.to_string()));
+        compact(&a);
+    }
+    assert!(!is_kept(&a, 2), "the tombstone is gone");
+    [a, stale]
+}
+
+/// Copies all batches without a fetch.
+fn copy_log(from: &Replica, to: &Replica) {
+    for written in Batches::new(&from.bytes()) {
+        to.log().append_replicated(written.unwrap().1, NOW).unwrap();
+    }
+}
+
+fn is_kept(replica: &Replica, offset: u64) -> bool {
+    let slice = replica
+        .log()
+        .read(Offset::new(offset), replica.log().end(), 1)
+        .unwrap();
+    let header = Batches::new(&slice.records).next().unwrap().unwrap().0;
+    header.record_count > 0
+}
+
+/// Rounds in which the leader, which comes first, appends a record, the others catch up, and all compact.
+fn compact_everywhere(replicas: [&Replica; 3], rounds: u32) {
+    let leader = replicas[0];
+    for n in 0..rounds {
+        put(leader, "last", Some(&n.to_string()));
+        for replica in replicas {
+            if replica.node != leader.node {
+                replica.catch_up(leader);
+                replica.catch_up(leader);
+            }
+            compact(replica);
+        }
+    }
+}
+
+#[test]
+fn a_tombstone_waits_for_a_replica_that_is_away() {
+    let [a, b, c] = [1, 2, 3].map(compacted);
+    lead_while_c_is_away(&a);
+    b.follow(&a, 1, false);
+    c.follow(&a, 1, false);
+    after_passes(&a, &b, Some(&c));
+    assert!(!is_kept(&a, 0), "the value is gone");
+    assert!(is_kept(&a, 2), "the tombstone is not");
+    c.catch_up(&a);
+    assert!(!map(&c).contains_key("k"));
+    assert_eq!(map(&c), map(&a));
+    // Now all replicas compact, so the tombstone goes everywhere.
+    compact_everywhere([&a, &b, &c], 6);
+    for replica in [&a, &b, &c] {
+        assert!(!is_kept(replica, 2), "{}", replica.node);
+        assert_eq!(map(replica), map(&a));
+    }
+}
+
+#[test]
+fn a_follower_comes_back_in_the_middle_of_a_filler() {
+    let [a, b, c] = [1, 2, 3].map(compacted);
+    lead_while_c_is_away(&a);
+    b.follow(&a, 1, false);
+    c.follow(&a, 1, false);
+    put(&a, "k", Some("0"));
+    put(&a, "k", Some("1"));
+    c.catch_up(&a);
+    let end = c.log().end();
+    for n in 2..9 {
+        put(&a, "k", Some(&n.to_string()));
+    }
+    b.catch_up(&a);
+    b.catch_up(&a);
+    compact(&a);
+    let slice = a.log().read(end, a.log().end(), 1).unwrap();
+    let header = Batches::new(&slice.records).next().unwrap().unwrap().0;
+    assert!(header.is_filler() && header.base_offset < end && end < header.next_offset());
+    assert_eq!(c.catch_up(&a), 0, "nothing is cut");
+    assert_eq!(c.log().end(), a.log().end());
+    assert_eq!(map(&c), map(&a));
+}
+
+/// The partition was moved away from a broker that was down, and back. In the meantime all others removed a tombstone.
+#[test]
+fn a_replica_that_did_not_count_is_filled_anew() {
+    // The tombstone is missing whatever the policy is when the replica comes back.
+    for policy in [CleanupPolicy::Compact, CleanupPolicy::Delete] {
+        a_replica_that_did_not_count_comes_back(policy);
+    }
+}
+
+fn a_replica_that_did_not_count_comes_back(policy: CleanupPolicy) {
+    let [a, b, c] = [1, 2, 3].map(compacted);
+    let two = (1..=2).map(NodeId::new).map(|node| {
+        let view = ReplicaView {
+            epoch: Some(broker_epoch(node)),
+            is_active: true,
+        };
+        (node, view)
+    });
+    a.lead(1, &[1, 2], 1);
+    b.follow(&a, 1, false);
+    c.follow(&a, 1, false);
+    put(&a, "k", Some("v"));
+    c.catch_up(&a);
+    assert!(map(&c).contains_key("k"));
+    a.lead_with(2, &[1, 2], 1, two.collect());
+    b.follow(&a, 2, false);
+    put(&a, "k", None);
+    after_passes(&a, &b, None);
+    assert!(!is_kept(&a, 1), "the tombstone is gone");
+    for replica in [&a, &b, &c] {
+        replica.set_policy(policy);
+    }
+    a.lead(3, &[1, 2], 1);
+    b.follow(&a, 3, false);
+    c.follow(&a, 3, false);
+    assert!(matches!(c.pull(&a), Followed::Cut));
+    assert_eq!(c.catch_up(&a), 0, "once is enough");
+    assert!(!map(&c).contains_key("k"));
+    assert_eq!(map(&c), map(&a));
+}
+
+/// A new replica gets a part of its log from each of two leaders: not the value from one and nothing from the other.
+#[test]
+fn a_new_replica_that_two_leaders_fill_gets_no_value_without_its_tombstone() {
+    let policies = [CleanupPolicy::Compact, CleanupPolicy::Delete];
+    for (batches_of_first, policy) in [0, 1].into_iter().zip(policies) {
+        let [a, stale] = one_without_a_tombstone();
+        stale.set_policy(policy);
+        let new = compacted(3);
+        a.lead(2, &[1], 1);
+        new.follow(&a, 2, false);
+        assert!(matches!(
+            pull_batches(&new, &a, batches_of_first),
+            Followed::Took
+        ));
+        assert_eq!(new.log().end().get(), batches_of_first as u64);
+        stale.lead(3, &[2], 1);
+        new.follow(&stale, 3, false);
+        while new.log().end() < Offset::new(2) {
+            assert!(matches!(pull_batches(&new, &stale, 1), Followed::Took));
+        }
+        assert!(map(&new).contains_key("k"));
+        a.lead(4, &[1], 1);
+        new.follow(&a, 4, false);
+        assert_eq!(new.catch_up(&a), 1, "it is filled anew, once");
+        assert_eq!(map(&new), map(&a));
+    }
+}
+
+/// The second leader has every tombstone whose value it has. So it can finish what the first one began.
+#[test]
+fn a_new_replica_keeps_its_records_when_the_leader_changes() {
+    let [a, stale] = one_without_a_tombstone();
+    let new = compacted(3);
+    a.lead(2, &[1], 1);
+    new.follow(&a, 2, false);
+    assert!(matches!(pull_batches(&new, &a, 1), Followed::Took));
+    stale.lead(3, &[2], 1);
+    new.follow(&stale, 3, false);
+    assert_eq!(new.catch_up(&stale), 0, "nothing is cut");
+    assert_eq!(map(&new), map(&stale));
+    // It lacks no tombstone beyond the records of the first leader.
+    assert_eq!(new.log().settled_end(), Offset::new(1));
+}
+
+/// An unclean election makes a replica the leader that was still being filled. Offsets that the old leader had compacted on
+/// all replicas get new records, which no replica has compacted.
+#[test]
+fn a_leader_that_was_being_filled_keeps_its_new_tombstones() {
+    let [a, _] = one_without_a_tombstone();
+    let [new, follower] = [2, 3].map(compacted);
+    a.lead(2, &[1], 1);
+    new.follow(&a, 2, false);
+    assert!(matches!(pull_batches(&new, &a, 1), Followed::Took));
+    assert!(new.log().settled_end() > Offset::new(3));
+
+    new.lead_among(3, &[2], &[2, 3]);
+    follower.follow(&new, 3, true);
+    put(&new, "again", Some("v"));
+    follower.catch_up(&new);
+    put(&new, "again", None);
+    for n in 0..6 {
+        put(&new, "other", Some(&n.to_string()));
+        compact(&new);
+    }
+    assert!(!is_kept(&new, 1), "the value is gone");
+    assert!(is_kept(&new, 2), "the tombstone is not");
+    assert_eq!(follower.catch_up(&new), 0);
+    assert_eq!(map(&follower), map(&new));
+}
+
+/// A new replica gets what the others have left, and compaction goes on.
+#[test]
+fn a_new_replica_is_filled_from_a_compacted_log() {
+    let [a, b, c] = [1, 2, 3].map(compacted);
+    a.lead_among(1, &[1, 2], &[1, 2]);
+    b.follow(&a, 1, false);
+    after_passes(&a, &b, None);
+    let settled = a.log().settled_end();
+    assert!(settled > Offset::ZERO);
+    a.lead(2, &[1, 2], 1);
+    b.follow(&a, 2, false);
+    c.follow(&a, 2, false);
+    assert_eq!(c.catch_up(&a), 0);
+    assert_eq!(c.log().settled_end(), settled);
+    assert_eq!((map(&c), records(&c)), (map(&a), records(&a)));
+}
+
+/// A log that has received records without knowing the settled end cannot be continued. So a log that restarts within an
+/// answer must not forget it.
+#[test]
+fn a_new_replica_is_filled_from_a_compacted_log_that_starts_within_a_batch() {
+    let [a, b, c] = [1, 2, 3].map(compacted);
+    a.lead_among(1, &[1, 2], &[1, 2]);
+    b.follow(&a, 1, false);
+    let mut first = BatchBuilder::new(Compression::None, None);
+    for key in ["x", "y", "z"] {
+        first.push(NOW, Some(key.as_bytes()), Some(b"1"), &[]);
+    }
+    let appended = a
+        .partition
+        .append_as_leader(&first.build(), Acks::Leader, NOW);
+    appended.unwrap();
+    after_passes(&a, &b, None);
+    assert!(a.log().settled_end() > Offset::new(5));
+    a.log().trim_prefix(Offset::new(1)).unwrap();
+    a.lead(2, &[1, 2], 1);
+    c.follow(&a, 2, false);
+    let mut cuts = 0;
+    while c.log().end() < a.log().end() {
+        let pulled = pull_batches(&c, &a, 1);
+        cuts += usize::from(matches!(pulled, Followed::Cut));
+        assert!(cuts < 3, "it is refilled repeatedly");
+    }
+    assert_eq!(map(&c), map(&a));
+}
+
+/// Writes a record in a transaction of its own.
+fn put_in_transaction(leader: &Replica, key: &str, result: TransactionResult) {
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    builder.set_producer(Some(ProducerStamp {
+        id: ProducerId::new(7),
+        epoch: ProducerEpoch::ZERO,
+        base_sequence: Some(Sequence::ZERO),
+    }));
+    builder.push(NOW, Some(key.as_bytes()), Some(b"1"), &[]);
+    let mut batch = builder.build().to_vec();
+    set_transactional(&mut batch);
+    leader.begin(&batch);
+    end_transaction(&leader.partition, 7, 1, result);
+}
+
+/// A new replica gets a batch of a transaction and goes away. The others remove the batch, but not the marker, although their
+/// logs were compacted as far before the replica was added.
+#[test]
+fn a_marker_waits_for_a_new_replica_that_has_the_batch() {
+    let [a, b, c] = [1, 2, 3].map(compacted);
+    a.lead_among(1, &[1, 2], &[1, 2]);
+    b.follow(&a, 1, false);
+    put_in_transaction(&a, "t", TransactionResult::Commit);
+    after_passes(&a, &b, None);
+    assert!(a.log().settled_end() > Offset::new(2));
+    assert!(is_kept(&a, 1), "the marker is not gone");
+
+    a.lead(2, &[1, 2], 1);
+    b.follow(&a, 2, false);
+    c.follow(&a, 2, false);
+    assert!(matches!(pull_batches(&c, &a, 1), Followed::Took));
+    assert_eq!(c.log().open_transactions(2).len(), 1);
+
+    put(&a, "t", Some("2"));
+    after_passes(&a, &b, None);
+    assert!(!is_kept(&a, 0), "the batch is gone");
+    assert!(is_kept(&a, 1), "the marker is not");
+    assert_eq!(c.catch_up(&a), 0, "nothing is cut");
+    assert_eq!(c.log().open_transactions(2), []);
+
+    // Now all replicas compact, so the marker goes everywhere.
+    compact_everywhere([&a, &b, &c], 8);
+    for replica in [&a, &b, &c] {
+        assert!(!is_kept(replica, 1), "{}", replica.node);
+    }
+}
+
+/// Two leaders have compacted equally far, but one has forgotten the producer, and so has neither its last batch nor the
+/// marker. A new replica gets the batch from the other one.
+#[test]
+fn a_new_replica_does_not_wait_for_a_marker_that_is_gone() {
+    let [a, other, new] = [1, 2, 3].map(compacted);
+    a.lead_among(1, &[1], &[1]);
+    put_in_transaction(&a, "t", TransactionResult::Commit);
+    copy_log(&a, &other);
+    for n in 0..8 {
+        put(&a, "t", Some(&n.to_string()));
+        compact(&a);
+    }
+    assert!(!is_kept(&a, 1), "the marker is gone");
+
+    other.lead(2, &[2], 1);
+    new.follow(&other, 2, false);
+    assert!(matches!(pull_batches(&new, &other, 1), Followed::Took));
+    assert_eq!(new.log().open_transactions(2).len(), 1);
+    a.lead(3, &[1], 1);
+    // What `other` would have told it, with the rest of its log. Otherwise it is filled anew for another reason.
+    new.log().settle_at(a.log().settled_end()).unwrap();
+    new.follow(&a, 3, false);
+    assert_eq!(new.catch_up(&a), 1, "it is filled anew, once");
+    assert_eq!(new.log().end(), a.log().end());
+    assert_eq!(new.log().open_transactions(2), []);
+    assert_eq!(map(&new), map(&a));
+}
+
+/// The markers are still to come, or a transaction is open on the leader as well.
+#[test]
+fn a_new_replica_keeps_open_transactions() {
+    let [a, b, c] = [1, 2, 3].map(compacted);
+    a.lead(1, &[1, 2], 1);
+    b.follow(&a, 1, false);
+    c.follow(&a, 1, false);
+    for producer in 1..=3 {
+        a.begin(&transactional(producer, 0, 1));
+    }
+    for producer in 1..=2 {
+        end_transaction(&a.partition, producer, 1, TransactionResult::Commit);
+    }
+    b.catch_up(&a);
+    b.catch_up(&a);
+    assert_eq!(a.partition.high_watermark(), a.log().end());
+    for _ in 0..5 {
+        assert!(matches!(pull_batches(&c, &a, 1), Followed::Took));
+    }
+    assert_eq!(c.catch_up(&a), 0);
+    let open = a.log().open_transactions(2);
+    assert_eq!(open.len(), 1);
+    assert_eq!(c.log().open_transactions(2).len(), 1);
+}
+
+/// After a loss of power the leader counts the transaction as stable, with a high watermark that is before its marker.
+#[test]
+fn a_new_replica_waits_for_a_marker_after_the_settled_end() {
+    let [a, c, _] = [1, 2, 3].map(compacted);
+    a.lead(1, &[1], 1);
+    put_in_transaction(&a, "t", TransactionResult::Commit);
+    c.follow(&a, 1, false);
+    let followed = c.pull_changed(&a, |result| {
+        let (header, first) = Batches::new(&result.records).next().unwrap().unwrap();
+        let (end, bytes) = (header.next_offset(), first.len());
+        result.records.truncate(bytes);
+        (result.high_watermark, result.last_stable) = (end, end);
+    });
+    assert!(matches!(followed, Followed::Took));
+    assert_eq!(c.catch_up(&a), 0);
+    assert_eq!(c.log().open_transactions(2), []);
+}
+
+/// The leader's log begins within the first batch of an open transaction, which is sent whole.
+#[test]
+fn a_new_replica_keeps_a_transaction_that_is_older_than_the_log() {
+    let [a, c, _] = [1, 2, 3].map(compacted);
+    a.lead(1, &[1], 1);
+    a.begin(&transactional(7, 0, 3));
+    put(&a, "k", Some("v"));
+    a.log().trim_prefix(Offset::new(1)).unwrap();
+    c.follow(&a, 1, false);
+    assert!(c.catch_up(&a) < 3, "it is refilled repeatedly");
+    assert_eq!(c.log().end(), a.log().end());
+    assert_eq!(c.log().open_transactions(2).len(), 1);
+}
+
+/// An unclean election takes records away that had replaced others on this replica.
+#[test]
+fn a_compacted_log_that_must_be_cut_deeply_is_filled_anew() {
+    let [a, b, _] = [1, 2, 3].map(compacted);
+    a.lead_among(1, &[1], &[1]);
+    b.follow(&a, 1, false);
+    put(&a, "k", Some("1"));
+    put(&a, "other", Some("1"));
+    b.partition
+        .become_idle(highwater_protocol::ids::LeaderEpoch::new(1));
+    // B has the first records from a time when it followed.
+    copy_log(&a, &b);
+    for n in 2..6 {
+        put(&a, "k", Some(&n.to_string()));
+    }
+    compact(&a);
+    assert!(!is_kept(&a, 0));
+    b.lead(2, &[2], 1);
+    put(&b, "new", Some("1"));
+    a.follow(&b, 2, true);
+    a.catch_up(&b);
+    assert_eq!(map(&a), map(&b));
+    assert_eq!(map(&a)["k"], "1");
+}

@@ -1,0 +1,325 @@
+//! The follower's side of replication: requests to the leader, and applying its answers to the local log.
+
+use std::sync::Arc;
+
+use highwater_coordination::partition_follower::{
+    Ask, FollowedAnswer, FollowerStep, LogPosition, PartitionFollower,
+};
+use highwater_protocol::compacted_batch::{EmptyBatch, filler};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use highwater_protocol::messages::FetchPartitionResult;
+use highwater_protocol::record_batch::{BatchError, BatchHeader, verify_batch};
+use highwater_storage::{AppendError, Durability, StorageError};
+use thiserror::Error;
+
+use super::{Partition, Role};
+use crate::mutant::{Mutant, is_on};
+
+/// Batches are verified and appended in runs of this size, so that the verified bytes are still in the
+/// processor's cache when they are copied.
+const RUN_BYTES: usize = 512 << 10;
+
+/// The outcome of a leader's answer.
+#[derive(Debug)]
+pub enum Followed {
+    /// The answer was applied.
+    Took,
+    /// The local log was truncated to agree with the leader's; fetch again at once.
+    Cut,
+    /// The answer was ignored: the log or the leader has changed since the request.
+    Dropped,
+    /// The leader refuses the fetch; its metadata or this broker's is out of date.
+    Refused(ErrorCode),
+    /// The replica was quarantined.
+    Quarantined,
+    /// The answer could not be applied; a later one may succeed.
+    Failed(FollowError),
+}
+
+/// Why an answer could not be applied.
+#[derive(Debug, Error)]
+pub enum FollowError {
+    #[error("the leader sent a batch that does not verify: {0}")]
+    Batch(#[from] BatchError),
+    #[error("the leader sent a batch of leader epoch {found:?}, it leads in {epoch}")]
+    Epoch {
+        found: Option<LeaderEpoch>,
+        epoch: LeaderEpoch,
+    },
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+impl Partition {
+    /// The next request to the leader, and the durable end of the local log; `None` if this replica does not
+    /// follow or is offline.
+    pub fn ask(&self) -> Option<(Ask, Offset)> {
+        if self.is_retired() || self.offline_reason().is_some() {
+            return None;
+        }
+        let state = self.state.lock();
+        match &state.role {
+            Role::Follower(follower) => {
+                Some((follower.ask(self.position()), self.log.durable_end()))
+            }
+            Role::Idle | Role::Leader(_) => None,
+        }
+    }
+
+    fn position(&self) -> LogPosition {
+        let now = self.log.position();
+        LogPosition {
+            log_start: now.start,
+            log_end: now.end,
+            last_epoch: now.latest_epoch,
+        }
+    }
+
+    /// Whether applying an answer may wait for the disk, because it truncates or trims the log.
+    pub fn waits_for_disk(&self, result: &FetchPartitionResult) -> bool {
+        result.diverging.is_some()
+            || result.error == ErrorCode::OffsetOutOfRange
+            || (result.error == ErrorCode::None && result.log_start > self.log.log_start())
+            || {
+                let (leaders, own) = (
+                    result.settled_end.unwrap_or_default(),
+                    self.log.settled_end(),
+                );
+                leaders != own && self.log.end() < leaders.max(own)
+            }
+            || self.may_lack_marker(self.log.end(), result)
+    }
+
+    /// Applies an answer of the leader.
+    pub fn on_followed(
+        &self,
+        asked: &Ask,
+        result: &FetchPartitionResult,
+        now: Timestamp,
+    ) -> Followed {
+        let _transition = self.transition.lock();
+        if self.is_retired() || self.offline_reason().is_some() {
+            return Followed::Dropped;
+        }
+        let answer = match (result.error, &result.diverging) {
+            (ErrorCode::None, None) => FollowedAnswer::Agrees,
+            (ErrorCode::None, Some(end)) => FollowedAnswer::Diverges(end.clone()),
+            (ErrorCode::OffsetOutOfRange, _) => FollowedAnswer::OutOfRange {
+                log_start: result.log_start,
+            },
+            (ErrorCode::EpochAhead, _) => FollowedAnswer::EpochAhead,
+            (other, _) => return Followed::Refused(other),
+        };
+        let step = {
+            let mut state = self.state.lock();
+            let Role::Follower(follower) = &mut state.role else {
+                return Followed::Dropped;
+            };
+            let leader_high_watermark = result.high_watermark;
+            follower.on_answer(
+                asked,
+                answer,
+                leader_high_watermark,
+                self.position(),
+                |epoch| self.epoch_end(epoch),
+            )
+        };
+        let done = match step {
+            FollowerStep::Drop => return Followed::Dropped,
+            FollowerStep::Append => {
+                // A log that was never compacted lacks no tombstones.
+                let settled = result.settled_end.unwrap_or_default();
+                let taken = match self.check_settled(settled) {
+                    Ok(true) => self.take_in(asked, result, now),
+                    Ok(false) => Ok(false),
+                    Err(error) => Err(error.into()),
+                };
+                match taken {
+                    Ok(true) => return Followed::Took,
+                    Ok(false) => self.restart(result.log_start),
+                    Err(error) => return Followed::Failed(error),
+                }
+            }
+            FollowerStep::Truncate { to } => self.truncate(to, asked.epoch),
+            FollowerStep::Restart { at } => self.restart(at),
+            FollowerStep::Quarantine(why) => {
+                self.quarantine(Arc::from(why.to_string()));
+                return Followed::Quarantined;
+            }
+        };
+        match done {
+            Ok(()) => Followed::Cut,
+            Err(error) => Followed::Failed(error.into()),
+        }
+    }
+
+    fn truncate(&self, to: Offset, epoch: LeaderEpoch) -> Result<(), StorageError> {
+        let before = self.log.end();
+        let end = match self.log.truncate_suffix(to) {
+            Ok(end) => end,
+            // The batch that holds `to` begins before the log start, so nothing would remain. The leader may still
+            // have records between the log start and `to`.
+            Err(StorageError::OutOfRange { start, .. }) => return self.restart(start.min(to)),
+            Err(error) => return Err(error),
+        };
+        tracing::info!(
+            topic = %self.topic, partition = %self.partition, leader_epoch = %epoch,
+            from = %before, to = %end, "log cut to agree with the leader's"
+        );
+        self.on_follower(|follower| follower.on_cut(end));
+        Ok(())
+    }
+
+    fn restart(&self, at: Offset) -> Result<(), StorageError> {
+        tracing::info!(
+            topic = %self.topic, partition = %self.partition,
+            end = %self.log.end(), %at, "log restarted where the leader's log starts"
+        );
+        self.log.restart_at(at)?;
+        self.on_follower(|follower| follower.on_restarted(at));
+        Ok(())
+    }
+
+    /// Whether this log may be continued with the leader's, which may lack tombstones below its settled end. `false`: this
+    /// log may have values that such a tombstone has deleted, and would not get the tombstone.
+    ///
+    /// `docs/STORAGE.md` has the cases.
+    fn check_settled(&self, leaders: Offset) -> Result<bool, StorageError> {
+        let own = self.log.position();
+        let settled = self.log.settled_end();
+        if own.end >= leaders.max(settled) {
+            // It has all those tombstones itself, or has removed them together with the values.
+            if self.log.clean_end() >= leaders {
+                self.log.settle(leaders);
+            }
+            return Ok(true);
+        }
+        // This log lacks records that replaced or deleted others. It is being filled, or was not counted when the
+        // tombstones were removed: its broker was down while the partition was moved away from it and back.
+        if leaders > settled && own.start < own.end {
+            return Ok(is_on(Mutant::StaleLogContinued));
+        }
+        if leaders > settled || !is_on(Mutant::FillsMixed) {
+            // From here on it may get values whose tombstones are before the old settled end.
+            self.log.settle_at(leaders.max(own.end))?;
+        }
+        Ok(true)
+    }
+
+    /// Whether a transaction is open here that has ended in the leader's log. Its marker is in the part that is missing here,
+    /// or compaction has removed it. `end` is the log end at the time of the request.
+    fn may_lack_marker(&self, end: Offset, result: &FetchPartitionResult) -> bool {
+        // Only a log that was compacted may lack markers.
+        let Some(settled) = result.settled_end.filter(|_| end < result.high_watermark) else {
+            return false;
+        };
+        // Markers are removed only below the settled end. The last stable offset alone does not show that a marker is below
+        // the high watermark: after a loss of power, the leader's high watermark may be older than its producer snapshot.
+        let mut ended_before = result.last_stable;
+        if !is_on(Mutant::LaterMarkerTakenForLost) {
+            ended_before = ended_before.min(settled);
+        }
+        // Transactions that are older than the leader's log start do not hold back its last stable offset.
+        let ended = result.log_start..ended_before;
+        let open = self.log.open_transactions(usize::MAX);
+        open.iter().any(|one| ended.contains(&one.first))
+    }
+
+    /// Appends the records of an answer. Only then does the leader's high watermark count. `false`: the log cannot be
+    /// continued.
+    fn take_in(
+        &self,
+        asked: &Ask,
+        result: &FetchPartitionResult,
+        now: Timestamp,
+    ) -> Result<bool, FollowError> {
+        let mut rest = &result.records[..];
+        while !rest.is_empty() {
+            let (first, run) = verified_run(rest, asked.epoch)?;
+            let own = self.log.position();
+            if first < own.end
+                && let Some((rest_of_filler, bytes)) = filler_behind(run, own.end)
+            {
+                self.log.append_replicated(&rest_of_filler, now)?;
+                rest = &rest[bytes..];
+                continue;
+            }
+            let is_all_gone = own.start == own.end || result.log_start >= own.end;
+            if first < own.end && is_all_gone {
+                // The leader's log starts in the middle of a batch, which is sent whole. The leader has
+                // deleted everything before that start, so this log may drop what it has there.
+                self.restart(first)?;
+                // The restarted log has forgotten it, and would be restarted again because of the next answer.
+                self.log.settle_at(result.settled_end.unwrap_or_default())?;
+            }
+            self.log.append_replicated(run, now)?;
+            rest = &rest[run.len()..];
+        }
+        let end = self.log.end();
+        // Now this log reaches the high watermark, and so has every marker that there is. Until now the leader cannot have
+        // taken it for in sync, so it may be emptied.
+        let lacks_marker = end >= result.high_watermark
+            && self.may_lack_marker(asked.position.log_end, result)
+            && !is_on(Mutant::LostMarkerAwaited);
+        if lacks_marker {
+            return Ok(false);
+        }
+        self.on_follower(|follower| follower.on_appended(end));
+        if !result.records.is_empty() {
+            self.state.lock().traffic.replicated_bytes += result.records.len() as u64;
+        }
+        if !result.records.is_empty() && self.log.options().durability == Durability::Synced {
+            self.log.request_flush();
+        }
+        let start = result.log_start.min(self.high_watermark());
+        if start > self.log.log_start() {
+            self.log.trim_prefix(start)?;
+        }
+        Ok(true)
+    }
+
+    /// Changes the follower's state and publishes its high watermark. The caller holds `transition`, so the
+    /// role cannot have changed since the answer was found to be current.
+    fn on_follower(&self, change: impl FnOnce(&mut PartitionFollower)) {
+        let mut state = self.state.lock();
+        if let Role::Follower(follower) = &mut state.role {
+            change(follower);
+            self.publish(follower.high_watermark());
+        }
+    }
+}
+
+/// The part behind `end` of a filler that begins before it, and the filler's length in the answer. The leader has
+/// compacted batches of which this log has only the first.
+fn filler_behind(records: &[u8], end: Offset) -> Option<(EmptyBatch, usize)> {
+    let header = BatchHeader::parse(records).ok()?;
+    let epoch = header.leader_epoch?;
+    let reaches_further = header.is_filler() && end < header.next_offset();
+    reaches_further.then(|| {
+        let rest = filler(end, header.next_offset(), epoch);
+        (rest, header.batch_bytes as usize)
+    })
+}
+
+/// The verified batches at the start of `records`, up to about [`RUN_BYTES`], and their first offset.
+fn verified_run(records: &[u8], epoch: LeaderEpoch) -> Result<(Offset, &[u8]), FollowError> {
+    let mut first = None;
+    let mut bytes = 0;
+    loop {
+        let header = verify_batch(&records[bytes..])?;
+        if header.leader_epoch.is_none_or(|found| found > epoch) {
+            return Err(FollowError::Epoch {
+                found: header.leader_epoch,
+                epoch,
+            });
+        }
+        let first = *first.get_or_insert(header.base_offset);
+        bytes += header.batch_bytes as usize;
+        if bytes >= RUN_BYTES || bytes >= records.len() {
+            return Ok((first, &records[..bytes]));
+        }
+    }
+}

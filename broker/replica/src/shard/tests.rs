@@ -1,0 +1,480 @@
+//! The host with a small machine, on replicas without a network.
+
+use highwater_config::TopicConfig;
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::partition_leader::{
+    Departure, PartitionView, ReplicaView, WrittenMeans,
+};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::Acks;
+use highwater_protocol::shard_record::encode_key;
+use highwater_storage::{Durability, LogOptions};
+
+use super::*;
+use crate::counters::{Count, CounterReply, CounterRequest, Counters, PANICS_AT};
+use crate::partition::Lead;
+use crate::test_replica::{LAG_MS, Replica};
+
+type Receiver = oneshot::Receiver<Outcome<Counters>>;
+
+fn at(image: &ClusterImage, now_ms: u64) -> At<'_> {
+    At {
+        now: Moment::from_millis(now_ms),
+        wall: Timestamp::from_millis(1),
+        cluster: image,
+        cluster_index: 0,
+        epoch: LeaderEpoch::ZERO,
+        fresh_id: None,
+    }
+}
+
+/// A shard on a replica that leads in this epoch, not loaded yet.
+fn new_shard(replica: &Replica, epoch: u32) -> Shard<Counters> {
+    let partition = Arc::clone(&replica.partition);
+    Shard::new(
+        partition,
+        LeaderEpoch::new(epoch),
+        Arc::new(()),
+        Arc::new(|| true),
+    )
+}
+
+fn load(shard: &Shard<Counters>) -> LoadStep {
+    loop {
+        match shard.load_step(100, &at(&ClusterImage::default(), 0)) {
+            LoadStep::More => {}
+            other => return other,
+        }
+    }
+}
+
+fn loaded(replica: &Replica, epoch: u32) -> Shard<Counters> {
+    let shard = new_shard(replica, epoch);
+    assert_eq!(load(&shard), LoadStep::Done);
+    shard
+}
+
+fn ask(shard: &Shard<Counters>, request: CounterRequest) -> Result<Receiver, ErrorCode> {
+    let accepted = shard.request(request, &at(&ClusterImage::default(), 0));
+    accepted
+        .map(|accepted| accepted.outcome)
+        .map_err(|refusal| refusal.code)
+}
+
+fn add(shard: &Shard<Counters>, change: u64) -> Receiver {
+    let name = "a".to_owned();
+    ask(shard, CounterRequest::Add { name, change }).unwrap()
+}
+
+fn read(shard: &Shard<Counters>) -> Receiver {
+    let name = "a".to_owned();
+    ask(shard, CounterRequest::Read { name }).unwrap()
+}
+
+fn wait_above(shard: &Shard<Counters>, above: u64) -> Receiver {
+    let request = CounterRequest::Await {
+        name: "a".to_owned(),
+        above,
+        wait_ms_max: 1000,
+    };
+    ask(shard, request).unwrap()
+}
+
+/// The count that a response has; `None` while there is no response.
+fn count(receiver: &mut Receiver) -> Option<Result<u64, ErrorCode>> {
+    let outcome = receiver.try_recv().ok()?;
+    Some(match outcome {
+        Ok(CounterReply { counter, twin }) => {
+            assert_eq!(counter, twin);
+            Ok(counter.count)
+        }
+        Err(refusal) => Err(refusal.code),
+    })
+}
+
+/// The only in-sync replica, which leads in epoch 1.
+fn alone() -> Replica {
+    let leader = Replica::new(1, Durability::Replicated);
+    leader.lead(1, &[1], 1);
+    leader
+}
+
+fn pair() -> (Replica, Replica) {
+    let [leader, follower] = [1, 2].map(|node| Replica::new(node, Durability::Replicated));
+    leader.lead(5, &[1, 2], 2);
+    follower.follow(&leader, 5, false);
+    follower.catch_up(&leader);
+    (leader, follower)
+}
+
+/// The controller changes the in-sync replicas within leader epoch 5.
+fn change_isr(leader: &Replica, change: u32, isr: &[u32], isr_min: usize) {
+    let lead = Lead {
+        node: leader.node,
+        epoch: LeaderEpoch::new(5),
+        view: PartitionView {
+            partition_epoch: 500 + change,
+            recovering: false,
+            departure: Departure::default(),
+            isr: isr.iter().map(|node| NodeId::new(*node)).collect(),
+            isr_min,
+            written_means: WrittenMeans::Appended,
+            replicas: isr
+                .iter()
+                .map(|node| (NodeId::new(*node), ReplicaView::default()))
+                .collect(),
+        },
+        lag_ms_max: LAG_MS,
+        session_ms: 6000,
+    };
+    let now = Moment::from_millis(1);
+    leader.partition.become_leader(lead, now).unwrap();
+}
+
+#[test]
+fn changes_and_reads_are_answered_when_they_are_committed() {
+    let (leader, follower) = pair();
+    let shard = loaded(&leader, 5);
+    assert_eq!(count(&mut read(&shard)), Some(Ok(0)));
+    let mut responses = [add(&shard, 1), read(&shard), add(&shard, 2), read(&shard)];
+    shard.deliver();
+    assert_eq!(shard.gauges().parked, 4);
+    for response in &mut responses {
+        assert_eq!(count(response), None, "a new leader may not have it");
+    }
+    follower.catch_up(&leader);
+    shard.deliver();
+    let counts = responses
+        .each_mut()
+        .map(|response| count(response).unwrap());
+    assert_eq!(counts, [Ok(1), Ok(1), Ok(2), Ok(2)]);
+    assert_eq!(shard.gauges(), ShardGauges::default());
+    // A lease that ended meanwhile makes all of it worthless.
+    assert_eq!(check_lease(Ok(1), true), Ok(1));
+    let refused = check_lease(Ok(1), false).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::NotCoordinator);
+}
+
+/// A new coordinator loads records that are not committed yet: the next one may not have them.
+#[test]
+fn reads_wait_for_loaded_records_to_be_committed() {
+    let (leader, follower) = pair();
+    let _change = add(&loaded(&leader, 5), 1);
+    let shard = loaded(&leader, 5);
+    let mut response = read(&shard);
+    shard.deliver();
+    assert_eq!(count(&mut response), None);
+    follower.catch_up(&leader);
+    shard.deliver();
+    assert_eq!(count(&mut response), Some(Ok(1)));
+}
+
+/// The log is truncated and refilled to the same end while the broker follows, and the broker sees only that it leads again.
+#[test]
+fn a_decision_never_lands_on_a_log_that_it_was_not_computed_from() {
+    let (one, two) = pair();
+    let old = loaded(&one, 5);
+    let mut lost = add(&old, 1);
+    two.lead(6, &[1, 2], 1);
+    let other = loaded(&two, 6);
+    let mut kept = add(&other, 2);
+    one.follow(&two, 6, false);
+    one.catch_up(&two);
+    other.deliver();
+    assert_eq!(count(&mut kept), Some(Ok(1)));
+    let end = one.log().end();
+    assert_eq!(end.get(), 2, "as before");
+
+    one.lead(7, &[1, 2], 1);
+    let mut late = add(&old, 3);
+    assert_eq!(count(&mut late), Some(Err(ErrorCode::NotCoordinator)));
+    assert_eq!(count(&mut lost), Some(Err(ErrorCode::NotCoordinator)));
+    assert_eq!(one.log().end(), end);
+    assert!(old.is_over());
+    let new = loaded(&one, 7);
+    let mut next = add(&new, 4);
+    two.follow(&one, 7, false);
+    two.catch_up(&one);
+    new.deliver();
+    assert_eq!(count(&mut next), Some(Ok(2)));
+    // A load that is overtaken by another epoch serves nobody.
+    let late = new_shard(&one, 7);
+    one.lead(8, &[1, 2], 1);
+    assert_eq!(load(&late), LoadStep::Done);
+    assert!(late.is_over());
+}
+
+#[test]
+fn a_refused_append_changes_nothing_and_the_machine_learns_of_it() {
+    let leader = alone();
+    let has_room = Arc::new(AtomicBool::new(true));
+    let may_append = {
+        let has_room = Arc::clone(&has_room);
+        Arc::new(move || has_room.load(Ordering::Relaxed))
+    };
+    let partition = Arc::clone(&leader.partition);
+    let shard = Shard::<Counters>::new(partition, LeaderEpoch::new(1), Arc::new(()), may_append);
+    load(&shard);
+    assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
+    let refused = Some(Err(ErrorCode::CoordinatorUnavailable));
+    has_room.store(false, Ordering::Relaxed);
+    assert_eq!(count(&mut add(&shard, 2)), refused);
+    has_room.store(true, Ordering::Relaxed);
+    // Too few replicas in sync.
+    leader.lead(1, &[1], 2);
+    let mut held = wait_above(&shard, 1);
+    assert_eq!(count(&mut add(&shard, 3)), refused);
+    assert_eq!(
+        count(&mut held),
+        refused,
+        "it was to be answered with that change"
+    );
+    assert_eq!(shard.look(|counters| counters.refused), Some(2));
+    assert_eq!(count(&mut read(&shard)), Some(Ok(1)));
+}
+
+/// On brokers with small frames, the topics of coordinators allow only small batches. A larger decision must still be
+/// written, or a rebalance or a transaction never ends.
+#[test]
+fn the_largest_batch_of_the_topic_does_not_limit_decisions() {
+    let leader = alone();
+    let config = TopicConfig {
+        max_message_bytes: 1 << 10,
+        ..TopicConfig::default()
+    };
+    let options = LogOptions::default();
+    leader.partition.configure(Arc::new(config), options);
+    let shard = loaded(&leader, 1);
+    let name = "a".repeat(2 << 10);
+    let mut large = ask(&shard, CounterRequest::Add { name, change: 1 }).unwrap();
+    assert_eq!(count(&mut large), Some(Ok(1)));
+}
+
+#[test]
+fn a_change_that_cannot_be_committed_is_in_doubt() {
+    let (leader, _) = pair();
+    let shard = loaded(&leader, 5);
+    let (mut change, mut look) = (add(&shard, 1), read(&shard));
+    change_isr(&leader, 1, &[1], 2);
+    shard.deliver();
+    let in_doubt = Some(Err(ErrorCode::CoordinatorUnavailable));
+    assert_eq!((count(&mut change), count(&mut look)), (in_doubt, in_doubt));
+    assert!(ErrorCode::CoordinatorUnavailable.may_have_committed());
+    // The map has it, and nobody is told before it is committed.
+    assert_eq!(count(&mut read(&shard)), in_doubt);
+    change_isr(&leader, 2, &[1], 1);
+    assert_eq!(count(&mut read(&shard)), Some(Ok(1)));
+}
+
+#[test]
+fn held_requests_end_with_a_change_their_time_their_sender_or_the_lease() {
+    let leader = alone();
+    let shard = loaded(&leader, 1);
+    let image = ClusterImage::default();
+    let held = || shard.look(Counters::held).unwrap();
+    let (mut first, mut second, gone) = (
+        wait_above(&shard, 0),
+        wait_above(&shard, 1),
+        wait_above(&shard, 9),
+    );
+    shard.tick(&at(&image, 100));
+    assert_eq!(
+        (held(), shard.gauges().parked),
+        (3, 0),
+        "they are not parked"
+    );
+    drop(gone);
+    assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
+    assert_eq!((count(&mut first), count(&mut second)), (Some(Ok(1)), None));
+    shard.tick(&at(&image, 200));
+    assert_eq!(held(), 1);
+    shard.tick(&at(&image, 1000));
+    assert_eq!(count(&mut second), Some(Ok(1)));
+
+    let not_coordinator = Some(Err(ErrorCode::NotCoordinator));
+    let mut held_now = wait_above(&shard, 5);
+    shard.pause();
+    assert_eq!((count(&mut held_now), held()), (not_coordinator, 0));
+    let resumed = || shard.look(|counters| counters.resumed);
+    assert_eq!(resumed(), Some(0));
+    assert_eq!(count(&mut read(&shard)), Some(Ok(1)), "the lease is back");
+    assert_eq!(resumed(), Some(1));
+    shard.tick(&at(&image, 1100));
+    // The process stood still, and heard nobody.
+    let mut held_now = wait_above(&shard, 5);
+    shard.tick(&at(&image, 1100 + PAUSE_MS + 1));
+    let suspended = Some(Err(ErrorCode::CoordinatorUnavailable));
+    assert_eq!((count(&mut held_now), resumed()), (suspended, Some(2)));
+}
+
+#[test]
+fn a_load_that_panics_begins_again() {
+    let leader = alone();
+    assert_eq!(count(&mut add(&loaded(&leader, 1), 1)), Some(Ok(1)));
+    let shard = new_shard(&leader, 1);
+    let image = ClusterImage::default();
+    let step = shard.load_step(1 << 20, &at(&image, PANICS_AT.millis()));
+    assert!(matches!(step, LoadStep::Failed(_)), "{step:?}");
+    assert!(shard.gauges().is_loading);
+    assert_eq!(load(&shard), LoadStep::Done);
+    assert_eq!(count(&mut read(&shard)), Some(Ok(1)));
+}
+
+#[test]
+fn time_never_goes_back() {
+    let leader = alone();
+    let shard = loaded(&leader, 1);
+    let image = ClusterImage::default();
+    shard.tick(&at(&image, 900));
+    // It looked at the clock long before, and waits for 1000 ms.
+    let mut held = wait_above(&shard, 0);
+    shard.tick(&at(&image, 1000));
+    assert_eq!(count(&mut held), None);
+    shard.tick(&at(&image, 1900));
+    assert_eq!(count(&mut held), Some(Ok(0)));
+}
+
+#[test]
+fn too_many_responses_in_the_way_of_the_log_are_refused() {
+    let (leader, follower) = pair();
+    let shard = loaded(&leader, 5);
+    let first = add(&shard, 1);
+    let reads: Vec<_> = (1..PARKED_MAX).map(|_| read(&shard)).collect();
+    let one_more = CounterRequest::Read {
+        name: "a".to_owned(),
+    };
+    assert_eq!(ask(&shard, one_more).unwrap_err(), ErrorCode::Busy);
+    follower.catch_up(&leader);
+    shard.deliver();
+    assert_eq!(count(&mut read(&shard)), Some(Ok(1)));
+    drop((first, reads));
+}
+
+#[test]
+fn what_this_build_cannot_read_makes_the_shard_unavailable_and_not_the_partition() {
+    let leader = alone();
+    let shard = loaded(&leader, 1);
+    assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
+    let mut newer = BatchBuilder::new(Compression::None, None);
+    let key = encode_key(77, &1_u32);
+    newer.push(Timestamp::from_millis(1), Some(&key), None, &[]);
+    leader
+        .partition
+        .append_as_leader(&newer.build(), Acks::All, Timestamp::from_millis(1))
+        .unwrap();
+    // Somebody else wrote to the log of a coordinator, whose map is no longer the log's.
+    assert_eq!(
+        count(&mut add(&shard, 2)),
+        Some(Err(ErrorCode::NotCoordinator))
+    );
+    assert!(shard.is_over());
+    let again = new_shard(&leader, 1);
+    let LoadStep::Unreadable(reason) = load(&again) else {
+        panic!("it cannot be read");
+    };
+    assert!(
+        reason.contains("offset 2") && reason.contains("kind 77"),
+        "{reason}"
+    );
+    let read = CounterRequest::Read {
+        name: "a".to_owned(),
+    };
+    assert_eq!(
+        ask(&again, read).unwrap_err(),
+        ErrorCode::CoordinatorUnavailable
+    );
+    assert!(again.gauges().is_unreadable);
+    assert_eq!(leader.partition.offline_reason(), None);
+}
+
+#[test]
+fn a_load_takes_steps_and_begins_again_when_the_log_cannot_be_read() {
+    let leader = alone();
+    let shard = loaded(&leader, 1);
+    for change in 1..=20 {
+        drop(add(&shard, change));
+    }
+    let again = new_shard(&leader, 1);
+    let steps = (0..).take_while(|_| {
+        let step = again.load_step(1, &at(&ClusterImage::default(), 0));
+        step == LoadStep::More
+    });
+    assert_eq!(steps.count(), 19, "a batch each");
+    let name = "a".to_owned();
+    let request = CounterRequest::Add { name, change: 21 };
+    let accepted = again.request(request, &at(&ClusterImage::default(), 0));
+    let reply = accepted.unwrap().outcome.try_recv().unwrap().unwrap();
+    let expected = Count {
+        count: 21,
+        change: 21,
+    };
+    assert_eq!(reply.counter, expected);
+
+    let late = new_shard(&leader, 1);
+    leader.engine.close().unwrap();
+    assert!(matches!(load(&late), LoadStep::Failed(_)));
+    assert!(late.gauges().is_loading);
+}
+
+/// Its map may have changed by half, so nobody may see it any more.
+#[test]
+fn a_coordinator_that_panics_loads_its_log_again() {
+    let leader = alone();
+    let image = ClusterImage::default();
+    let now = at(&image, PANICS_AT.millis());
+    let name = || "a".to_owned();
+    for panics_in_tick in [true, false] {
+        let shard = loaded(&leader, 1);
+        let before = count(&mut read(&shard)).unwrap().unwrap();
+        assert_eq!(count(&mut add(&shard, 1)), Some(Ok(before + 1)));
+        let mut held = wait_above(&shard, 5);
+        if panics_in_tick {
+            shard.tick(&now);
+        } else {
+            let refused = shard.request(CounterRequest::Read { name: name() }, &now);
+            assert_eq!(refused.unwrap_err().code, ErrorCode::NotCoordinator);
+        }
+        assert!(shard.is_over());
+        // The tick comes after a long pause.
+        let told = match panics_in_tick {
+            true => ErrorCode::CoordinatorUnavailable,
+            false => ErrorCode::NotCoordinator,
+        };
+        assert_eq!(count(&mut held), Some(Err(told)));
+        assert_eq!(count(&mut read(&loaded(&leader, 1))), Some(Ok(before + 1)));
+    }
+}
+
+/// Otherwise a member whose heartbeats the former coordinator answers would lose its partitions without knowing it.
+#[test]
+fn timeouts_begin_when_no_former_coordinator_can_answer() {
+    let [leader, former] = [1, 2].map(|node| Replica::new(node, Durability::Replicated));
+    change_isr(&leader, 0, &[1, 2], 2);
+    let (shard, image) = (loaded(&leader, 5), ClusterImage::default());
+    let mut waiting = wait_above(&shard, 0);
+    shard.tick(&at(&image, 1500));
+    assert_eq!(count(&mut waiting), Some(Err(ErrorCode::NotCoordinator)));
+
+    former.follow(&leader, 5, false);
+    former.catch_up(&leader);
+    let mut early = wait_above(&shard, 0);
+    shard.tick(&at(&image, 1600));
+    assert_eq!(count(&mut early), Some(Err(ErrorCode::NotCoordinator)));
+    shard.tick(&at(&image, 1700));
+    let mut waiting = wait_above(&shard, 0);
+    shard.tick(&at(&image, 3000));
+    assert_eq!(count(&mut waiting), Some(Ok(0)));
+}
+
+/// The controller elects another leader as soon as it hears of the log, and this broker may learn of that late.
+#[test]
+fn a_leader_whose_log_is_offline_answers_nothing() {
+    let (leader, _follower) = pair();
+    let shard = loaded(&leader, 5);
+    leader.engine.close().unwrap();
+    let refused = Some(Err(ErrorCode::NotCoordinator));
+    assert_eq!(count(&mut read(&shard)), refused);
+    let found = leader.fetches().leaders.find(leader.partition.key(), None);
+    assert_eq!(found.unwrap_err().code, ErrorCode::PartitionOffline);
+}

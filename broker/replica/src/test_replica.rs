@@ -1,0 +1,437 @@
+//! A replica of a partition on a real storage engine, for tests. Several of them exchange requests and
+//! answers without a network.
+#![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use highwater_config::{BrokerConfig, CleanupPolicy, TopicConfig};
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::moment::Moment;
+use highwater_coordination::partition_leader::{Departure, PartitionView, ReplicaView};
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::control_batch::Marker;
+use highwater_protocol::ids::{
+    BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, PartitionId, ProducerEpoch,
+    ProducerId, Sequence, StartNumber, Timestamp, TopicId, TopicName,
+};
+use highwater_protocol::messages::{
+    Acks, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest, FetchTopic, Isolation,
+    Listener,
+};
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp, set_transactional};
+use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
+use highwater_storage::{
+    AppendError, Durability, Engine, EngineOptions, Guard, Log, LogOptions, PartitionMeta,
+    Permission,
+};
+use tempfile::TempDir;
+
+use crate::fetch::{FetchSessions, Fetches};
+use crate::key::Key;
+use crate::leaders::Leaders;
+use crate::partition::{
+    Appended, Follow, Followed, Lead, Opened, Partition, PartitionAppendError, written_means,
+};
+use crate::partitions::{Hosted, Partitions};
+use crate::topic_settings::TopicSettings;
+
+/// `replica.lag.time.max` of every replica, in ms.
+pub const LAG_MS: u64 = 10_000;
+
+/// A broker that holds one replica of one partition.
+#[derive(Debug)]
+pub struct Replica {
+    /// This broker.
+    pub node: NodeId,
+    /// All partitions of the broker.
+    pub partitions: Arc<Partitions>,
+    /// The replica.
+    pub partition: Arc<Partition>,
+    /// The engine with its log.
+    pub engine: Arc<Engine>,
+    now: fn() -> Moment,
+    sessions: FetchSessions,
+    /// The metadata: three brokers and no topic.
+    image: ArcSwap<ClusterImage>,
+    _dir: TempDir,
+}
+
+/// The partition that all these replicas belong to.
+pub fn key() -> Key {
+    (TopicId::from_bytes([7; 16]), PartitionId::new(0))
+}
+
+fn meta() -> PartitionMeta {
+    PartitionMeta {
+        topic_id: key().0,
+        topic: TopicName::new("orders").unwrap(),
+        partition: key().1,
+    }
+}
+
+/// The broker epoch of a node.
+pub fn broker_epoch(node: NodeId) -> BrokerEpoch {
+    BrokerEpoch::new(u64::from(node.get()) * 10)
+}
+
+fn three_brokers() -> ClusterImage {
+    let mut image = ClusterImage::default();
+    for node_id in (1..=3).map(NodeId::new) {
+        let directory = DirectoryId::from_bytes([node_id.get() as u8; 16]);
+        let listeners = vec![Listener::for_clients("localhost", 1)];
+        let joined = MetadataRecord::NodeJoined {
+            node_id,
+            directory,
+            listeners: listeners.clone(),
+            metadata_versions: MetadataVersions::KNOWN,
+        };
+        let registered = MetadataRecord::BrokerRegistered {
+            node_id,
+            broker_epoch: broker_epoch(node_id),
+            directory,
+            incarnation: IncarnationId::from_bytes([node_id.get() as u8; 16]),
+            start: StartNumber::FIRST,
+            listeners,
+            rack: None,
+            version: String::new(),
+            metadata_versions: MetadataVersions::KNOWN,
+        };
+        image.apply(&joined).unwrap();
+        image.apply(&registered).unwrap();
+    }
+    image
+}
+
+/// A batch of records that contain `tag`.
+pub fn batch(records: usize, tag: &str) -> Bytes {
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    for n in 0..records {
+        let value = format!("{tag}/{n}");
+        builder.push(Timestamp::from_millis(1), None, Some(value.as_bytes()), &[]);
+    }
+    builder.build()
+}
+
+/// The first batch of a producer's transaction.
+pub fn transactional(producer: u64, epoch: u16, records: usize) -> Bytes {
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    builder.set_producer(Some(ProducerStamp {
+        id: ProducerId::new(producer),
+        epoch: ProducerEpoch::new(epoch),
+        base_sequence: Some(Sequence::ZERO),
+    }));
+    for _ in 0..records {
+        builder.push(Timestamp::from_millis(3), None, Some(b"value"), &[]);
+    }
+    let mut batch = builder.build().to_vec();
+    set_transactional(&mut batch);
+    batch.into()
+}
+
+/// Asks for the guard that the first batch of a transaction needs.
+pub fn guard_for(partition: &Partition, batch: &[u8]) -> Guard {
+    let now = Timestamp::from_millis(5);
+    match partition.append_in_transaction(batch, None, now) {
+        Err(PartitionAppendError::Storage(AppendError::Unverified { guard, .. })) => guard,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Appends the first batch of a transaction, to which the coordinator has added the partition.
+pub fn begin_transaction(
+    partition: &Partition,
+    batch: &[u8],
+    guard: Guard,
+) -> Result<Appended, PartitionAppendError> {
+    let version = TransactionVersion::Two;
+    let permission = Some(Permission { guard, version });
+    partition.append_in_transaction(batch, permission, Timestamp::from_millis(5))
+}
+
+/// Ends a producer's transaction; the marker has the epoch after that of the batches.
+pub fn end_transaction(
+    partition: &Partition,
+    producer: u64,
+    epoch: u16,
+    result: TransactionResult,
+) -> Appended {
+    let marker = Marker {
+        producer: ProducerId::new(producer),
+        epoch: ProducerEpoch::new(epoch),
+        result,
+        coordinator_epoch: LeaderEpoch::new(9),
+    };
+    let now = Timestamp::from_millis(5);
+    partition
+        .append_marker(&marker, TransactionVersion::Two, now)
+        .unwrap()
+}
+
+/// Waits until the condition holds, up to a deadline.
+pub fn wait_for(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(20);
+    while !holds() {
+        assert!(Instant::now() < deadline, "waited for: {what}");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+impl Replica {
+    /// An empty replica in a temporary directory, with a clock that stands still.
+    pub fn new(node: u32, durability: Durability) -> Self {
+        Self::open(node, durability, EngineOptions::default())
+    }
+
+    /// The same with other options of the engine.
+    pub fn open(node: u32, durability: Durability, options: EngineOptions) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = Engine::open(dir.path(), options).unwrap();
+        engine.allow_compaction().unwrap();
+        let options = LogOptions {
+            durability,
+            ..LogOptions::default()
+        };
+        let log = engine.create_log(meta(), options).unwrap();
+        let partitions = Arc::new(Partitions::default());
+        let partition = Partition::open(Opened {
+            topic: meta().topic,
+            config: Arc::default(),
+            log,
+            proposals: Arc::clone(partitions.proposals()),
+            failures: Arc::clone(partitions.failures()),
+        });
+        partitions.insert(key(), Hosted::Online(Arc::clone(&partition)));
+        let weak = Arc::downgrade(&partition);
+        engine.on_durable(Box::new(move |log: &Log| {
+            if let Some(partition) = weak.upgrade() {
+                partition.on_durable(log.durable_end());
+            }
+        }));
+        Self {
+            node: NodeId::new(node),
+            partitions,
+            partition,
+            engine,
+            now: || Moment::from_millis(1),
+            sessions: FetchSessions::default(),
+            image: ArcSwap::from_pointee(three_brokers()),
+            _dir: dir,
+        }
+    }
+
+    /// The same with a given clock.
+    #[must_use]
+    pub fn with_clock(mut self, now: fn() -> Moment) -> Self {
+        self.now = now;
+        self
+    }
+
+    /// Changes the topic's cleanup policy. Tombstones may go at once.
+    pub fn set_policy(&self, cleanup_policy: CleanupPolicy) {
+        let config = TopicConfig {
+            cleanup_policy,
+            tombstone_retention: Duration::ZERO,
+            durability: highwater_config::Durability::Replicated,
+            ..TopicConfig::default()
+        };
+        let options = TopicSettings::new(&BrokerConfig::default()).log_options(&config);
+        self.partition.configure(Arc::new(config), options);
+    }
+
+    /// The log of the replica.
+    pub fn log(&self) -> &Log {
+        self.partition.log()
+    }
+
+    /// Leads three replicas in this epoch, with the given in-sync replicas.
+    pub fn lead(&self, epoch: u32, isr: &[u32], isr_min: usize) {
+        let replicas = (1..=3).map(NodeId::new).map(|node| {
+            let view = ReplicaView {
+                epoch: Some(broker_epoch(node)),
+                is_active: true,
+            };
+            (node, view)
+        });
+        self.lead_with(epoch, isr, isr_min, replicas.collect());
+    }
+
+    /// As [`Self::lead`], with other broker epochs or states of the replicas.
+    pub fn lead_with(
+        &self,
+        epoch: u32,
+        isr: &[u32],
+        isr_min: usize,
+        replicas: BTreeMap<NodeId, ReplicaView>,
+    ) {
+        let lead = Lead {
+            node: self.node,
+            epoch: LeaderEpoch::new(epoch),
+            view: PartitionView {
+                partition_epoch: epoch * 100,
+                recovering: false,
+                departure: Departure::default(),
+                isr: isr.iter().map(|node| NodeId::new(*node)).collect(),
+                isr_min,
+                written_means: written_means(self.log().options().durability),
+                replicas,
+            },
+            lag_ms_max: LAG_MS,
+            session_ms: 0,
+        };
+        self.partition.become_leader(lead, (self.now)()).unwrap();
+    }
+
+    /// Follows another replica in this epoch.
+    pub fn follow(&self, leader: &Self, epoch: u32, is_unclean: bool) {
+        self.partition.become_follower(Follow {
+            leader: leader.node,
+            epoch: LeaderEpoch::new(epoch),
+            is_unclean,
+        });
+    }
+
+    /// Appends one batch as the leader.
+    pub fn append(
+        &self,
+        records: usize,
+        tag: &str,
+        acks: Acks,
+    ) -> Result<Appended, PartitionAppendError> {
+        self.partition
+            .append_as_leader(&batch(records, tag), acks, Timestamp::from_millis(5))
+    }
+
+    /// The parts of this broker that answer fetches.
+    pub fn fetches(&self) -> Fetches<'_> {
+        Fetches {
+            leaders: Leaders {
+                node: self.node,
+                partitions: &self.partitions,
+                image: &self.image,
+            },
+            sessions: &self.sessions,
+            bytes_max: 1 << 20,
+            lag_time_max: Duration::from_millis(LAG_MS),
+            skips_empty_batches: false,
+        }
+    }
+
+    /// Fetches once and applies the answer.
+    pub fn pull(&self, leader: &Self) -> Followed {
+        self.pull_changed(leader, |_| {})
+    }
+
+    /// As [`Self::pull`], with an answer that was changed on the way.
+    pub fn pull_changed(
+        &self,
+        leader: &Self,
+        change: impl FnOnce(&mut FetchPartitionResult),
+    ) -> Followed {
+        let (ask, durable_end) = self.partition.ask().unwrap();
+        let asked = FetchPartition {
+            partition: key().1,
+            leader_epoch: Some(ask.epoch),
+            offset: ask.position.log_end,
+            last_epoch: ask.position.last_epoch,
+            durable_end: Some(durable_end),
+            log_start: Some(ask.position.log_start),
+            bytes_max: 1 << 20,
+            clean_end: self.partition.clean_end(),
+        };
+        let request = FetchRequest {
+            replica: Some(FetchReplica {
+                node_id: self.node,
+                broker_epoch: broker_epoch(self.node),
+                session: None,
+            }),
+            wait_ms_max: 0,
+            bytes_min: 1,
+            bytes_max: 1 << 20,
+            isolation: Isolation::ReadUncommitted,
+            topics: vec![FetchTopic {
+                topic_id: key().0,
+                partitions: vec![asked],
+            }],
+        };
+        let fetches = leader.fetches();
+        let mut fetch = fetches.answer(request, (leader.now)()).unwrap();
+        fetch.bring_in();
+        let mut answer = fetch.finish(fetches.sessions);
+        let mut result = answer.topics.remove(0).partitions.remove(0);
+        change(&mut result);
+        self.partition
+            .on_followed(&ask, &result, Timestamp::from_millis(6))
+    }
+
+    /// Fetches until there is nothing new and the leader knows it. Returns how often the log was truncated.
+    pub fn catch_up(&self, leader: &Self) -> usize {
+        let mut cuts = 0;
+        for _ in 0..1000 {
+            let before = (self.log().end(), self.partition.high_watermark());
+            match self.pull(leader) {
+                Followed::Cut => {
+                    cuts += 1;
+                    continue;
+                }
+                Followed::Took => {}
+                other => panic!("{other:?}"),
+            }
+            if (self.log().end(), self.partition.high_watermark()) == before {
+                return cuts;
+            }
+        }
+        panic!("it never catches up");
+    }
+
+    /// The bytes of all batches in the log.
+    pub fn bytes(&self) -> Vec<u8> {
+        let mut all = Vec::new();
+        let mut next = self.log().log_start();
+        while next < self.log().end() {
+            let slice = self.log().read(next, self.log().end(), 1 << 20).unwrap();
+            all.extend_from_slice(&slice.records);
+            next = slice.next;
+        }
+        all
+    }
+
+    /// The epoch of each batch.
+    pub fn epochs(&self) -> Vec<u32> {
+        let bytes = self.bytes();
+        let headers = Batches::new(&bytes).map(|batch| -> BatchHeader { batch.unwrap().0 });
+        headers
+            .map(|header| header.leader_epoch.unwrap().get())
+            .collect()
+    }
+}
+
+#[cfg(test)]
+impl Replica {
+    /// An empty replica whose engine works only when a test tells it to.
+    pub(crate) fn manual(node: u32, durability: Durability) -> Self {
+        let options = EngineOptions {
+            background: highwater_storage::Background::Manual,
+            ..EngineOptions::default()
+        };
+        Self::open(node, durability, options)
+    }
+
+    /// Leads these replicas, whose brokers are unknown, with a minimum of one.
+    pub(crate) fn lead_among(&self, epoch: u32, isr: &[u32], replicas: &[u32]) {
+        let unknown = |id: &u32| (NodeId::new(*id), ReplicaView::default());
+        self.lead_with(epoch, isr, 1, replicas.iter().map(unknown).collect());
+    }
+
+    /// Appends the first batch of a transaction as the leader.
+    pub(crate) fn begin(&self, batch: &[u8]) -> Appended {
+        let guard = guard_for(&self.partition, batch);
+        begin_transaction(&self.partition, batch, guard).unwrap()
+    }
+}

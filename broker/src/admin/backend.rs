@@ -1,0 +1,538 @@
+//! Implements the admin endpoint's view of the broker.
+
+mod callers;
+mod cluster;
+mod groups;
+mod transactions;
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
+
+use highwater_config::{BrokerConfig, SecurityMode};
+use highwater_coordination::catch_up::check_caught_up;
+use highwater_coordination::cluster_image::TopicImage;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{PartitionId, Timestamp};
+use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::masked::Masked;
+use highwater_protocol::messages::{
+    self as wire, BalanceResponse, ConfigEntry, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeQuorumResponse,
+};
+use highwater_protocol::views::{GroupView, TransactionView};
+use highwater_replica::partition::Partition;
+use highwater_replica::partitions::Hosted;
+use highwater_replica::refusal::Refusal;
+use tokio::runtime::Handle;
+use tracing::warn;
+
+use crate::admin::{
+    AdminBackend, AdminError, BackendFuture, ClusterView, CreatedTopic, GroupReset, GroupsView,
+    HangingAbort, HangingView, LimitsView, LogView, NewTopic, PartitionView, ReadinessView,
+    RecoveryView, ResetView, Status, TopicSummary, TopicView, TransactionsView, Visit, Visitor,
+};
+use crate::api::cluster_client::ClusterClient;
+use crate::api::configs::config_description;
+use crate::api::controlled::{Asker, pass_on_for};
+use crate::api::inspection::scrape::scrape;
+use crate::auth::caller::{Caller, Origin};
+use crate::shared::Shared;
+use crate::shared::readiness::{Phase, Readiness};
+use crate::telemetry::metrics::Metrics;
+
+/// Answers the admin endpoint, also before the broker serves clients.
+#[derive(Debug)]
+pub(crate) struct Backend {
+    readiness: Arc<Readiness>,
+    metrics: Arc<Metrics>,
+    /// Weak, because the admin endpoint stops last and must not keep the data directory locked.
+    shared: OnceLock<Weak<Shared>>,
+    client: OnceLock<ClusterClient>,
+    mode: SecurityMode,
+    console: Option<String>,
+    /// The digest of `admin.token`.
+    local_token: OnceLock<Masked>,
+}
+
+impl Backend {
+    pub(crate) fn new(
+        readiness: Arc<Readiness>,
+        metrics: Arc<Metrics>,
+        config: &BrokerConfig,
+    ) -> Self {
+        Self {
+            readiness,
+            metrics,
+            shared: OnceLock::new(),
+            client: OnceLock::new(),
+            mode: config.security_mode(),
+            console: config.console.listen.clone(),
+            local_token: OnceLock::new(),
+        }
+    }
+
+    /// Connects the backend to a broker that has opened its data directory. Its requests to brokers run on the runtime of
+    /// the caller.
+    pub(crate) fn attach(&self, shared: &Arc<Shared>) {
+        // Not earlier: only the process with the lock of the data directory may replace the file.
+        if self.mode != SecurityMode::Off && shared.config.admin.listen.is_some() {
+            match callers::write_local_token(&shared.config.data_dir) {
+                Ok(digest) => drop(self.local_token.set(digest)),
+                // A full disk is no reason not to start.
+                Err(error) => warn!(%error, "cannot write admin.token"),
+            }
+        }
+        let client = ClusterClient::new(shared, &Handle::current());
+        let _ = self.client.set(client);
+        // Called only once, because every broker has its own backend.
+        let _ = self.shared.set(Arc::downgrade(shared));
+    }
+
+    fn shared(&self) -> Option<Arc<Shared>> {
+        self.shared.get().and_then(Weak::upgrade)
+    }
+
+    /// For requests to the brokers of the cluster.
+    fn client(&self) -> Result<ClusterClient, AdminError> {
+        self.client.get().cloned().ok_or_else(not_yet)
+    }
+
+    /// For changes that a caller asks of coordinators and leaders.
+    fn client_for(&self, origin: Origin) -> Result<ClusterClient, AdminError> {
+        let shared = self.shared().ok_or_else(not_yet)?;
+        self.client()?
+            .on_behalf_of(&shared, origin)
+            .map_err(refused)
+    }
+
+    /// The broker's wall clock.
+    fn now(&self) -> Result<Timestamp, AdminError> {
+        let shared = self.shared().ok_or_else(not_yet)?;
+        Ok(shared.clock.now())
+    }
+}
+
+impl AdminBackend for Backend {
+    fn security_mode(&self) -> SecurityMode {
+        self.mode
+    }
+
+    fn identify(&self, visitor: &Visitor, token: Option<&str>) -> Result<Visit, AdminError> {
+        let Some(shared) = self.shared() else {
+            return Ok(Visit::default());
+        };
+        let caller = match token.filter(|_| self.mode != SecurityMode::Off) {
+            Some(token) => callers::bearer(&shared, self.local_token.get(), visitor, token)?,
+            None => {
+                let caller = Caller {
+                    principal: visitor.principal.clone(),
+                    ..Caller::default()
+                };
+                shared.audit.login_by_certificate(&caller, visitor.remote);
+                Arc::new(caller)
+            }
+        };
+        Ok(Visit::new(shared, caller, visitor.remote))
+    }
+
+    fn readiness(&self) -> ReadinessView {
+        let shared = self.shared();
+        let mut view = ReadinessView {
+            status: Status::Starting,
+            waits_for: None,
+            recovery: None,
+            partitions_offline: shared
+                .as_ref()
+                .map_or(0, |shared| shared.partitions.offline_count()),
+            disk_is_low: shared.as_ref().is_some_and(|shared| shared.is_disk_low()),
+        };
+        match self.readiness.phase() {
+            Phase::Starting => {}
+            Phase::Joining { waits_for } => {
+                view.status = Status::Joining;
+                view.waits_for = Some(waits_for);
+            }
+            Phase::Recovering {
+                partitions_done,
+                partitions_total,
+            } => {
+                view.status = Status::Recovering;
+                view.recovery = Some(RecoveryView {
+                    partitions_done,
+                    partitions_total,
+                });
+            }
+            Phase::Serving => {
+                view.waits_for = shared.and_then(|shared| kept_from_serving(&shared));
+                view.status = match view.waits_for {
+                    None => Status::Serving,
+                    Some(_) => Status::Fenced,
+                };
+            }
+            Phase::Stopping => view.status = Status::Stopping,
+        }
+        view
+    }
+
+    fn behind(&self) -> Option<String> {
+        let shared = self.shared()?;
+        let (image, (voters, _)) = (shared.metadata.image(), shared.quorum.members());
+        let wanted = shared.config.cluster.voters;
+        let checked = check_caught_up(&image, shared.node_id, &voters, wanted);
+        checked.err().map(|behind| behind.to_string())
+    }
+
+    fn console(&self) -> Option<&str> {
+        self.console.as_deref()
+    }
+
+    fn limits(&self) -> Option<LimitsView> {
+        let shared = self.shared()?;
+        let limits = &shared.limits;
+        Some(LimitsView {
+            file_descriptors: limits.machine.descriptors,
+            memory_bytes: limits.machine.memory_bytes,
+            disk_free_bytes: shared.disk.free_bytes(),
+            disk_total_bytes: shared.disk.total_bytes(),
+            connections: shared.connections.load(Ordering::Acquire) as u64,
+            connections_max: limits.connections_max as u64,
+            connections_per_ip_max: limits.connections_per_ip_max as u64,
+            in_flight_bytes: shared.budgets.clients.used_bytes(),
+            in_flight_bytes_max: limits.in_flight_bytes_max,
+        })
+    }
+
+    fn metrics(&self) -> String {
+        self.metrics.render(
+            self.shared()
+                .map(|shared| scrape(&shared))
+                .unwrap_or_default(),
+        )
+    }
+
+    fn cluster(&self) -> BackendFuture<Result<ClusterView, AdminError>> {
+        let shared = self.shared();
+        Box::pin(async move { cluster::cluster(shared.ok_or_else(not_yet)?).await })
+    }
+
+    fn quorum(&self) -> BackendFuture<Result<DescribeQuorumResponse, AdminError>> {
+        let shared = self.shared();
+        Box::pin(async move { cluster::quorum(shared.ok_or_else(not_yet)?).await })
+    }
+
+    fn moves(&self) -> BackendFuture<Result<BalanceResponse, AdminError>> {
+        let shared = self.shared();
+        Box::pin(async move { cluster::moves(shared.ok_or_else(not_yet)?).await })
+    }
+
+    fn topics(&self) -> Vec<TopicSummary> {
+        let Some(shared) = self.shared() else {
+            return Vec::new();
+        };
+        let image = shared.metadata.image();
+        let topics = image.topics();
+        let topics = topics.filter(|topic| !is_internal(topic.name.as_str()));
+        let summaries = topics.map(|topic| TopicSummary {
+            name: topic.name.as_str().to_owned(),
+            id: topic.id,
+            partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+            replicas: topic.replication_factor().into(),
+            size_bytes: hosted(&shared, topic)
+                .filter_map(|hosted| match hosted {
+                    Some(Hosted::Online(partition)) => Some(partition.log().size_bytes()),
+                    Some(Hosted::Offline(_) | Hosted::Waiting(_)) | None => None,
+                })
+                .sum(),
+        });
+        summaries.collect()
+    }
+
+    fn topic(&self, name: &str) -> Option<TopicView> {
+        let shared = self.shared()?;
+        let image = shared.metadata.image();
+        let topic = image.topic(name)?;
+        let partitions = hosted(&shared, topic).zip(&topic.partitions).zip(0u32..);
+        let partitions = partitions.map(|((hosted, image), index)| {
+            let (offline, log) = match hosted {
+                Some(Hosted::Online(partition)) => {
+                    (partition.offline_reason(), Some(log_view(&partition)))
+                }
+                Some(Hosted::Offline(reason) | Hosted::Waiting(reason)) => {
+                    (Some(reason.to_string()), None)
+                }
+                None if image.replicas.contains(&shared.node_id) => {
+                    (Some("its directory is missing".to_owned()), None)
+                }
+                None => (None, None),
+            };
+            PartitionView {
+                partition: PartitionId::new(index),
+                leader: image.leader,
+                leader_epoch: image.leader_epoch,
+                partition_epoch: image.partition_epoch,
+                replicas: image.replicas.clone(),
+                isr: image.isr.clone(),
+                elr: image.elr.clone(),
+                adding: image.adding.clone(),
+                removing: image.removing.clone(),
+                recovering: image.recovering,
+                offline,
+                log,
+            }
+        });
+        let configs = shared.topic_settings.describe_topic(topic);
+        Some(TopicView {
+            name: topic.name.as_str().to_owned(),
+            id: topic.id,
+            replicas: topic.replication_factor().into(),
+            partitions: partitions.collect(),
+            configs: configs.into_iter().map(config_description).collect(),
+        })
+    }
+
+    fn create_topic(
+        &self,
+        origin: Origin,
+        topic: NewTopic,
+    ) -> BackendFuture<Result<CreatedTopic, AdminError>> {
+        let shared = self.shared();
+        Box::pin(async move {
+            let shared = shared.ok_or_else(not_yet)?;
+            let replicas = topic.replicas.map(u16::try_from).transpose().map_err(|_| {
+                AdminError::of_broker(
+                    ErrorCode::InvalidReplicationFactor,
+                    "replicas is out of range",
+                )
+            })?;
+            let configs = topic.configs.into_iter();
+            let asked = wire::NewTopic {
+                name: topic.name,
+                partitions: topic.partitions,
+                replicas,
+                configs: configs
+                    .map(|(key, value)| ConfigEntry { key, value })
+                    .collect(),
+                assigned: Vec::new(),
+            };
+            let request = CreateTopicsRequest {
+                topics: vec![asked],
+                validate_only: topic.validate_only,
+            };
+            let response = pass_on_for(shared, request, Asker::Client, origin)
+                .await
+                .map_err(|refusal| admin_error(refusal.code, &refusal.message))?;
+            let created = one(response.topics)?;
+            if created.error != ErrorCode::None {
+                let message = created.message.unwrap_or_default();
+                return Err(admin_error(created.error, &message));
+            }
+            Ok(CreatedTopic {
+                name: created.name,
+                id: created.topic_id,
+                partitions: created.partitions,
+                replicas: created.replicas.into(),
+            })
+        })
+    }
+
+    fn delete_topic(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
+        let shared = self.shared();
+        Box::pin(async move {
+            let shared = shared.ok_or_else(not_yet)?;
+            let request = DeleteTopicsRequest {
+                topics: vec![name],
+                ids: Vec::new(),
+            };
+            let response = pass_on_for(shared, request, Asker::Client, origin)
+                .await
+                .map_err(|refusal| admin_error(refusal.code, &refusal.message))?;
+            let deleted = one(response.topics)?;
+            match deleted.error {
+                ErrorCode::None => Ok(()),
+                code => Err(admin_error(code, &deleted.message.unwrap_or_default())),
+            }
+        })
+    }
+
+    fn set_replicas(
+        &self,
+        origin: Origin,
+        request: wire::SetReplicasRequest,
+    ) -> BackendFuture<Result<wire::SetReplicasResponse, AdminError>> {
+        let shared = self.shared();
+        Box::pin(async move {
+            let shared = shared.ok_or_else(not_yet)?;
+            let set = pass_on_for(shared, request, Asker::Client, origin).await;
+            let set = set.map_err(|refusal| match refusal.code {
+                ErrorCode::UnsupportedVersion => {
+                    AdminError::of_broker(ErrorCode::Unsupported, refusal.message)
+                        .hint("upgrade all brokers")
+                }
+                code => AdminError::of_broker(code, refusal.message),
+            })?;
+            match set.error {
+                ErrorCode::None => Ok(set),
+                code => Err(AdminError::of_broker(code, set.message.unwrap_or_default())),
+            }
+        })
+    }
+
+    fn groups(&self) -> BackendFuture<Result<GroupsView, AdminError>> {
+        let client = self.client();
+        Box::pin(async move { groups::list(&client?).await.map_err(refused) })
+    }
+
+    fn group(&self, name: String) -> BackendFuture<Result<GroupView, AdminError>> {
+        let client = self.client();
+        Box::pin(async move { groups::describe(&client?, &name).await.map_err(refused) })
+    }
+
+    fn reset_group(
+        &self,
+        origin: Origin,
+        name: String,
+        reset: GroupReset,
+    ) -> BackendFuture<Result<ResetView, AdminError>> {
+        let client = self.client_for(origin);
+        Box::pin(async move {
+            let client = client?;
+            let reset = groups::reset(&client, &name, &reset);
+            reset.await.map_err(refused)
+        })
+    }
+
+    fn delete_group(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
+        let client = self.client_for(origin);
+        Box::pin(async move { groups::delete(&client?, &name).await.map_err(refused) })
+    }
+
+    fn transactions(&self, older_ms: u64) -> BackendFuture<Result<TransactionsView, AdminError>> {
+        let (client, now) = (self.client(), self.now());
+        Box::pin(async move {
+            let client = client?;
+            let listed = transactions::list(&client, older_ms, now?);
+            listed.await.map_err(refused)
+        })
+    }
+
+    fn transaction(&self, id: String) -> BackendFuture<Result<TransactionView, AdminError>> {
+        let (client, now) = (self.client(), self.now());
+        Box::pin(async move {
+            let client = client?;
+            let described = transactions::describe(&client, &id, now?);
+            described.await.map_err(refused)
+        })
+    }
+
+    fn abort_transaction(
+        &self,
+        origin: Origin,
+        id: String,
+    ) -> BackendFuture<Result<(), AdminError>> {
+        let client = self.client_for(origin);
+        Box::pin(async move { transactions::abort(&client?, &id).await.map_err(refused) })
+    }
+
+    fn hanging_transactions(&self) -> BackendFuture<Result<HangingView, AdminError>> {
+        let client = self.client();
+        Box::pin(async move { transactions::hanging(&client?).await.map_err(refused) })
+    }
+
+    fn abort_hanging_transaction(
+        &self,
+        origin: Origin,
+        abort: HangingAbort,
+    ) -> BackendFuture<Result<(), AdminError>> {
+        let client = self.client_for(origin);
+        Box::pin(async move {
+            let client = client?;
+            let aborted = transactions::abort_hanging(&client, &abort);
+            aborted.await.map_err(refused)
+        })
+    }
+}
+
+fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
+    Refusal {
+        code,
+        message: message.into(),
+    }
+}
+
+/// The only result of a request about one group or transactional id.
+fn only<T>(
+    results: Vec<T>,
+    error: impl Fn(&T) -> (ErrorCode, Option<&String>),
+) -> Result<T, Refusal> {
+    let result = results.into_iter().next();
+    let result = result.ok_or_else(|| refusal(ErrorCode::Internal, "the response is empty"))?;
+    match error(&result) {
+        (ErrorCode::None, _) => Ok(result),
+        (code, message) => Err(refusal(code, message.cloned().unwrap_or_default())),
+    }
+}
+
+fn refused(refusal: Refusal) -> AdminError {
+    AdminError::of_broker(refusal.code, refusal.message)
+}
+
+/// The reason why a started broker must not answer clients now, if there is one.
+fn kept_from_serving(shared: &Shared) -> Option<String> {
+    if shared.heartbeats.standing().borrow().is_over {
+        return Some("the cluster no longer accepts this broker; see the broker's log".to_owned());
+    }
+    if shared.lease.is_valid() {
+        return None;
+    }
+    let image = shared.metadata.image();
+    let reason = match image.broker(shared.node_id) {
+        Some(own) if !own.fenced => {
+            "its lease has expired, because the controller does not respond to heartbeats"
+        }
+        _ => "the controller has fenced it, and will unfence it when it has caught up",
+    };
+    Some(reason.to_owned())
+}
+
+fn not_yet() -> AdminError {
+    AdminError::of_broker(
+        ErrorCode::Busy,
+        "the broker does not serve clients yet; try again",
+    )
+}
+
+/// The only result of a request about one topic.
+fn one<T>(results: Vec<T>) -> Result<T, AdminError> {
+    results.into_iter().next().ok_or_else(|| {
+        AdminError::of_broker(ErrorCode::Internal, "the controller's response is empty")
+    })
+}
+
+fn admin_error(code: ErrorCode, message: &str) -> AdminError {
+    let made = AdminError::of_broker(code, message);
+    match code {
+        ErrorCode::InvalidReplicationFactor => made.hint("omit `replicas`, or start more brokers"),
+        _ => made,
+    }
+}
+
+fn hosted<'a>(
+    shared: &'a Shared,
+    topic: &'a TopicImage,
+) -> impl Iterator<Item = Option<Hosted>> + 'a {
+    (0u32..)
+        .take(topic.partitions.len())
+        .map(|index| shared.partitions.get((topic.id, PartitionId::new(index))))
+}
+
+fn log_view(partition: &Partition) -> LogView {
+    let log = partition.log();
+    LogView {
+        log_start: log.log_start(),
+        high_watermark: partition.high_watermark(),
+        log_end: log.end(),
+        durable_end: log.durable_end(),
+        size_bytes: log.size_bytes(),
+        segments: log.segment_count() as u64,
+    }
+}

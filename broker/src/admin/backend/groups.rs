@@ -1,0 +1,223 @@
+//! Consumer groups, which their coordinators describe.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
+use highwater_protocol::internal_topics::is_internal;
+use highwater_protocol::messages as m;
+use highwater_protocol::messages::{CoordinatorKind, OffsetSpec, TopicPartition};
+use highwater_protocol::views::{
+    Bounds, GroupDescription, GroupPosition, GroupSummary, GroupView, Reset, ResetOffset,
+};
+use highwater_replica::key::Key;
+use highwater_replica::refusal::Refusal;
+
+use super::{only, refusal};
+use crate::admin::{GroupReset, GroupsView, ResetTo, ResetView};
+use crate::api::cluster_client::ClusterClient;
+use crate::telemetry::lag::Lag;
+
+type Committed = BTreeMap<Key, m::CommittedOffset>;
+
+pub(super) async fn list(client: &ClusterClient) -> Result<GroupsView, Refusal> {
+    // A group that moves between two responses is in both.
+    let mut groups = BTreeMap::new();
+    let mut loading = 0;
+    for broker in client.brokers() {
+        let request = m::ListGroupsRequest { states: Vec::new() };
+        let answer = client.ask(broker, &request).await?;
+        loading += answer.loading;
+        for group in answer.groups {
+            groups.insert(group.group_id.clone(), GroupSummary::from(&group));
+        }
+    }
+    Ok(GroupsView {
+        groups: groups.into_values().collect(),
+        loading,
+    })
+}
+
+pub(super) async fn describe(client: &ClusterClient, name: &str) -> Result<GroupView, Refusal> {
+    let request = m::DescribeGroupsRequest {
+        groups: vec![name.to_owned()],
+    };
+    let only = |answer: m::DescribeGroupsResponse| {
+        only(answer.groups, |group| (group.error, group.message.as_ref()))
+    };
+    let group = client.ask_coordinator(CoordinatorKind::Group, name, &request, only);
+    let group = group.await?;
+    let committed = committed(client, name).await?;
+    let image = client.image();
+    let names = |id| Some(image.topic_by_id(id)?.name.clone());
+    let coordinator = client.coordinator(CoordinatorKind::Group, name);
+    let group = GroupDescription::new(group, coordinator, &names);
+    let committed = committed.into_iter().filter_map(|((id, at), offset)| {
+        Some((TopicPartition::new(names(id)?.as_str(), at), offset))
+    });
+    let mut positions = GroupPosition::all(Some(&group), committed.collect());
+    find_ends(client, &image, &mut positions).await;
+    Ok(GroupView::new(&group, &positions))
+}
+
+/// Asks the leaders for the ends of the partitions, and for the age of the first records that wait.
+async fn find_ends(client: &ClusterClient, image: &ClusterImage, positions: &mut [GroupPosition]) {
+    let (mut asked, mut wanted) = (Vec::new(), Vec::new());
+    for position in positions {
+        if let Some(topic) = image.topic(&position.partition.topic) {
+            let key = (topic.id, position.partition.partition);
+            wanted.extend(position.look_ups().map(|spec| (key, spec)));
+            asked.push(position);
+        }
+    }
+    let found = client.list_offsets(&wanted).await;
+    for (position, found) in asked.into_iter().zip(found.chunks(3)) {
+        let offset = |place: usize| found[place].as_ref().and_then(|found| found.offset);
+        (position.start, position.end) = (offset(0), offset(1));
+        if let ([_, Some(end), Some(next)], Some(_)) = (found, position.committed) {
+            position.next_record = next.offset;
+            position.waiting = Lag::new(end, next).map(|lag| lag.time);
+        }
+    }
+}
+
+async fn committed(client: &ClusterClient, name: &str) -> Result<Committed, Refusal> {
+    let request = m::OffsetFetchRequest {
+        groups: vec![m::OffsetFetchGroup {
+            group_id: name.to_owned(),
+            topics: None,
+        }],
+        stable_only: false,
+    };
+    let only = |answer: m::OffsetFetchResponse| {
+        only(answer.groups, |group| (group.error, group.message.as_ref()))
+    };
+    let group = client.ask_coordinator(CoordinatorKind::Group, name, &request, only);
+    let group = group.await?;
+    let committed = group.topics.into_iter().flat_map(|topic| {
+        let partitions = topic.partitions.into_iter();
+        partitions.filter_map(move |at| Some(((topic.topic_id, at.partition), at.committed?)))
+    });
+    Ok(committed.collect())
+}
+
+pub(super) async fn reset(
+    client: &ClusterClient,
+    name: &str,
+    reset: &GroupReset,
+) -> Result<ResetView, Refusal> {
+    let selected = select(&client.image(), reset)?;
+    let committed = committed(client, name).await?;
+    let time = match reset.to {
+        ResetTo::Time(time) => OffsetSpec::At(Timestamp::from_millis(time)),
+        ResetTo::Start | ResetTo::End | ResetTo::Offset(_) => OffsetSpec::Latest,
+    };
+    let wanted = selected
+        .iter()
+        .flat_map(|(_, key)| [OffsetSpec::Earliest, OffsetSpec::Latest, time].map(|s| (*key, s)));
+    let wanted: Vec<_> = wanted.collect();
+    let found = client.list_offsets(&wanted).await;
+    let mut offsets = Vec::with_capacity(selected.len());
+    for ((at, key), found) in selected.iter().zip(found.chunks(3)) {
+        let [Some(start), Some(end), Some(time)] = found else {
+            let message = format!("the leader of {at} does not respond");
+            return Err(refusal(ErrorCode::PartitionOffline, message));
+        };
+        let start = start.offset.unwrap_or_default();
+        let end = end.offset.unwrap_or_default().max(start);
+        let to = match reset.to {
+            ResetTo::Start => start,
+            ResetTo::End => end,
+            ResetTo::Offset(offset) => Offset::new(offset.min(Offset::MAX.get())),
+            ResetTo::Time(_) => time.offset.unwrap_or(end),
+        };
+        let before = committed.get(key).map(|at| at.offset);
+        let plan = Reset::plan(at.clone(), Bounds { start, end }, before, to);
+        let plan = plan.map_err(|error| refusal(ErrorCode::OffsetOutOfRange, error.to_string()))?;
+        offsets.push(ResetOffset::new(&plan, !reset.dry_run));
+    }
+    if !reset.dry_run {
+        commit(client, name, &selected, &offsets).await?;
+    }
+    Ok(ResetView { offsets })
+}
+
+/// The partitions that a reset names.
+fn select(image: &ClusterImage, reset: &GroupReset) -> Result<Vec<(TopicPartition, Key)>, Refusal> {
+    let mut selected = Vec::new();
+    // Names and numbers may be repeated, up to the size of a request.
+    let names: BTreeSet<&str> = reset.topics.iter().map(String::as_str).collect();
+    let some: BTreeSet<u32> = reset.partitions.iter().copied().collect();
+    for name in names {
+        let unknown = |what: String| refusal(ErrorCode::UnknownTopicOrPartition, what);
+        let topic = image.topic(name).filter(|_| !is_internal(name));
+        let topic = topic.ok_or_else(|| unknown(format!("topic {name} does not exist")))?;
+        let there = topic.partitions.len();
+        let wanted = match some.is_empty() {
+            true => (0u32..).take(there).collect(),
+            false => some.clone(),
+        };
+        for partition in wanted {
+            if partition as usize >= there {
+                return Err(unknown(format!(
+                    "topic {name} has no partition {partition}"
+                )));
+            }
+            let key = (topic.id, PartitionId::new(partition));
+            selected.push((TopicPartition::new(name, key.1), key));
+        }
+    }
+    Ok(selected)
+}
+
+/// Commits all offsets, or none.
+async fn commit(
+    client: &ClusterClient,
+    name: &str,
+    selected: &[(TopicPartition, Key)],
+    offsets: &[ResetOffset],
+) -> Result<(), Refusal> {
+    let committed: Vec<_> = selected.iter().map(|(_, key)| *key).zip(offsets).collect();
+    let topics = committed.chunk_by(|(a, _), (b, _)| a.0 == b.0);
+    let topics = topics.map(|of_topic| m::OffsetCommitTopic {
+        topic_id: of_topic[0].0.0,
+        partitions: of_topic
+            .iter()
+            .map(|(key, offset)| m::OffsetCommitPartition {
+                partition: key.1,
+                offset: offset.committed_offset,
+                leader_epoch: None,
+                metadata: None,
+            })
+            .collect(),
+    });
+    let request = m::OffsetCommitRequest {
+        group_id: name.to_owned(),
+        member: None,
+        transaction: None,
+        topics: topics.collect(),
+    };
+    let all = |answer: m::OffsetCommitResponse| {
+        let mut results = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+        let refused = results.find(|result| result.error != ErrorCode::None);
+        refused.map_or(Ok(()), |result| {
+            let message = result.message;
+            let message = message.unwrap_or_else(|| "refused by the coordinator".to_owned());
+            Err(refusal(result.error, message))
+        })
+    };
+    let asked = client.ask_coordinator(CoordinatorKind::Group, name, &request, all);
+    asked.await
+}
+
+pub(super) async fn delete(client: &ClusterClient, name: &str) -> Result<(), Refusal> {
+    let request = m::DeleteGroupsRequest {
+        groups: vec![name.to_owned()],
+    };
+    let only = |answer: m::DeleteGroupsResponse| {
+        only(answer.groups, |group| (group.error, group.message.as_ref()))
+    };
+    let deleted = client.ask_coordinator(CoordinatorKind::Group, name, &request, only);
+    deleted.await.map(|_| ())
+}

@@ -1,0 +1,89 @@
+//! Lets the coordinators on this broker decide.
+
+use std::sync::Arc;
+
+use highwater_config::SecurityMode;
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::shard::{At, Machine};
+use highwater_protocol::ids::{LeaderEpoch, ProducerId};
+use highwater_protocol::producer_owner::ProducerOwner;
+use highwater_replica::refusal::Refusal;
+use highwater_replica::shard::{Accepted, Shard, not_coordinator};
+
+use crate::cluster::lease;
+use crate::shared::Shared;
+
+/// The circumstances of decisions: one time and one image of the cluster.
+pub(crate) struct Now {
+    index: u64,
+    image: Arc<ClusterImage>,
+    wall: highwater_protocol::ids::Timestamp,
+    now: highwater_coordination::moment::Moment,
+}
+
+impl Now {
+    pub(crate) fn of(shared: &Shared) -> Self {
+        let (index, image) = shared.metadata.with_index();
+        Self {
+            index,
+            image,
+            wall: shared.clock.now(),
+            now: lease::now(),
+        }
+    }
+
+    pub(crate) fn image(&self) -> &ClusterImage {
+        &self.image
+    }
+
+    /// For a decision that may use this producer id.
+    pub(crate) fn at(&self, fresh_id: Option<ProducerId>) -> At<'_> {
+        At {
+            now: self.now,
+            wall: self.wall,
+            cluster: &self.image,
+            cluster_index: self.index,
+            // The shard replaces it by its own.
+            epoch: LeaderEpoch::ZERO,
+            fresh_id,
+        }
+    }
+}
+
+/// Lets a shard decide on a request.
+pub(crate) fn ask<M: Machine>(
+    shared: &Shared,
+    shard: &Shard<M>,
+    request: M::Request,
+    now: &Now,
+) -> Result<Accepted<M>, Refusal> {
+    // The lease is checked again before the response. This first check avoids changes that the next coordinator would not
+    // have.
+    if !shared.lease.is_valid() {
+        return Err(not_coordinator());
+    }
+    shared.coordinators.note_request();
+    lend_id::<M, _>(shared, |id| {
+        let accepted = shard.request(request, &now.at(id));
+        let took_id = accepted
+            .as_ref()
+            .is_ok_and(|accepted| accepted.took_fresh_id);
+        (accepted, took_id)
+    })
+}
+
+/// Lends a producer id to a decision, if decisions of these coordinators need any. `decide` returns whether it took the id.
+pub(crate) fn lend_id<M: Machine, T>(
+    shared: &Shared,
+    decide: impl FnOnce(Option<ProducerId>) -> (T, bool),
+) -> T {
+    if M::NEEDS_IDS {
+        let owned = |serial: ProducerId| match shared.config.security_mode() {
+            SecurityMode::Off => serial,
+            _ => serial.owned_by(ProducerOwner::TransactionalId),
+        };
+        shared.producer_ids.lend(|serial| decide(serial.map(owned)))
+    } else {
+        decide(None).0
+    }
+}

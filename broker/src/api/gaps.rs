@@ -1,0 +1,180 @@
+//! Keeps the batches of an idempotent producer from overtaking one that was refused.
+//!
+//! A partition accepts any sequence number from a producer that it does not know, and Kafka's clients send several batches
+//! without waiting. If the first one is refused, say because the partition is not open yet, the second one would be appended.
+//! librdkafka concludes from its acknowledgement that the first one is in the log, and reports both as delivered.
+//!
+//! So after a refusal, a connection refuses the following batches of the producer for that partition, until the sequence
+//! numbers go back: clients repeat their oldest unacknowledged batch first. If a gap was filled elsewhere and the log has
+//! forgotten the producer since, that costs one retry.
+//!
+//! A log that knows the producer judges the order itself. But while the gap is open, the client must not hear that a batch is
+//! out of order: librdkafka would begin a new epoch, in which the log does not recognize the retry of a batch that has timed out.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::hash::BuildHasher;
+
+use highwater_protocol::ids::{Sequence, TopicName};
+use highwater_protocol::record_batch::ProducerStamp;
+use uuid::Uuid;
+
+use crate::mutant::{Mutant, is_on};
+
+/// Most gaps of a connection; they take 17 KiB. With more, it is closed, which makes the client go back in all partitions.
+const GAPS_MAX: usize = 896;
+
+/// A topic as the client has named it: by its name or by its id.
+type Topic<'a> = (&'a str, Uuid);
+
+/// The gaps of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Gaps {
+    /// The last refused batch, by a keyed hash of partition and producer, which is smaller than their names.
+    refused: HashMap<u64, Sequence>,
+    has_overflowed: bool,
+}
+
+impl Gaps {
+    /// Whether [`Self::holds_back`] lets every batch pass.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.refused.is_empty() && !self.has_overflowed
+    }
+
+    /// Whether a gap was not recorded, so that the connection has to be closed.
+    pub(crate) const fn has_overflowed(&self) -> bool {
+        self.has_overflowed
+    }
+
+    /// Records a refusal.
+    pub(crate) fn open(&mut self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) {
+        let Some(key) = self.key(topic, partition, batch) else {
+            return;
+        };
+        if self.refused.len() < GAPS_MAX || self.refused.contains_key(&key) {
+            self.refused
+                .insert(key, batch.base_sequence.unwrap_or_default());
+        } else {
+            self.has_overflowed = true;
+        }
+    }
+
+    /// Whether the producer has not gone back to a refused batch yet.
+    pub(crate) fn is_open(&self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) -> bool {
+        let key = self.key(topic, partition, batch);
+        key.is_some_and(|key| self.refused.contains_key(&key))
+    }
+
+    /// Records an acknowledgement. That of a batch before the gap, which can come late, leaves the gap open.
+    pub(crate) fn close(&mut self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) {
+        let sequence = batch.base_sequence.unwrap_or_default();
+        if !self.refused.is_empty()
+            && let Some(key) = self.key(topic, partition, batch)
+            && let Entry::Occupied(last) = self.refused.entry(key)
+            && !is_after(*last.get(), sequence)
+        {
+            last.remove();
+        }
+    }
+
+    /// Whether a batch must be refused because it follows a gap.
+    pub(crate) fn holds_back(
+        &mut self,
+        topic: Topic<'_>,
+        partition: i32,
+        batch: ProducerStamp,
+    ) -> bool {
+        let Some(key) = self.key(topic, partition, batch) else {
+            return false;
+        };
+        if self.has_overflowed {
+            return true;
+        }
+        let sequence = batch.base_sequence.unwrap_or_default();
+        match self.refused.get_mut(&key) {
+            Some(last) if is_after(sequence, *last) && !is_on(Mutant::RefusedBatchOvertaken) => {
+                *last = sequence;
+                true
+            }
+            _ => {
+                self.refused.remove(&key);
+                false
+            }
+        }
+    }
+
+    /// `None` for a name that no topic can have. Hashing it for each partition of a request would take seconds.
+    fn key(&self, topic: Topic<'_>, partition: i32, batch: ProducerStamp) -> Option<u64> {
+        let parts = (topic, partition, batch.id, batch.epoch);
+        (topic.0.len() <= TopicName::LENGTH_MAX).then(|| self.refused.hasher().hash_one(parts))
+    }
+}
+
+/// Sequence numbers wrap around at 2^31.
+fn is_after(sequence: Sequence, other: Sequence) -> bool {
+    (1..1 << 30).contains(&(sequence.get().wrapping_sub(other.get()) % (1 << 31)))
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::{ProducerEpoch, ProducerId};
+
+    use super::*;
+
+    fn batch(sequence: u32) -> ProducerStamp {
+        ProducerStamp {
+            id: ProducerId::new(7),
+            epoch: ProducerEpoch::ZERO,
+            base_sequence: Some(Sequence::new(sequence)),
+        }
+    }
+
+    #[test]
+    fn batches_are_held_back_until_the_producer_goes_back() {
+        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
+        let first = batch((1 << 31) - 1);
+        for _ in 0..2 {
+            gaps.open(topic, 0, first);
+            assert!(!gaps.holds_back(topic, 1, batch(0)));
+            assert!(gaps.holds_back(topic, 0, batch(0)));
+            assert!(gaps.holds_back(topic, 0, batch(5)));
+            assert!(!gaps.holds_back(topic, 0, first));
+        }
+        assert!(gaps.is_empty());
+    }
+
+    #[test]
+    fn a_gap_that_was_filled_elsewhere_costs_one_retry() {
+        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
+        gaps.open(topic, 0, batch(0));
+        let held = [70, 80, 70, 80].map(|sequence| gaps.holds_back(topic, 0, batch(sequence)));
+        assert_eq!(held, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_late_acknowledgement_leaves_a_gap_open() {
+        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
+        gaps.open(topic, 0, batch(5));
+        gaps.close(topic, 0, batch(4));
+        assert!(gaps.is_open(topic, 0, batch(6)));
+        gaps.close(topic, 0, batch(6));
+        assert!(gaps.is_empty());
+    }
+
+    #[test]
+    fn impossible_names_have_no_gaps() {
+        let mut gaps = Gaps::default();
+        gaps.open((&"a".repeat(250), Uuid::nil()), 0, batch(0));
+        assert!(gaps.is_empty());
+    }
+
+    #[test]
+    fn nothing_passes_when_a_gap_could_not_be_recorded() {
+        let (mut gaps, topic) = (Gaps::default(), ("a", Uuid::nil()));
+        for partition in 0..10_000 {
+            gaps.open(topic, partition, batch(0));
+        }
+        assert_eq!(gaps.refused.len(), GAPS_MAX);
+        assert!(gaps.has_overflowed() && gaps.holds_back(topic, 9999, batch(1)));
+    }
+}

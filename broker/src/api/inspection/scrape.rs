@@ -1,0 +1,201 @@
+//! Collects the broker's state for a scrape of the metrics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use highwater_coordination::controller::replicas_on;
+use highwater_coordination::groups::Groups;
+use highwater_coordination::partition_health::PartitionHealth;
+use highwater_coordination::shard::Machine;
+use highwater_coordination::transactions::Transactions;
+use highwater_replica::partition::Partition;
+use highwater_replica::shards::Shards;
+use highwater_storage::{EngineStats, SYNC_LATENCY_BOUNDS_US};
+
+use crate::shared::Shared;
+use crate::telemetry::metrics::{
+    ClusterScrape, CompactionScrape, CoordinatorScrape, DurationBuckets, GroupScrape,
+    PartitionScrape, Scrape, StorageScrape, TransactionScrape, UnstableScrape,
+};
+
+/// Only the part of the state that has counters.
+pub(crate) fn counters(shared: &Shared) -> Scrape {
+    Scrape {
+        storage: Some(storage(&shared.engine.stats())),
+        ..Scrape::default()
+    }
+}
+
+pub(crate) fn scrape(shared: &Shared) -> Scrape {
+    let online = shared.partitions.online();
+    let partitions = online.iter().map(|partition| {
+        let log = partition.log();
+        PartitionScrape {
+            topic: partition.topic().clone(),
+            partition: partition.partition().get(),
+            log_start: log.log_start().get(),
+            high_watermark: partition.high_watermark().get(),
+            log_end: log.end().get(),
+            durable_end: log.durable_end().get(),
+            size_bytes: log.size_bytes(),
+            segments: log.segment_count() as u64,
+            unstable: unstable(shared, partition),
+        }
+    });
+    Scrape {
+        is_brief: false,
+        topics: shared.metadata.image().topics().len() as u64,
+        partitions: partitions.collect(),
+        partitions_offline: shared.partitions.offline_count() as u64,
+        in_flight_bytes: shared.budgets.clients.used_bytes(),
+        in_flight_bytes_max: shared.limits.in_flight_bytes_max,
+        admission_waiting: shared.budgets.waiting() as u64,
+        disk_is_low: shared.is_disk_low(),
+        disk_total_bytes: shared.disk.total_bytes(),
+        disk_min_free_bytes: shared.config.storage.min_free_bytes,
+        audit_is_failing: shared.audit.is_failing(),
+        clock_seconds: shared.clock.now().millis() as f64 / 1000.0,
+        storage: Some(storage(&shared.engine.stats())),
+        cluster: Some(cluster(shared, &online)),
+        coordinators: vec![
+            coordinators("group", shared.coordinators.groups()),
+            coordinators("transaction", shared.coordinators.transactions()),
+        ],
+        groups: groups(shared),
+        compaction: compaction(shared, &online),
+        transactions: transactions(shared),
+    }
+}
+
+fn groups(shared: &Shared) -> GroupScrape {
+    let shards = shared.coordinators.groups().all();
+    let gauges = shards.iter().filter_map(|shard| shard.look(Groups::gauges));
+    GroupScrape {
+        groups: gauges.flat_map(|gauges| gauges.groups).collect(),
+        lags: shared.coordinators.lags(),
+    }
+}
+
+fn transactions(shared: &Shared) -> TransactionScrape {
+    let mut scrape = TransactionScrape::default();
+    let now = shared.clock.now().millis();
+    for shard in shared.coordinators.transactions().all() {
+        let Some(gauges) = shard.look(Transactions::gauges) else {
+            continue;
+        };
+        scrape.states.extend(gauges.states);
+        if let Some(begun) = gauges.oldest {
+            let age_ms = now.saturating_sub(begun.millis()).max(0);
+            scrape.oldest_seconds = scrape.oldest_seconds.max(age_ms as f64 / 1000.0);
+        }
+    }
+    scrape
+}
+
+fn unstable(shared: &Shared, partition: &Partition) -> Option<UnstableScrape> {
+    let began = partition.log().oldest_transaction()?;
+    let age_ms = shared.clock.now().millis().saturating_sub(began.millis());
+    let last_stable = partition.last_stable();
+    Some(UnstableScrape {
+        records: partition.high_watermark().records_since(last_stable),
+        oldest_seconds: age_ms.max(0) as f64 / 1000.0,
+    })
+}
+
+fn compaction(shared: &Shared, online: &[Arc<Partition>]) -> Vec<CompactionScrape> {
+    let now = shared.clock.now();
+    let mut topics: BTreeMap<_, CompactionScrape> = BTreeMap::new();
+    for partition in online {
+        let Some(dirt) = partition.dirt(now) else {
+            continue;
+        };
+        let topic = topics
+            .entry(partition.topic_id())
+            .or_insert_with(|| CompactionScrape {
+                topic: partition.topic().clone(),
+                dirty_bytes: 0,
+                unsettled_records: 0,
+                seconds_since_pass: None,
+            });
+        let log = partition.log();
+        topic.dirty_bytes += dirt.dirty_bytes;
+        topic.unsettled_records += log.clean_end().records_since(log.settled_end());
+        let since_pass = log.last_compacted().map(|at| {
+            let millis = now.millis().saturating_sub(at.millis());
+            u64::try_from(millis).unwrap_or(0) / 1000
+        });
+        topic.seconds_since_pass = topic.seconds_since_pass.max(since_pass);
+    }
+    topics.into_values().collect()
+}
+
+fn coordinators<M: Machine>(kind: &'static str, shards: &Shards<M>) -> CoordinatorScrape {
+    let mut scrape = CoordinatorScrape {
+        kind,
+        ..CoordinatorScrape::default()
+    };
+    for shard in shards.all() {
+        let gauges = shard.gauges();
+        scrape.parked += gauges.parked as u64;
+        if gauges.is_loading {
+            scrape.loading += 1;
+        } else if gauges.is_unreadable {
+            scrape.unavailable += 1;
+        } else {
+            scrape.loaded += 1;
+        }
+    }
+    scrape
+}
+
+fn cluster(shared: &Shared, online: &[Arc<Partition>]) -> ClusterScrape {
+    let me = shared.node_id;
+    let image = shared.metadata.image();
+    let (voters, _) = shared.quorum.members();
+    let mut lags: BTreeMap<_, u64> = BTreeMap::new();
+    for (node, lag) in online
+        .iter()
+        .flat_map(|partition| partition.follower_lags())
+    {
+        let most = lags.entry(node).or_default();
+        *most = lag.max(*most);
+    }
+    let started = image
+        .brokers()
+        .filter(|(_, broker)| broker.last_active.is_some());
+    let lacks_founders = started.count() + image.removed_count() < shared.founders;
+    ClusterScrape {
+        controller: shared.controller.scrape(),
+        metadata_applied: shared.quorum.applied().index,
+        metadata_published: shared.metadata.index(),
+        metadata_version: shared.quorum.applied().image.metadata_version().get(),
+        quorum_term: shared.quorum.term(),
+        quorum_has_leader: shared.quorum.leader().is_some(),
+        is_voter: voters.contains(&me),
+        is_forming: lacks_founders || shared.controller.lacks_voters(),
+        is_fenced: image.broker(me).is_none_or(|own| own.fenced),
+        lease: shared.lease.left().unwrap_or(std::time::Duration::MAX),
+        heartbeat_age: shared.heartbeats.age(),
+        replicas: replicas_on(&image, me).into(),
+        led: PartitionHealth::of_leader(&image, me),
+        leaderless: PartitionHealth::of_cluster(&image).leaderless,
+        follower_lags: lags.into_iter().collect(),
+    }
+}
+
+fn storage(stats: &EngineStats) -> StorageScrape {
+    let bounds = SYNC_LATENCY_BOUNDS_US
+        .iter()
+        .map(|us| *us as f64 / 1e6)
+        .chain(std::iter::once(f64::INFINITY));
+    StorageScrape {
+        sync_durations: DurationBuckets {
+            buckets: bounds.zip(stats.sync_latency_buckets).collect(),
+            sum_seconds: stats.sync_latency_sum_us as f64 / 1e6,
+        },
+        sync_failures: stats.sync_failures,
+        segments_prepared: stats.segments_prepared,
+        segments_late: stats.segments_created_inline + stats.inline_growths,
+        disk_full: stats.disk_full_refusals,
+    }
+}

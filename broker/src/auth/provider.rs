@@ -1,0 +1,146 @@
+//! The identity provider, and its current keys.
+//!
+//! The keys are read in the background, and for a token with an unknown key. Strangers can send such tokens, so the provider
+//! is asked at most once a minute. While it cannot be asked, the last good keys stay in force.
+
+use std::io::Error;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use highwater_config::OidcConfig;
+use highwater_protocol::ids::Timestamp;
+use highwater_security::jwt::{self, Claims, Expected, KeySet, TokenError};
+use tracing::{info, warn};
+
+use super::https;
+use crate::mutant::{Mutant, is_on};
+use crate::telemetry::metrics::Metrics;
+
+/// The shortest and the regular time between two readings of `oidc.keys.url`.
+const URL_INTERVALS: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(300));
+
+/// The same for `oidc.keys.file`, and for a broker that has no keys yet.
+const FILE_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+
+/// Checks tokens.
+#[derive(Debug)]
+pub(crate) struct Provider {
+    config: OidcConfig,
+    keys: ArcSwap<KeySet>,
+    /// When a token last caused a reading. Locked during every reading.
+    read: tokio::sync::Mutex<Option<Instant>>,
+}
+
+impl Provider {
+    /// `None` if there is no provider.
+    pub(crate) fn new(config: &OidcConfig) -> Option<Self> {
+        config.issuer.is_some().then(|| Self {
+            config: config.clone(),
+            keys: ArcSwap::default(),
+            read: tokio::sync::Mutex::default(),
+        })
+    }
+
+    fn has_no_keys(&self) -> bool {
+        self.keys.load().is_empty()
+    }
+
+    /// `None` if the token may have a new key, and the provider cannot be asked now.
+    pub(crate) async fn verify(
+        &self,
+        token: &str,
+        now: Timestamp,
+    ) -> Option<Result<Claims, TokenError>> {
+        let expected = Expected {
+            issuer: self.config.issuer.as_deref().unwrap_or_default(),
+            audience: self.config.audience.as_deref().unwrap_or_default(),
+            principal_claim: &self.config.principal_claim,
+            groups_claim: self.config.groups_claim.as_deref(),
+        };
+        let verify = || jwt::verify(token, &self.keys.load(), &expected, now);
+        match verify() {
+            Err(TokenError::UnknownKey) => {
+                let is_fresh = self.refresh().await;
+                Some(verify())
+                    .filter(|verified| is_fresh || *verified != Err(TokenError::UnknownKey))
+            }
+            verified => Some(verified),
+        }
+    }
+
+    fn intervals(&self) -> (Duration, Duration) {
+        if self.config.keys_url.is_none() || self.has_no_keys() {
+            FILE_INTERVALS
+        } else {
+            URL_INTERVALS
+        }
+    }
+
+    /// Reads the keys unless that was done a moment ago. Returns whether it has read them.
+    async fn refresh(&self) -> bool {
+        let mut read = self.read.lock().await;
+        if read.is_none_or(|at| at.elapsed() >= self.intervals().0) {
+            *read = Some(Instant::now());
+            return self.read_keys().await;
+        }
+        false
+    }
+
+    /// Returns false if it failed.
+    pub(crate) async fn read_keys(&self) -> bool {
+        let (source, document) = match (&self.config.keys_url, &self.config.keys_file) {
+            (Some(url), _) => {
+                let document = https::get(url, &self.config.trust_file).await;
+                (format!("oidc.keys.url {url}"), document)
+            }
+            (None, Some(path)) => {
+                let source = format!("oidc.keys.file {}", path.display());
+                (source, tokio::fs::read(path).await)
+            }
+            (None, None) => return false,
+        };
+        let parse = |json: Vec<u8>| KeySet::parse_allowing_empty(&json).map_err(Error::other);
+        match document.and_then(parse) {
+            // The previous keys may have been withdrawn because they were stolen.
+            Ok(keys) if keys.is_empty() => {
+                warn!("{source} has no key for RS256, PS256, ES256 or EdDSA; no token is accepted");
+                if !is_on(Mutant::WithdrawnKeysKept) {
+                    self.keys.store(Arc::new(keys));
+                }
+                false
+            }
+            Ok(keys) => {
+                if **self.keys.load() != keys {
+                    info!("the identity provider has new keys: {source}");
+                    self.keys.store(Arc::new(keys));
+                }
+                true
+            }
+            Err(error) => {
+                warn!(%error, "cannot read {source}; the last good keys stay in force");
+                false
+            }
+        }
+    }
+
+    /// Keeps the keys current, so that one that the provider withdraws is no longer accepted. Runs until it is aborted.
+    pub(crate) async fn keep_keys(&self, denies_groups: impl Fn() -> bool, metrics: &Metrics) {
+        let mut has_warned = self.config.groups_claim.is_some();
+        loop {
+            if !has_warned && denies_groups() {
+                has_warned = true;
+                warn!(
+                    "rules deny groups, but without oidc.groups.claim no user is in a group, so they have no effect"
+                );
+            }
+            // Not through `refresh`: clients that hang up in the middle of their readings could keep this one from its turn.
+            let read = self.read.lock().await;
+            if !self.read_keys().await {
+                metrics.logins().key_failures.inc();
+            }
+            drop(read);
+            tokio::time::sleep(self.intervals().1).await;
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Passes a client's request on to another broker, together with its caller. `api/forward.rs` receives it.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_protocol::api_key::{AnsweredBy, ApiKey, AskedBy, Request};
+use highwater_protocol::codec::{ApiVersion, Decoder};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::frame::{
+    decode_body, decode_error_message, decode_response_header, encode_request,
+};
+use highwater_protocol::ids::{CorrelationId, NodeId};
+use highwater_protocol::messages::ForwardRequest;
+use highwater_transport::RequestError;
+
+use crate::auth::caller::Origin;
+use crate::cluster::peers::Peers;
+
+/// Whether a broker wraps the requests of this API when it passes them on: those for the controller, and the changes that the
+/// admin endpoint asks of coordinators and leaders.
+pub(crate) const fn is_wrapped(api: ApiKey) -> bool {
+    use ApiKey::{
+        AbortHangingTransaction, AbortTransaction, DeleteGroups, JoinCluster, OffsetCommit,
+    };
+    matches!(
+        (api.asked_by(), api.answered_by()),
+        (AskedBy::Clients, AnsweredBy::Controller)
+    ) || matches!(
+        api,
+        JoinCluster | OffsetCommit | DeleteGroups | AbortTransaction | AbortHangingTransaction
+    )
+}
+
+/// Sends a request to a node. If it has an origin, the node applies the rights of that caller.
+pub(crate) async fn forward<R: Request + Sync>(
+    peers: &Peers,
+    node: NodeId,
+    origin: Option<&Origin>,
+    request: &R,
+    timeout: Duration,
+) -> Result<R::Response, RequestError> {
+    let encode = |version| encode_request(request, version, CorrelationId::ZERO);
+    if let Some(origin) = origin
+        && let Some((body, version)) =
+            call_wrapped(peers, node, origin, R::API, &encode, timeout).await?
+    {
+        return decode_body(body, version).map_err(malformed);
+    }
+    peers.call(node, request, timeout).await
+}
+
+/// The body of the response and its version; `None` if the build of that node has no rules, and no wrapper.
+async fn call_wrapped(
+    peers: &Peers,
+    node: NodeId,
+    origin: &Origin,
+    api: ApiKey,
+    encode: &(dyn Fn(ApiVersion) -> Vec<Bytes> + Sync),
+    timeout: Duration,
+) -> Result<Option<(Decoder, ApiVersion)>, RequestError> {
+    let caller = &origin.caller;
+    let (lowest, mut version) = api.versions();
+    loop {
+        let frame = encode(version).concat();
+        let wrapped = ForwardRequest {
+            principal: caller.principal.to_string(),
+            groups: caller.groups.iter().map(ToString::to_string).collect(),
+            is_local_administrator: caller.is_local_administrator,
+            proof: caller.proof.clone(),
+            address: origin.address.map(|address| address.to_string()),
+            request: Bytes::from(frame).slice(size_of::<u32>()..),
+        };
+        let answer = match peers.call(node, &wrapped, timeout).await {
+            Err(RequestError::NoCommonVersion { .. }) => return Ok(None),
+            answer => answer?,
+        };
+        let mut input = Decoder::new(answer.response);
+        let code = decode_response_header(&mut input).map_err(malformed)?.error;
+        if code == ErrorCode::None {
+            return Ok(Some((input, version)));
+        }
+        let message = decode_error_message(input).map_err(malformed)?;
+        if code != ErrorCode::UnsupportedVersion || version <= lowest {
+            return Err(RequestError::Refused { code, message });
+        }
+        // That node has an older build.
+        version.0 -= 1;
+    }
+}
+
+fn malformed(error: impl fmt::Display) -> RequestError {
+    RequestError::Refused {
+        code: ErrorCode::Internal,
+        message: format!("the response to a forwarded request is malformed: {error}"),
+    }
+}

@@ -1,0 +1,370 @@
+//! Connections to the other brokers of the cluster.
+//!
+//! There are up to three connections per broker: one for urgent messages (Raft, the controller), one for records, so that a
+//! large answer to a fetch never delays a heartbeat, and one for the markers of transactions, because requests that wait for
+//! markers may take up all places of the first one. All calls share them. They are opened on demand, and reopened
+//! after a failure. While a broker cannot be reached, calls to it fail at once; after a short pause, a single attempt
+//! is made to reconnect.
+
+mod dialing;
+#[cfg(test)]
+mod test_broker;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use highwater_protocol::api_key::{ApiKey, Request};
+use highwater_protocol::ids::{ClusterId, NodeId};
+use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
+use highwater_transport::{ConnectError, Connection, Dialer, RequestError};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+pub(crate) use self::dialing::Dialing;
+use self::dialing::Opened;
+use crate::resources::spawn;
+
+/// Addresses of the nodes, as `host:port`. Looked up for every call, so that a node may move.
+pub(crate) type AddressBook = Arc<dyn Fn(NodeId) -> Option<String> + Send + Sync>;
+
+/// Pause after the first failed attempt to connect to a node. It doubles with every further failure.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+/// Longest pause. Calls to a node that is back must not fail for much longer than an election takes.
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// An attempt to connect is given up after this time: a running node answers at once.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A connection is given up if calls time out and nothing at all has arrived for this long. If the network drops
+/// packets, the connection looks alive for minutes, while a new one would work.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// The connection to a node that a request uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Lane {
+    Control,
+    Records,
+    Markers,
+}
+
+impl Lane {
+    const fn of(api: ApiKey) -> Self {
+        match api {
+            ApiKey::Fetch | ApiKey::Produce => Self::Records,
+            ApiKey::WriteMarkers => Self::Markers,
+            _ => Self::Control,
+        }
+    }
+}
+
+/// Connections to the other brokers.
+pub(crate) struct Peers {
+    dialer: Dialer,
+    dialing: Dialing,
+    addresses: AddressBook,
+    runtime: Handle,
+    links: Mutex<HashMap<(NodeId, Lane), Link>>,
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Peers")
+            .field("dialer", &self.dialer)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The outcome of an attempt to connect, and its time.
+type Attempt = Option<(Result<Arc<Opened>, RequestError>, Instant)>;
+
+/// The state of a connection to a node.
+enum Link {
+    /// Not connected. The next call connects at once.
+    Idle,
+    /// Connecting. The first call has started the attempt, and all calls wait for it.
+    Opening {
+        address: String,
+        failures: u32,
+        attempt: watch::Receiver<Attempt>,
+    },
+    /// Connected since this time, when the node had this address.
+    Up(Arc<Opened>, Instant, String),
+    /// The last attempt failed. There is no other one before `retry_at`.
+    Down {
+        error: RequestError,
+        address: String,
+        failures: u32,
+        retry_at: Instant,
+    },
+}
+
+enum Next {
+    Ready(Arc<Connection>),
+    Wait(watch::Receiver<Attempt>),
+    Fail(RequestError),
+}
+
+impl Peers {
+    /// The connections of node `me` of this cluster. Their tasks run on `runtime`; calls may come from any runtime.
+    pub(crate) fn new(
+        me: NodeId,
+        cluster: ClusterId,
+        addresses: AddressBook,
+        dialing: Dialing,
+        runtime: Handle,
+    ) -> Arc<Self> {
+        Self::with_frame_limit(
+            me,
+            cluster,
+            addresses,
+            dialing,
+            runtime,
+            FRAME_BYTES_MAX_DEFAULT,
+        )
+    }
+
+    /// As [`Self::new`], but the brokers take this one for a client, and let it use the APIs for clients.
+    pub(crate) fn as_client(
+        me: NodeId,
+        cluster: ClusterId,
+        addresses: AddressBook,
+        dialing: Dialing,
+        runtime: Handle,
+    ) -> Arc<Self> {
+        let dialer = Dialer {
+            node_id: None,
+            ..dialer(me, cluster, FRAME_BYTES_MAX_DEFAULT)
+        };
+        Self::with_dialer(dialer, addresses, dialing, runtime)
+    }
+
+    /// As [`Self::new`], with a limit on the size of an answer in bytes.
+    pub(crate) fn with_frame_limit(
+        me: NodeId,
+        cluster: ClusterId,
+        addresses: AddressBook,
+        dialing: Dialing,
+        runtime: Handle,
+        frame_bytes_max: u32,
+    ) -> Arc<Self> {
+        Self::with_dialer(
+            dialer(me, cluster, frame_bytes_max),
+            addresses,
+            dialing,
+            runtime,
+        )
+    }
+
+    fn with_dialer(
+        dialer: Dialer,
+        addresses: AddressBook,
+        dialing: Dialing,
+        runtime: Handle,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            dialer,
+            dialing,
+            addresses,
+            runtime,
+            links: Mutex::new(HashMap::new()),
+        })
+    }
+
+    /// Sends a request to a node, and waits for the answer for up to `timeout`, including the time to connect.
+    ///
+    /// Cancel safety: the request of a dropped call may or may not be carried out. Other calls are not affected.
+    ///
+    /// # Errors
+    /// [`RequestError`]; [`RequestError::may_have_committed`] says whether the request may have been
+    /// carried out.
+    pub(crate) async fn call<R: Request>(
+        &self,
+        node: NodeId,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response, RequestError> {
+        let deadline = Instant::now() + timeout;
+        let connection = self.connection(node, R::API, timeout).await?;
+        let left = deadline.saturating_duration_since(Instant::now());
+        connection.call(request, left).await
+    }
+
+    /// A node has connected to this one, so it runs again: the next call to it does not wait for the end of a pause.
+    pub(crate) fn heard_from(&self, node: NodeId) {
+        let mut links = self.links.lock();
+        for (_, link) in links.iter_mut().filter(|((to, _), _)| *to == node) {
+            link.settle();
+            if let Link::Down { retry_at, .. } = link {
+                *retry_at = Instant::now();
+            }
+        }
+    }
+
+    /// The connection to a node for requests of this API.
+    ///
+    /// # Errors
+    /// [`RequestError`] if there is none within `timeout`.
+    pub(crate) async fn connection(
+        &self,
+        node: NodeId,
+        api: ApiKey,
+        timeout: Duration,
+    ) -> Result<Arc<Connection>, RequestError> {
+        let (lane, deadline) = (Lane::of(api), Instant::now() + timeout);
+        loop {
+            let address =
+                (self.addresses)(node).ok_or(ConnectError::UnknownBroker { node_id: node })?;
+            match self.next(node, lane, &address) {
+                Next::Ready(connection) => return Ok(connection),
+                Next::Fail(error) => return Err(error),
+                Next::Wait(mut attempt) => {
+                    let done = attempt.wait_for(Option::is_some);
+                    // The runtime of the attempt's task has ended. Another attempt would fail in the same way, so do
+                    // not retry in a loop.
+                    match tokio::time::timeout_at(deadline, done).await {
+                        Ok(Ok(_)) => {}
+                        Ok(Err(_)) => {
+                            return Err(RequestError::ConnectionLost {
+                                address: address.into(),
+                                reason: "this broker is shutting down".into(),
+                                sent: false,
+                            });
+                        }
+                        Err(_) => {
+                            let address = address.into();
+                            let after = timeout;
+                            return Err(ConnectError::TimedOut { address, after }.into());
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn next(&self, node: NodeId, lane: Lane, address: &str) -> Next {
+        let mut links = self.links.lock();
+        let link = links.entry((node, lane)).or_insert(Link::Idle);
+        link.settle();
+        let failures = match link {
+            Link::Up(opened, since, at) if at == address && self.dialing.trusts(opened) => {
+                let connection = &opened.connection;
+                if connection.is_live() {
+                    return Next::Ready(Arc::clone(connection));
+                }
+                // Do not reconnect in a tight loop to a broker that accepts connections only to close them.
+                if since.elapsed() < BACKOFF_MIN {
+                    return Next::Fail(connection.lost());
+                }
+                0
+            }
+            Link::Opening {
+                address: to,
+                attempt,
+                ..
+            } if to == address => return Next::Wait(attempt.clone()),
+            Link::Down {
+                error,
+                address: at,
+                failures,
+                retry_at,
+            } if at == address => {
+                if Instant::now() < *retry_at {
+                    return Next::Fail(error.clone());
+                }
+                *failures
+            }
+            // Idle, or the node has another address now, or its certificate no longer counts.
+            _ => 0,
+        };
+        let attempt = self.start_attempt(node, address);
+        let before = std::mem::replace(
+            link,
+            Link::Opening {
+                address: address.to_owned(),
+                failures,
+                attempt: attempt.clone(),
+            },
+        );
+        drop(links);
+        drop(before);
+        Next::Wait(attempt)
+    }
+
+    fn start_attempt(&self, node: NodeId, address: &str) -> watch::Receiver<Attempt> {
+        let (sender, attempt) = watch::channel(None);
+        let (dialer, dialing) = (self.dialer.clone(), self.dialing.clone());
+        let address = address.to_owned();
+        // The tasks of a connection run on the runtime on which it is opened.
+        spawn::on(&self.runtime, async move {
+            let opened = dialing.open(&dialer, &address, node).await;
+            if let Err(error) = &opened {
+                tracing::debug!(%node, %error, "no connection to another broker");
+            }
+            let opened = opened.map(Arc::new).map_err(RequestError::from);
+            sender.send_replace(Some((opened, Instant::now())));
+        });
+        attempt
+    }
+}
+
+impl highwater_quorum::Connections for Peers {
+    fn to(
+        &self,
+        node: NodeId,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Arc<Connection>, RequestError>> {
+        Box::pin(self.connection(node, ApiKey::RaftAppend, timeout))
+    }
+}
+
+fn dialer(me: NodeId, cluster: ClusterId, frame_bytes_max: u32) -> Dialer {
+    Dialer {
+        credentials: None,
+        name: format!("broker {me}").into(),
+        node_id: Some(me),
+        cluster_id: Some(cluster),
+        connect_timeout: CONNECT_TIMEOUT,
+        frame_bytes_max,
+        silence_max: SILENCE_MAX,
+        spins: false,
+        on_silence: None,
+        tls: None,
+    }
+}
+
+impl Link {
+    /// Applies the outcome of an attempt, if it has ended.
+    fn settle(&mut self) {
+        let Self::Opening {
+            address,
+            failures,
+            attempt,
+        } = self
+        else {
+            return;
+        };
+        let done = attempt.borrow().clone();
+        match done {
+            Some((Ok(opened), at)) => *self = Self::Up(opened, at, std::mem::take(address)),
+            Some((Err(error), at)) => {
+                let pause = BACKOFF_MIN * 2u32.saturating_pow((*failures).min(8));
+                *self = Self::Down {
+                    error,
+                    address: std::mem::take(address),
+                    failures: failures.saturating_add(1),
+                    retry_at: at + pause.min(BACKOFF_MAX),
+                };
+            }
+            // The task ended without an outcome, because its runtime has ended.
+            None if attempt.has_changed().is_err() => *self = Self::Idle,
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! How a broker opens connections to others, by its `security.mode`.
+//!
+//! ```text
+//! off          plain text
+//! on           TLS with the certificates of both nodes
+//! permissive   plain text, and TLS if the port answers that it needs it
+//! ```
+//!
+//! In `permissive` an address may be that of either listener, of a broker in any mode: that is what lets a running cluster
+//! change its mode, one broker at a time.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol::api_key::{Needs, Request};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
+use highwater_protocol::messages::DiscoverResponse;
+use highwater_protocol::principal::Principal;
+use highwater_transport::{ConnectError, Connection, Dialer, RequestError, Tls, ask};
+use rustls::pki_types::CertificateDer;
+use tokio::time::Instant;
+
+use super::SILENCE_MAX;
+use crate::auth::certificates::{Certificates, Credential};
+use crate::cluster::addresses::Addresses;
+
+/// See the module. The default is `off`.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Dialing {
+    pub(crate) certificates: Option<Arc<Certificates>>,
+    /// Has further addresses for a node that does not answer at its usual one.
+    pub(crate) addresses: Option<Arc<Addresses>>,
+}
+
+/// A connection to a node, with its certificate if it has shown one.
+#[derive(Debug)]
+pub(super) struct Opened {
+    pub(super) connection: Arc<Connection>,
+    credential: parking_lot::Mutex<Option<Credential>>,
+}
+
+impl Dialing {
+    /// For a broker that has no metadata yet.
+    pub(crate) const fn new(certificates: Option<Arc<Certificates>>) -> Self {
+        Self {
+            certificates,
+            addresses: None,
+        }
+    }
+
+    /// Sends a request to an address, whichever node is there, on a connection of its own. For Discover and
+    /// JoinCluster.
+    ///
+    /// # Errors
+    /// [`RequestError`]
+    pub(crate) async fn call_at<R: Request + 'static>(
+        &self,
+        address: &str,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response, RequestError> {
+        let address = Arc::from(address);
+        let deadline = Instant::now() + timeout;
+        let left = || deadline.saturating_duration_since(Instant::now());
+        if R::API.needs() == Needs::Nothing {
+            let answer = match ask(&address, self.first().as_ref(), request, timeout).await {
+                Err(error) if self.tries_tls_after(error.broker_code()) => {
+                    ask(&address, self.tls().as_ref(), request, left()).await
+                }
+                answer => answer,
+            };
+            let (response, chain) = answer?;
+            let found = (&response as &dyn Any).downcast_ref::<DiscoverResponse>();
+            let checked = self.check_seed(&chain, found.and_then(|found| found.node_id));
+            checked.map_err(|reason| ConnectError::Tls { address, reason })?;
+            return Ok(response);
+        }
+        let dialer = Dialer {
+            name: "broker".into(),
+            node_id: None,
+            credentials: None,
+            cluster_id: None,
+            connect_timeout: timeout,
+            frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
+            silence_max: SILENCE_MAX,
+            spins: false,
+            on_silence: None,
+            tls: None,
+        };
+        self.connect(dialer, &address)
+            .await?
+            .call(request, left())
+            .await
+    }
+
+    /// A seed is believed about addresses and newer quorums, so it must be the node that it says, and not a removed one.
+    fn check_seed(
+        &self,
+        chain: &[CertificateDer<'static>],
+        claimed: Option<NodeId>,
+    ) -> Result<(), String> {
+        let Some(certificates) = self.certificates.as_ref().filter(|_| !chain.is_empty()) else {
+            return Ok(());
+        };
+        let node = certificates.in_force().tls.node_of(chain);
+        let node = node.map_err(|error| highwater_security::tls::explain(&error))?;
+        if let Some(claimed) = claimed.filter(|claimed| *claimed != node) {
+            return Err(format!(
+                "it answers as node {claimed} with the certificate of node {node}"
+            ));
+        }
+        match self
+            .addresses
+            .as_ref()
+            .is_some_and(|known| known.was_removed(node))
+        {
+            true => Err(format!(
+                "it has the certificate of node {node}, which was removed"
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Connects to a node. The error is that of its usual address.
+    pub(super) async fn open(
+        &self,
+        dialer: &Dialer,
+        address: &str,
+        node: NodeId,
+    ) -> Result<Opened, ConnectError> {
+        let opened = self.open_at(dialer, address.into(), node).await;
+        if let (Err(_), Some(addresses)) = (&opened, &self.addresses) {
+            for other in addresses.besides(node, address) {
+                if let Ok(opened) = self.open_at(dialer, other.into(), node).await {
+                    return Ok(opened);
+                }
+            }
+        }
+        opened
+    }
+
+    /// Whether a connection may still be used.
+    pub(super) fn trusts(&self, opened: &Opened) -> bool {
+        let Some(certificates) = &self.certificates else {
+            return true;
+        };
+        let mut credential = opened.credential.lock();
+        credential
+            .as_mut()
+            .is_none_or(|credential| credential.check(certificates).is_ok())
+    }
+
+    /// Checks that the expected node answers: a message of Raft or replication that reached another node would break their
+    /// guarantees.
+    async fn open_at(
+        &self,
+        dialer: &Dialer,
+        address: Arc<str>,
+        expected: NodeId,
+    ) -> Result<Opened, ConnectError> {
+        let connection = self.connect(dialer.clone(), &address).await?;
+        let credential = match (&self.certificates, connection.certificates()) {
+            (Some(certificates), chain @ [_, ..]) => {
+                match Credential::of(chain, true, &certificates.in_force()) {
+                    Ok(credential) => Some(credential),
+                    Err(reason) => return Err(ConnectError::Tls { address, reason }),
+                }
+            }
+            _ => None,
+        };
+        let found = match credential.as_ref().map(|credential| &credential.principal) {
+            Some(Principal::Node(certified)) if *certified != expected => *certified,
+            _ => connection.node_id(),
+        };
+        if found != expected {
+            return Err(ConnectError::WrongNode {
+                address,
+                expected,
+                found,
+            });
+        }
+        Ok(Opened {
+            connection: Arc::new(connection),
+            credential: credential.into(),
+        })
+    }
+
+    async fn connect(
+        &self,
+        mut dialer: Dialer,
+        address: &Arc<str>,
+    ) -> Result<Connection, ConnectError> {
+        dialer.tls = self.first();
+        match dialer.open(address).await {
+            Err(ConnectError::Refused { code, .. }) if self.tries_tls_after(Some(code)) => {
+                dialer.tls = self.tls();
+                dialer.open(address).await
+            }
+            opened => opened,
+        }
+    }
+
+    fn is_permissive(&self) -> bool {
+        self.certificates
+            .as_ref()
+            .is_some_and(|certificates| certificates.is_permissive)
+    }
+
+    fn tries_tls_after(&self, refusal: Option<ErrorCode>) -> bool {
+        self.is_permissive() && refusal == Some(ErrorCode::AuthenticationRequired)
+    }
+
+    /// TLS for the first attempt.
+    fn first(&self) -> Option<Tls> {
+        self.tls().filter(|_| !self.is_permissive())
+    }
+
+    fn tls(&self) -> Option<Tls> {
+        let certificates = self.certificates.clone()?;
+        Some(Arc::new(move || {
+            Arc::clone(&certificates.in_force().tls.to_brokers)
+        }))
+    }
+}

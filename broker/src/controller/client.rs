@@ -1,0 +1,339 @@
+//! Sends requests to the controller, wherever it is.
+//!
+//! Any broker accepts an administrator's request, and the active controller decides. While no controller is
+//! known, or the known one has been replaced, the request waits and is sent again until the caller's time is
+//! over.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use highwater_config::SecurityMode;
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::controller::{ControllerError, open_members};
+use highwater_protocol::api_key::{ApiKey, Repeat, Request};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{MetadataVersion, NodeId};
+use highwater_protocol::principal::Principal;
+use highwater_quorum::Quorum;
+use highwater_replica::refusal::Refusal;
+use highwater_transport::RequestError;
+use tokio::time::Instant;
+
+use crate::auth::caller::{Caller, Origin};
+use crate::cluster::addresses::Addresses;
+use crate::cluster::forwarding::{forward, is_wrapped};
+use crate::cluster::peers::Peers;
+use crate::controller::Controller;
+use crate::mutant::{Mutant, is_on};
+use crate::resources::spawn::{Erased, erase, restore};
+
+/// Pause between two attempts.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Longest time for one attempt at another broker: it may no longer be the controller, or be cut off, before
+/// this broker knows.
+const ATTEMPT_MAX: Duration = Duration::from_secs(5);
+
+/// Whether an image has the change that a response reports.
+pub(crate) type IsVisible<T> = Box<dyn Fn(&T, &ClusterImage) -> bool + Send + Sync>;
+
+/// A request that only the active controller answers.
+pub(crate) trait ControllerRequest: Request + Clone + Send + Sync + 'static
+where
+    Self::Response: Send,
+{
+    /// Whether the request is given up if the controller's build lacks the API, instead of waiting for another controller.
+    const IS_OPTIONAL: bool = false;
+
+    /// Executes the request on the active controller.
+    fn carry_out(
+        self,
+        controller: &Arc<Controller>,
+    ) -> impl Future<Output = Result<Self::Response, Refusal>> + Send;
+
+    /// The version of the metadata from which on every controller knows all that the request has.
+    fn since(&self) -> MetadataVersion {
+        MetadataVersion::FIRST
+    }
+
+    /// The number of partitions that the request creates, for quotas. `default` is that of a new topic.
+    fn new_partitions(&self, image: &ClusterImage, default: u32) -> usize {
+        let _ = (image, default);
+        0
+    }
+
+    /// Returns how to recognise the change in the metadata, for requests whose effect clients expect to see
+    /// immediately. `before` is the image when the request arrived.
+    fn is_visible(&self, before: &ClusterImage) -> Option<IsVisible<Self::Response>> {
+        let _ = before;
+        None
+    }
+}
+
+/// A [`ControllerRequest`] without its type, so that the search for the controller is compiled once.
+trait Errand: Sync {
+    fn api(&self) -> ApiKey;
+
+    fn is_optional(&self) -> bool;
+
+    fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, Refusal>>;
+
+    /// With an origin, the request is wrapped.
+    fn send<'a>(
+        &'a self,
+        peers: &'a Peers,
+        node: NodeId,
+        origin: Option<&'a Origin>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Erased, RequestError>>;
+}
+
+impl<R: ControllerRequest> Errand for R
+where
+    R::Response: Send,
+{
+    fn api(&self) -> ApiKey {
+        R::API
+    }
+
+    fn is_optional(&self) -> bool {
+        R::IS_OPTIONAL
+    }
+
+    fn here<'a>(&self, controller: &'a Arc<Controller>) -> BoxFuture<'a, Result<Erased, Refusal>> {
+        let work = self.clone().carry_out(controller);
+        Box::pin(async move { work.await.map(erase) })
+    }
+
+    fn send<'a>(
+        &'a self,
+        peers: &'a Peers,
+        node: NodeId,
+        origin: Option<&'a Origin>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Erased, RequestError>> {
+        Box::pin(async move { forward(peers, node, origin, self, timeout).await.map(erase) })
+    }
+}
+
+/// Finds the controller.
+#[derive(Debug)]
+pub(crate) struct ControllerClient {
+    me: NodeId,
+    mode: SecurityMode,
+    quorum: Arc<Quorum>,
+    peers: Arc<Peers>,
+    controller: Arc<Controller>,
+    addresses: Arc<Addresses>,
+}
+
+impl ControllerClient {
+    pub(crate) fn new(
+        me: NodeId,
+        mode: SecurityMode,
+        quorum: Arc<Quorum>,
+        peers: Arc<Peers>,
+        controller: Arc<Controller>,
+        addresses: Arc<Addresses>,
+    ) -> Self {
+        Self {
+            me,
+            mode,
+            quorum,
+            peers,
+            controller,
+            addresses,
+        }
+    }
+
+    /// Sends a request of this broker to the controller.
+    ///
+    /// # Errors
+    /// The controller's refusal, or `NotController` if no controller could be reached in time. After
+    /// `RequestTimedOut` the request may have been executed.
+    pub(crate) async fn call<R: ControllerRequest>(
+        &self,
+        request: R,
+        timeout: Duration,
+    ) -> Result<R::Response, Refusal>
+    where
+        R::Response: Send,
+    {
+        self.call_for(None, request, timeout).await
+    }
+
+    /// [`Self::call`] for the request of a client; without an origin, this broker vouches for it.
+    pub(crate) async fn call_for<R: ControllerRequest>(
+        &self,
+        origin: Option<&Origin>,
+        request: R,
+        timeout: Duration,
+    ) -> Result<R::Response, Refusal>
+    where
+        R::Response: Send,
+    {
+        self.deliver(origin, &request, timeout).await.map(restore)
+    }
+
+    async fn deliver(
+        &self,
+        origin: Option<&Origin>,
+        request: &dyn Errand,
+        timeout: Duration,
+    ) -> Result<Erased, Refusal> {
+        let deadline = Instant::now() + timeout;
+        let mut last = None;
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(last.unwrap_or_else(|| nobody("no controller is known")));
+            }
+            match self.attempt(origin, request, left).await {
+                Attempt::Done(outcome) => return outcome,
+                Attempt::Again(refusal) => last = Some(refusal),
+            }
+            tokio::time::sleep(RETRY_PAUSE.min(left)).await;
+        }
+    }
+
+    /// Executes a request that another broker passed on: on this broker, or not at all.
+    pub(crate) async fn here<R: ControllerRequest>(
+        &self,
+        request: R,
+    ) -> Result<R::Response, Refusal>
+    where
+        R::Response: Send,
+    {
+        request.carry_out(&self.controller).await
+    }
+
+    async fn attempt(
+        &self,
+        origin: Option<&Origin>,
+        request: &dyn Errand,
+        left: Duration,
+    ) -> Attempt {
+        let api = request.api();
+        // A broker that was started at another address cannot reach the leader, nor be reached by it, until
+        // it has registered there.
+        let known = self.quorum.leader().or_else(|| self.addresses.controller());
+        // A copy of the controller's data directory registers with the original, at the node's registered address. Otherwise
+        // it would not be recognized, and would take over when the original stops.
+        let asks_original = api == ApiKey::RegisterBroker && self.addresses.is_named_controller();
+        let Some(leader) = known.or(asks_original.then_some(self.me)) else {
+            return Attempt::Again(nobody("no controller is known"));
+        };
+        if known == Some(self.me) {
+            let work = request.here(&self.controller);
+            return match tokio::time::timeout(left, work).await {
+                Ok(Err(refusal)) if may_go_elsewhere(api, refusal.code) => Attempt::Again(refusal),
+                Ok(outcome) => Attempt::Done(outcome),
+                Err(_) => {
+                    Attempt::Done(Err(in_doubt("the metadata quorum did not confirm in time")))
+                }
+            };
+        }
+        match self
+            .send(leader, origin, request, left.min(ATTEMPT_MAX))
+            .await
+        {
+            Ok(response) => Attempt::Done(Ok(response)),
+            Err(RequestError::Refused { code, message }) => {
+                let refusal = Refusal { code, message };
+                if may_go_elsewhere(api, code) || code == ErrorCode::Busy {
+                    Attempt::Again(refusal)
+                } else {
+                    Attempt::Done(Err(refusal))
+                }
+            }
+            Err(error @ RequestError::NoCommonVersion { .. }) if request.is_optional() => {
+                Attempt::Done(Err(Refusal {
+                    code: ErrorCode::UnsupportedVersion,
+                    message: error.to_string(),
+                }))
+            }
+            Err(error) if !error.may_have_committed() => Attempt::Again(nobody(&error.to_string())),
+            Err(error) => {
+                let refusal = in_doubt(&error.to_string());
+                if may_repeat(api) {
+                    Attempt::Again(refusal)
+                } else {
+                    Attempt::Done(Err(refusal))
+                }
+            }
+        }
+    }
+
+    /// Sends a request to another broker, with its caller. A request without a wrapper counts as anonymous, so those of
+    /// anonymous clients need none, and builds that do not know the wrapper understand them. `JoinCluster` always has one:
+    /// without it, the request would be this broker's own.
+    async fn send(
+        &self,
+        node: NodeId,
+        origin: Option<&Origin>,
+        request: &dyn Errand,
+        timeout: Duration,
+    ) -> Result<Erased, RequestError> {
+        let api = request.api();
+        let origin = origin.filter(|_| !is_on(Mutant::CallerNotForwarded));
+        let is_anonymous = origin.is_some_and(|origin| *origin.caller == Caller::default())
+            && api != ApiKey::JoinCluster;
+        if self.mode == SecurityMode::Off || !is_wrapped(api) || is_anonymous {
+            return request.send(&self.peers, node, None, timeout).await;
+        }
+        let own = || Origin {
+            caller: Arc::new(Caller {
+                principal: Principal::Node(self.me),
+                ..Caller::default()
+            }),
+            ..Origin::default()
+        };
+        let origin = origin.cloned().unwrap_or_else(own);
+        request
+            .send(&self.peers, node, Some(&origin), timeout)
+            .await
+    }
+
+    /// The reason why no controller may be reachable: this broker's mode is `on`, and members have registered with `off`.
+    pub(crate) fn open_members(&self) -> Option<ControllerError> {
+        let applied = self.quorum.applied();
+        let node_ids: Vec<_> = open_members(&applied.image, self.me).collect();
+        (self.mode == SecurityMode::On && !node_ids.is_empty())
+            .then_some(ControllerError::OpenMembers { node_ids })
+    }
+}
+
+/// Whether the request may be executed twice without harm.
+fn may_repeat(api: ApiKey) -> bool {
+    match api.repeat() {
+        Repeat::Freely | Repeat::Harmless => true,
+        Repeat::Never => false,
+    }
+}
+
+/// Whether to try another broker after this refusal: the refusing one is not the controller, or lost the
+/// quorum while it decided.
+fn may_go_elsewhere(api: ApiKey, code: ErrorCode) -> bool {
+    code == ErrorCode::NotController || (code == ErrorCode::RequestTimedOut && may_repeat(api))
+}
+
+enum Attempt {
+    Done(Result<Erased, Refusal>),
+    Again(Refusal),
+}
+
+fn nobody(message: &str) -> Refusal {
+    Refusal {
+        code: ErrorCode::NotController,
+        message: message.to_owned(),
+    }
+}
+
+fn in_doubt(message: &str) -> Refusal {
+    Refusal {
+        code: ErrorCode::RequestTimedOut,
+        message: format!("{message}; the change may have been made all the same"),
+    }
+}

@@ -1,0 +1,201 @@
+//! The broker's membership in its cluster: it registers once per start, and then keeps its session by
+//! heartbeats.
+//!
+//! The answers to heartbeats renew the lease by which this broker serves clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_coordination::lease::after_heartbeat;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{BrokerEpoch, StartNumber};
+use highwater_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, RegisterBrokerRequest, RegisterBrokerResponse,
+};
+use highwater_replica::refusal::Refusal;
+use highwater_storage::Engine;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use crate::cluster::lease::{self, BootTime};
+use crate::controller::client::ControllerClient;
+use crate::controller::millis;
+use crate::membership::stale_copy;
+use crate::resources::spawn;
+use crate::shared::Shared;
+use crate::shared::heartbeats::Wish;
+use crate::shared::readiness::Readiness;
+
+/// Longest time for one attempt to register.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Pause between two attempts to register.
+const REGISTER_PAUSE: Duration = Duration::from_millis(100);
+
+/// Pause between two log lines that say what the registration waits for.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Registers this incarnation of the broker. Returns its broker epoch and the position of the registration in
+/// the metadata log. Waits for a controller, and for the session of an earlier incarnation to end.
+///
+/// # Errors
+/// The cluster refuses this broker, and waiting does not help; or the disk fails.
+pub(crate) async fn register(
+    client: &ControllerClient,
+    mut request: RegisterBrokerRequest,
+    engine: &Arc<Engine>,
+    readiness: &Readiness,
+) -> Result<(BrokerEpoch, u64), Refusal> {
+    let mut reported: Option<Instant> = None;
+    loop {
+        match client.call(request.clone(), REGISTER_TIMEOUT).await {
+            Ok(RegisterBrokerResponse {
+                broker_epoch: Some(epoch),
+                metadata_index,
+                ..
+            }) => return Ok((epoch, metadata_index)),
+            Ok(RegisterBrokerResponse { start, .. }) => {
+                warn!(
+                    start = %request.start, registered = %start,
+                    "the cluster knows a later or simultaneous start of this node: its data directory was copied or \
+                     restored; taking the next number, and its replicas no longer count as complete"
+                );
+                request.restored_directory(take_start_after(engine, start).await?);
+            }
+            Err(mut refusal) if refusal.code.is_retriable() => {
+                if refusal.code == ErrorCode::NotController
+                    && let Some(open) = client.open_members()
+                {
+                    refusal.message =
+                        format!("{}; by the last known metadata, {open}", refusal.message);
+                }
+                readiness.waits_for(&refusal.message);
+                if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
+                    reported = Some(Instant::now());
+                    info!(
+                        reason = refusal.message,
+                        "waiting to register with the controller"
+                    );
+                }
+                tokio::time::sleep(REGISTER_PAUSE).await;
+            }
+            // A registration has no broker epoch: the code means that the directory is a copy.
+            Err(mut refusal) if refusal.code == ErrorCode::StaleBrokerEpoch => {
+                let (engine, reason) = (Arc::clone(engine), refusal.message.clone());
+                let marking = spawn::blocking(move || stale_copy::mark(&engine, &reason));
+                if let Ok(message) = marking.await {
+                    refusal.message = message;
+                }
+                return Err(refusal);
+            }
+            Err(refusal) => return Err(refusal),
+        }
+    }
+}
+
+/// Joins the cluster again under the same id. Returns whether the cluster takes this node.
+pub(crate) async fn join_again(shared: &Shared) -> bool {
+    let request = shared.join_request();
+    let joined = shared.controller_client.call(request, REGISTER_TIMEOUT);
+    match joined.await {
+        Ok(_) => true,
+        Err(refusal) => {
+            warn!(
+                reason = refusal.message,
+                "the cluster does not take this node"
+            );
+            false
+        }
+    }
+}
+
+async fn take_start_after(
+    engine: &Arc<Engine>,
+    registered: StartNumber,
+) -> Result<StartNumber, Refusal> {
+    let engine = Arc::clone(engine);
+    let taken = spawn::blocking(move || engine.take_start_after(registered)).await;
+    let internal = |message: String| Refusal {
+        code: ErrorCode::Internal,
+        message,
+    };
+    taken
+        .map_err(|error| internal(error.to_string()))?
+        .map_err(|error| internal(error.to_string()))
+}
+
+/// Sends heartbeats until cancelled.
+pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
+    let (heartbeats, client) = (&shared.heartbeats, &shared.controller_client);
+    let standing = heartbeats.standing();
+    let interval = shared.config.cluster.heartbeat_interval;
+    let mut was_fenced = None;
+    let mut reported: Option<Instant> = None;
+    while !standing.borrow().is_over {
+        let sent = BootTime::now();
+        let request = heartbeat(&shared);
+        // A later answer would renew the lease for hardly any time.
+        let timeout = shared.config.cluster.session_timeout / 3;
+        match client.call(request, timeout).await {
+            Ok(answer) => {
+                renew(&shared, sent, &answer, timeout).await;
+                reported = None;
+                if was_fenced != Some(answer.fenced) {
+                    was_fenced = Some(answer.fenced);
+                    info!(
+                        fenced = answer.fenced,
+                        "the controller answered a heartbeat"
+                    );
+                }
+            }
+            Err(refusal) => {
+                if heartbeats.is_over(&refusal) {
+                    return;
+                }
+                if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
+                    reported = Some(Instant::now());
+                    warn!(code = %refusal.code, reason = refusal.message, "no heartbeat was answered");
+                }
+            }
+        }
+        tokio::select! {
+            () = tokio::time::sleep(interval) => {}
+            () = heartbeats.nudged() => {}
+        }
+    }
+}
+
+fn heartbeat(shared: &Shared) -> BrokerHeartbeatRequest {
+    let wish = shared.heartbeats.wished();
+    BrokerHeartbeatRequest {
+        node_id: shared.node_id,
+        broker_epoch: shared.broker_epoch(),
+        metadata_index: shared.metadata.reported(),
+        wants_fence: wish == Wish::Wait,
+        wants_shutdown: wish == Wish::Stop,
+        offline: shared.partitions.offline(),
+        to_rebuild: shared.partitions.to_rebuild(lease::now()),
+        log_bytes: shared.log_bytes(),
+        disk_free_bytes: shared.disk.free_bytes(),
+        disk_total_bytes: shared.disk.total_bytes(),
+    }
+}
+
+async fn renew(
+    shared: &Shared,
+    sent: BootTime,
+    answer: &BrokerHeartbeatResponse,
+    within: Duration,
+) {
+    // The lease need not wait for new roles, which may take longer: it covers all other partitions, too.
+    let mut given_up = shared.metadata.watch_leaderships_given_up();
+    let is_known = given_up.wait_for(|index| *index >= answer.metadata_index);
+    if tokio::time::timeout(within, is_known).await.is_err() {
+        debug!("the metadata is too far behind for a lease");
+    }
+    let session_ms = millis(shared.config.cluster.session_timeout);
+    let gave_up_at = *given_up.borrow();
+    let change = after_heartbeat(sent.moment(), answer, session_ms, gave_up_at);
+    shared.heartbeats.note_answer(sent, answer.metadata_index);
+    shared.heartbeats.take_answer(&shared.lease, change, answer);
+}

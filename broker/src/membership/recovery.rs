@@ -1,0 +1,322 @@
+//! Starts a new quorum after the old one was lost permanently: offline, in the data directory of
+//! one node.
+//!
+//! `docs/REPLICATION.md` describes the protocol. The new files are written beside the old ones, and
+//! the rename of the `identity` file is the commit point: after a crash either the old quorum or
+//! the new one is in force.
+
+use std::fmt;
+use std::fs::File;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_config::BrokerConfig;
+use highwater_coordination::cluster_image::{ApplyError, ClusterImage};
+use highwater_coordination::controller::{NumbersSkipped, recovered_image};
+use highwater_protocol::ids::{ClusterId, IncarnationId, NodeId, QuorumGeneration};
+use highwater_protocol::messages::{DiscoverRequest, DiscoverResponse, ListenerSecurity};
+use highwater_protocol::metadata_version::{MetadataVersions, UnknownMetadataVersion};
+use highwater_quorum::{SnapshotError, Stored, raft_dir, write_first_snapshot};
+use highwater_storage::{DirectoryLock, OpenError};
+use thiserror::Error;
+
+use crate::auth::certificates::{CertificateError, Certificates};
+use crate::cluster::identity::{Identity, IdentityError, Stage, give_to_owner_of};
+use crate::cluster::peers::Dialing;
+
+/// Time limit for the response of a node.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The previous identity of a node that was recovered.
+const IDENTITY_BEFORE: &str = "identity.before-recovery";
+
+/// The reason why no new quorum was started in a data directory. The old one is unchanged.
+#[derive(Debug, Error)]
+pub enum QuorumRecoveryError {
+    /// A broker is running in the directory, or the directory cannot be used.
+    #[error(transparent)]
+    Lock(#[from] OpenError),
+    /// The identity of the node cannot be read or written.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The node was never part of a cluster.
+    #[error("the data directory {0} does not belong to a cluster")]
+    NoCluster(PathBuf),
+    /// The directory has no metadata.
+    #[error("{0} has no metadata of the cluster; use the data directory of another node")]
+    NoMetadata(PathBuf),
+    /// A majority of the voters is available.
+    #[error(
+        "the metadata quorum is not lost: {answering} of {voters} voters are available, including this node; start \
+         this broker again. A new quorum would stop all other brokers, and no partition would have a leader"
+    )]
+    NotLost {
+        /// The voters that respond, and this node.
+        answering: usize,
+        /// All voters.
+        voters: usize,
+    },
+    /// Another node has started a new quorum.
+    #[error(
+        "node {node} belongs to a newer quorum already; add {address} to the cluster.seeds of this broker and start \
+         it to join that quorum"
+    )]
+    RecoveredAlready {
+        /// A node of the newer quorum.
+        node: NodeId,
+        /// Its address.
+        address: String,
+    },
+    /// The certificates with which the other nodes are asked.
+    #[error(transparent)]
+    Certificates(#[from] CertificateError),
+    /// The other nodes would seem lost, because they do not answer strangers.
+    #[error(
+        "the other nodes answer only with the certificate of this one; name its configuration file with --config"
+    )]
+    NoCertificate,
+    /// A node is not lost, although it does not say what it knows.
+    #[error("node {node} is running, but it and this node do not accept each other: {reason}")]
+    Refused {
+        /// The node.
+        node: NodeId,
+        /// The error of the request.
+        reason: String,
+    },
+    /// A snapshot cannot be read or written.
+    #[error("{0}")]
+    Snapshot(String),
+    /// The records of the metadata contradict each other.
+    #[error("the metadata contradicts itself: {0}")]
+    Contradiction(#[from] ApplyError),
+    /// The cluster uses newer formats than this build knows.
+    #[error(transparent)]
+    Build(#[from] UnknownMetadataVersion),
+    /// A file operation failed.
+    #[error("the data directory: {0}")]
+    Io(#[from] std::io::Error),
+}
+
+impl From<SnapshotError> for QuorumRecoveryError {
+    fn from(error: SnapshotError) -> Self {
+        Self::Snapshot(error.to_string())
+    }
+}
+
+/// The metadata that a stopped node has of its cluster. The directory is locked until this is dropped.
+pub struct LostQuorum {
+    data_dir: PathBuf,
+    identity: Identity,
+    image: ClusterImage,
+    /// Term and index.
+    last: (u64, u64),
+    voters: Vec<NodeId>,
+    damage: Option<String>,
+    _lock: DirectoryLock,
+}
+
+impl fmt::Debug for LostQuorum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LostQuorum")
+            .field("identity", &self.identity)
+            .field("last", &self.last)
+            .finish_non_exhaustive()
+    }
+}
+
+impl LostQuorum {
+    /// Reads the metadata in a data directory, whose broker must be stopped. Changes nothing.
+    ///
+    /// # Errors
+    /// [`QuorumRecoveryError`]
+    pub fn read(data_dir: &Path) -> Result<Self, QuorumRecoveryError> {
+        let lock = DirectoryLock::take(data_dir)?;
+        let identity = Identity::load(data_dir, None)?
+            .ok_or_else(|| QuorumRecoveryError::NoCluster(data_dir.to_owned()))?;
+        let Stored {
+            image,
+            last,
+            voters,
+            damage,
+        } = Stored::read(data_dir, identity.quorum)?;
+        // Records in formats that this build does not know would be missing in the new quorum.
+        MetadataVersions::KNOWN.check(image.metadata_version())?;
+        let last = last
+            .filter(|_| image.broker(identity.node_id).is_some())
+            .ok_or_else(|| QuorumRecoveryError::NoMetadata(data_dir.to_owned()))?;
+        Ok(Self {
+            data_dir: data_dir.to_owned(),
+            identity,
+            image,
+            last,
+            voters,
+            damage,
+            _lock: lock,
+        })
+    }
+
+    /// The cluster.
+    #[must_use]
+    pub fn cluster_id(&self) -> ClusterId {
+        self.identity.cluster_id
+    }
+
+    /// The node that the directory belongs to.
+    #[must_use]
+    pub fn node_id(&self) -> NodeId {
+        self.identity.node_id
+    }
+
+    /// The generation that a recovery would replace.
+    #[must_use]
+    pub fn generation(&self) -> QuorumGeneration {
+        self.identity.quorum
+    }
+
+    /// The voters, as far as this node knows.
+    #[must_use]
+    pub fn voters(&self) -> &[NodeId] {
+        &self.voters
+    }
+
+    /// Term and index of the last entry in this node's metadata log. The node with the highest term, and with
+    /// the highest index among equal terms, has the latest metadata.
+    #[must_use]
+    pub fn last_entry(&self) -> (u64, u64) {
+        self.last
+    }
+
+    /// The topics and partitions in the metadata of this node.
+    #[must_use]
+    pub fn topics_and_partitions(&self) -> (usize, usize) {
+        (self.image.topics().len(), self.image.partition_count())
+    }
+
+    /// The nodes in the metadata of this node.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.image.brokers().map(|(node, _)| node).collect()
+    }
+
+    /// The damage that prevents reading the rest of the metadata, if any.
+    #[must_use]
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
+    }
+
+    /// Asks the other nodes, at the addresses that this node knows, whether the quorum is lost. Nodes that do not
+    /// respond count as lost. `config` has the certificate for a cluster whose security is not off.
+    ///
+    /// # Errors
+    /// [`QuorumRecoveryError::NotLost`], [`QuorumRecoveryError::RecoveredAlready`]
+    pub async fn check_lost(&self, config: &BrokerConfig) -> Result<(), QuorumRecoveryError> {
+        let dialing = Dialing::new(Certificates::load(config, Arc::default())?);
+        let is_secured = dialing.certificates.is_some();
+        let mut brokers = self.image.brokers();
+        if !is_secured
+            && brokers.any(|(_, broker)| broker.for_clients().security == ListenerSecurity::Tls)
+        {
+            return Err(QuorumRecoveryError::NoCertificate);
+        }
+        let me = self.identity.node_id;
+        let request = DiscoverRequest {
+            incarnation: IncarnationId::random(),
+        };
+        let others = self.image.brokers().filter(|(node, _)| *node != me);
+        let asked = others.map(|(node, broker)| {
+            let at = broker.for_brokers().filter(|_| is_secured);
+            let at = at.unwrap_or_else(|| broker.for_clients());
+            let address = crate::cluster::addresses::address(&at.host, at.port);
+            let (request, dialing) = (&request, &dialing);
+            async move {
+                let answer = dialing.call_at(&address, request, ASK_TIMEOUT).await;
+                match answer {
+                    Err(error)
+                        if matches!(
+                            error.code(),
+                            "TlsFailed" | "AuthenticationRequired" | "NotAuthorized"
+                        ) =>
+                    {
+                        let reason = error.to_string();
+                        Err(QuorumRecoveryError::Refused { node, reason })
+                    }
+                    answer => Ok((node, address, answer.ok())),
+                }
+            }
+        });
+        let answers = futures_util::future::join_all(asked).await;
+        self.judge(answers.into_iter().collect::<Result<_, _>>()?)
+    }
+
+    fn judge(
+        &self,
+        answers: Vec<(NodeId, String, Option<DiscoverResponse>)>,
+    ) -> Result<(), QuorumRecoveryError> {
+        let own = self.identity;
+        let mut voters_there = 0;
+        for (node, address, answer) in answers {
+            let Some(answer) = answer.filter(|answer| {
+                // Another broker may have the address by now.
+                answer.cluster_id == Some(own.cluster_id) && answer.node_id == Some(node)
+            }) else {
+                continue;
+            };
+            if answer.quorum.number() > own.quorum.number() {
+                return Err(QuorumRecoveryError::RecoveredAlready { node, address });
+            }
+            if answer.quorum == own.quorum && self.voters.contains(&node) {
+                voters_there += 1;
+            }
+        }
+        let answering = voters_there + usize::from(self.voters.contains(&own.node_id));
+        if voters_there > 0 && answering * 2 > self.voters.len() {
+            return Err(QuorumRecoveryError::NotLost {
+                answering,
+                voters: self.voters.len(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Starts a new quorum with this node as its only voter, and abandons the old one permanently.
+    /// Takes effect at the next start of the broker. Returns the new generation. Call
+    /// [`Self::check_lost`] first.
+    ///
+    /// # Errors
+    /// [`QuorumRecoveryError`]
+    pub fn recover(self) -> Result<QuorumGeneration, QuorumRecoveryError> {
+        let me = self.identity.node_id;
+        let generation = self.identity.quorum.next(random());
+        let image = recovered_image(&self.image, generation)?;
+        let dir = raft_dir(&self.data_dir, generation);
+        // The snapshot has the keys of passwords.
+        std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
+        // Broker epochs are positions in the log.
+        let index = self.last.1 + NumbersSkipped::of(generation).ids;
+        write_first_snapshot(&dir, me, index, &image)?;
+        for written in std::fs::read_dir(&dir)? {
+            give_to_owner_of(&self.data_dir, &written?.path())?;
+        }
+        give_to_owner_of(&self.data_dir, &dir)?;
+        let before = self.data_dir.join(IDENTITY_BEFORE);
+        std::fs::copy(self.data_dir.join("identity"), &before)?;
+        give_to_owner_of(&self.data_dir, &before)?;
+        File::open(&self.data_dir)?.sync_all()?;
+        let identity = Identity {
+            stage: Stage::Joined,
+            quorum: generation,
+            successor: None,
+            ..self.identity
+        };
+        identity.write(&self.data_dir)?;
+        Ok(generation)
+    }
+}
+
+/// Never 0, which names the files of the first generation.
+fn random() -> u32 {
+    let [a, b, c, d, ..] = IncarnationId::random().into_bytes();
+    u32::from_be_bytes([a, b, c, d]).max(1)
+}

@@ -1,0 +1,165 @@
+//! Detects that this node's quorum was replaced, so that the node can join the new one.
+//!
+//! When a quorum is lost permanently, an operator starts a new one on one node
+//! (`recovery.rs`). The other nodes learn of it from their seeds, which they ask at every
+//! start and periodically. Only the seeds from the configuration are trusted, because a broker that
+//! learns of a newer quorum stops serving.
+
+use std::time::Duration;
+
+use highwater_protocol::ids::{IncarnationId, QuorumGeneration};
+use highwater_protocol::messages::DiscoverRequest;
+use tracing::warn;
+
+use crate::cluster::identity::Identity;
+use crate::cluster::peers::Dialing;
+use crate::membership::formation::FormationError;
+
+/// Longest time for which an unresponsive seed delays the start of a broker that already belongs to
+/// a cluster.
+const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Interval at which a running broker asks its seeds.
+const ASK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A newer quorum of the same cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Successor {
+    pub(crate) quorum: QuorumGeneration,
+    /// A seed that belongs to the newer quorum.
+    pub(crate) through: String,
+}
+
+/// The reason why a broker must not continue in its quorum.
+#[derive(Debug)]
+pub(crate) enum GivenUp {
+    /// There is a newer one.
+    For(Successor),
+    /// The quorum was recovered on two nodes. An operator must choose one of them.
+    Contested(FormationError),
+}
+
+/// Returns the newest quorum of the seeds if it is newer than this node's. Conflicts between older quorums are
+/// ignored.
+///
+/// # Errors
+/// [`FormationError::TwoQuorums`]
+pub(crate) fn newest<'a>(
+    own: Option<QuorumGeneration>,
+    seeds: impl Iterator<Item = (&'a String, QuorumGeneration)> + Clone,
+) -> Result<Option<Successor>, FormationError> {
+    let all = seeds.clone().map(|(_, quorum)| quorum).chain(own);
+    let highest = all.map(QuorumGeneration::number).max();
+    let mut known = own.filter(|own| Some(own.number()) == highest);
+    let mut newest = None;
+    for (seed, quorum) in seeds.filter(|(_, quorum)| Some(quorum.number()) == highest) {
+        match known {
+            Some(first) if first != quorum => {
+                return Err(FormationError::TwoQuorums {
+                    first,
+                    second: quorum,
+                    seed: seed.clone(),
+                });
+            }
+            Some(_) => {}
+            None => {
+                known = Some(quorum);
+                newest = Some(Successor {
+                    quorum,
+                    through: seed.clone(),
+                });
+            }
+        }
+    }
+    Ok(newest)
+}
+
+/// Asks the seeds for their cluster and quorum. Returns the newest quorum if it is newer than this
+/// node's. Seeds that do not respond are ignored.
+///
+/// # Errors
+/// [`FormationError::OtherCluster`], [`FormationError::TwoQuorums`].
+pub(crate) async fn look_for_successor(
+    dialing: &Dialing,
+    seeds: &[String],
+    own: &Identity,
+    incarnation: IncarnationId,
+) -> Result<Option<Successor>, FormationError> {
+    let request = DiscoverRequest { incarnation };
+    let asked = seeds
+        .iter()
+        .map(|seed| dialing.call_at(seed, &request, ASK_TIMEOUT));
+    let answers = futures_util::future::join_all(asked).await;
+    let mut found = Vec::with_capacity(seeds.len());
+    for (seed, answer) in seeds.iter().zip(answers) {
+        let Ok(answer) = answer else { continue };
+        match answer.cluster_id {
+            Some(cluster) if cluster == own.cluster_id => found.push((seed, answer.quorum)),
+            Some(other) => {
+                return Err(FormationError::OtherCluster {
+                    own: own.cluster_id,
+                    seed: seed.clone(),
+                    other,
+                });
+            }
+            None => {}
+        }
+    }
+    newest(Some(own.quorum), found.into_iter())
+}
+
+/// Waits until the seeds show that this broker's quorum was replaced. Without seeds it never returns.
+pub(crate) async fn until_given_up(
+    dialing: &Dialing,
+    seeds: &[String],
+    own: &Identity,
+    incarnation: IncarnationId,
+) -> GivenUp {
+    let mut was_logged = false;
+    loop {
+        tokio::time::sleep(ASK_INTERVAL).await;
+        match look_for_successor(dialing, seeds, own, incarnation).await {
+            Ok(Some(successor)) => return GivenUp::For(successor),
+            Ok(None) => {}
+            Err(error @ FormationError::TwoQuorums { .. }) => return GivenUp::Contested(error),
+            Err(error) if !was_logged => {
+                was_logged = true;
+                warn!(%error, "a seed belongs to another cluster");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_conflict_of_the_newest_quorums_matters() {
+        let first = QuorumGeneration::ZERO.next(1);
+        let (rival, second) = (QuorumGeneration::ZERO.next(2), first.next(3));
+        let seeds = ["a:1", "b:1", "c:1"].map(str::to_owned);
+        let look = |own, quorums: &[QuorumGeneration]| {
+            let seeds = seeds.iter().zip(quorums.iter().copied());
+            newest(own, seeds).map(|found| found.map(|found| (found.quorum, found.through)))
+        };
+        let joins = |quorum, seed: usize| Ok(Some((quorum, seeds[seed].clone())));
+        assert_eq!(
+            look(Some(first), &[first, QuorumGeneration::ZERO]),
+            Ok(None)
+        );
+        assert_eq!(look(Some(first), &[first, second]), joins(second, 1));
+        assert_eq!(look(Some(first), &[rival, first, second]), joins(second, 2));
+        assert_eq!(look(None, &[rival, second, first]), joins(second, 1));
+        for (own, found) in [(Some(first), [first, rival]), (None, [first, rival])] {
+            let error = look(own, &found).unwrap_err();
+            assert!(
+                matches!(error, FormationError::TwoQuorums { .. }),
+                "{error}"
+            );
+        }
+        let both_newer = look(Some(QuorumGeneration::ZERO), &[first, rival]);
+        assert!(both_newer.is_err());
+    }
+}

@@ -1,0 +1,11 @@
+//! Sockets and connections. The path of a request is `listener` → `network_thread` → `connection`, and from there to `api` or
+//! `kafka`.
+
+pub(crate) mod connection;
+pub(crate) mod handshake;
+pub(crate) mod listener;
+pub(crate) mod network_thread;
+pub(crate) mod pace;
+pub(crate) mod slots;
+#[cfg(test)]
+pub(crate) mod tls_tests;

@@ -1,0 +1,705 @@
+//! One connection, one task: read, handle, respond.
+//!
+//! A connection's requests are handled in order by the task that reads them, so its appends to a
+//! partition keep their order. A request that has to wait becomes a future that the same task
+//! drives. Responses are sent as they become ready, several in one vectored write. Nothing is read
+//! while too much is in flight, so a client that does not read its responses is not read from
+//! either. The connection reserves the memory that it holds (`admission.rs`), and a client that is
+//! too slow is closed (`pace.rs`).
+
+mod in_flight;
+mod inbox;
+mod memory_quotas;
+mod outbox;
+mod throttle;
+mod wire;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::frame::FrameError;
+use highwater_protocol::ids::CorrelationId;
+use highwater_protocol::principal::Principal;
+use highwater_security::tls::FIRST_BYTE;
+use tokio::io::{Interest, Ready};
+use tokio::net::TcpStream;
+use tracing::debug;
+
+use self::in_flight::InFlight;
+use self::inbox::Inbox;
+use self::outbox::Outbox;
+use self::throttle::Throttle;
+use self::wire::{Reader, Wire, Writer};
+use crate::api::login;
+use crate::api::nodes::is_removed;
+use crate::api::{self, Answer, Peer, Response};
+use crate::auth::caller::Caller;
+use crate::auth::certificates::Credential;
+use crate::kafka;
+use crate::net::handshake::linger;
+use crate::net::pace::{Direction, Pace};
+use crate::net::slots::Slot;
+use crate::resources::admission::{Budget, FREE_BYTES, FREE_RESPONSE_BYTES, Reservation, Waiter};
+use crate::shared::Shared;
+
+/// After this many bytes of requests, the task yields to the thread's other connections.
+const TURN_BYTES: usize = 1 << 20;
+
+/// Interval at which a connection checks its time-outs and releases an unused buffer.
+const TICK: Duration = Duration::from_secs(2);
+
+/// While a client has this many bytes of responses to read, not counting records, nothing more is
+/// read from it: a request of a few bytes can cause a response of thousands.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// An unread response keeps its segments on the disk, even if they have been deleted. While the disk is nearly full,
+/// a client must read a response within this time, or `network.idle.timeout` if that is shorter.
+const RESPONSE_AGE_MAX: Duration = Duration::from_secs(120);
+
+/// A response up to this size is queued even if no memory can be reserved for it.
+const SMALL_RESPONSE_BYTES: usize = 1 << 10;
+
+/// The same interval while connections wait for memory.
+const SHORT_TICK: Duration = Duration::from_millis(500);
+
+/// A client that has closed its side gets the responses that are ready within this time.
+const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
+
+/// During shutdown, requests that clients have already sent are still handled if they arrive within
+/// this time.
+const DRAIN_GRACE: Duration = Duration::from_millis(20);
+
+/// Every request counts for this many bytes in addition to its own, because small requests cost
+/// time, too.
+const TURN_REQUEST_BYTES: usize = 4 << 10;
+
+/// Number of connections so far.
+static OPENED: AtomicU64 = AtomicU64::new(0);
+
+/// Why a connection ended, for logs and metrics.
+#[derive(Debug)]
+enum End {
+    Closed,
+    Io(io::Error),
+    Frame(FrameError),
+    Refused,
+    HandshakeTimeout,
+    /// The password of its login was changed, or its token has expired.
+    LoginEnded,
+    /// The certificate of the other end no longer counts.
+    Distrusted(String),
+    IdleTimeout,
+    /// The client sends a frame, or reads its responses, too slowly.
+    TooSlow,
+    /// The client left a response unread while the disk was nearly full.
+    HoldsSegments,
+    /// There was no memory for the response to a request that must not be repeated.
+    OutOfMemory,
+    Draining,
+}
+
+/// The protocol of a connection, which its listener determines.
+#[derive(Debug, Clone)]
+pub(crate) enum Dialect {
+    /// Highwater's own.
+    Native,
+    /// Highwater's own, through the listener for brokers.
+    Brokers,
+    /// Kafka's, through the listener with this name.
+    Kafka(Arc<str>),
+}
+
+/// Serves a connection until it ends.
+pub(crate) async fn serve(
+    shared: Arc<Shared>,
+    stream: TcpStream,
+    address: SocketAddr,
+    dialect: Dialect,
+    slot: &Slot,
+) {
+    let share = slot.share();
+    let local = stream.local_addr().ok();
+    let opened = Instant::now();
+    let number = OPENED.fetch_add(1, Ordering::Relaxed);
+    let Some(wire) = Wire::open(&shared, stream, address, &dialect, slot).await else {
+        return;
+    };
+    let principal = wire.principal();
+    let is_node = matches!(principal, Principal::Node(_)) && !is_removed(&shared, &principal);
+    if let Some(pending) = slot.pending().filter(|_| is_node) {
+        pending.release();
+    }
+    let Wire {
+        mut stream,
+        encryption,
+        credential,
+    } = wire;
+    let (reader, writer) = wire::split(&mut stream, encryption.as_deref());
+    let kafka_listener = match dialect {
+        Dialect::Native | Dialect::Brokers => None,
+        // Its own copy: requests count references to it, and would otherwise contend for the counter.
+        Dialect::Kafka(listener) => Some(Arc::from(&*listener)),
+    };
+    let mut connection = Connection {
+        budget: shared.budgets.clients.clone(),
+        inbox: Inbox::new(&shared, share),
+        outbox: Outbox::default(),
+        in_flight: InFlight::new(kafka_listener.is_some()),
+        postponed: None,
+        throttle: Throttle::default(),
+        all_overlap: false,
+        in_flight_bytes: 0,
+        reservation: Reservation::empty(share),
+        shortage: None,
+        was_refused: false,
+        quotas_at: 0,
+        slot,
+        peer: Peer {
+            local,
+            remote: Some(address),
+            connection: number,
+            is_beyond_limits: slot.pending().is_some() && !is_node,
+            is_encrypted: encryption.is_some(),
+            caller: Arc::new(Caller {
+                principal,
+                ..Caller::default()
+            }),
+            kafka_listener,
+            ..Peer::default()
+        },
+        credential,
+        opened,
+        last_heard: Instant::now(),
+        received: 0,
+        frames_seen: 0,
+        sending: Pace::new(Direction::Sending),
+        receiving: Pace::new(Direction::Receiving),
+        half_closed: None,
+        is_closing: false,
+        is_admitted: false,
+        reader,
+        writer,
+        shared: &shared,
+    };
+    shared
+        .audit
+        .login_by_certificate(&connection.peer.caller, address);
+    connection.admit();
+    let end = connection.run().await;
+    let (client, version) = match &connection.peer.client {
+        Some(client) => (client.name.as_str(), client.version.as_str()),
+        None => ("", ""),
+    };
+    match &end {
+        End::Frame(FrameError::TooLarge { length, .. })
+            if length.to_be_bytes()[..2] == [FIRST_BYTE, 3] =>
+        {
+            shared
+                .foreign
+                .note(address, &"it uses TLS, but security.mode is off");
+        }
+        End::Distrusted(reason) => shared.foreign.note(address, reason),
+        End::OutOfMemory => {
+            let reason = "there is no memory for its response; raise its quota `memory`, or network.in.flight.bytes.max";
+            shared.foreign.note(address, &reason);
+        }
+        End::Frame(error) => {
+            let reason = format!("it does not use the protocol of this port: {error}");
+            shared.foreign.note(address, &reason);
+        }
+        End::Io(error) => debug!(%address, client, version, %error, "connection failed"),
+        other => debug!(%address, client, version, end = ?other, "connection ended"),
+    }
+    if let Some(encryption) = &encryption {
+        encryption.close(&stream);
+    }
+    if matches!(end, End::Frame(_) | End::Refused | End::Draining) {
+        // On the heap: its buffer would otherwise be part of every open connection.
+        Box::pin(linger(&mut stream)).await;
+    }
+}
+
+struct Connection<'a> {
+    shared: &'a Arc<Shared>,
+    slot: &'a Slot,
+    /// The budget from which this connection reserves memory.
+    budget: Budget,
+    reader: Reader<'a>,
+    writer: Writer<'a>,
+    /// The certificate of the other end.
+    credential: Option<Credential>,
+    inbox: Inbox,
+    outbox: Outbox,
+    in_flight: InFlight,
+    /// A request of a Kafka client that waits for the end of those before it.
+    postponed: Option<Bytes>,
+    throttle: Throttle,
+    /// Whether a further produce request of a Kafka client may begin: all requests in flight are such requests, and none
+    /// can leave a gap.
+    all_overlap: bool,
+    /// Memory held by the requests in flight.
+    in_flight_bytes: usize,
+    /// Memory for the requests in flight and for responses that the client has not read.
+    reservation: Reservation,
+    /// Set while memory for them is missing, or was missing for a response. Nothing is read
+    /// meanwhile.
+    shortage: Option<Waiter>,
+    /// A response was replaced by `Busy` since the last tick. Until the next tick nothing more is
+    /// read.
+    was_refused: bool,
+    /// The index in the metadata log at which the quotas for memory were looked up.
+    quotas_at: u64,
+    peer: Peer,
+    opened: Instant,
+    last_heard: Instant,
+    /// Bytes that the client has sent, and the number of its complete frames at the last tick.
+    received: u64,
+    frames_seen: u64,
+    sending: Pace,
+    receiving: Pace,
+    /// Since when the client's side is closed. It sends no more requests.
+    half_closed: Option<Instant>,
+    /// The last response is being sent; nothing more is read.
+    is_closing: bool,
+    /// The client has said Hello if its protocol has that, and has logged in if it must.
+    is_admitted: bool,
+}
+
+impl Connection<'_> {
+    async fn run(&mut self) -> End {
+        let shared = Arc::clone(self.shared);
+        let draining = shared.draining.cancelled();
+        tokio::pin!(draining);
+        let tick = tokio::time::sleep(TICK);
+        tokio::pin!(tick);
+        let mut draining_since: Option<Instant> = None;
+        let mut turn_bytes = 0;
+        loop {
+            let is_exhausted = match self.handle_frames(&mut turn_bytes) {
+                Ok(is_exhausted) => is_exhausted,
+                Err(end) => {
+                    // Send the error as far as the socket accepts it without waiting.
+                    let _ = self.outbox.write(&self.writer, self.shared);
+                    return end;
+                }
+            };
+            if let Err(error) = self.outbox.write(&self.writer, self.shared) {
+                return End::Io(error);
+            }
+            self.adjust_reservation();
+            if self.outbox.is_empty() && self.in_flight.is_empty() {
+                if self.is_closing {
+                    return End::Refused;
+                }
+                if self.half_closed.is_some() {
+                    return End::Closed;
+                }
+                if self.inbox.is_between_frames()
+                    && draining_since.is_some_and(|since| since.elapsed() >= DRAIN_GRACE)
+                {
+                    return End::Draining;
+                }
+            }
+            if turn_bytes >= TURN_BYTES {
+                turn_bytes = 0;
+                // With a client that never pauses, the branches below are never reached.
+                self.follow_quotas();
+                if let Some(end) = self.distrust().or_else(|| self.check_login()) {
+                    return end;
+                }
+                if draining_since.is_none() && shared.draining.is_cancelled() {
+                    draining_since = Some(Instant::now());
+                    tick.as_mut()
+                        .reset(tokio::time::Instant::now() + DRAIN_GRACE);
+                }
+                tokio::task::yield_now().await;
+            }
+            if !is_exhausted && self.may_read() {
+                // The buffer already holds requests, which no read would announce.
+                continue;
+            }
+            if let Some(until) = self.throttle.until()
+                && until < tick.deadline()
+            {
+                tick.as_mut().reset(until);
+            }
+            let may_read = self.may_read();
+            tokio::select! {
+                biased;
+                Some((response, bytes)) = self.in_flight.next(), if !self.in_flight.is_empty() => {
+                    self.in_flight_bytes -= bytes;
+                    turn_bytes += response.held();
+                    if let Some(caller) = self.peer.login.settle() {
+                        self.peer.caller = caller;
+                        self.admit();
+                    }
+                    if let Err(end) = self.answer(response, bytes) {
+                        let _ = self.outbox.write(&self.writer, self.shared);
+                        return end;
+                    }
+                }
+                read = self.inbox.fill(&self.budget, &mut self.reader), if may_read => match read {
+                    Ok(0) => self.half_closed = Some(Instant::now()),
+                    Ok(bytes) => {
+                        self.last_heard = Instant::now();
+                        self.received += bytes as u64;
+                        shared.metrics.bytes_in(bytes);
+                    }
+                    Err(error) => return End::Io(error),
+                },
+                ready = self.writer.socket.writable(), if !self.outbox.is_empty() => {
+                    if let Err(error) = ready {
+                        return End::Io(error);
+                    }
+                }
+                () = &mut draining, if draining_since.is_none() => {
+                    draining_since = Some(Instant::now());
+                    tick.as_mut().reset(tokio::time::Instant::now() + DRAIN_GRACE);
+                }
+                () = &mut tick => {
+                    let next = if self.budget.is_contended(&self.reservation) { SHORT_TICK } else { TICK };
+                    tick.as_mut().reset(tokio::time::Instant::now() + next);
+                    if let Some(end) = self.on_tick() {
+                        return end;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Handles complete frames until none is left, too much is in flight, or this connection's turn
+    /// is over. Returns whether no frame is left.
+    fn handle_frames(&mut self, turn_bytes: &mut usize) -> Result<bool, End> {
+        let mut is_exhausted = false;
+        while !is_exhausted && self.may_read() && *turn_bytes < TURN_BYTES {
+            let frame = match self.next_allowed() {
+                Ok(Some(frame)) => frame,
+                Ok(None) => {
+                    is_exhausted = true;
+                    break;
+                }
+                Err(error) => {
+                    let code = match error {
+                        FrameError::TooLarge { .. } => ErrorCode::FrameTooLarge,
+                    };
+                    let message = error.to_string();
+                    // Kafka's clients have no response that belongs to no request.
+                    if self.peer.kafka_listener.is_none() {
+                        self.outbox
+                            .push(Response::error(code, &message, CorrelationId::ZERO));
+                    }
+                    return Err(End::Frame(error));
+                }
+            };
+            let frame_bytes = frame.len();
+            *turn_bytes += frame_bytes + TURN_REQUEST_BYTES;
+            let is_before_hello = self.peer.client.is_none();
+            let dispatch = match self.peer.kafka_listener {
+                Some(_) => kafka::dispatch,
+                None => api::dispatch,
+            };
+            match dispatch(self.shared, &mut self.peer, frame, Instant::now()) {
+                Answer::Now(response) => {
+                    // A small request can have a large response, which also takes time from other
+                    // connections.
+                    *turn_bytes += response.held();
+                    self.is_closing |= response.closes;
+                    let held = response.held();
+                    match self.in_flight.after_others(response) {
+                        Some(response) => self.answer(response, frame_bytes)?,
+                        None => {
+                            self.in_flight_bytes += held;
+                            self.adjust_reservation();
+                        }
+                    }
+                }
+                Answer::Later(future, bytes) => {
+                    self.in_flight.push(future, bytes);
+                    self.in_flight_bytes += bytes;
+                    self.adjust_reservation();
+                }
+                Answer::Never => {}
+                Answer::Last(response) => {
+                    self.outbox.push(response);
+                    self.is_closing = true;
+                }
+            }
+            self.all_overlap &= !std::mem::take(&mut self.peer.has_unappended);
+            *turn_bytes += std::mem::take(&mut self.peer.decompressed);
+            if is_before_hello
+                && self.peer.kafka_listener.is_none()
+                && let Some(client) = &self.peer.client
+            {
+                let is_broker = client.node_id.is_some();
+                self.admit();
+                if is_broker && self.is_admitted {
+                    if let Some(pending) = self.slot.pending() {
+                        pending.keep();
+                    }
+                    self.budget = self.shared.budgets.brokers.clone();
+                    let share = self.budget.share();
+                    self.reservation = Reservation::empty(&share);
+                    self.inbox.use_share(&share);
+                }
+            } else if is_before_hello && self.peer.client.is_some() {
+                // A Kafka client has given its name.
+                self.limit_memory();
+            }
+        }
+        // A request that is held back is a part of the receive buffer, whose memory has to stay reserved.
+        if self.throttle.bytes() == 0 {
+            self.inbox.after_frames(&self.budget);
+        }
+        Ok(is_exhausted)
+    }
+
+    /// Sets the size limit of frames for what is known of the client. Kafka's protocol has no Hello: where no login is
+    /// required, the first request can be a large one.
+    fn admit(&mut self) {
+        if login::is_required(self.shared, &self.peer)
+            || is_removed(self.shared, &self.peer.caller.principal)
+        {
+            self.inbox.accept(login::FRAME_BYTES_MAX);
+        } else if self.peer.client.is_some() || self.peer.kafka_listener.is_some() {
+            self.is_admitted = true;
+            let frame_bytes_max = self.shared.config.network.frame_bytes_max;
+            self.inbox.accept(frame_bytes_max);
+            self.limit_memory();
+        }
+    }
+
+    /// Applies the present quotas for memory to the receive buffer and to the responses.
+    fn limit_memory(&mut self) {
+        self.quotas_at = self.shared.metadata.index();
+        let shares = memory_quotas::shares(self.shared, &self.peer);
+        self.reservation.limit_by(&shares);
+        self.inbox.reservation.limit_by(&shares);
+    }
+
+    fn follow_quotas(&mut self) {
+        if self.is_admitted && self.quotas_at != self.shared.metadata.index() {
+            self.limit_memory();
+        }
+    }
+
+    /// Ends a connection whose client has not introduced itself in time, or whose login is over. Requests in flight get the
+    /// time until the next call: one of them may be the change of the password.
+    fn check_login(&mut self) -> Option<End> {
+        if (self.peer.client.is_none() || !self.is_admitted)
+            && self.opened.elapsed() >= self.shared.config.network.handshake_timeout
+        {
+            return Some(End::HandshakeTimeout);
+        }
+        if !self.peer.login.has_ended(self.shared) {
+            return None;
+        }
+        let is_idle = self.in_flight.is_empty() && self.outbox.is_empty();
+        let was_closing = std::mem::replace(&mut self.is_closing, true);
+        (is_idle || was_closing).then_some(End::LoginEnded)
+    }
+
+    /// The next request, unless a quota holds it back.
+    fn next_allowed(&mut self) -> Result<Option<Bytes>, FrameError> {
+        if let Some(frame) = self.throttle.take_due() {
+            return Ok(Some(frame));
+        }
+        let Some(frame) = self.next_frame()? else {
+            return Ok(None);
+        };
+        let passed = self.throttle.pass(self.shared, &mut self.peer, frame);
+        Ok(passed.unwrap_or_else(|last| {
+            self.outbox.push(last);
+            self.is_closing = true;
+            None
+        }))
+    }
+
+    /// The next request, if it may begin. The requests of a Kafka client have effects in their order, so each one waits for
+    /// the end of the last; only produce requests overlap, because they append when they begin.
+    fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
+        if self.peer.kafka_listener.is_none() {
+            return self.inbox.next_frame();
+        }
+        let frame = match self.postponed.take() {
+            Some(frame) => Some(frame),
+            None => self.inbox.next_frame()?,
+        };
+        let overlaps = frame.as_deref().is_some_and(kafka::may_overlap);
+        if self.in_flight.is_empty() || overlaps && self.all_overlap {
+            self.all_overlap = overlaps;
+            return Ok(frame);
+        }
+        self.postponed = frame;
+        Ok(None)
+    }
+
+    /// Queues a response if there is memory to hold it until the client reads it, otherwise `Busy`.
+    /// If the request must not be repeated, its response is queued without memory, too, unless it
+    /// holds more than the request did.
+    fn answer(&mut self, response: Response, request_bytes: usize) -> Result<(), End> {
+        self.is_closing |= response.closes;
+        let held = self.in_flight_bytes + self.outbox.held + response.held();
+        let is_reserved = self.try_reserve(held) || {
+            // The buffer of an earlier large request may hold all of a small quota.
+            if self.throttle.bytes() == 0 {
+                self.inbox.release();
+            }
+            self.try_reserve(held)
+        };
+        if is_reserved || response.held() <= SMALL_RESPONSE_BYTES {
+            self.outbox.push(response);
+            return Ok(());
+        }
+        match response.busy_instead() {
+            Some(busy) => {
+                self.was_refused = true;
+                self.outbox.push(busy);
+            }
+            None if response.held() <= request_bytes => self.outbox.push(response),
+            None => return Err(End::OutOfMemory),
+        }
+        Ok(())
+    }
+
+    /// Adjusts the reservation to the memory in use, without waiting.
+    fn adjust_reservation(&mut self) {
+        let postponed = self.postponed.as_ref().map_or(0, Bytes::len);
+        self.try_reserve(self.in_flight_bytes + self.outbox.held + self.writer.held() + postponed);
+    }
+
+    fn try_reserve(&mut self, bytes: usize) -> bool {
+        match self.budget.resize(&mut self.reservation, bytes) {
+            Ok(()) if !self.was_refused => self.shortage = None,
+            Ok(()) => {}
+            Err(shortage) => {
+                self.shortage.get_or_insert_with(|| shortage.wait());
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether another request may be read.
+    fn may_read(&self) -> bool {
+        let network = &self.shared.config.network;
+        !self.is_closing
+            && !self.peer.login.is_pending()
+            && self.half_closed.is_none()
+            && (self.postponed.is_none() || self.in_flight.is_empty())
+            && self.shortage.is_none()
+            && (!self.reservation.exceeds_quota()
+                || self.in_flight.is_empty() && self.outbox.is_empty())
+            && self.throttle.until().is_none()
+            && (self.in_flight.len() as u64) < u64::from(network.connection_in_flight_requests_max)
+            && self.outbox.held < RESPONSE_BYTES_MAX
+            && (self.outbox.bytes as u64) < network.connection_in_flight_bytes_max
+    }
+
+    fn distrust(&mut self) -> Option<End> {
+        if is_removed(self.shared, &self.peer.caller.principal) {
+            return Some(End::Distrusted(
+                "its node was removed from the cluster".to_owned(),
+            ));
+        }
+        let checked = self
+            .credential
+            .as_mut()?
+            .check(self.shared.certificates.as_ref()?);
+        checked.err().map(End::Distrusted)
+    }
+
+    fn on_tick(&mut self) -> Option<End> {
+        if let Some(end) = self.distrust().or_else(|| self.check_login()) {
+            return Some(end);
+        }
+        let network = &self.shared.config.network;
+        let quiet = self.last_heard.elapsed();
+        if self.in_flight.is_empty() && self.outbox.is_empty() && quiet >= network.idle_timeout {
+            return Some(End::IdleTimeout);
+        }
+        if self
+            .half_closed
+            .is_some_and(|at| at.elapsed() >= HALF_CLOSED_MAX)
+        {
+            return Some(End::Closed);
+        }
+        self.throttle.on_tick(self.shared, &self.peer);
+        // A producer without acknowledgements closes when it has sent all. Its requests are still handled after a short wait.
+        let waits_long =
+            |until: tokio::time::Instant| until.into_std() > Instant::now() + HALF_CLOSED_MAX;
+        let holds_request =
+            self.postponed.is_some() || self.throttle.until().is_some_and(waits_long);
+        if holds_request && self.half_closed.is_none() {
+            // Nothing is read, which would find out that the client is gone.
+            let readable = self.reader.socket.ready(Interest::READABLE).now_or_never();
+            if readable.is_some_and(|ready| ready.is_ok_and(Ready::is_read_closed)) {
+                self.half_closed = Some(Instant::now());
+            }
+        }
+        self.follow_quotas();
+        self.was_refused = false;
+        self.adjust_reservation();
+        if self.is_too_slow() {
+            return Some(End::TooSlow);
+        }
+        let age_max = RESPONSE_AGE_MAX.min(network.idle_timeout);
+        if self.outbox.age() >= age_max && self.shared.is_disk_low() {
+            return Some(End::HoldsSegments);
+        }
+        if !self.may_read() {
+            self.inbox.reservation.leave_queue();
+        }
+        if quiet >= TICK && self.throttle.bytes() == 0 {
+            self.inbox.release();
+        }
+        None
+    }
+}
+
+impl Connection<'_> {
+    /// Whether the client is too slow for the memory that it holds.
+    fn is_too_slow(&mut self) -> bool {
+        let now = Instant::now();
+        let waits_for_memory = self.inbox.reservation.is_queued();
+        let own = usize::from(self.shortage.is_some()) + usize::from(waits_for_memory);
+        let others_wait = self.budget.is_short_for_others(&self.reservation, own, now);
+
+        if others_wait && self.throttle.bytes() > FREE_BYTES {
+            return true;
+        }
+        if others_wait && self.in_flight_bytes > FREE_RESPONSE_BYTES {
+            self.peer.waiting_fetches.notify_waiters();
+        }
+
+        let frames = std::mem::replace(&mut self.frames_seen, self.inbox.frames_done);
+        let owes_frame = !self.inbox.is_between_frames()
+            && frames == self.inbox.frames_done
+            && !waits_for_memory
+            && self.may_read();
+        let held = self.inbox.held();
+        let others_need = others_wait && held > FREE_BYTES;
+        if !owes_frame {
+            self.sending.restart();
+        } else if self
+            .sending
+            .is_too_slow(self.received, held, others_need, now)
+        {
+            return true;
+        }
+
+        let held = self.outbox.held;
+        let others_need = others_wait && held > FREE_RESPONSE_BYTES;
+        if self.outbox.is_empty() {
+            self.receiving.restart();
+            return false;
+        }
+        self.receiving
+            .is_too_slow(self.outbox.taken, held, others_need, now)
+    }
+}

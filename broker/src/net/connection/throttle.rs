@@ -1,0 +1,242 @@
+//! Holds back the requests of a connection that is over a quota. While one is held, nothing more is read.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_config::SecurityMode;
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::quotas::{Limits, Quotas, address_name};
+use highwater_kafka::api::ApiKey as KafkaKey;
+use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::codec::Decoder;
+use highwater_protocol::frame::decode_request_header;
+use highwater_protocol::messages::{QuotaEntity, QuotaLimit};
+use highwater_protocol::principal::Principal;
+use highwater_replica::refusal::Refusal;
+use tokio::time::Instant;
+
+use crate::api::{Peer, Response};
+use crate::auth::caller::Caller;
+use crate::mutant::{Mutant, is_on};
+use crate::resources::quotas::{Payers, Seat};
+use crate::shared::Shared;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Throttle {
+    /// The quotas and the caller for which the seats were taken.
+    known: Option<(Arc<Quotas>, Arc<Caller>)>,
+    seats: Vec<Seat>,
+    /// Whether the client's name was known then. A Kafka client gives it with its first request.
+    had_name: bool,
+    /// What the request that is held back has been charged.
+    charged: Vec<(QuotaLimit, usize)>,
+    /// The request that was held back, and until when it is.
+    frame: Option<Bytes>,
+    until: Option<Instant>,
+}
+
+/// The entities whose quotas apply to a connection, the narrowest first. Brokers have none, and neither have administrators, who
+/// must be able to change them.
+pub(super) fn holders(
+    shared: &Shared,
+    image: &ClusterImage,
+    peer: &Peer,
+) -> Vec<(QuotaEntity, String)> {
+    let client = peer.client.as_ref();
+    if peer.caller.is_local_administrator {
+        return Vec::new();
+    }
+    let user = match &peer.caller.principal {
+        Principal::Node(_) => return Vec::new(),
+        Principal::User(name) if image.security().is_administrator(name) => return Vec::new(),
+        Principal::User(name) => Some((QuotaEntity::User, name.to_string())),
+        // It can only log in, and may turn out to be an administrator.
+        Principal::Anonymous if shared.config.security_mode() == SecurityMode::On => {
+            return Vec::new();
+        }
+        // A broker of an open cluster has nothing but its word.
+        Principal::Anonymous if client.is_some_and(|client| client.node_id.is_some()) => {
+            return Vec::new();
+        }
+        Principal::Anonymous => None,
+    };
+    let address = peer
+        .remote
+        .map(|remote| (QuotaEntity::Address, address_name(remote.ip())));
+    [
+        client.map(|client| (QuotaEntity::Client, client.name.clone())),
+        user,
+        address,
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+/// The account in which a holder's use is counted. A client can choose any name, and must not use up the quota of another user's
+/// clients.
+pub(super) fn account_of(holder: (QuotaEntity, String), peer: &Peer) -> (QuotaEntity, String) {
+    match holder {
+        (QuotaEntity::Client, name) => (
+            QuotaEntity::Client,
+            format!("{name} of {}", peer.caller.principal),
+        ),
+        holder => holder,
+    }
+}
+
+/// The last response of a connection that is one too many. Kafka's protocol has no error for that.
+fn refused(peer: &Peer, frame: Bytes, refusal: &Refusal) -> Response {
+    match decode_request_header(&mut Decoder::new(frame)) {
+        Ok(header) if peer.kafka_listener.is_none() => {
+            Response::error(refusal.code, &refusal.message, header.correlation)
+        }
+        _ => Response::none(),
+    }
+}
+
+/// A request that was never carried out costs nothing. Otherwise a client that gives up and tries again would wait ever longer.
+impl Drop for Throttle {
+    fn drop(&mut self) {
+        if self.frame.is_some() {
+            for (limit, amount) in &self.charged {
+                Payers::of(&self.seats).refund(*limit, *amount);
+            }
+        }
+    }
+}
+
+impl Throttle {
+    /// Returns the request if it may begin, and otherwise holds it back. Refuses a connection that is one too many.
+    pub(super) fn pass(
+        &mut self,
+        shared: &Shared,
+        peer: &mut Peer,
+        frame: Bytes,
+    ) -> Result<Option<Bytes>, Response> {
+        let mut wait = match self.follow(shared, peer) {
+            Ok(wait) => wait,
+            Err(refusal) => {
+                shared.metrics.access().quota_refused();
+                return Err(refused(peer, frame, &refusal));
+            }
+        };
+        if self.seats.is_empty() {
+            return Ok(Some(frame));
+        }
+        let (produce, fetch) = match peer.kafka_listener {
+            Some(_) => (
+                KafkaKey::Produce.number().to_be_bytes(),
+                KafkaKey::Fetch.number().to_be_bytes(),
+            ),
+            None => (
+                ApiKey::Produce.code().to_be_bytes(),
+                ApiKey::Fetch.code().to_be_bytes(),
+            ),
+        };
+        let waits_as_new = !wait.is_zero();
+        wait = wait.max(peer.payers.charge(QuotaLimit::Requests, 1));
+        let restores = peer.kafka_listener.is_none()
+            && frame.starts_with(&ApiKey::RestoreBatches.code().to_be_bytes());
+        let appends = restores || frame.starts_with(&produce);
+        if appends {
+            wait = wait.max(peer.payers.charge(QuotaLimit::ProduceBytes, frame.len()));
+        } else if frame.starts_with(&fetch) {
+            // Its bytes are counted with its response.
+            wait = wait.max(peer.payers.charge(QuotaLimit::FetchBytes, 0));
+        }
+        if wait.is_zero() || is_on(Mutant::QuotaOnlyAnnounced) {
+            return Ok(Some(frame));
+        }
+        shared.metrics.access().quota_delayed();
+        self.charged = vec![
+            (QuotaLimit::Requests, 1),
+            (QuotaLimit::NewConnections, usize::from(waits_as_new)),
+            (
+                QuotaLimit::ProduceBytes,
+                if appends { frame.len() } else { 0 },
+            ),
+        ];
+        (self.frame, self.until) = (Some(frame), Some(Instant::now() + wait));
+        Ok(None)
+    }
+
+    /// Takes new seats if the quotas or the caller have changed. Returns the time for which a new connection has to wait. One
+    /// that is in use stays, whatever the new quotas are.
+    fn follow(&mut self, shared: &Shared, peer: &mut Peer) -> Result<Duration, Refusal> {
+        let image = shared.metadata.published().load();
+        let quotas = image.security().quotas();
+        let is_same_caller = self.had_name == peer.client.is_some()
+            && self
+                .known
+                .as_ref()
+                .is_some_and(|(_, caller)| Arc::ptr_eq(caller, &peer.caller));
+        // Hello is small, and may come from a broker.
+        if peer.client.is_none() && peer.kafka_listener.is_none()
+            || is_same_caller
+                && self
+                    .known
+                    .as_ref()
+                    .is_some_and(|(known, _)| Arc::ptr_eq(known, quotas))
+        {
+            return Ok(Duration::ZERO);
+        }
+        let seats = holders(shared, &image, peer)
+            .into_iter()
+            .filter_map(|holder| {
+                let limits = quotas.limits(holder.0, &holder.1);
+                let holder = account_of(holder, peer);
+                (limits != Limits::default()).then(|| shared.accounts.enter(holder, limits))
+            });
+        let before = std::mem::replace(&mut self.seats, seats.collect());
+        self.known = Some((Arc::clone(quotas), Arc::clone(&peer.caller)));
+        peer.payers = Payers::of(&self.seats);
+        self.had_name = peer.client.is_some();
+        let mut wait = Duration::ZERO;
+        if !is_same_caller {
+            for seat in self
+                .seats
+                .iter()
+                .filter(|seat| !before.iter().any(|old| old.is_in_same_account(seat)))
+            {
+                wait = wait.max(seat.admit(Instant::now())?);
+            }
+        }
+        Ok(wait)
+    }
+
+    /// The time until which a request is held back.
+    pub(super) fn until(&self) -> Option<Instant> {
+        self.until
+    }
+
+    /// Bytes of the request that was held back.
+    pub(super) fn bytes(&self) -> usize {
+        self.frame.as_ref().map_or(0, Bytes::len)
+    }
+
+    /// Ends the wait if its time is over, or if the quotas of this connection have changed.
+    pub(super) fn on_tick(&mut self, shared: &Shared, peer: &Peer) {
+        let (Some(until), Some((known, _))) = (self.until, &self.known) else {
+            return;
+        };
+        let image = shared.metadata.image();
+        let has_changed = |(entity, name): &(QuotaEntity, String)| {
+            known.limits(*entity, name) != image.security().quotas().limits(*entity, name)
+        };
+        if until <= Instant::now() || holders(shared, &image, peer).iter().any(has_changed) {
+            self.until = None;
+        }
+    }
+
+    /// The request that was held back, when its wait has ended.
+    pub(super) fn take_due(&mut self) -> Option<Bytes> {
+        self.frame.take_if(|_| self.until.is_none())
+    }
+}
+
+#[cfg(test)]
+#[path = "throttle_tests.rs"]
+mod tests;

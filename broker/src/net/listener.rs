@@ -1,0 +1,112 @@
+//! Accepting connections and dealing them out to the network threads.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use tokio::net::{TcpListener, TcpStream};
+use tracing::{debug, warn};
+
+use crate::net::connection::Dialect;
+use crate::net::network_thread::NetworkThread;
+use crate::net::slots::Slots;
+use crate::shared::Shared;
+
+/// Pause after a failed accept, which means that file descriptors or memory ran out.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The kernel closes a connection if the client accepts no data for this time. Short responses wait in the
+/// kernel's buffer, where the connection's task does not notice that they are not read.
+const UNREAD_MAX: Duration = Duration::from_secs(60);
+
+/// Binds the first address that `listen` resolves to.
+pub(crate) async fn bind(listen: &str, backlog: u32) -> io::Result<TcpListener> {
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name resolves to no address");
+    for address in tokio::net::lookup_host(listen).await? {
+        match bind_address(address, backlog) {
+            Ok(listener) => return Ok(listener),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+fn bind_address(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
+    let socket = Socket::new(
+        Domain::for_address(address),
+        Type::STREAM,
+        Some(Protocol::TCP),
+    )?;
+    // A restarted broker gets its port back while old connections are in TIME_WAIT.
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
+    TcpListener::from_std(socket.into())
+}
+
+/// A socket that accepts connections, and their protocol.
+pub(crate) type Door = (TcpListener, Dialect);
+
+/// Accepts until shutdown begins.
+pub(crate) async fn accept(
+    shared: Arc<Shared>,
+    doors: Vec<Door>,
+    threads: Vec<NetworkThread>,
+) -> Vec<NetworkThread> {
+    let slots = Slots::new(&shared);
+    let mut turn = 0;
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = shared.draining.cancelled() => return threads,
+            accepted = next(&doors) => accepted,
+        };
+        let (stream, address, dialect) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        let Some(slot) = slots.take(address.ip(), &dialect) else {
+            debug!(%address, "connection refused: too many connections, in total or from this address");
+            shared.metrics.connection_refused();
+            continue;
+        };
+        match prepare(stream) {
+            Ok(stream) => {
+                threads[turn % threads.len()].serve(stream, address, dialect, slot);
+                turn = turn.wrapping_add(1);
+            }
+            Err(error) => debug!(%address, %error, "connection lost while it was accepted"),
+        }
+    }
+}
+
+/// The next connection at any door.
+///
+/// Cancel safety: no connection is lost.
+async fn next(doors: &[Door]) -> io::Result<(TcpStream, SocketAddr, Dialect)> {
+    poll_fn(|context| {
+        for (listener, dialect) in doors {
+            if let Poll::Ready(accepted) = listener.poll_accept(context) {
+                let (stream, address) = accepted?;
+                return Poll::Ready(Ok((stream, address, dialect.clone())));
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+fn prepare(stream: TcpStream) -> io::Result<std::net::TcpStream> {
+    stream.set_nodelay(true)?;
+    SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_MAX))?;
+    stream.into_std()
+}

@@ -1,0 +1,159 @@
+//! A network thread: a single-threaded runtime that serves a part of the connections.
+//!
+//! A connection stays on one thread, so reading, appending and responding need no hand-over between
+//! cores: a wake-up across cores costs more than an append.
+
+mod doorbell;
+
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use highwater_config::Switch;
+use highwater_transport::{Activity, Pending};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, error};
+
+use self::doorbell::Doorbell;
+use crate::net::connection::{self, Dialect};
+use crate::net::slots::Slot;
+use crate::resources::machine::cores;
+use crate::shared::Shared;
+
+/// Maximum number of connections that wait for their thread.
+const HANDOVERS_MAX: usize = 1024;
+
+/// Threads per runtime for blocking work: reads of cold data and topic changes.
+const BLOCKING_THREADS_MAX: usize = 16;
+
+/// Time limit for blocking work when the thread stops.
+const BLOCKING_WORK_MAX: Duration = Duration::from_secs(5);
+
+/// How long the thread waits awake for the next request (`network.spin`). Longer spins gained nothing.
+const SPIN: Duration = Duration::from_micros(50);
+
+type Handover = (std::net::TcpStream, SocketAddr, Dialect, Slot);
+
+/// A running network thread.
+#[derive(Debug)]
+pub(crate) struct NetworkThread {
+    connections: mpsc::Sender<Handover>,
+    thread: JoinHandle<()>,
+}
+
+impl NetworkThread {
+    /// Starts a thread that serves connections until `stop` is cancelled.
+    pub(crate) fn start(
+        index: usize,
+        shared: Arc<Shared>,
+        stop: CancellationToken,
+    ) -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_name(format!("hw-net-{index}-block"))
+            .build()?;
+        let (connections, mut accepted) = mpsc::channel::<Handover>(HANDOVERS_MAX);
+        let thread = std::thread::Builder::new()
+            .name(format!("hw-net-{index}"))
+            .spawn(move || {
+                runtime.block_on(async {
+                    let (doorbell, activity) = (Doorbell::new(), Arc::<Activity>::default());
+                    tokio::spawn(Arc::clone(&doorbell).answer());
+                    if shared.config.network.spin == Switch::On && cores() > 1 {
+                        let activity = Arc::clone(&activity);
+                        tokio::spawn(async move { activity.spin(SPIN).await });
+                    }
+                    loop {
+                        let handover = tokio::select! {
+                            biased;
+                            () = stop.cancelled() => break,
+                            handover = accepted.recv() => handover,
+                        };
+                        let Some((stream, address, dialect, slot)) = handover else {
+                            break;
+                        };
+                        match TcpStream::from_std(stream) {
+                            Ok(stream) => {
+                                let shared = Arc::clone(&shared);
+                                let (doorbell, activity) =
+                                    (Arc::clone(&doorbell), Arc::clone(&activity));
+                                tokio::spawn(async move {
+                                    let mut served =
+                                        pin!(serve(shared, stream, address, dialect, slot));
+                                    let noted = pin!(poll_fn(|context| {
+                                        activity.note();
+                                        served.as_mut().poll(context)
+                                    }));
+                                    doorbell.relay(noted).await;
+                                });
+                            }
+                            Err(error) => debug!(%address, %error, "connection lost"),
+                        }
+                    }
+                });
+                // Ends the remaining connections. A read that hangs on a failing disk must not
+                // prevent the broker from stopping.
+                runtime.shutdown_timeout(BLOCKING_WORK_MAX);
+            })?;
+        Ok(Self {
+            connections,
+            thread,
+        })
+    }
+
+    /// Passes a connection to the thread. If the thread is overloaded, the connection is closed,
+    /// and the client tries again.
+    pub(crate) fn serve(
+        &self,
+        stream: std::net::TcpStream,
+        address: SocketAddr,
+        dialect: Dialect,
+        slot: Slot,
+    ) {
+        let handover = (stream, address, dialect, slot);
+        if self.connections.try_send(handover).is_err() {
+            debug!(%address, "connection closed: the network thread is overloaded");
+        }
+    }
+
+    /// Waits for the end of the thread, after `stop` was cancelled.
+    pub(crate) fn join(self) {
+        drop(self.connections);
+        if self.thread.join().is_err() {
+            error!("a network thread panicked");
+        }
+    }
+}
+
+async fn serve(
+    shared: Arc<Shared>,
+    stream: TcpStream,
+    address: SocketAddr,
+    dialect: Dialect,
+    slot: Slot,
+) {
+    let mut served = pin!(connection::serve(
+        Arc::clone(&shared),
+        stream,
+        address,
+        dialect,
+        &slot
+    ));
+    let Some(close) = slot.pending().map(Pending::close) else {
+        return served.await;
+    };
+    tokio::select! {
+        () = &mut served => {}
+        () = close.cancelled() => {
+            debug!(%address, "connection closed: too many connections, and it is not a broker's");
+            shared.metrics.connection_refused();
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Sends the ISR proposals of the partitions that this broker leads to the controller, and passes its
+//! decisions back to them.
+//!
+//! One request is in flight at a time, with all pending proposals. If a request gets no response,
+//! the leaders repeat the proposals, because the controller may have applied them.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_coordination::partition_leader::AlterOutcome;
+use highwater_protocol::api_key::{Repeat, Request};
+use highwater_protocol::ids::{BrokerEpoch, NodeId, TopicId};
+use highwater_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, IsrProposal};
+use highwater_replica::by_topic;
+use highwater_replica::partition::Partition;
+use highwater_replica::partitions::Partitions;
+use highwater_replica::refusal::Refusal;
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use crate::cluster::lease;
+use crate::telemetry::metrics::ReplicationCounters;
+
+/// Maximum number of proposals in one request.
+const PROPOSALS_MAX: usize = 10_000;
+/// Time limit for the controller's response.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Pause after a request without a response.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Bounds of the time between two checks for lagging followers.
+const TICK_MIN: Duration = Duration::from_millis(20);
+const TICK_MAX: Duration = Duration::from_secs(2);
+
+/// The pending response of the controller.
+pub(crate) type Altering =
+    Pin<Box<dyn Future<Output = Result<AlterPartitionResponse, Refusal>> + Send + 'static>>;
+
+/// Sends a request to the controller on any broker, and waits for the response up to the given
+/// time.
+pub(crate) type AlterCall = Arc<dyn Fn(AlterPartitionRequest, Duration) -> Altering + Send + Sync>;
+
+/// The parts of the broker that the proposer works with.
+pub(crate) struct IsrProposer {
+    pub(crate) node: NodeId,
+    /// This broker's current broker epoch; `None` while it is not registered, and then nothing is proposed.
+    pub(crate) broker_epoch: Arc<dyn Fn() -> Option<BrokerEpoch> + Send + Sync>,
+    pub(crate) partitions: Arc<Partitions>,
+    /// `replica.lag.time.max`
+    pub(crate) lag_time_max: Duration,
+    pub(crate) call: AlterCall,
+    pub(crate) counters: Arc<ReplicationCounters>,
+    pub(crate) stop: CancellationToken,
+}
+
+impl std::fmt::Debug for IsrProposer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("IsrProposer")
+            .field("node", &self.node)
+            .finish_non_exhaustive()
+    }
+}
+
+// The refusal of a second copy says nothing about the first copy, which may still be applied. So the request
+// is never repeated automatically: the leaders repeat their proposals themselves, and remember that the
+// outcome is unknown.
+const _: () = assert!(matches!(AlterPartitionRequest::API.repeat(), Repeat::Never));
+
+type Sent = (Arc<Partition>, TopicId, IsrProposal);
+
+impl IsrProposer {
+    /// Runs until stopped.
+    pub(crate) async fn run(self) {
+        let mut tick = interval((self.lag_time_max / 4).clamp(TICK_MIN, TICK_MAX));
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = self.stop.cancelled() => return,
+                _ = tick.tick() => {
+                    let now = lease::now();
+                    for partition in self.partitions.online() {
+                        partition.on_isr_tick(now);
+                    }
+                }
+                () = self.partitions.proposals().marked() => {
+                    tokio::select! {
+                        () = self.stop.cancelled() => return,
+                        () = self.propose() => {}
+                    }
+                }
+            }
+        }
+    }
+
+    /// Sends all pending proposals, and passes the decisions on to the leaders.
+    async fn propose(&self) {
+        let keys = self.partitions.proposals().take();
+        let Some(broker_epoch) = (self.broker_epoch)() else {
+            // A broker that is not registered will not lead for long; the next tick tries again.
+            tokio::time::sleep(RETRY_AFTER).await;
+            return;
+        };
+        let mut sent: Vec<Sent> = Vec::new();
+        for key in keys {
+            if sent.len() >= PROPOSALS_MAX {
+                self.partitions.proposals().mark(key);
+                continue;
+            }
+            if let Some(partition) = self.partitions.online_one(key)
+                && let Some(proposal) = partition.take_proposal()
+            {
+                sent.push((partition, key.0, proposal));
+            }
+        }
+        if sent.is_empty() {
+            return;
+        }
+        let proposals = sent
+            .iter()
+            .map(|(_, topic, proposal)| (*topic, proposal.clone()));
+        let request = AlterPartitionRequest {
+            node_id: self.node,
+            broker_epoch,
+            topics: by_topic::proposals(proposals),
+        };
+        // If this future is dropped before the response arrives, the outcome of the proposals is
+        // unknown.
+        let mut undecided = Undecided { sent };
+        let answer = (self.call)(request, ANSWER_MAX).await;
+        let sent = std::mem::take(&mut undecided.sent);
+        match answer {
+            Ok(response) => self.apply(sent, &response),
+            Err(refusal) => {
+                debug!(code = %refusal.code, message = refusal.message, "the controller did not decide the ISR proposals; repeating them");
+                self.counters.isr_proposals_failed(sent.len());
+                // Even after a refusal, an earlier attempt to deliver the request may have reached
+                // the controller.
+                unknown(sent);
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        }
+    }
+
+    fn apply(&self, sent: Vec<Sent>, response: &AlterPartitionResponse) {
+        let now = lease::now();
+        let decisions = response.topics.iter().flat_map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions.map(|decision| ((topic.topic_id, decision.partition), decision))
+        });
+        let decisions: BTreeMap<_, _> = decisions.collect();
+        for (partition, topic_id, proposal) in sent {
+            let decision = decisions.get(&(topic_id, proposal.partition));
+            let outcome =
+                decision.map_or(AlterOutcome::Unknown, |decision| AlterOutcome::of(decision));
+            info!(
+                topic = %partition.topic(), partition = %proposal.partition,
+                proposed = ?proposal.isr.iter().map(|member| member.node_id.get()).collect::<Vec<_>>(),
+                ?outcome, "ISR proposal decided"
+            );
+            if !matches!(outcome, AlterOutcome::Changed { .. }) {
+                self.counters.isr_proposals_failed(1);
+            }
+            partition.on_alter_outcome(&proposal, outcome, now);
+        }
+    }
+}
+
+struct Undecided {
+    sent: Vec<Sent>,
+}
+
+impl Drop for Undecided {
+    fn drop(&mut self) {
+        unknown(std::mem::take(&mut self.sent));
+    }
+}
+
+fn unknown(sent: Vec<Sent>) {
+    let now = lease::now();
+    for (partition, _, proposal) in sent {
+        partition.on_alter_outcome(&proposal, AlterOutcome::Unknown, now);
+    }
+}

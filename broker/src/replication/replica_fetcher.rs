@@ -1,0 +1,153 @@
+//! Replica fetchers: one task per broker that leads partitions which this broker follows.
+//!
+//! ```text
+//! Following   the followed partitions, by leader: written by reconcile, read by the tasks
+//! source      sends long-polling fetches to one leader, and applies the answers
+//!   +- Fetcher     decides what each fetch has (`highwater_replica::fetcher`)
+//!   +- report      reports durable ends to the leader at once, beside the long poll
+//! throttle    limits the bytes per second for partitions that are not in sync
+//! ```
+//!
+//! The tasks run on their own threads, where they verify and append the records of other brokers. So neither
+//! clients nor heartbeats wait for that. A task appends an answer before it asks for the next one, because overlapping
+//! the two gains no throughput and saves no CPU.
+
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_config::ReplicationConfig;
+use highwater_protocol::ids::{BrokerEpoch, NodeId};
+use highwater_protocol::messages::{FetchRequest, FetchResponse};
+use highwater_replica::following::Following;
+use highwater_transport::RequestError;
+use tokio::runtime::{Handle, Runtime};
+use tokio_util::sync::CancellationToken;
+
+use crate::resources::clock::Clock;
+use crate::resources::disk_space::DiskSpace;
+use crate::telemetry::metrics::ReplicationCounters;
+
+mod source;
+#[cfg(test)]
+mod tests;
+mod throttle;
+
+use throttle::Throttle;
+
+/// Threads that append the records of other brokers.
+const THREADS: usize = 2;
+
+/// How long a shutdown waits for work on the disk.
+const STOP_MAX: Duration = Duration::from_secs(5);
+
+/// The answer to a fetch.
+pub(crate) type Fetching =
+    Pin<Box<dyn Future<Output = Result<FetchResponse, RequestError>> + Send + 'static>>;
+
+/// Sends a fetch to a broker, and waits for the answer up to the given time.
+pub(crate) type FetchCall = Arc<dyn Fn(NodeId, FetchRequest, Duration) -> Fetching + Send + Sync>;
+
+/// The parts of the broker that the fetchers work with.
+#[derive(Clone)]
+pub(crate) struct FetcherDeps {
+    pub(crate) node: NodeId,
+    /// This broker's current broker epoch; `None` while it is not registered, and then nothing is fetched.
+    pub(crate) broker_epoch: Arc<dyn Fn() -> Option<BrokerEpoch> + Send + Sync>,
+    pub(crate) following: Arc<Following>,
+    pub(crate) clock: Arc<Clock>,
+    pub(crate) counters: Arc<ReplicationCounters>,
+    pub(crate) disk: Arc<DiskSpace>,
+    pub(crate) replication: ReplicationConfig,
+}
+
+impl std::fmt::Debug for FetcherDeps {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FetcherDeps")
+            .field("node", &self.node)
+            .finish_non_exhaustive()
+    }
+}
+
+/// State that the tasks share.
+struct Shared {
+    deps: FetcherDeps,
+    call: FetchCall,
+    throttle: Throttle,
+    stop: CancellationToken,
+}
+
+/// The running fetchers.
+#[derive(Debug)]
+pub(crate) struct ReplicaFetchers {
+    runtime: Option<Runtime>,
+    stop: CancellationToken,
+}
+
+impl ReplicaFetchers {
+    /// Starts the threads. `transport` creates the connection to other brokers, on the fetchers' own runtime.
+    ///
+    /// # Errors
+    /// No thread could be started.
+    pub(crate) fn start(
+        deps: FetcherDeps,
+        transport: impl FnOnce(&Handle) -> FetchCall,
+    ) -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(THREADS)
+            .max_blocking_threads(THREADS * 2)
+            .thread_name("hw-replica")
+            .enable_all()
+            .build()?;
+        let stop = CancellationToken::new();
+        let shared = Arc::new(Shared {
+            call: transport(runtime.handle()),
+            throttle: Throttle::new(deps.replication.catchup_rate),
+            stop: stop.clone(),
+            deps,
+        });
+        runtime.spawn(run(shared));
+        Ok(Self {
+            runtime: Some(runtime),
+            stop,
+        })
+    }
+
+    /// Ends the tasks after they have finished the current appends. Blocks for a moment, so it must not be
+    /// called on a thread that others wait for.
+    pub(crate) fn shutdown(mut self) {
+        self.stop.cancel();
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_timeout(STOP_MAX);
+        }
+    }
+}
+
+impl Drop for ReplicaFetchers {
+    fn drop(&mut self) {
+        self.stop.cancel();
+        if let Some(runtime) = self.runtime.take() {
+            // Dropping a runtime blocks, which must not happen on a thread that others wait for.
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Starts a task for every new leader. The tasks stay: there are at most as many as brokers.
+async fn run(shared: Arc<Shared>) {
+    let mut known = std::collections::BTreeSet::new();
+    loop {
+        for source in shared.deps.following.sources() {
+            if known.insert(source.leader()) {
+                tokio::spawn(source::run(Arc::clone(&shared), Arc::clone(&source)));
+                tokio::spawn(source::report(Arc::clone(&shared), source));
+            }
+        }
+        tokio::select! {
+            () = shared.stop.cancelled() => return,
+            () = shared.deps.following.new_leader() => {}
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Fetches from one leader.
+
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol::ids::BrokerEpoch;
+use highwater_replica::fetcher::{Applied, Fetcher, Next, Received, Situation};
+use highwater_replica::following::Source;
+use highwater_storage::parallel;
+use tokio::time::Instant;
+use tracing::{debug, error};
+
+use super::Shared;
+use crate::cluster::lease;
+use crate::resources::disk_space::Writers;
+
+/// How long an answer may take beyond the time that the leader was asked to wait for records.
+const ANSWER_GRACE: Duration = Duration::from_secs(5);
+/// Shortest time between two fetches if the first one brought nothing new: a leader that is stopping answers
+/// without waiting.
+const EMPTY_ROUND_MIN: Duration = Duration::from_millis(5);
+/// Pause after a report that failed.
+const REPORT_PAUSE: Duration = Duration::from_millis(20);
+/// Assignment changes arrive in bursts; wait this long to batch them.
+const GATHER: Duration = Duration::from_millis(2);
+/// How long a request stands at least before it is given up for one with other partitions. The next one names all
+/// partitions, so a stream of changes must not cause a request each. An answer ends the wait.
+const KEPT_PER_PARTITION: Duration = Duration::from_micros(50);
+const KEPT_MAX: Duration = Duration::from_millis(200);
+/// Pause between two fetches while the disk has no room for records.
+const DISK_FULL: Duration = Duration::from_millis(200);
+/// Threads for answers that wait for the disk: after a change of leaders, thousands of logs may have to be truncated.
+const SLOW_THREADS: usize = 16;
+/// Pause while this broker is not registered.
+const UNREGISTERED: Duration = Duration::from_millis(50);
+
+/// Fetches until the broker stops.
+pub(super) async fn run(shared: Arc<Shared>, source: Arc<Source>) {
+    let mut task = Task {
+        fetcher: Fetcher::new(Arc::clone(&source)),
+        shared: &shared,
+        source: &source,
+    };
+    loop {
+        let seen = source.changes();
+        let wait = tokio::select! {
+            () = shared.stop.cancelled() => return,
+            wait = task.round(seen) => wait,
+        };
+        if let Some(wait) = wait {
+            let seen = if wait == GATHER {
+                source.changes()
+            } else {
+                seen
+            };
+            tokio::select! {
+                () = shared.stop.cancelled() => return,
+                () = source.changed(seen) => {}
+                () = tokio::time::sleep(wait) => {}
+            }
+        }
+    }
+}
+
+struct Task<'a> {
+    fetcher: Fetcher,
+    shared: &'a Arc<Shared>,
+    source: &'a Arc<Source>,
+}
+
+impl Task<'_> {
+    /// Sends one request and applies its answer. Returns how long to wait before the next.
+    async fn round(&mut self, seen: usize) -> Option<Duration> {
+        let deps = &self.shared.deps;
+        let Some(broker_epoch) = (deps.broker_epoch)() else {
+            return Some(UNREGISTERED);
+        };
+        let now = self.shared.situation(broker_epoch);
+        let next = self.fetcher.next(&now);
+        if self.fetcher.lacks_catchup() {
+            deps.counters.catchup_waits();
+        }
+        let (request, sent) = match next {
+            Next::Fetch(request, sent) => (request, sent),
+            Next::Pause(millis) => return Some(Duration::from_millis(millis)),
+        };
+        let began = Instant::now();
+        let within = deps.replication.fetch_wait_max + ANSWER_GRACE;
+        let call = (self.shared.call)(self.source.leader(), request, within);
+        let outdated = async {
+            self.source.changed(seen).await;
+            let followed = u32::try_from(self.source.partition_count()).unwrap_or(u32::MAX);
+            let kept = (KEPT_PER_PARTITION * followed).min(KEPT_MAX);
+            tokio::time::sleep(kept.saturating_sub(began.elapsed())).await;
+        };
+        let answer = tokio::select! {
+            answer = call => answer,
+            // The followed partitions have changed: send a request that reflects it.
+            () = outdated => return Some(GATHER),
+        };
+        let received = match answer {
+            Ok(response) => self.fetcher.on_answer(sent, response),
+            Err(error) => {
+                debug!(leader = %self.source.leader(), %error, "fetch from leader failed");
+                None
+            }
+        };
+        let Some(received) = received else {
+            return Some(Duration::from_millis(self.fetcher.on_failure(random())));
+        };
+        let applied = self.take_in(received).await;
+        let has_changed = self.fetcher.on_applied(&applied, lease::now(), random());
+        if now.bytes_max.is_none() {
+            return Some(DISK_FULL);
+        }
+        let rest = EMPTY_ROUND_MIN.checked_sub(began.elapsed());
+        rest.filter(|_| !has_changed)
+    }
+
+    /// Applies the answers. Those that have to wait for the disk are applied on a thread that may block.
+    async fn take_in(&self, received: Vec<Received>) -> Vec<Applied> {
+        let mut slow = Vec::new();
+        let mut applied = Vec::with_capacity(received.len());
+        let now = self.shared.deps.clock.now();
+        for one in received {
+            let bytes = one.result.records.len();
+            if bytes > 0 {
+                self.shared.deps.counters.received(bytes);
+                self.shared.deps.disk.written(bytes);
+                if !one.in_sync() {
+                    self.shared.throttle.used(bytes);
+                }
+            }
+            if one.waits_for_disk() {
+                slow.push(one);
+            } else {
+                applied.push(one.apply(now));
+            }
+        }
+        if !slow.is_empty() {
+            let work = tokio::task::spawn_blocking(move || {
+                parallel::for_each(SLOW_THREADS, &slow, |one| one.apply(now))
+            });
+            match work.await {
+                Ok(done) => applied.extend(done),
+                Err(error) => error!(%error, "following a leader failed"),
+            }
+        }
+        applied
+    }
+}
+
+impl Shared {
+    fn situation(&self, broker_epoch: BrokerEpoch) -> Situation {
+        let replication = &self.deps.replication;
+        let has_room = self.deps.disk.writers() > Writers::Nobody;
+        let catchup_bytes = self.throttle.available();
+        let catchup_wait = match catchup_bytes {
+            0 => self.throttle.wait(),
+            _ => Duration::ZERO,
+        };
+        Situation {
+            node: self.deps.node,
+            broker_epoch,
+            now: lease::now(),
+            random: random(),
+            wait_ms_max: u32::try_from(replication.fetch_wait_max.as_millis()).unwrap_or(u32::MAX),
+            bytes_max: has_room.then_some(replication.fetch_bytes_max),
+            catchup_bytes,
+            catchup_wait_ms: u64::try_from(catchup_wait.as_millis()).unwrap_or(u64::MAX),
+        }
+    }
+}
+
+/// Reports to the leader how far logs are durable as soon as that changes, beside the fetch that waits for
+/// records.
+pub(super) async fn report(shared: Arc<Shared>, source: Arc<Source>) {
+    loop {
+        tokio::select! {
+            () = shared.stop.cancelled() => return,
+            () = source.reports().marked() => {}
+        }
+        let keys = source.reports().take();
+        let Some(broker_epoch) = (shared.deps.broker_epoch)() else {
+            continue;
+        };
+        let Some(request) = source.report(&keys, &shared.situation(broker_epoch)) else {
+            continue;
+        };
+        let call = (shared.call)(source.leader(), request, ANSWER_GRACE);
+        tokio::select! {
+            () = shared.stop.cancelled() => return,
+            answer = call => {
+                source.on_reported(&keys, answer.as_ref().ok());
+                if let Err(error) = answer {
+                    debug!(leader = %source.leader(), %error, "report to leader failed");
+                    tokio::time::sleep(REPORT_PAUSE).await;
+                }
+            },
+        }
+    }
+}
+
+fn random() -> u64 {
+    RandomState::new().build_hasher().finish()
+}

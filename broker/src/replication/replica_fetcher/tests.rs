@@ -1,0 +1,245 @@
+#![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use highwater_config::BrokerConfig;
+use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{NodeId, Offset};
+use highwater_protocol::messages::{Acks, FetchRequest, FetchResponse};
+use highwater_replica::partition::Acknowledgement;
+use highwater_replica::test_replica::{Replica, broker_epoch, key, wait_for};
+use highwater_storage::Durability;
+use highwater_transport::RequestError;
+use parking_lot::Mutex;
+
+use super::{FetchCall, FetcherDeps, Following, ReplicaFetchers};
+use crate::cluster::lease;
+use crate::resources::clock::Clock;
+use crate::resources::disk_space::DiskSpace;
+
+/// Longer than any test may take: a test that waits for the end of a long poll fails.
+const LONG_POLL: Duration = Duration::from_secs(60);
+
+/// A network of brokers that can be cut.
+#[derive(Default)]
+struct Network {
+    replicas: Mutex<BTreeMap<NodeId, Arc<Replica>>>,
+    is_cut: AtomicBool,
+    refuses: AtomicBool,
+    fetches: AtomicUsize,
+}
+
+impl Network {
+    fn call(self: &Arc<Self>) -> FetchCall {
+        let network = Arc::clone(self);
+        Arc::new(move |node, request, _| {
+            let network = Arc::clone(&network);
+            Box::pin(async move { network.fetch(node, request).await })
+        })
+    }
+
+    async fn fetch(
+        &self,
+        node: NodeId,
+        request: FetchRequest,
+    ) -> Result<FetchResponse, RequestError> {
+        self.fetches.fetch_add(1, Ordering::Relaxed);
+        let leader = self.replicas.lock().get(&node).map(Arc::clone);
+        let (Some(leader), false) = (leader, self.is_cut.load(Ordering::Acquire)) else {
+            return Err(RequestError::TimedOut {
+                address: node.to_string().into(),
+                api: ApiKey::Fetch,
+                after: Duration::ZERO,
+            });
+        };
+        let long_poll = Duration::from_millis(request.wait_ms_max.into());
+        let began = Instant::now();
+        let fetch = leader.fetches().answer(request, lease::now());
+        let mut fetch = fetch.map_err(|refusal| RequestError::Refused {
+            code: refusal.code,
+            message: refusal.message,
+        })?;
+        while !fetch.is_enough() && began.elapsed() < long_poll {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            fetch.look_again(&leader.fetches());
+        }
+        fetch.bring_in();
+        let mut topics = fetch.finish(leader.fetches().sessions).topics;
+        if self.refuses.load(Ordering::Acquire) {
+            topics[0].partitions[0].error = ErrorCode::NotLeader;
+        }
+        Ok(FetchResponse {
+            throttle_ms: 0,
+            topics,
+        })
+    }
+}
+
+struct Follower {
+    replica: Arc<Replica>,
+    following: Arc<Following>,
+    disk: Arc<DiskSpace>,
+    fetchers: ReplicaFetchers,
+}
+
+impl Follower {
+    fn start(replica: &Arc<Replica>, network: &Arc<Network>) -> Self {
+        let mut replication = BrokerConfig::default().replication;
+        replication.fetch_wait_max = LONG_POLL;
+        let following = Arc::new(Following::default());
+        let disk = Arc::<DiskSpace>::default();
+        let node = replica.node;
+        let deps = FetcherDeps {
+            node,
+            broker_epoch: Arc::new(move || Some(broker_epoch(node))),
+            following: Arc::clone(&following),
+            clock: Arc::new(Clock::default()),
+            counters: Arc::default(),
+            disk: Arc::clone(&disk),
+            replication,
+        };
+        let fetchers = ReplicaFetchers::start(deps, |_| network.call()).unwrap();
+        Self {
+            replica: Arc::clone(replica),
+            following,
+            disk,
+            fetchers,
+        }
+    }
+
+    fn follow(&self, leader: &Replica, epoch: u32) {
+        self.replica.follow(leader, epoch, false);
+        let partition = Arc::clone(&self.replica.partition);
+        self.following.follow(leader.node, partition, true);
+    }
+}
+
+fn replicas(durability: Durability) -> (Arc<Network>, [Arc<Replica>; 3]) {
+    let network = Arc::new(Network::default());
+    let all = [1, 2, 3].map(|node| Arc::new(Replica::new(node, durability).with_clock(lease::now)));
+    for replica in &all {
+        let mut known = network.replicas.lock();
+        known.insert(replica.node, Arc::clone(replica));
+    }
+    (network, all)
+}
+
+fn at(offset: u64) -> Offset {
+    Offset::new(offset)
+}
+
+#[test]
+fn an_acknowledgement_waits_for_one_sync_and_not_for_the_long_poll() {
+    let (network, [a, b, _c]) = replicas(Durability::Synced);
+    a.lead(1, &[1, 2], 2);
+    let follower = Follower::start(&b, &network);
+    follower.follow(&a, 1);
+    for n in 1..=20 {
+        let appended = a.append(1, "x", Acks::All).unwrap();
+        wait_for("the acknowledgement", || {
+            a.partition.acknowledgement(appended.epoch, appended.ack) == Acknowledgement::Done
+        });
+        assert_eq!(a.partition.high_watermark(), at(n));
+    }
+    assert_eq!(a.bytes(), b.bytes());
+    follower.fetchers.shutdown();
+}
+
+#[test]
+fn a_failover_is_followed_and_what_was_only_on_the_old_leader_goes() {
+    let (network, [a, b, c]) = replicas(Durability::Replicated);
+    a.lead(1, &[1, 2, 3], 2);
+    let [of_a, of_b, of_c] = [&a, &b, &c].map(|replica| Follower::start(replica, &network));
+    of_b.follow(&a, 1);
+    of_c.follow(&a, 1);
+    a.append(3, "kept", Acks::All).unwrap();
+    wait_for("it is committed", || a.partition.high_watermark() == at(3));
+
+    network.is_cut.store(true, Ordering::Release);
+    of_b.following.unfollow(key());
+    b.lead(2, &[2, 3], 2);
+    a.append(5, "lost", Acks::Leader).unwrap();
+    of_a.follow(&b, 2);
+    of_c.follow(&b, 2);
+    network.is_cut.store(false, Ordering::Release);
+    let appended = b.append(2, "new", Acks::All).unwrap();
+    wait_for("both follow the new leader", || {
+        a.bytes() == b.bytes() && c.bytes() == b.bytes()
+    });
+    wait_for("the acknowledgement", || {
+        b.partition.acknowledgement(appended.epoch, appended.ack) == Acknowledgement::Done
+    });
+    assert_eq!(b.epochs(), [1, 2]);
+    for follower in [of_a, of_b, of_c] {
+        follower.fetchers.shutdown();
+    }
+}
+
+#[test]
+fn a_leader_that_does_not_know_it_yet_is_asked_again_and_not_stormed() {
+    let (network, [a, b, _c]) = replicas(Durability::Replicated);
+    a.lead(1, &[1, 2], 1);
+    a.append(1, "x", Acks::Leader).unwrap();
+    network.refuses.store(true, Ordering::Release);
+    let follower = Follower::start(&b, &network);
+    follower.follow(&a, 1);
+    wait_for("a few refusals", || {
+        network.fetches.load(Ordering::Relaxed) >= 4
+    });
+    assert_eq!(b.log().end(), at(0));
+    network.refuses.store(false, Ordering::Release);
+    wait_for("the record", || b.log().end() == at(1));
+    follower.fetchers.shutdown();
+}
+
+#[test]
+fn what_is_not_followed_any_more_is_not_fetched() {
+    let (network, [a, b, _c]) = replicas(Durability::Replicated);
+    a.lead(1, &[1, 2], 1);
+    let follower = Follower::start(&b, &network);
+    follower.follow(&a, 1);
+    a.append(1, "x", Acks::Leader).unwrap();
+    wait_for("the record", || b.log().end() == at(1));
+    follower.following.unfollow(key());
+    a.append(1, "y", Acks::Leader).unwrap();
+    // A fetch that was under way may still bring the record. After the shutdown, none does.
+    follower.fetchers.shutdown();
+    let end = b.log().end();
+    a.append(1, "z", Acks::Leader).unwrap();
+    assert_eq!(b.log().end(), end);
+}
+
+/// A disk that followers fill to its last byte has no room for the files that the next start writes.
+#[test]
+fn a_follower_with_an_almost_full_disk_takes_no_records_until_there_is_room() {
+    let (network, [a, b, _c]) = replicas(Durability::Replicated);
+    a.lead(1, &[1, 2], 1);
+    let follower = Follower::start(&b, &network);
+    follower.disk.note(100, 1000, 1000);
+    follower.follow(&a, 1);
+    a.append(1, "x", Acks::Leader).unwrap();
+    let fetches = || network.fetches.load(Ordering::Relaxed);
+    let before = fetches();
+    wait_for("the follower still reports", || fetches() >= before + 4);
+    assert_eq!(b.log().end(), at(0));
+    follower.disk.note(900, 1000, 1000);
+    wait_for("the record", || b.log().end() == at(1));
+    follower.disk.note(100, 1000, 1000);
+    // A fetch that already waits at the leader may still bring this record.
+    a.append(1, "y", Acks::Leader).unwrap();
+    let before = fetches();
+    wait_for("the session is over", || fetches() >= before + 4);
+    let end = b.log().end();
+    a.append(1, "z", Acks::Leader).unwrap();
+    let before = fetches();
+    wait_for("the follower still reports", || fetches() >= before + 4);
+    assert_eq!(b.log().end(), end);
+    follower.disk.note(900, 1000, 1000);
+    wait_for("the last record", || b.log().end() == at(3));
+    assert_eq!(a.bytes(), b.bytes());
+    follower.fetchers.shutdown();
+}

@@ -1,0 +1,9 @@
+//! What the machine gives a broker, and how it is shared out: time, threads, memory, disk space, and the quotas of callers.
+
+pub(crate) mod admission;
+pub(crate) mod clock;
+pub(crate) mod disk_space;
+pub(crate) mod disk_turns;
+pub(crate) mod machine;
+pub(crate) mod quotas;
+pub(crate) mod spawn;

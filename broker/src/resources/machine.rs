@@ -1,0 +1,256 @@
+//! The resources of the machine, and the limits that follow from them.
+//!
+//! Configured limits are upper bounds; the limits in force also depend on the machine or container.
+//! More connections than file descriptors would leave none for writing segments, and more buffers
+//! than memory would end the process.
+
+use std::path::{Path, PathBuf};
+
+use highwater_config::NetworkConfig;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tracing::warn;
+
+use crate::resources::admission::{FREE_BYTES, FREE_RESPONSE_BYTES};
+
+/// Assumed memory if the system does not report it.
+const MEMORY_ASSUMED: u64 = 1 << 30;
+
+/// The fraction of the file descriptors that is reserved for segments, directories and connections
+/// to other brokers.
+const DESCRIPTORS_RESERVED: (u64, u64) = (1, 4);
+
+/// Maximum number of connections from other brokers that are accepted beyond the limits. Each broker has two. At most
+/// half of the reserved descriptors are used for them and for those that they replace.
+const CONNECTIONS_BEYOND_MAX: u64 = 64;
+
+/// Segments that are open for appends, or wait for their seals, may use this fraction of the file
+/// descriptors (1/n): half of those that are reserved.
+const DESCRIPTORS_FOR_SEGMENTS: u64 = 8;
+
+/// More are of no use, and each is a map, too, of which the kernel allows 65,530.
+const OPEN_SEGMENTS_MAX: u64 = 8192;
+
+/// Connections may use this fraction of the memory (1/n) for their free allowances.
+const MEMORY_FOR_CONNECTIONS: u64 = 4;
+
+/// Requests and responses may use this fraction of the memory (1/n) if
+/// `network.in.flight.bytes.max` is not set.
+const MEMORY_IN_FLIGHT: u64 = 16;
+
+/// The largest default: more does not help, it is a second of a very fast network.
+const IN_FLIGHT_BYTES_MAX: u64 = 1 << 30;
+
+/// Consumer groups may use this fraction of the memory (1/n), if this broker has all of their coordinators.
+const MEMORY_FOR_GROUPS: u64 = 4;
+
+/// Every coordinator of groups may use this much, in bytes: a large group needs it.
+const GROUP_BYTES_MIN: u64 = 16 << 20;
+
+/// The resources that this process may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Machine {
+    /// Open file descriptors.
+    pub(crate) descriptors: u64,
+    /// Bytes of memory: of the machine or of the control group, whichever is less.
+    pub(crate) memory_bytes: u64,
+}
+
+/// The limits in force.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Limits {
+    pub(crate) machine: Machine,
+    pub(crate) connections_max: usize,
+    pub(crate) connections_per_ip_max: usize,
+    /// Connections of other brokers that are accepted when clients have reached the limits.
+    pub(crate) connections_beyond_max: usize,
+    pub(crate) in_flight_bytes_max: u64,
+}
+
+impl Machine {
+    /// Raises the soft limit of file descriptors to the hard limit, and reads the available
+    /// resources.
+    pub(crate) fn take() -> Self {
+        let limit = getrlimit(Resource::Nofile);
+        let mut descriptors = limit.current;
+        if limit.current != limit.maximum {
+            // The low soft limit exists for programs that use select(), which breaks beyond 1024.
+            let raised = Rlimit {
+                current: limit.maximum,
+                maximum: limit.maximum,
+            };
+            match setrlimit(Resource::Nofile, raised) {
+                Ok(()) => descriptors = limit.maximum,
+                Err(error) => warn!(
+                    %error, limit = ?limit.current,
+                    "cannot raise the limit of file descriptors; the broker accepts fewer connections"
+                ),
+            }
+        }
+        Self {
+            descriptors: descriptors.unwrap_or(u64::MAX),
+            memory_bytes: memory_bytes(Path::new("/")),
+        }
+    }
+
+    /// The number of open segments beyond which logs with tiny segments wait for their seals.
+    pub(crate) fn open_segments_max(self) -> usize {
+        (self.descriptors / DESCRIPTORS_FOR_SEGMENTS).min(OPEN_SEGMENTS_MAX) as usize
+    }
+
+    /// Maximum size of the groups of one of so many coordinators, in bytes.
+    pub(crate) fn group_bytes_max(self, coordinators: u32) -> usize {
+        let share = self.memory_bytes / MEMORY_FOR_GROUPS / u64::from(coordinators.max(1));
+        usize::try_from(share.max(GROUP_BYTES_MIN)).unwrap_or(usize::MAX)
+    }
+}
+
+impl Limits {
+    /// Reduces the configured limits to what this machine can support.
+    pub(crate) fn of(machine: Machine, network: &NetworkConfig) -> Self {
+        let (part, of) = DESCRIPTORS_RESERVED;
+        let reserved = machine.descriptors / of * part;
+        let by_descriptors = machine.descriptors - reserved;
+        let held = (FREE_BYTES + FREE_RESPONSE_BYTES) as u64;
+        let by_memory = machine.memory_bytes / MEMORY_FOR_CONNECTIONS / held;
+        let possible = usize::try_from(by_descriptors.min(by_memory)).unwrap_or(usize::MAX);
+        let configured = network.connections_max;
+        let connections_max = configured.min(possible).max(1);
+        // One address must not be able to take all connections because there are fewer of them.
+        let of_one = match connections_max < configured {
+            true => network.connections_per_ip_max.min(connections_max * 3 / 5),
+            false => network.connections_per_ip_max,
+        };
+        let by_memory = (machine.memory_bytes / MEMORY_IN_FLIGHT).min(IN_FLIGHT_BYTES_MAX);
+        Self {
+            machine,
+            connections_max,
+            connections_per_ip_max: of_one.max(1),
+            connections_beyond_max: (reserved / 4).clamp(1, CONNECTIONS_BEYOND_MAX) as usize,
+            in_flight_bytes_max: network
+                .in_flight_bytes_max
+                .unwrap_or(by_memory.max(network.connection_in_flight_bytes_max)),
+        }
+    }
+}
+
+/// The cores that this process may use.
+pub(crate) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+/// The memory of the machine, or the lowest limit of this process's control group and its
+/// ancestors. `root` contains `/proc` and `/sys`.
+fn memory_bytes(root: &Path) -> u64 {
+    let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap_or_default();
+    let installed = read("proc/meminfo").lines().find_map(|line| {
+        let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?;
+        kib.parse::<u64>().ok()?.checked_mul(1024)
+    });
+    let groups = read("proc/self/cgroup");
+    let limits = groups
+        .lines()
+        .filter_map(|line| limit_of_group(&root.join("sys/fs/cgroup"), line));
+    limits.chain(installed).min().unwrap_or(MEMORY_ASSUMED)
+}
+
+/// The lowest limit of a control group and its ancestors. `line` has the form ID:CONTROLLERS:PATH;
+/// in version 2 the controllers are empty. In a container the path may be that of the host and not
+/// exist here; then the mount point itself is the container's group.
+fn limit_of_group(mount: &Path, line: &str) -> Option<u64> {
+    let mut parts = line.splitn(3, ':').skip(1);
+    let (controllers, path) = (parts.next()?, parts.next()?.trim_start_matches('/'));
+    let (mount, file) = if controllers.is_empty() {
+        (mount.to_owned(), "memory.max")
+    } else if controllers.split(',').any(|name| name == "memory") {
+        (mount.join("memory"), "memory.limit_in_bytes")
+    } else {
+        return None;
+    };
+    let group: PathBuf = mount.join(path);
+    group
+        .ancestors()
+        .take_while(|dir| dir.starts_with(&mount))
+        // "max" means no limit and does not parse.
+        .filter_map(|dir| {
+            std::fs::read_to_string(dir.join(file))
+                .ok()?
+                .trim()
+                .parse()
+                .ok()
+        })
+        .min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(descriptors: u64, memory_bytes: u64) -> Limits {
+        let network = highwater_config::BrokerConfig::default().network;
+        configured(descriptors, memory_bytes, &network)
+    }
+
+    fn configured(descriptors: u64, memory_bytes: u64, network: &NetworkConfig) -> Limits {
+        let machine = Machine {
+            descriptors,
+            memory_bytes,
+        };
+        Limits::of(machine, network)
+    }
+
+    #[test]
+    fn a_small_machine_keeps_a_configured_limit_per_address() {
+        let mut network = highwater_config::BrokerConfig::default().network;
+        network.connections_per_ip_max = 10;
+        let small = configured(1024, 1 << 30, &network);
+        assert_eq!(small.connections_per_ip_max, 10);
+    }
+
+    #[test]
+    fn limits_follow_the_machine() {
+        let large = with(1 << 20, 64 << 30);
+        assert_eq!(large.connections_max, 20_000);
+        assert_eq!(large.connections_per_ip_max, 12_000);
+        assert_eq!(large.in_flight_bytes_max, 1 << 30);
+        let few_descriptors = with(1024, 64 << 30);
+        assert_eq!(few_descriptors.connections_max, 768);
+        assert_eq!(few_descriptors.connections_per_ip_max, 460);
+        let small = with(1 << 20, 1 << 30);
+        assert!(small.connections_max < 4000, "{small:?}");
+        assert_eq!(small.in_flight_bytes_max, 64 << 20);
+        let odd = with(1, 0);
+        assert_eq!((odd.connections_max, odd.connections_per_ip_max), (1, 1));
+        assert_eq!(large.machine.group_bytes_max(16), 1 << 30);
+        assert_eq!(small.machine.group_bytes_max(1), 256 << 20);
+        assert_eq!(odd.machine.group_bytes_max(0), 16 << 20);
+    }
+
+    #[test]
+    fn memory_is_limited_by_machine_and_control_groups() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |path: &str, text: &str| {
+            let path = root.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        };
+        assert_eq!(memory_bytes(root.path()), MEMORY_ASSUMED);
+        write("proc/meminfo", "MemTotal:        8192 kB\nMemFree: 1 kB\n");
+        assert_eq!(memory_bytes(root.path()), 8 << 20);
+        write("proc/self/cgroup", "0::/system/highwater\n");
+        write("sys/fs/cgroup/system/highwater/memory.max", "max\n");
+        assert_eq!(memory_bytes(root.path()), 8 << 20);
+        write("sys/fs/cgroup/system/memory.max", "5000000\n");
+        assert_eq!(memory_bytes(root.path()), 5_000_000);
+        // In a container the group is mounted as the root.
+        write("proc/self/cgroup", "0::/docker/1234\n");
+        write("sys/fs/cgroup/memory.max", "4000000\n");
+        assert_eq!(memory_bytes(root.path()), 4_000_000);
+        // Version 1.
+        write("proc/self/cgroup", "7:cpu,memory:/here\n6:pids:/here\n");
+        write(
+            "sys/fs/cgroup/memory/here/memory.limit_in_bytes",
+            "3000000\n",
+        );
+        assert_eq!(memory_bytes(root.path()), 3_000_000);
+    }
+}

@@ -1,0 +1,105 @@
+//! Starts the tasks that no record passes through.
+//!
+//! tokio compiles its code for a task again for each type of future or closure. These functions box the work and its result,
+//! so that all callers share one copy.
+
+use std::any::Any;
+use std::io;
+use std::time::Duration;
+
+use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::{JoinError, JoinHandle};
+
+/// A result that passes through code which is not generic.
+pub(crate) type Erased = Box<dyn Any + Send>;
+
+pub(crate) fn erase<T: Send + 'static>(value: T) -> Erased {
+    Box::new(value)
+}
+
+/// # Panics
+/// If the value has another type.
+pub(crate) fn restore<T: 'static>(value: Erased) -> T {
+    *value.downcast().expect("the type that was erased")
+}
+
+/// Starts a task on the current runtime.
+pub(crate) fn here(work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    on(&Handle::current(), work)
+}
+
+/// Starts a task on this runtime.
+pub(crate) fn on(
+    runtime: &Handle,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
+    let work: BoxFuture<'static, ()> = Box::pin(work);
+    runtime.spawn(work)
+}
+
+/// Starts a task with a result on this runtime. It goes on if the returned future is dropped.
+pub(crate) fn returning<T, F>(
+    runtime: &Handle,
+    work: F,
+) -> impl Future<Output = Result<T, JoinError>> + use<T, F>
+where
+    T: Send + 'static,
+    F: Future<Output = T> + Send + 'static,
+{
+    let work: BoxFuture<'static, Erased> = Box::pin(async move { erase(work.await) });
+    runtime.spawn(work).map_ok(restore)
+}
+
+/// Starts blocking work on a thread of the current runtime. It goes on if the returned future is dropped.
+pub(crate) fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, JoinError>> {
+    let work: Box<dyn FnOnce() -> Erased + Send> = Box::new(move || erase(work()));
+    tokio::task::spawn_blocking(work).map_ok(restore)
+}
+
+/// A runtime that a task of another runtime may stop or drop.
+#[derive(Debug)]
+pub(crate) struct Threads {
+    /// `None` after the stop.
+    runtime: Option<Runtime>,
+    handle: Handle,
+}
+
+impl Threads {
+    pub(crate) fn start(name: &str, workers: usize, blocking_max: usize) -> io::Result<Self> {
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(workers)
+            .max_blocking_threads(blocking_max)
+            .enable_all()
+            .thread_name(name)
+            .build()?;
+        Ok(Self {
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })
+    }
+
+    pub(crate) fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// Ends all tasks, and waits for blocking work within the time limit.
+    pub(crate) async fn stop(mut self, within: Duration) -> Result<(), JoinError> {
+        match self.runtime.take() {
+            Some(runtime) => blocking(move || runtime.shutdown_timeout(within)).await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            // A runtime must not block a thread of another runtime.
+            runtime.shutdown_background();
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! The second part of a start, and the background tasks of this broker as a member of its cluster.
+//!
+//! ```text
+//! found the cluster (its first node only) -> open partitions -> register -> apply the metadata up to the
+//! registration -> note the registration on disk -> follow the metadata, fetch, propose ISRs
+//! -> heartbeats: "ready" -> the controller lets it lead
+//! ```
+//!
+//! These tasks run on a separate runtime, so that neither clients nor the disk delay responses that
+//! other brokers wait for.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::{PartitionsOfTopic, RegisterBrokerRequest};
+use highwater_replica::reconcile::damaged;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+use tracing::{error, warn};
+
+use crate::cluster::identity::{Identity, Stage};
+use crate::membership::life;
+use crate::membership::succession::{GivenUp, until_given_up};
+use crate::membership::{death_report, seeds};
+use crate::replication::{self, Replication, follow_metadata};
+use crate::resources::spawn::{self, Threads};
+use crate::server::StartError;
+use crate::server::opening::open_partitions;
+use crate::shared::Shared;
+use crate::shared::heartbeats::Wish;
+
+/// Number of threads: Raft must not wait while an image is applied.
+const THREADS: usize = 2;
+
+/// Interval in which a start checks whether the broker has its first lease.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Time limit for the tasks to end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The runtime of a broker's cluster tasks, and the tasks.
+#[derive(Debug)]
+pub(crate) struct ClusterTasks {
+    threads: Threads,
+    stop: CancellationToken,
+    replication: Option<Replication>,
+}
+
+impl ClusterTasks {
+    pub(crate) fn start() -> std::io::Result<Self> {
+        Ok(Self {
+            threads: Threads::start("hw-cluster", THREADS, 8)?,
+            stop: CancellationToken::new(),
+            replication: None,
+        })
+    }
+
+    pub(crate) fn runtime(&self) -> Handle {
+        self.threads.handle().clone()
+    }
+
+    /// Runs a future on the cluster's runtime.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, StartError> {
+        spawn::returning(self.threads.handle(), work)
+            .await
+            .map_err(|_| StartError::Aborted)
+    }
+
+    /// Makes this broker an active member of the cluster. Returns when it may serve clients, or when the metadata log
+    /// of this node fails or the cluster no longer accepts the node, after which the start could not complete.
+    pub(crate) async fn join_cluster(&mut self, shared: &Arc<Shared>) -> Result<(), StartError> {
+        let mut failure = shared.quorum.watch_failure();
+        let mut standing = shared.heartbeats.standing();
+        tokio::select! {
+            taken = self.start_tasks(shared) => taken,
+            Ok(reason) = failure.wait_for(Option::is_some) => {
+                let reason = reason.as_deref().unwrap_or_default().to_owned();
+                Err(StartError::Quorum(reason))
+            }
+            Ok(_) = standing.wait_for(|standing| standing.is_over) => {
+                Err(StartError::Register(
+                    "another process has registered under its node id, the node was removed, or its quorum was \
+                     replaced; see the broker's log"
+                        .to_owned(),
+                ))
+            }
+        }
+    }
+
+    async fn start_tasks(&mut self, shared: &Arc<Shared>) -> Result<(), StartError> {
+        let watching = Arc::clone(shared);
+        self.spawn(async move { watch_quorum(&watching).await });
+        let searching = Arc::clone(shared);
+        self.spawn(async move { seeds::search(&searching).await });
+        let upkeep = Arc::clone(&shared.controller);
+        self.spawn(async move { upkeep.keep_up().await });
+        let reporting = Arc::clone(shared);
+        self.spawn(async move { death_report::run(&reporting).await });
+        if shared.identity.stage == Stage::Founding {
+            shared.readiness.waits_for("forming its cluster");
+            let founding = Arc::clone(shared);
+            self.run(async move { found(&founding).await }).await??;
+        }
+        let opening = Arc::clone(shared);
+        let opened = spawn::blocking(move || {
+            let image = Arc::clone(&opening.quorum.applied().image);
+            open_partitions(
+                &opening.engine,
+                &opening.topic_settings,
+                &image,
+                &opening.readiness,
+            )
+        });
+        let opened = opened
+            .await
+            .map_err(|_| StartError::Aborted)?
+            .map_err(|source| StartError::Storage {
+                path: shared.config.data_dir.clone(),
+                source,
+            })?;
+        self.register(shared, damaged(&opened)).await?;
+
+        let reconcile = replication::reconcile(shared);
+        let replication =
+            Replication::start(shared, &reconcile, &self.runtime()).map_err(StartError::Thread)?;
+        self.replication = Some(replication);
+        let following = Arc::clone(shared);
+        self.spawn(async move { follow_metadata(following, reconcile, opened).await });
+        self.spawn(life::send_heartbeats(Arc::clone(shared)));
+        shared.heartbeats.wish(Wish::Serve);
+        shared
+            .readiness
+            .waits_for("waiting until the controller unfences it");
+        wait_until_active(shared).await;
+        // The image can say so before the answer to the heartbeat, which brings the lease.
+        while !shared.lease.is_valid() {
+            tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn register(
+        &self,
+        shared: &Arc<Shared>,
+        damaged: Vec<PartitionsOfTopic>,
+    ) -> Result<(), StartError> {
+        shared
+            .readiness
+            .waits_for("registering with the controller");
+        let engine = Arc::clone(&shared.engine);
+        // This may sync every recovered log.
+        let evidence = spawn::blocking(move || engine.session_evidence())
+            .await
+            .map_err(|_| StartError::Aborted)?;
+        if let Some(doubt) = &evidence.doubt
+            && evidence.last_broker_epoch.is_some()
+        {
+            warn!(%doubt, "there is no proof that the logs have everything that the last incarnation acknowledged");
+        }
+        let request = RegisterBrokerRequest {
+            node_id: shared.node_id,
+            directory: shared.directory,
+            incarnation: shared.incarnation,
+            start: shared.engine.start_number(),
+            listeners: shared.listeners.clone(),
+            rack: shared.config.rack.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            metadata_versions: shared.metadata_versions.clone(),
+            session_end: evidence.end,
+            last_broker_epoch: evidence.last_broker_epoch,
+            abandoned_starts: evidence.abandoned_starts,
+            damaged,
+        };
+        let registering = Arc::clone(shared);
+        let epoch = self
+            .run(async move {
+                let register = |request| {
+                    life::register(
+                        &registering.controller_client,
+                        request,
+                        &registering.engine,
+                        &registering.readiness,
+                    )
+                };
+                let (epoch, index) = match register(request.clone()).await {
+                    Err(refusal)
+                        if refusal.code == ErrorCode::NodeRefused
+                            && registering.identity.stage == Stage::Joined =>
+                    {
+                        // It was removed as a node that never registered, unless there is another reason.
+                        if !life::join_again(&registering).await {
+                            return Err(refusal);
+                        }
+                        register(request).await?
+                    }
+                    registered => registered?,
+                };
+                let mut applied = registering.quorum.watch_applied();
+                // Fails only if the quorum has ended, which also ends the start.
+                let _ = applied.wait_for(|applied| applied.index >= index).await;
+                Ok::<_, highwater_replica::refusal::Refusal>(epoch)
+            })
+            .await?
+            .map_err(|refusal| StartError::Register(refusal.message))?;
+        let engine = Arc::clone(&shared.engine);
+        // Before anything is appended, so that a later start attributes the state on disk to this
+        // incarnation.
+        spawn::blocking(move || engine.begin_life(epoch))
+            .await
+            .map_err(|_| StartError::Aborted)?
+            .map_err(|error| StartError::Register(error.to_string()))?;
+        // A broker that has been closed must not open again because a setting is lost.
+        let closes = shared.identity.is_open_by_default
+            && shared.config.security_mode() == highwater_config::SecurityMode::On;
+        if shared.identity.stage != Stage::Member || closes {
+            Identity::amend(&shared.config.data_dir, |identity| {
+                identity.stage = Stage::Member;
+                identity.is_open_by_default &= !closes;
+            })?;
+        }
+        shared.broker_epoch.set(epoch);
+        Ok(())
+    }
+
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.stop.clone();
+        spawn::on(self.threads.handle(), async move {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = work => {}
+            }
+        });
+    }
+
+    /// Ends all tasks, the metadata quorum last.
+    pub(crate) async fn stop(mut self, shared: &Arc<Shared>) {
+        self.stop.cancel();
+        if let Some(replication) = self.replication.take() {
+            replication.stop().await;
+        }
+        let quorum = Arc::clone(&shared.quorum);
+        let ended = self.run(async move { quorum.shutdown().await });
+        if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
+            error!("the metadata quorum did not stop in time");
+        }
+        self.give_up().await;
+    }
+
+    /// Ends the runtime and all of its tasks. They hold the data directory, whose lock the next
+    /// start needs.
+    pub(crate) async fn give_up(self) {
+        if self.threads.stop(STOP_TIMEOUT).await.is_err() {
+            error!("a task of the cluster's runtime panicked");
+        }
+    }
+}
+
+/// Creates the first records of a new cluster, unless an interrupted start has done so.
+async fn found(shared: &Arc<Shared>) -> Result<(), StartError> {
+    let mut leadership = shared.quorum.watch_leadership();
+    loop {
+        if shared.quorum.applied().image.cluster_id().is_some() {
+            return Ok(());
+        }
+        if leadership.borrow_and_update().is_some() {
+            match shared
+                .controller
+                .found(shared.cluster_id, shared.join_request())
+                .await
+            {
+                Ok(()) => return Ok(()),
+                Err(crate::controller::ChangeError::NotController) => {}
+                Err(error) => return Err(StartError::Quorum(error.to_string())),
+            }
+        }
+        if leadership.changed().await.is_err() {
+            return Err(StartError::Aborted);
+        }
+    }
+}
+
+async fn wait_until_active(shared: &Shared) {
+    let me = shared.node_id;
+    let is_active = |image: &ClusterImage| image.broker(me).is_some_and(BrokerImage::is_active);
+    let mut published = shared.metadata.watch();
+    while !is_active(&shared.metadata.image()) {
+        if published.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Ends the broker's lease when its metadata log fails or its quorum was replaced: without new metadata the broker
+/// cannot know what it may still serve. In a replaced quorum it must not vote either: the other brokers could continue
+/// there, and acknowledge records that will be lost.
+async fn watch_quorum(shared: &Arc<Shared>) {
+    let mut failure = shared.quorum.watch_failure();
+    let seeds = &shared.config.seeds;
+    let given_up = tokio::select! {
+        failed = failure.wait_for(Option::is_some) => {
+            let Ok(reason) = failed else { return };
+            error!(
+                reason = reason.as_deref(),
+                "the metadata log failed, and this broker has stopped serving; repair its disk and \
+                 restart it"
+            );
+            end(shared, "its metadata log failed; see the broker's log");
+            return;
+        }
+        given_up = until_given_up(&shared.dialing, seeds, &shared.identity, shared.incarnation) => given_up,
+    };
+    match given_up {
+        GivenUp::For(newer) => {
+            error!(
+                seed = newer.through, own = %shared.identity.quorum, newer = %newer.quorum,
+                "the quorum of this broker was replaced by a newer one, and the broker has stopped serving; restart \
+                 it to join the new quorum"
+            );
+            end(
+                shared,
+                "its quorum was replaced by a newer one; restart the broker to join it",
+            );
+            // Nothing can end this task before the next `await`.
+            let noted = Identity::amend(&shared.config.data_dir, |identity| {
+                identity.successor = Some(newer.quorum);
+            });
+            if let Err(error) = noted {
+                error!(%error, "the broker cannot store that its quorum was replaced, and may start in the old one");
+            }
+        }
+        GivenUp::Contested(error) => {
+            error!(%error, "this broker has stopped serving");
+            end(
+                shared,
+                "its quorum was recovered on two nodes; see the broker's log",
+            );
+        }
+    }
+    shared.quorum.shutdown().await;
+}
+
+fn end(shared: &Shared, reason: &str) {
+    shared.heartbeats.end(&shared.lease);
+    shared.readiness.waits_for(reason);
+}

@@ -1,0 +1,274 @@
+//! A broker inside another program, for our tests and those of users.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use highwater_config::{BrokerConfig, KafkaConfig};
+use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::metadata_version::MetadataVersions;
+use tempfile::TempDir;
+use thiserror::Error;
+
+use crate::server::{Broker, RunningBroker, ShutdownError, StartError};
+
+/// A broker on free ports of the loopback interface with a temporary data directory, which is removed
+/// when this is dropped.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use highwater_broker::EmbeddedBroker;
+///
+/// let broker = EmbeddedBroker::start().await?;
+/// println!("clients connect to {}", broker.address());
+/// broker.shutdown().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct EmbeddedBroker {
+    running: Option<RunningBroker>,
+    config: BrokerConfig,
+    known: MetadataVersions,
+    data_dir: TempDir,
+}
+
+/// The reason why an embedded broker did not start.
+#[derive(Debug, Error)]
+pub enum EmbeddedError {
+    /// The temporary directory could not be created.
+    #[error("cannot create a temporary directory: {0}")]
+    TempDir(#[from] std::io::Error),
+    /// The broker did not start.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The brokers of a cluster are running, but too few are voters.
+    #[error("after {waited:?} not all brokers see {wanted} voters in the metadata quorum")]
+    Quorum {
+        /// Expected number of voters.
+        wanted: usize,
+        /// Duration of the wait.
+        waited: Duration,
+    },
+    /// The broker did not stop cleanly.
+    #[error(transparent)]
+    Shutdown(#[from] ShutdownError),
+}
+
+pub(super) fn temporary() -> std::io::Result<TempDir> {
+    tempfile::Builder::new().prefix("highwater-").tempdir()
+}
+
+/// The settings with which an embedded broker begins.
+pub(super) fn config_in(data_dir: &TempDir) -> BrokerConfig {
+    let mut config = BrokerConfig {
+        data_dir: data_dir.path().to_owned(),
+        listen: "127.0.0.1:0".to_owned(),
+        ..BrokerConfig::default()
+    };
+    config.admin.listen = Some("127.0.0.1:0".to_owned());
+    config.console.listen = None;
+    config.kafka.listeners = Some(vec!["kafka://127.0.0.1:0".to_owned()]);
+    config
+}
+
+impl EmbeddedBroker {
+    /// Starts a broker with default settings.
+    ///
+    /// # Errors
+    /// [`EmbeddedError`].
+    pub async fn start() -> Result<Self, EmbeddedError> {
+        Self::start_with(|_| {}).await
+    }
+
+    /// Starts a broker with modified settings. Addresses and data directory are already set.
+    ///
+    /// # Errors
+    /// [`EmbeddedError`].
+    pub async fn start_with(change: impl FnOnce(&mut BrokerConfig)) -> Result<Self, EmbeddedError> {
+        Self::start_in(temporary()?, change).await
+    }
+
+    /// Starts a broker in a temporary directory of the caller's choice.
+    ///
+    /// # Errors
+    /// [`EmbeddedError`].
+    pub async fn start_in(
+        data_dir: TempDir,
+        change: impl FnOnce(&mut BrokerConfig),
+    ) -> Result<Self, EmbeddedError> {
+        Self::start_known(MetadataVersions::KNOWN, data_dir, change).await
+    }
+
+    /// Starts a broker with a build that supports versions of the metadata up to `highest`, which is the version of its new
+    /// cluster, too. [`Self::install_build`] upgrades the broker.
+    ///
+    /// # Errors
+    /// [`EmbeddedError`].
+    pub async fn start_build(highest: MetadataVersion) -> Result<Self, EmbeddedError> {
+        let known = MetadataVersions {
+            highest,
+            ..MetadataVersions::KNOWN
+        };
+        Self::start_known(known, temporary()?, |_| {}).await
+    }
+
+    async fn start_known(
+        known: MetadataVersions,
+        data_dir: TempDir,
+        change: impl FnOnce(&mut BrokerConfig),
+    ) -> Result<Self, EmbeddedError> {
+        let mut config = config_in(&data_dir);
+        change(&mut config);
+        Self::launch(config, known, data_dir).await
+    }
+
+    pub(super) async fn launch(
+        config: BrokerConfig,
+        known: MetadataVersions,
+        data_dir: TempDir,
+    ) -> Result<Self, EmbeddedError> {
+        let running = Broker::start_build(config.clone(), known.clone()).await?;
+        Ok(Self {
+            running: Some(running),
+            config,
+            known,
+            data_dir,
+        })
+    }
+
+    /// The address for clients.
+    ///
+    /// # Panics
+    /// While the broker is down, between [`Self::stop`] or [`Self::kill`] and [`Self::restart`].
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.running().address()
+    }
+
+    /// The address of the admin endpoint.
+    ///
+    /// # Panics
+    /// While the broker is down, or if it was started without one.
+    #[must_use]
+    pub fn admin_address(&self) -> SocketAddr {
+        self.running()
+            .admin_address()
+            .expect("the embedded broker has an admin endpoint")
+    }
+
+    /// The address for clients with Kafka's protocol.
+    ///
+    /// # Panics
+    /// While the broker is down, or if it was started without one.
+    #[must_use]
+    pub fn kafka_address(&self) -> SocketAddr {
+        let addresses = self.running().kafka_addresses();
+        *addresses
+            .first()
+            .expect("the embedded broker has a Kafka listener")
+    }
+
+    /// Whether the broker is running.
+    #[must_use]
+    pub fn is_up(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// The running broker.
+    ///
+    /// # Panics
+    /// While the broker is down.
+    #[must_use]
+    pub fn running(&self) -> &RunningBroker {
+        self.running.as_ref().expect("the broker is running")
+    }
+
+    /// The configuration of the broker.
+    pub(crate) fn config(&self) -> &BrokerConfig {
+        &self.config
+    }
+
+    /// The data directory of the broker.
+    #[must_use]
+    pub fn data_dir(&self) -> &Path {
+        self.data_dir.path()
+    }
+
+    /// Shuts the broker down cleanly. It can be restarted.
+    ///
+    /// # Errors
+    /// [`ShutdownError`].
+    pub async fn stop(&mut self) -> Result<(), ShutdownError> {
+        match self.take_running() {
+            Some(running) => running.shutdown().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Stops the broker like `kill -9`. It can be restarted.
+    ///
+    /// # Errors
+    /// [`ShutdownError`].
+    pub async fn kill(&mut self) -> Result<(), ShutdownError> {
+        match self.take_running() {
+            Some(running) => running.kill().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Starts the broker again with its data directory and port. Stops it first if it is running.
+    ///
+    /// # Errors
+    /// [`EmbeddedError`].
+    pub async fn restart(&mut self) -> Result<(), EmbeddedError> {
+        self.stop().await?;
+        let started = Broker::start_build(self.config.clone(), self.known.clone());
+        self.running = Some(started.await?);
+        Ok(())
+    }
+
+    /// Makes the next [`Self::restart`] use a build that supports versions of the metadata up to
+    /// `highest`, to test upgrades before such a build exists.
+    pub fn install_build(&mut self, highest: MetadataVersion) {
+        self.known.highest = highest;
+    }
+
+    /// Changes the settings for the next [`Self::restart`].
+    pub fn configure(&mut self, change: impl FnOnce(&mut BrokerConfig)) {
+        change(&mut self.config);
+    }
+
+    /// Shuts the broker down cleanly, and removes its data.
+    ///
+    /// # Errors
+    /// [`ShutdownError`].
+    pub async fn shutdown(mut self) -> Result<(), ShutdownError> {
+        self.stop().await
+    }
+
+    /// Shuts the broker down cleanly, and returns its data directory, which is kept.
+    ///
+    /// # Errors
+    /// [`ShutdownError`].
+    pub async fn shutdown_and_keep(mut self) -> Result<std::path::PathBuf, ShutdownError> {
+        self.stop().await?;
+        Ok(self.data_dir.keep())
+    }
+
+    /// The running broker. Its ports are reused at the next start.
+    fn take_running(&mut self) -> Option<RunningBroker> {
+        let running = self.running.take()?;
+        let listeners = self.config.kafka.listeners.iter_mut().flatten();
+        for (listener, address) in listeners.zip(running.kafka_addresses()) {
+            let (name, _) = KafkaConfig::split(listener);
+            *listener = format!("{name}://{address}");
+        }
+        if let Some(address) = running.broker_address() {
+            self.config.tls.broker_listen = Some(address.to_string());
+        }
+        self.config.listen = running.address().to_string();
+        Some(running)
+    }
+}

@@ -1,0 +1,323 @@
+//! The first part of a start: the data directory, its cluster and the metadata quorum. After it,
+//! the broker answers other brokers.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use highwater_config::{BrokerConfig, Origins};
+use highwater_protocol::ids::{IncarnationId, NodeId};
+use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};
+use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_quorum::{Quorum, QuorumOptions, SNAPSHOT_ENTRIES, raft_dir};
+use highwater_replica::fetch::FetchSessions;
+use highwater_replica::partitions::Partitions;
+use highwater_replica::topic_settings::TopicSettings;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::auth::audit::Audit;
+use crate::auth::certificates::Certificates;
+use crate::auth::logins::Logins;
+use crate::cluster::addresses::Addresses;
+use crate::cluster::identity::{Identity, Stage};
+use crate::cluster::lease::Lease;
+use crate::cluster::metadata::Metadata;
+use crate::cluster::peers::{Dialing, Peers};
+use crate::cluster::producer_ids::{ProducerIdBlock, ProducerIds};
+use crate::controller::client::ControllerClient;
+use crate::controller::{Controller, ControllerSettings};
+use crate::membership::formation::{Asked, Newcomer};
+use crate::resources::admission::Budgets;
+use crate::resources::clock::Clock;
+use crate::resources::disk_space::DiskSpace;
+use crate::resources::disk_turns::DiskTurns;
+use crate::resources::machine::{Limits, Machine};
+use crate::resources::quotas::Accounts;
+use crate::resources::spawn;
+use crate::server::StartError;
+use crate::server::cluster_tasks::ClusterTasks;
+use crate::server::opening::{Directory, advertised};
+use crate::shared::Shared;
+use crate::shared::coordinators::Coordinators;
+use crate::shared::heartbeats::{BrokerEpochCell, Heartbeats};
+use crate::shared::readiness::Readiness;
+use crate::telemetry::foreign::ForeignPeers;
+use crate::telemetry::load::Load;
+use crate::telemetry::metrics::Metrics;
+
+/// Time limit for the controller to allocate producer ids.
+const PRODUCER_IDS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A broker before it belongs to a cluster.
+pub(crate) struct Joining {
+    pub(crate) config: BrokerConfig,
+    pub(crate) origins: Origins,
+    pub(crate) address: SocketAddr,
+    /// The listeners for brokers, and for clients with Kafka's protocol.
+    pub(crate) others: Vec<Listener>,
+    pub(crate) certificates: Option<Arc<Certificates>>,
+    pub(crate) readiness: Arc<Readiness>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) metadata_versions: MetadataVersions,
+}
+
+/// A broker that belongs to a cluster and can answer the other brokers.
+pub(crate) struct Joined {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) tasks: ClusterTasks,
+}
+
+impl Joining {
+    pub(crate) async fn join(self, asked: Asked<'_>) -> Result<Joined, StartError> {
+        let mut listeners = vec![advertised(&self.config, self.address)];
+        listeners.extend(self.others.iter().cloned());
+        let opening = self.config.clone();
+        let directory = spawn::blocking(move || Directory::open(&opening))
+            .await
+            .map_err(|_| StartError::Aborted)??;
+        let directory_id = directory.engine.dir_id();
+        let incarnation = directory.engine.incarnation();
+        let newcomer = Newcomer {
+            seeds: self.config.seeds.clone(),
+            node_id: directory
+                .identity
+                .map_or(self.config.node_id, |own| Some(own.node_id)),
+            directory: directory_id,
+            incarnation,
+            listeners: listeners.clone(),
+            metadata_versions: self.metadata_versions.clone(),
+            dialing: Dialing::new(self.certificates.clone()),
+        };
+        let mut founders = 0;
+        let identity = match directory.identity {
+            Some(own) => {
+                let seeds = &self.config.seeds;
+                let newer = newcomer.find_successor(&own).await?;
+                match newer.map(|newer| newer.quorum).or(own.successor) {
+                    None => own,
+                    Some(newer) => {
+                        warn!(
+                            from = %own.quorum, to = %newer, ?seeds,
+                            "the quorum of this broker was replaced by a newer one; joining it as soon as one of \
+                             its members responds"
+                        );
+                        self.readiness
+                            .waits_for("joining the new quorum of its cluster");
+                        let mut identity = newcomer.rejoin(asked, &own).await?;
+                        identity.is_open_by_default = own.is_open_by_default;
+                        identity.write(&self.config.data_dir)?;
+                        identity
+                    }
+                }
+            }
+            None => {
+                self.readiness.waits_for("looking for its cluster");
+                let (identity, brokers) = newcomer.settle(asked).await?;
+                founders = brokers;
+                identity.write(&self.config.data_dir)?;
+                info!(node = %identity.node_id, cluster = %identity.cluster_id, stage = ?identity.stage, "this broker belongs to a cluster");
+                identity
+            }
+        };
+        let tasks = ClusterTasks::start().map_err(StartError::Thread)?;
+        let assembled = self.assemble(
+            &tasks,
+            directory,
+            identity,
+            founders,
+            incarnation,
+            listeners,
+        );
+        match assembled.await {
+            Ok(shared) => Ok(Joined { shared, tasks }),
+            Err(error) => {
+                tasks.give_up().await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn assemble(
+        self,
+        tasks: &ClusterTasks,
+        directory: Directory,
+        identity: Identity,
+        founders: usize,
+        incarnation: IncarnationId,
+        listeners: Vec<Listener>,
+    ) -> Result<Arc<Shared>, StartError> {
+        let Self {
+            config,
+            origins,
+            address,
+            readiness,
+            metrics,
+            metadata_versions,
+            certificates,
+            others: _,
+        } = self;
+        let clock = Arc::new(Clock::default());
+        let audit = Audit::start(&config, Arc::clone(&clock), Arc::clone(&metrics))
+            .map_err(StartError::Audit)?;
+        let engine = directory.engine;
+        let runtime = tasks.runtime();
+        let addresses = Addresses::new(config.security_mode());
+        let dialing = Dialing {
+            certificates: certificates.clone(),
+            addresses: Some(Arc::clone(&addresses)),
+        };
+        let peers = Peers::new(
+            identity.node_id,
+            identity.quorum_id(),
+            addresses.book(),
+            dialing.clone(),
+            runtime.clone(),
+        );
+        let options = QuorumOptions {
+            node: identity.node_id,
+            cluster: identity.cluster_id,
+            engine: Arc::clone(&engine),
+            generation: identity.quorum,
+            dir: raft_dir(&config.data_dir, identity.quorum),
+            connections: Arc::<Peers>::clone(&peers),
+            election_timeout: config.cluster.election_timeout,
+            snapshot_entries: SNAPSHOT_ENTRIES,
+            metadata_versions: metadata_versions.clone(),
+        };
+        let quorum = tasks
+            .run(Quorum::start(options))
+            .await?
+            .map_err(|error| StartError::Quorum(error.to_string()))?;
+        addresses.follow(&runtime, quorum.watch_applied());
+        if let Some(other) = quorum
+            .applied()
+            .image
+            .cluster_id()
+            .filter(|id| *id != identity.cluster_id)
+        {
+            return Err(StartError::Quorum(format!(
+                "the data directory belongs to cluster {}, but its metadata log to cluster {other}: the \
+                 directory was mixed from two; restore it from one backup",
+                identity.cluster_id
+            )));
+        }
+        if identity.stage == Stage::Founding {
+            let (forming, at) = (Arc::clone(&quorum), advertised(&config, address));
+            tasks
+                .run(async move { forming.form(&at.host, at.port).await })
+                .await?
+                .map_err(|error| StartError::Quorum(error.to_string()))?;
+        }
+        let topic_settings = Arc::new(TopicSettings::new(&config));
+        let partitions = Arc::new(Partitions::default());
+        let is_loopback = address.ip().is_loopback()
+            && config
+                .beyond_loopback()
+                .iter()
+                .all(|(key, _)| *key != "admin.listen");
+        let load = Arc::new(Load::new(Arc::clone(&partitions), is_loopback));
+        let controller = Controller::new(
+            (identity.node_id, incarnation),
+            Arc::clone(&quorum),
+            Arc::clone(&peers),
+            Arc::clone(&topic_settings),
+            Arc::clone(&load),
+            ControllerSettings {
+                cluster: config.cluster.clone(),
+                healing: config.healing.clone(),
+                coordinators: config.coordinators.clone(),
+                frame_bytes_max: config.network.frame_bytes_max,
+                first_user_password_file: config.login.first_user_password_file.clone(),
+            },
+            runtime.clone(),
+        );
+        let controller_client = Arc::new(ControllerClient::new(
+            identity.node_id,
+            config.security_mode(),
+            Arc::clone(&quorum),
+            Arc::clone(&peers),
+            Arc::clone(&controller),
+            Arc::clone(&addresses),
+        ));
+        let broker_epoch = Arc::new(BrokerEpochCell::default());
+        let producer_ids = producer_ids(
+            identity.node_id,
+            Arc::clone(&broker_epoch),
+            Arc::clone(&controller_client),
+        );
+        let limits = Limits::of(Machine::take(), &config.network);
+        partitions.notify_on_progress(&engine);
+        let disk = Arc::new(DiskSpace::default());
+        let group_bytes_max = limits
+            .machine
+            .group_bytes_max(config.coordinators.group_partitions);
+        let coordinators = Coordinators::new(&config.coordinators, group_bytes_max, &disk);
+        Ok(Arc::new(Shared {
+            cluster_id: identity.cluster_id,
+            node_id: identity.node_id,
+            directory: engine.dir_id(),
+            logins: Logins::new(&config),
+            incarnation,
+            broker_epoch,
+            listeners,
+            metadata_versions,
+            identity,
+            founders,
+            clock,
+            engine,
+            quorum,
+            peers,
+            addresses,
+            certificates,
+            dialing,
+            controller,
+            producer_ids,
+            fetch_sessions: FetchSessions::default(),
+            disk_turns: DiskTurns::new().map_err(StartError::Thread)?,
+            controller_client,
+            metadata: Arc::new(Metadata::default()),
+            partitions,
+            topic_settings,
+            lease: Arc::new(Lease::none()),
+            heartbeats: Heartbeats::default(),
+            metrics,
+            load,
+            limits,
+            budgets: Budgets::new(limits.in_flight_bytes_max),
+            connections: AtomicUsize::new(0),
+            audit,
+            accounts: Accounts::default(),
+            foreign: ForeignPeers::default(),
+            disk,
+            coordinators,
+            readiness,
+            draining: CancellationToken::new(),
+            config,
+            origins,
+        }))
+    }
+}
+
+/// Producer ids, which the controller allocates in blocks.
+fn producer_ids(
+    node_id: NodeId,
+    broker_epoch: Arc<BrokerEpochCell>,
+    client: Arc<ControllerClient>,
+) -> ProducerIds {
+    ProducerIds::new(Box::new(move || {
+        let (client, broker_epoch) = (Arc::clone(&client), broker_epoch.get());
+        Box::pin(async move {
+            let request = AllocateProducerIdsRequest {
+                node_id,
+                broker_epoch,
+            };
+            let block = client.call(request, PRODUCER_IDS_TIMEOUT).await?;
+            Ok(ProducerIdBlock {
+                first: block.first,
+                count: block.count,
+            })
+        })
+    }))
+}

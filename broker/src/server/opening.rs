@@ -1,0 +1,281 @@
+//! Opens the data directory: lock, identity, recovery of partitions. This blocks.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use highwater_config::{BrokerConfig, ConfigErrors, SecurityMode};
+use highwater_coordination::cluster_image::ClusterImage;
+use highwater_protocol::ids::QuorumGeneration;
+use highwater_protocol::messages::{Listener, ListenerSecurity};
+use highwater_quorum::{check_files, is_raft, raft_dir, raft_log_options, raft_partition};
+use highwater_replica::reconcile::OpenedPartition;
+use highwater_replica::topic_settings::TopicSettings;
+use highwater_storage::{
+    Engine, EngineOptions, Log, LogOptions, OpenError, OpenedLog, PartitionMeta, RecoveryProgress,
+    RecoveryReport, ballast,
+};
+use tracing::{error, info, warn};
+
+use crate::cluster::identity::{Identity, Stage};
+use crate::membership::stale_copy;
+use crate::resources::machine::Machine;
+use crate::server::StartError;
+use crate::shared::readiness::{Phase, Readiness};
+
+/// A locked and open data directory, with its identity.
+#[derive(Debug)]
+pub(crate) struct Directory {
+    pub(crate) engine: Arc<Engine>,
+    /// `None` if the directory does not belong to a cluster yet.
+    pub(crate) identity: Option<Identity>,
+}
+
+impl Directory {
+    /// Creates the directory if it is missing, locks it, and reads its identity.
+    pub(crate) fn open(config: &BrokerConfig) -> Result<Self, StartError> {
+        let data_dir = &config.data_dir;
+        std::fs::create_dir_all(data_dir).map_err(|source| StartError::DataDir {
+            path: data_dir.clone(),
+            source,
+        })?;
+        // Opening the engine writes to the directory, after which an older build may no longer read it.
+        if let Some(own) = Identity::load(data_dir, config.node_id)? {
+            check_files(&raft_dir(data_dir, own.quorum)).map_err(StartError::Quorum)?;
+        }
+        stale_copy::check(data_dir).map_err(StartError::Register)?;
+        ballast::release_if_full(data_dir);
+        let engine = Engine::open(data_dir, engine_options(config)).map_err(|source| {
+            StartError::Storage {
+                path: data_dir.clone(),
+                source,
+            }
+        })?;
+        // Read after the lock, so that two simultaneous first starts cannot choose different
+        // identities.
+        let identity = Identity::load(data_dir, config.node_id)?;
+        let directory = Self { engine, identity };
+        directory.open_metadata_log(config)?;
+        Ok(directory)
+    }
+
+    /// Checks the metadata log. A broker without it no longer knows its votes, and must not vote
+    /// again.
+    fn open_metadata_log(&self, config: &BrokerConfig) -> Result<(), StartError> {
+        let generation = self
+            .identity
+            .map_or(QuorumGeneration::ZERO, |own| own.quorum);
+        let raft = raft_partition(generation);
+        let only_raft = |meta: &PartitionMeta| (*meta == raft).then(raft_log_options);
+        // The other brokers wait for this one's quorum node, so the directories of partitions are read only if needed.
+        let found = match self.engine.open_log(&raft, &raft_log_options()) {
+            Some(found) => vec![found],
+            None => self.engine.open_logs(&only_raft, &|_| {}),
+        };
+        let is_raft = |opened: &OpenedLog| opened.meta.as_ref() == Some(&raft);
+        let partitions = found.iter().filter(|opened| opened.meta.is_some()).count();
+        match found.into_iter().find(is_raft).map(|opened| opened.result) {
+            Some(Ok(_)) => Ok(()),
+            Some(Err(damage @ (OpenError::Damaged(_) | OpenError::KnownDamage { .. }))) => {
+                Err(StartError::Quorum(format!(
+                    "the metadata log is {damage}; a node that no longer knows its votes \
+                     cannot start: remove it from the cluster (`highwater node remove`) and start it with an \
+                     empty data directory and without its old node.id"
+                )))
+            }
+            Some(Err(source)) => Err(StartError::Storage {
+                path: config.data_dir.clone(),
+                source,
+            }),
+            None if self.identity.is_some_and(|own| own.stage == Stage::Member) => {
+                Err(StartError::Quorum(format!(
+                    "the metadata log of {} is missing; restore it, or remove this node from the \
+                     cluster (`highwater node remove`) and start it with an empty data directory",
+                    config.data_dir.display()
+                )))
+            }
+            // The log of a recovered quorum does not exist at the first start, although the node's
+            // partitions do.
+            None if partitions > 0 && generation.number() == 0 => Err(StartError::Quorum(format!(
+                "{} has {partitions} partition directories, but no metadata log; restore the whole directory, or use an empty one",
+                config.data_dir.display()
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Checks that a broker which other machines can reach has a `security.mode`. A data directory of release 07874dc, which
+/// had no such setting, needs none where `listen` or `admin.listen` opens it to them anyway; the result is a warning then.
+///
+/// # Errors
+/// As [`BrokerConfig::check_listener_names`] and [`BrokerConfig::check_mode_is_chosen`].
+pub fn check_security_mode(config: &BrokerConfig) -> Result<Option<String>, ConfigErrors> {
+    config.check_listener_names()?;
+    let Err(unchosen) = config.check_mode_is_chosen() else {
+        return Ok(None);
+    };
+    let mut open = config.beyond_loopback().into_iter();
+    let open = open.find(|(key, _)| matches!(*key, "listen" | "admin.listen"));
+    match (open, Identity::load(&config.data_dir, None)) {
+        (Some((key, address)), Ok(Some(own))) if own.is_open_by_default => Ok(Some(format!(
+            "`security.mode` is not set and `{key}` is {address}: the broker is open to other machines, because its data \
+             directory is older than that setting. Close it (`highwater security init`), or set `security.mode` to off"
+        ))),
+        _ => Err(unchosen),
+    }
+}
+
+/// Opens the logs of all partitions. `image` has the topic settings; it may be outdated, and the
+/// first image after the registration corrects them.
+///
+/// # Errors
+/// A log cannot be opened because the disk is full or file descriptors are used up. This ends the
+/// start: the broker would otherwise report intact replicas as damaged, and if all disks fill up at
+/// the same time, no replica could lead any more.
+pub(crate) fn open_partitions(
+    engine: &Engine,
+    settings: &TopicSettings,
+    image: &ClusterImage,
+    readiness: &Readiness,
+) -> Result<Vec<OpenedPartition>, OpenError> {
+    let began = Instant::now();
+    let options_for = |meta: &PartitionMeta| -> Option<LogOptions> {
+        if is_raft(meta) {
+            return None;
+        }
+        Some(settings.options_at_start(image, meta.topic_id))
+    };
+    let last_line = parking_lot::Mutex::new(Instant::now());
+    let progress = |progress: RecoveryProgress| {
+        readiness.set(Phase::Recovering {
+            partitions_done: progress.logs_done,
+            partitions_total: progress.logs_total,
+        });
+        let mut last_line = last_line.lock();
+        if last_line.elapsed().as_secs() >= 1 {
+            *last_line = Instant::now();
+            info!(
+                done = progress.logs_done,
+                total = progress.logs_total,
+                "recovering partitions"
+            );
+        }
+    };
+    let mut opened = Vec::new();
+    for found in engine.open_logs(&options_for, &progress) {
+        match found.meta {
+            Some(meta) if is_raft(&meta) => {}
+            Some(_) if found.result.as_ref().is_err_and(OpenError::is_transient) => {
+                return found.result.map(|_| Vec::new());
+            }
+            Some(meta) => opened.push(opened_partition(meta, found.result)),
+            None => {
+                let error = found.result.err().map(|error| error.to_string());
+                error!(dir = %found.path.display(), error, "ignored a directory that is not a usable partition");
+            }
+        }
+    }
+    if !opened.is_empty() {
+        info!(
+            partitions = opened.len(),
+            clean = engine.was_clean(),
+            took_ms = began.elapsed().as_millis() as u64,
+            "partitions opened"
+        );
+    }
+    Ok(opened)
+}
+
+/// The address that a broker which listens on `address` advertises to clients, and to brokers without certificates.
+pub(crate) fn advertised(config: &BrokerConfig, address: SocketAddr) -> Listener {
+    let advertised = config.advertised_listen.as_deref();
+    let (host, port) = reachable(&config.listen, advertised, address);
+    Listener {
+        security: security_for_clients(config),
+        ..Listener::for_clients(host, port)
+    }
+}
+
+/// The protection of the listeners for clients.
+pub(crate) fn security_for_clients(config: &BrokerConfig) -> ListenerSecurity {
+    match config.security_mode() {
+        SecurityMode::Off => ListenerSecurity::Plaintext,
+        SecurityMode::Permissive => ListenerSecurity::Either,
+        SecurityMode::On => ListenerSecurity::Tls,
+    }
+}
+
+/// The listener for brokers, which is bound to `address`. `clients` is the listener for clients.
+pub(crate) fn advertised_to_brokers(
+    config: &BrokerConfig,
+    address: SocketAddr,
+    clients: &Listener,
+) -> Listener {
+    let advertised = config.tls.broker_advertised.as_deref();
+    let (mut host, port) = reachable(&config.broker_listen(), advertised, address);
+    let has_own_host = config.tls.broker_listen.is_some() && !address.ip().is_unspecified();
+    if advertised.is_none() && !has_own_host {
+        host.clone_from(&clients.host);
+    }
+    Listener {
+        name: Listener::BROKERS.to_owned(),
+        host,
+        port,
+        security: ListenerSecurity::MutualTls,
+    }
+}
+
+/// Where clients reach a socket that is bound to `address`, from the configured addresses to listen on and to advertise.
+pub(crate) fn reachable(
+    listen: &str,
+    advertised: Option<&str>,
+    address: SocketAddr,
+) -> (String, u16) {
+    let advertised = advertised
+        .and_then(|listen| listen.rsplit_once(':'))
+        .and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
+    advertised.unwrap_or_else(|| {
+        let host = match listen.rsplit_once(':') {
+            // Prefer the configured text, for example a host name, to the address that it resolved
+            // to.
+            Some((host, _)) if !address.ip().is_unspecified() => host.to_owned(),
+            _ => address.ip().to_string(),
+        };
+        (host.trim_matches(['[', ']']).to_owned(), address.port())
+    })
+}
+
+type Opened = Result<(Arc<Log>, RecoveryReport), OpenError>;
+
+fn opened_partition(meta: PartitionMeta, result: Opened) -> OpenedPartition {
+    let log = match result {
+        Ok((log, report)) => {
+            if report.cut_bytes > 0 {
+                warn!(
+                    topic = %meta.topic, partition = %meta.partition,
+                    bytes = report.cut_bytes, end = %log.end(),
+                    "removed an incomplete batch at the end of the log; it was never durable"
+                );
+            }
+            Ok(log)
+        }
+        Err(error) => {
+            error!(topic = %meta.topic, partition = %meta.partition, %error, "partition is offline");
+            Err(Arc::from(error.to_string()))
+        }
+    };
+    OpenedPartition { meta, log }
+}
+
+fn engine_options(config: &BrokerConfig) -> EngineOptions {
+    let storage = &config.storage;
+    EngineOptions {
+        flush_threads: storage.flush_threads,
+        recovery_threads: storage.recovery_threads.unwrap_or(0),
+        mapped_segments_max: storage.mapped_segments_max,
+        open_segments_max: Machine::take().open_segments_max(),
+        prefault_ahead_bytes: storage.prefault_ahead_bytes,
+        ..EngineOptions::default()
+    }
+}

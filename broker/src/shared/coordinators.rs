@@ -1,0 +1,127 @@
+//! The coordinators on this broker. `tasks/coordinators.rs` loads them and keeps their time; requests come through
+//! `api/coordinated.rs`.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use highwater_config::CoordinatorConfig;
+use highwater_coordination::groups::{GroupSettings, Groups};
+use highwater_coordination::transactions::{Settings as TransactionSettings, Transactions};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::messages::CoordinatorKind;
+use highwater_replica::markers::fence::Arrivals;
+use highwater_replica::refusal::Refusal;
+use highwater_replica::shard::MayAppend;
+use highwater_replica::shards::Shards;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+
+use crate::cluster::peers::Peers;
+use crate::controller::millis;
+use crate::resources::disk_space::{DiskSpace, Writers};
+use crate::telemetry::lag::GroupLags;
+
+/// All coordinators of this broker.
+#[derive(Debug)]
+pub(crate) struct Coordinators {
+    groups: Arc<Shards<Groups>>,
+    transactions: Arc<Shards<Transactions>>,
+    lags: ArcSwap<GroupLags>,
+    /// The newest requests for markers that have arrived from the coordinators of all brokers.
+    pub(crate) arrivals: Arrivals,
+    /// Number of requests so far, and the signal of each that ends a rest.
+    requests: AtomicU64,
+    asked: Notify,
+    /// Connections to the coordinators and partition leaders on other brokers.
+    peers: OnceLock<Arc<Peers>>,
+}
+
+impl Coordinators {
+    /// `group_bytes_max`: maximum size of the groups of one coordinator.
+    pub(crate) fn new(
+        config: &CoordinatorConfig,
+        group_bytes_max: usize,
+        disk: &Arc<DiskSpace>,
+    ) -> Self {
+        let disk = Arc::clone(disk);
+        // Their logs are compacted, so they may use the space that followers may use.
+        let may_append: MayAppend = Arc::new(move || disk.writers() >= Writers::Followers);
+        let groups = GroupSettings {
+            offsets_retention_ms: millis(config.offsets_retention),
+            assignment_interval_ms: millis(config.assignment_interval),
+            bytes_max: group_bytes_max,
+        };
+        let transactions = TransactionSettings {
+            timeout_ms_max: u32::try_from(millis(config.transaction_timeout_max))
+                .unwrap_or(u32::MAX),
+            expiration_ms: i64::try_from(millis(config.transactional_id_expiration))
+                .unwrap_or(i64::MAX),
+            ..TransactionSettings::default()
+        };
+        Self {
+            groups: Arc::new(Shards::new(
+                CoordinatorKind::Group,
+                groups,
+                Arc::clone(&may_append),
+            )),
+            transactions: Arc::new(Shards::new(
+                CoordinatorKind::Transaction,
+                transactions,
+                may_append,
+            )),
+            lags: ArcSwap::default(),
+            arrivals: Arrivals::default(),
+            requests: AtomicU64::new(0),
+            asked: Notify::new(),
+            peers: OnceLock::new(),
+        }
+    }
+
+    /// How far the groups are behind, as the partition leaders have said last.
+    pub(crate) fn lags(&self) -> Arc<GroupLags> {
+        self.lags.load_full()
+    }
+
+    pub(crate) fn set_lags(&self, lags: GroupLags) {
+        self.lags.store(Arc::new(lags));
+    }
+
+    /// The coordinators of consumer groups.
+    pub(crate) fn groups(&self) -> &Arc<Shards<Groups>> {
+        &self.groups
+    }
+
+    /// The coordinators of transactions.
+    pub(crate) fn transactions(&self) -> &Arc<Shards<Transactions>> {
+        &self.transactions
+    }
+
+    /// Counts a request, and ends the rest of the coordinators' tasks.
+    pub(crate) fn note_request(&self) {
+        self.requests.fetch_add(1, Ordering::SeqCst);
+        self.asked.notify_waiters();
+    }
+
+    /// The number of requests so far, and the signal of the next one.
+    pub(crate) fn watch_requests(&self) -> (u64, Notified<'_>) {
+        // Before the count is read, so that no request is missed.
+        let asked = self.asked.notified();
+        (self.requests.load(Ordering::SeqCst), asked)
+    }
+
+    pub(crate) fn set_peers(&self, peers: Arc<Peers>) {
+        self.peers.get_or_init(|| peers);
+    }
+
+    /// Connections to the other brokers, for messages about transactions.
+    ///
+    /// # Errors
+    /// `Busy` while the broker starts.
+    pub(crate) fn peers(&self) -> Result<&Arc<Peers>, Refusal> {
+        self.peers.get().ok_or_else(|| Refusal {
+            code: ErrorCode::Busy,
+            message: "the broker is starting".to_owned(),
+        })
+    }
+}

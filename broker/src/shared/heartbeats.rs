@@ -1,0 +1,253 @@
+//! What the heartbeats of this broker ask for, and what the controller has answered. `membership/life.rs` sends them.
+
+use std::time::Duration;
+
+use highwater_coordination::lease::LeaseChange;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::BrokerEpoch;
+use highwater_protocol::messages::{BrokerHeartbeatResponse, PartitionsOfTopic};
+use highwater_replica::refusal::Refusal;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tracing::error;
+
+use crate::cluster::lease::{BootTime, Lease};
+use crate::cluster::metadata::Metadata;
+
+/// What the broker asks of the controller in its heartbeats.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wish {
+    /// Stay fenced: the broker is not ready yet.
+    Wait,
+    /// Be unfenced: the broker is ready to lead.
+    Serve,
+    /// Shut down, as soon as other brokers have taken over.
+    Stop,
+}
+
+/// The broker's state according to the last answer of the controller.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    /// The controller has answered at least once.
+    pub(crate) known: bool,
+    pub(crate) fenced: bool,
+    pub(crate) may_shut_down: bool,
+    /// The cluster no longer accepts this incarnation.
+    pub(crate) is_over: bool,
+}
+
+/// The last heartbeat that was answered.
+#[derive(Debug, Clone, Copy)]
+struct Answered {
+    sent: BootTime,
+    /// How far the controller had applied the metadata log.
+    metadata_index: u64,
+}
+
+/// The state of the heartbeats, whose answers renew the lease.
+#[derive(Debug)]
+pub(crate) struct Heartbeats {
+    wish: watch::Sender<Wish>,
+    standing: watch::Sender<Standing>,
+    answered: watch::Sender<Option<Answered>>,
+    nudge: Notify,
+    /// The offline replicas when [`Self::nudge_about`] last triggered a heartbeat.
+    offline: Mutex<Vec<PartitionsOfTopic>>,
+}
+
+impl Default for Heartbeats {
+    fn default() -> Self {
+        Self {
+            wish: watch::channel(Wish::Wait).0,
+            standing: watch::channel(Standing::default()).0,
+            answered: watch::channel(None).0,
+            nudge: Notify::new(),
+            offline: Mutex::default(),
+        }
+    }
+}
+
+impl Heartbeats {
+    /// Changes what this broker asks for, and sends a heartbeat at once.
+    pub(crate) fn wish(&self, wish: Wish) {
+        self.wish.send_replace(wish);
+        self.nudge.notify_one();
+    }
+
+    /// Sends the next heartbeat at once, because something has changed that the controller should know.
+    pub(crate) fn nudge(&self) {
+        self.nudge.notify_one();
+    }
+
+    /// As [`Self::nudge`], but only if the set of offline replicas has changed.
+    pub(crate) fn nudge_about(&self, offline: Vec<PartitionsOfTopic>) {
+        let mut known = self.offline.lock();
+        if *known != offline {
+            *known = offline;
+            self.nudge.notify_one();
+        }
+    }
+
+    /// Ends this incarnation and its lease: no more heartbeats are sent, and the answer to one that is under way
+    /// changes nothing.
+    pub(crate) fn end(&self, lease: &Lease) {
+        self.standing
+            .send_modify(|standing| standing.is_over = true);
+        lease.end();
+        self.nudge.notify_one();
+    }
+
+    /// Time since the last answered heartbeat was sent; `None` if none was answered.
+    pub(crate) fn age(&self) -> Option<Duration> {
+        self.answered.borrow().map(|last| last.sent.elapsed())
+    }
+
+    /// The broker's state according to the last answer of the controller.
+    pub(crate) fn standing(&self) -> watch::Receiver<Standing> {
+        self.standing.subscribe()
+    }
+
+    /// Waits until this broker has applied every change of the metadata that was committed before the call.
+    ///
+    /// The controller confirms that it leads the quorum before it answers a heartbeat, so its answer to one that is sent
+    /// from now on names a late enough position.
+    pub(crate) async fn catch_up(&self, metadata: &Metadata) {
+        let began = BootTime::now();
+        // The next heartbeat is sent at a later `BootTime`, which counts in ms.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        self.nudge();
+        let mut answered = self.answered.subscribe();
+        let is_later = |last: &Option<Answered>| last.is_some_and(|last| last.sent > began);
+        // The senders of both channels live as long as the broker.
+        let last = answered.wait_for(is_later).await.map(|last| *last);
+        if let Ok(Some(Answered { metadata_index, .. })) = last {
+            let mut applied = metadata.watch();
+            let _ = applied.wait_for(|index| *index >= metadata_index).await;
+        }
+    }
+
+    /// What the next heartbeat asks for.
+    pub(crate) fn wished(&self) -> Wish {
+        *self.wish.borrow()
+    }
+
+    /// Completes when the next heartbeat is due ahead of its time.
+    pub(crate) async fn nudged(&self) {
+        self.nudge.notified().await;
+    }
+
+    /// Records that the heartbeat that was sent at this time has been answered.
+    pub(crate) fn note_answer(&self, sent: BootTime, metadata_index: u64) {
+        self.answered.send_replace(Some(Answered {
+            sent,
+            metadata_index,
+        }));
+    }
+
+    /// Changes the lease and the standing, unless this incarnation has ended.
+    pub(crate) fn take_answer(
+        &self,
+        lease: &Lease,
+        change: LeaseChange,
+        answer: &BrokerHeartbeatResponse,
+    ) {
+        // Under the lock that `end` takes, so that a lease which it has ended stays ended.
+        self.standing.send_modify(|standing| {
+            if standing.is_over {
+                return;
+            }
+            lease.change(change);
+            *standing = Standing {
+                known: true,
+                fenced: answer.fenced,
+                may_shut_down: answer.may_shut_down,
+                is_over: false,
+            };
+        });
+    }
+
+    /// Whether the cluster refuses this incarnation for good.
+    pub(crate) fn is_over(&self, refusal: &Refusal) -> bool {
+        let is_over = matches!(
+            refusal.code,
+            ErrorCode::StaleBrokerEpoch | ErrorCode::UnknownNode | ErrorCode::NodeRefused
+        );
+        if is_over {
+            error!(
+                reason = refusal.message,
+                "the cluster has no place for this broker any more: another process has registered under \
+                 its id, or the node was removed; it serves nothing from now on"
+            );
+            self.standing
+                .send_modify(|standing| standing.is_over = true);
+        }
+        is_over
+    }
+}
+
+/// The broker epoch of this incarnation, once it is registered.
+#[derive(Debug, Default)]
+pub(crate) struct BrokerEpochCell(std::sync::atomic::AtomicU64);
+
+impl BrokerEpochCell {
+    pub(crate) fn get(&self) -> BrokerEpoch {
+        BrokerEpoch::new(self.0.load(std::sync::atomic::Ordering::Acquire))
+    }
+
+    pub(crate) fn set(&self, epoch: BrokerEpoch) {
+        self.0
+            .store(epoch.get(), std::sync::atomic::Ordering::Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+
+    use highwater_coordination::moment::Moment;
+
+    use super::*;
+    use crate::cluster::lease;
+
+    #[test]
+    fn an_answer_that_was_under_way_does_not_revive_a_broker_that_was_ended() {
+        let (heartbeats, lease) = (Heartbeats::default(), Lease::none());
+        let answer = BrokerHeartbeatResponse {
+            fenced: false,
+            may_shut_down: false,
+            session_timeout_ms: 6000,
+            metadata_index: 1,
+        };
+        let later = Moment::from_millis(lease::now().millis() + 60_000);
+        heartbeats.take_answer(&lease, LeaseChange::ValidUntil(later), &answer);
+        assert!(lease.is_valid());
+        heartbeats.end(&lease);
+        heartbeats.take_answer(&lease, LeaseChange::ValidUntil(later), &answer);
+        assert!(!lease.is_valid());
+        assert!(heartbeats.standing().borrow().is_over);
+    }
+
+    /// An answer to an earlier heartbeat may lack what was committed since.
+    #[tokio::test]
+    async fn a_broker_has_caught_up_when_it_has_applied_what_a_later_heartbeat_names() {
+        let (heartbeats, metadata) = (Heartbeats::default(), Metadata::default());
+        let answer = |index| heartbeats.note_answer(BootTime::now(), index);
+        let publish = |index| metadata.publish(index, Arc::default());
+        answer(3);
+        publish(3);
+        let mut catching_up = pin!(heartbeats.catch_up(&metadata));
+        let mut is_pending = async || {
+            let within = Duration::from_millis(20);
+            tokio::time::timeout(within, &mut catching_up)
+                .await
+                .is_err()
+        };
+        assert!(is_pending().await, "no heartbeat was sent since");
+        answer(5);
+        publish(4);
+        assert!(is_pending().await, "a change is missing");
+        publish(5);
+        catching_up.await;
+    }
+}

@@ -1,0 +1,189 @@
+//! The tasks and the time around the coordinators' [`Shards`].
+//!
+//! A broker that becomes the leader of a partition of an internal topic loads its coordinator, and then serves the groups or
+//! transactional ids that belong to the partition.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use highwater_coordination::shard::Machine;
+use highwater_replica::shard::{LoadStep, Shard};
+use highwater_replica::shards::Shards;
+use tokio::runtime::Handle;
+use tokio::time::{sleep, sleep_until};
+use tracing::{error, info, warn};
+
+use super::{group_watch, markers};
+use crate::api::decisions::{Now, lend_id};
+use crate::resources::spawn::{self, Threads};
+use crate::shared::Shared;
+
+/// Interval at which coordinators check sessions and timeouts, and compute assignments.
+const TICK: Duration = Duration::from_millis(100);
+/// The same after [`REST_AFTER`] without a request or new metadata.
+const TICK_AT_REST: Duration = Duration::from_millis(500);
+const REST_AFTER: Duration = Duration::from_secs(5);
+/// Without shards nothing is due. New ones come with new metadata, unless their logs had to wait for disk space.
+const TICK_WITHOUT_SHARDS: Duration = Duration::from_secs(5);
+
+/// Bytes of the log that a load reads at a time, so that all loads make progress and ticks go on between them.
+const LOAD_STEP_BYTES: usize = 1 << 20;
+
+/// Pause after a log could not be read.
+const LOAD_PAUSE: Duration = Duration::from_secs(1);
+
+/// Number of threads for loads and ticks.
+const BLOCKING_THREADS: usize = 4;
+
+/// Time limit for the tasks to end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The running tasks of the coordinators, on a runtime of their own: assignments of large groups take time that neither
+/// clients nor the cluster's heartbeats can spare.
+#[derive(Debug)]
+pub(crate) struct CoordinatorTasks {
+    threads: Threads,
+}
+
+impl CoordinatorTasks {
+    pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Self> {
+        let threads = Threads::start("hw-coordinate", 1, BLOCKING_THREADS)?;
+        let runtime = threads.handle();
+        let peers = shared.bulk_peers()(runtime);
+        shared.coordinators.set_peers(peers);
+        start(runtime, shared, shared.coordinators.groups(), |_, _| {});
+        let transactions = shared.coordinators.transactions();
+        start(runtime, shared, transactions, |shared, shard| {
+            spawn::here(markers::write_all(Arc::clone(shared), Arc::clone(shard)));
+        });
+        let ids = Arc::clone(shared);
+        spawn::on(runtime, async move { ids.producer_ids.keep_some().await });
+        spawn::on(runtime, group_watch::run(Arc::clone(shared)));
+        Ok(Self { threads })
+    }
+
+    pub(crate) async fn stop(self) {
+        if self.threads.stop(STOP_TIMEOUT).await.is_err() {
+            error!("a task of the coordinators panicked");
+        }
+    }
+}
+
+/// Called for each coordinator that begins to serve.
+type OnLoaded<M> = fn(&Arc<Shared>, &Arc<Shard<M>>);
+
+/// Starts the tasks of one kind of coordinators.
+fn start<M>(runtime: &Handle, shared: &Arc<Shared>, shards: &Arc<Shards<M>>, on_loaded: OnLoaded<M>)
+where
+    M: Machine<Settings: Send + Sync, Request: Send, Reply: Send, Record: Send> + Send + 'static,
+{
+    let delivering = Arc::clone(shards);
+    spawn::on(runtime, async move {
+        loop {
+            delivering.progressed().await;
+            delivering.deliver();
+        }
+    });
+    spawn::on(
+        runtime,
+        keep(Arc::clone(shared), Arc::clone(shards), on_loaded),
+    );
+}
+
+/// Follows the roles of this broker, and lets the coordinators do what is due.
+async fn keep<M>(shared: Arc<Shared>, shards: Arc<Shards<M>>, on_loaded: OnLoaded<M>)
+where
+    M: Machine<Settings: Send + Sync, Request: Send, Reply: Send, Record: Send> + Send + 'static,
+{
+    let mut published = shared.metadata.watch();
+    let (mut ticked_at, mut busy_at) = (Instant::now(), Instant::now());
+    let mut requests = 0;
+    let mut is_due = false;
+    loop {
+        for shard in shards.follow_roles(&shared.metadata.image(), &shared.partitions) {
+            spawn::here(load(Arc::clone(&shared), shard, on_loaded));
+        }
+        let all = shards.all();
+        let has_shards = !all.is_empty();
+        if std::mem::take(&mut is_due) {
+            ticked_at = Instant::now();
+            let shared = Arc::clone(&shared);
+            if has_shards && let Err(error) = spawn::blocking(move || tick(&shared, &all)).await {
+                error!(%error, "the coordinators were not checked");
+            }
+        }
+        let (count, asked) = shared.coordinators.watch_requests();
+        if std::mem::replace(&mut requests, count) != count {
+            busy_at = Instant::now();
+        }
+        let is_resting = busy_at.elapsed() >= REST_AFTER;
+        let pause = match (has_shards, is_resting) {
+            (false, _) => TICK_WITHOUT_SHARDS,
+            (true, true) => TICK_AT_REST,
+            (true, false) => TICK,
+        };
+        tokio::select! {
+            () = sleep_until((ticked_at + pause).into()) => is_due = true,
+            () = asked, if is_resting => {}
+            changed = published.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                busy_at = Instant::now();
+            }
+        }
+    }
+}
+
+/// Sessions and timeouts count only while this broker has a lease: otherwise another one may be the coordinator, and hear
+/// from those who seem silent here.
+fn tick<M: Machine>(shared: &Shared, shards: &[Arc<Shard<M>>]) {
+    for shard in shards {
+        if shared.lease.is_valid() {
+            // For each shard anew: one that has decided with newer metadata in the meantime would ignore deletions of topics.
+            let now = Now::of(shared);
+            lend_id::<M, _>(shared, |id| ((), shard.tick(&now.at(id))));
+        } else {
+            shard.pause();
+        }
+    }
+}
+
+async fn load<M>(shared: Arc<Shared>, shard: Arc<Shard<M>>, on_loaded: OnLoaded<M>)
+where
+    M: Machine<Settings: Send + Sync, Request: Send, Reply: Send, Record: Send> + Send + 'static,
+{
+    let began = Instant::now();
+    let (topic, partition) = (shard.partition().topic().clone(), shard.index());
+    loop {
+        let step = {
+            let (shared, shard) = (Arc::clone(&shared), Arc::clone(&shard));
+            spawn::blocking(move || shard.load_step(LOAD_STEP_BYTES, &Now::of(&shared).at(None)))
+        };
+        match step.await {
+            Ok(LoadStep::More) => {}
+            // The leader epoch ended before the load did.
+            Ok(LoadStep::Done) if shard.is_over() => return,
+            Ok(LoadStep::Done) => {
+                let took = began.elapsed();
+                shared.metrics.coordinators().loaded(took);
+                info!(%topic, %partition, epoch = %shard.epoch(), load_ms = took.as_millis() as u64, "coordinator loaded");
+                on_loaded(&shared, &shard);
+                return;
+            }
+            Ok(LoadStep::Failed(error)) => {
+                warn!(%topic, %partition, error, "the log of a coordinator cannot be read; trying again");
+                sleep(LOAD_PAUSE).await;
+            }
+            Ok(LoadStep::Unreadable(reason)) => {
+                error!(%topic, %partition, reason, "a coordinator is unavailable");
+                return;
+            }
+            Err(error) => {
+                error!(%topic, %partition, %error, "the load of a coordinator failed; trying again");
+                sleep(LOAD_PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Periodic work on this broker's own data: free disk space, checkpoints, retention.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_coordination::clock_watch::ClockWatch;
+use highwater_replica::partition::Partition;
+use highwater_storage::{RetentionOutcome, StorageError, ballast};
+use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
+use tracing::{error, info, warn};
+
+use crate::cluster::lease;
+use crate::resources::disk_space::{Writers, usable_blocks};
+use crate::resources::spawn;
+use crate::shared::Shared;
+
+/// Interval at which free disk space is measured.
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until the broker stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let storage = &shared.config.storage;
+    let mut space = interval(SPACE_INTERVAL);
+    let later = |every: Duration| interval_at(Instant::now() + every, every);
+    let mut checkpoint = later(storage.checkpoint_interval);
+    let mut retention = later(storage.retention_check_interval);
+    for timer in [&mut space, &mut checkpoint, &mut retention] {
+        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    }
+    let mut sealed = 0;
+    let mut clock = ClockWatch::new(lease::now(), shared.clock.now());
+    loop {
+        tokio::select! {
+            _ = space.tick() => {
+                check_space(&shared);
+                // A fast producer would otherwise exceed `retention.bytes` many times over between two checks. And its
+                // appends get the freed pages, before a virtual machine gives them back to its host.
+                let now_sealed = shared.engine.stats().segments_sealed;
+                if std::mem::replace(&mut sealed, now_sealed) != now_sealed {
+                    retain(&shared, Partition::apply_size_retention).await;
+                }
+            }
+            _ = checkpoint.tick() => {
+                let shared = Arc::clone(&shared);
+                let work = spawn::blocking(move || checkpoint_high_watermarks(&shared));
+                if let Err(error) = work.await {
+                    error!(%error, "checkpointing failed");
+                }
+            }
+            _ = retention.tick() => {
+                if let Some(jump_ms) = clock.jump(lease::now(), shared.clock.now()) {
+                    error!(
+                        jump_ms,
+                        "the wall clock was changed while the broker was running, so retention skips this check; \
+                         if the clock is wrong, correct it before the next check \
+                         (storage.retention.check.interval)"
+                    );
+                    continue;
+                }
+                let now = shared.clock.now();
+                retain(&shared, move |partition| partition.apply_retention(now)).await;
+            }
+        }
+    }
+}
+
+/// Checkpoints every high watermark that has changed, as a lower bound for the next start.
+pub(crate) fn checkpoint_high_watermarks(shared: &Shared) {
+    for partition in shared.partitions.online() {
+        let (log, high_watermark) = (partition.log(), partition.high_watermark());
+        if log.high_watermark_checkpoint() != high_watermark {
+            log.checkpoint_high_watermark(high_watermark);
+        }
+    }
+}
+
+/// Applies a retention to all partitions, on a thread that may block.
+async fn retain(
+    shared: &Arc<Shared>,
+    apply: impl Fn(&Partition) -> Result<RetentionOutcome, StorageError> + Send + 'static,
+) {
+    let shared = Arc::clone(shared);
+    let work = spawn::blocking(move || apply_retention(&shared, apply));
+    if let Err(error) = work.await {
+        error!(%error, "retention failed");
+    }
+}
+
+/// Deletes records that are past their retention. Not without a lease: a broker without contact to
+/// the controller may not know that the retention was extended. It appends no new records either.
+fn apply_retention(
+    shared: &Shared,
+    apply: impl Fn(&Partition) -> Result<RetentionOutcome, StorageError>,
+) {
+    if !shared.lease.is_valid() {
+        return;
+    }
+    for partition in shared.partitions.online() {
+        let start = partition.log().log_start();
+        match apply(&partition) {
+            Ok(outcome) if outcome.log_start > start => {
+                partition.announce_log_start();
+                info!(
+                    topic = %partition.topic(), partition = %partition.partition(),
+                    segments = outcome.segments, bytes = outcome.bytes,
+                    log_start = %outcome.log_start, "retention deleted segments"
+                );
+            }
+            Ok(_) => {}
+            Err(error) => warn!(
+                topic = %partition.topic(), partition = %partition.partition(), %error,
+                "retention failed"
+            ),
+        }
+    }
+}
+
+/// Measures the free disk space, and stops appends when it is low.
+pub(crate) fn check_space(shared: &Shared) {
+    let (free, total) = match rustix::fs::statvfs(&shared.config.data_dir) {
+        Ok(space) => (
+            space.f_bavail.saturating_mul(space.f_frsize),
+            usable_blocks(space.f_blocks, space.f_bfree, space.f_bavail)
+                .saturating_mul(space.f_frsize),
+        ),
+        Err(error) => {
+            warn!(%error, "cannot measure the free space of the data directory");
+            return;
+        }
+    };
+    shared.metrics.disk_free_bytes(free);
+    ballast::keep(&shared.config.data_dir);
+    let limit = shared.config.storage.min_free_bytes;
+    let (before, now) = shared.disk.note(free, total, limit);
+    if before == now {
+        return;
+    }
+    match now {
+        Writers::Nobody => error!(
+            free,
+            limit,
+            "disk is almost full: this broker appends no records; replication resumes when half of \
+             storage.min.free.bytes is free, produce requests when all of it is free"
+        ),
+        Writers::Followers => error!(
+            free,
+            limit,
+            "disk is nearly full: produce requests are rejected until \
+             storage.min.free.bytes are free; reads and replication continue"
+        ),
+        Writers::All => info!(
+            free,
+            limit, "disk has enough free space again; produce requests are accepted"
+        ),
+    }
+}

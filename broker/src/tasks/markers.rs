@@ -1,0 +1,125 @@
+//! Writes the markers of decided transactions: the task around [`MarkerSender`], one for each coordinator of transactions on
+//! this broker.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use highwater_coordination::transactions::{Reply, Request, Transactions};
+use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::codec::ApiVersion;
+use highwater_replica::markers::{ARRIVED_MS, Delivered, Delivery, MarkerSender};
+use highwater_replica::shard::Shard;
+use highwater_transport::RequestError;
+use tokio::time::sleep;
+use tracing::debug;
+
+use crate::api::decisions::{Now, ask};
+use crate::api::write_markers;
+use crate::cluster::lease;
+use crate::shared::Shared;
+
+/// Time limit for a response, above the time for which a leader waits until markers are committed.
+const ANSWER_MAX: Duration = Duration::from_secs(8);
+
+/// The first version of WriteMarkers with a fence.
+const FENCED_FROM: ApiVersion = ApiVersion(2);
+
+/// Writes the markers of a coordinator until its leader epoch is over.
+pub(crate) async fn write_all(shared: Arc<Shared>, shard: Arc<Shard<Transactions>>) {
+    let mut sender = MarkerSender::new(shard.partition().key().1, ARRIVED_MS);
+    let mut in_flight = FuturesUnordered::new();
+    let mut poll = None;
+    while !shard.is_over() {
+        let now = Now::of(&shared);
+        while let Some(request) = sender.next_request(lease::now()) {
+            let is_poll = matches!(request, Request::Markers { .. });
+            match ask(&shared, &shard, request.clone(), &now) {
+                Ok(accepted) if is_poll => poll = Some(accepted.outcome),
+                Ok(_) => {}
+                Err(_) => sender.on_refused(request, lease::now()),
+            }
+        }
+        for delivery in sender.due(now.image(), lease::now()) {
+            in_flight.push(deliver(Arc::clone(&shared), delivery));
+        }
+
+        let idle = sender.next_due().map(|due| {
+            let now = lease::now().millis();
+            Duration::from_millis(due.millis().saturating_sub(now))
+        });
+        let answer = async {
+            match &mut poll {
+                Some(poll) => poll.await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            outcome = answer => {
+                poll = None;
+                let markers = match outcome {
+                    Ok(Ok(Reply::Markers(markers))) if shared.lease.is_valid() => Some(markers),
+                    _ => None,
+                };
+                sender.on_markers(markers, lease::now());
+            }
+            Some((delivery, delivered)) = in_flight.next() => {
+                sender.on_answer(&delivery, &delivered, lease::now());
+            }
+            () = sleep(idle.unwrap_or_default()), if idle.is_some() => {}
+        }
+    }
+}
+
+async fn deliver(shared: Arc<Shared>, delivery: Delivery) -> (Delivery, Delivered) {
+    if delivery.to == shared.node_id {
+        let response = write_markers(&shared, &delivery.request).await;
+        return (delivery, Delivered::Answered(response));
+    }
+    let delivered = send(&shared, &delivery).await;
+    (delivery, delivered)
+}
+
+async fn send(shared: &Shared, delivery: &Delivery) -> Delivered {
+    let Ok(peers) = shared.coordinators.peers() else {
+        return Delivered::Refused;
+    };
+    let connection = tokio::select! {
+        biased;
+        connection = peers.connection(delivery.to, ApiKey::WriteMarkers, ANSWER_MAX) => connection,
+        () = leaders_changed(shared, delivery) => return Delivered::Refused,
+    };
+    let Ok(connection) = connection else {
+        return Delivered::Refused;
+    };
+    let knows_fences = connection.version_of(ApiKey::WriteMarkers) >= Some(FENCED_FROM);
+    let answer = tokio::select! {
+        biased;
+        answer = connection.call(&delivery.request, ANSWER_MAX) => answer,
+        // A leader that is paused or cut off never responds, and its successor can have the markers at once.
+        () = leaders_changed(shared, delivery), if knows_fences => return Delivered::Unknown,
+    };
+    match answer {
+        Ok(response) => Delivered::Answered(response),
+        Err(error) => {
+            debug!(to = %delivery.to, %error, "markers were not written; trying again");
+            match error {
+                RequestError::Refused { .. } => Delivered::Refused,
+                error if !error.may_have_committed() => Delivered::Refused,
+                _ if knows_fences => Delivered::Unknown,
+                _ => Delivered::Unfenced,
+            }
+        }
+    }
+}
+
+/// Completes when the recipient leads none of the partitions any more.
+async fn leaders_changed(shared: &Shared, delivery: &Delivery) {
+    let mut published = shared.metadata.watch();
+    while delivery.is_for_a_leader(&shared.metadata.image()) {
+        if published.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! What a broker records about itself: metrics, the load of the last hour, the last log lines. `api/inspection.rs` reports it.
+
+pub(crate) mod foreign;
+pub(crate) mod lag;
+pub(crate) mod load;
+pub(crate) mod metrics;
+pub(crate) mod recent_log;

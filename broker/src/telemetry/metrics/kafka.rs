@@ -1,0 +1,150 @@
+//! The requests of clients with Kafka's protocol.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use highwater_kafka::api::ApiKey;
+use parking_lot::Mutex;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+
+use super::histogram::DurationHistogram;
+
+/// One counter for each API and version; only atomics. An old version tells of an old client, which may use an expensive
+/// way without saying so.
+#[derive(Debug)]
+pub(crate) struct KafkaMetrics {
+    /// In the order of [`ApiKey::ALL`].
+    apis: Vec<KafkaApi>,
+    /// Connections by the name of the client's software.
+    software: Mutex<BTreeMap<String, u64>>,
+}
+
+/// Maximum number of names of software. Clients choose them, so the others are counted together.
+const SOFTWARE_MAX: usize = 20;
+const SOFTWARE_BYTES_MAX: usize = 64;
+const OTHER_SOFTWARE: &str = "other";
+
+#[derive(Debug)]
+struct KafkaApi {
+    key: ApiKey,
+    /// From version 0 on.
+    versions: Vec<Counter>,
+    duration: DurationHistogram,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct VersionLabels {
+    api: &'static str,
+    version: u32,
+}
+
+impl KafkaMetrics {
+    pub(super) fn new() -> Self {
+        let apis = ApiKey::ALL.iter().map(|key| KafkaApi {
+            key: *key,
+            versions: (0..=*key.versions().end())
+                .map(|_| Counter::default())
+                .collect(),
+            duration: DurationHistogram::default(),
+        });
+        Self {
+            apis: apis.collect(),
+            software: Mutex::default(),
+        }
+    }
+
+    /// Counts a connection on which the client has named its software.
+    pub(crate) fn connected(&self, software: &str) {
+        // What Kafka allows as well.
+        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
+        let is_name =
+            (1..=SOFTWARE_BYTES_MAX).contains(&software.len()) && software.bytes().all(allowed);
+        let mut counts = self.software.lock();
+        let is_known = counts.contains_key(software) || counts.len() < SOFTWARE_MAX;
+        let name = match is_name && is_known {
+            true => software,
+            false => OTHER_SOFTWARE,
+        };
+        *counts.entry(name.to_owned()).or_default() += 1;
+    }
+
+    /// The name of each API, and the durations of its requests.
+    pub(super) fn durations(&self) -> impl Iterator<Item = (&'static str, &DurationHistogram)> {
+        self.apis.iter().map(|api| (api.key.name(), &api.duration))
+    }
+
+    /// Counts a response, and the time since the request was received.
+    pub(crate) fn answered(&self, key: ApiKey, version: i16, took: Duration) {
+        let api = self.apis.iter().find(|api| api.key == key);
+        if let Some(api) = api {
+            api.duration.observe(took);
+            let version = usize::try_from(version).ok();
+            if let Some(counter) = version.and_then(|version| api.versions.get(version)) {
+                counter.inc();
+            }
+        }
+    }
+}
+
+impl Collector for KafkaMetrics {
+    /// Only what clients have used: most never use most APIs.
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Requests of clients with Kafka's protocol";
+        let mut family =
+            encoder.encode_descriptor("kafka_requests", help, None, MetricType::Counter)?;
+        for api in &self.apis {
+            for (counter, version) in api.versions.iter().zip(0..) {
+                if counter.get() > 0 {
+                    let labels = VersionLabels {
+                        api: api.key.name(),
+                        version,
+                    };
+                    ConstCounter::new(counter.get()).encode(family.encode_family(&labels)?)?;
+                }
+            }
+        }
+        let help = "Connections of clients with Kafka's protocol by their software, as far as they name it";
+        let name = "kafka_client_connections";
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        let counts = self.software.lock().clone();
+        for (software, connections) in counts {
+            let label = [("software", software)];
+            ConstCounter::new(connections).encode(family.encode_family(&label)?)?;
+        }
+        let help = "Time from the arrival of a request with Kafka's protocol to its response, including requested waits";
+        let name = "kafka_request_duration_seconds";
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        for api in &self.apis {
+            if api.versions.iter().any(|counter| counter.get() > 0) {
+                let label = [("api", api.key.name())];
+                api.duration.encode(family.encode_family(&label)?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_cannot_invent_labels_without_end() {
+        let metrics = KafkaMetrics::new();
+        metrics.connected("librdkafka");
+        for number in 0..1000 {
+            metrics.connected(&format!("tool-{number}"));
+        }
+        for name in ["librdkafka", "a b", "", &"x".repeat(65)] {
+            metrics.connected(name);
+        }
+        let counts = metrics.software.lock();
+        assert_eq!(counts["librdkafka"], 2);
+        assert_eq!(counts.len(), SOFTWARE_MAX + 1);
+        assert_eq!(counts.values().sum::<u64>(), 1005);
+    }
+}

@@ -1,0 +1,74 @@
+//! The groups that this broker coordinates.
+
+use std::fmt;
+use std::sync::Arc;
+
+use highwater_protocol::messages::{GroupEngine, GroupState};
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeLabel, EncodeLabelSet, EncodeMetric, LabelSetEncoder,
+};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+
+use super::gauge;
+use crate::telemetry::lag::{GroupLag, GroupLags};
+
+/// The groups that this broker coordinates.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct GroupScrape {
+    /// Numbers of groups; an engine and state may be there several times.
+    pub(crate) groups: Vec<(GroupEngine, GroupState, usize)>,
+    /// How far they are behind.
+    pub(crate) lags: Arc<GroupLags>,
+}
+
+const ENGINES: [(GroupEngine, &str); 2] = [
+    (GroupEngine::Consumer, "consumer"),
+    (GroupEngine::Classic, "classic"),
+];
+
+const STATES: [(GroupState, &str); 4] = [
+    (GroupState::Empty, "empty"),
+    (GroupState::Assigning, "assigning"),
+    (GroupState::Reconciling, "reconciling"),
+    (GroupState::Stable, "stable"),
+];
+
+impl EncodeLabelSet for GroupLag {
+    fn encode(&self, encoder: &mut LabelSetEncoder<'_>) -> fmt::Result {
+        ("group", &*self.group).encode(encoder.encode_label())?;
+        ("topic", self.topic.as_str()).encode(encoder.encode_label())?;
+        ("partition", self.partition.get()).encode(encoder.encode_label())
+    }
+}
+
+impl GroupScrape {
+    pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Consumer groups that this broker coordinates";
+        let mut family = encoder.encode_descriptor("groups", help, None, MetricType::Gauge)?;
+        for (engine, engine_name) in ENGINES {
+            for (state, state_name) in STATES {
+                let counts = self.groups.iter();
+                let counts = counts.filter(|count| (count.0, count.1) == (engine, state));
+                let count: usize = counts.map(|(.., count)| count).sum();
+                let labels = [("engine", engine_name), ("state", state_name)];
+                ConstGauge::new(count as u64).encode(family.encode_family(&labels)?)?;
+            }
+        }
+        let help = "Offsets that a group with members has not handled";
+        let mut family =
+            encoder.encode_descriptor("group_lag_records", help, None, MetricType::Gauge)?;
+        for lag in &self.lags.lags {
+            ConstGauge::new(lag.lag.records).encode(family.encode_family(lag)?)?;
+        }
+        let help = "For how long the next record of a group with members has been waiting";
+        let mut family =
+            encoder.encode_descriptor("group_lag_seconds", help, None, MetricType::Gauge)?;
+        for lag in &self.lags.lags {
+            let seconds = lag.lag.time.as_secs_f64();
+            ConstGauge::new(seconds).encode(family.encode_family(lag)?)?;
+        }
+        let help = "Committed offsets whose lag is not in the metrics, because there are too many";
+        gauge(encoder, "group_lag_left_out", help, self.lags.left_out)
+    }
+}

@@ -1,0 +1,63 @@
+//! Whether a list that all brokers contribute to is complete. While a coordinator moves, the former one may have given its
+//! ids up before the next one knows that they are its own: then neither lists them, and neither reports them as missing.
+
+use std::collections::BTreeSet;
+
+use highwater_protocol::ids::{LeaderEpoch, NodeId, PartitionId};
+use highwater_protocol::messages as m;
+
+use super::Admin;
+use crate::error::AdminError;
+
+/// Everything that brokers have said about the leaders of the coordinators' partitions.
+#[derive(Debug, Default)]
+pub(super) struct Leaders(BTreeSet<(PartitionId, LeaderEpoch, Option<NodeId>)>);
+
+impl Leaders {
+    /// The number of coordinators that are missing, or about which the brokers have said different things.
+    pub(super) fn unsettled(&self) -> u32 {
+        let said: Vec<_> = self.0.iter().collect();
+        let partitions = said.chunk_by(|a, b| a.0 == b.0);
+        partitions
+            .map(|said| u32::from(!matches!(said, [(_, _, Some(_))])))
+            .sum()
+    }
+}
+
+impl Admin {
+    /// Adds what a broker says now. To be called before and after it is asked for its part of a list.
+    pub(super) async fn note_leaders(
+        &self,
+        kind: m::CoordinatorKind,
+        broker: NodeId,
+        leaders: &mut Leaders,
+    ) -> Result<(), AdminError> {
+        let request = m::MetadataRequest {
+            topics: Some(vec![kind.topic().to_owned()]),
+        };
+        let topics = self.core.ask(broker, &request).await?.topics;
+        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        let said = partitions.map(|one| (one.partition, one.leader_epoch, one.leader));
+        leaders.0.extend(said);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_coordinator_that_moves_or_is_missing_makes_a_list_incomplete() {
+        let said = |partition, epoch, leader: Option<u32>| {
+            let leader = leader.map(NodeId::new);
+            (PartitionId::new(partition), LeaderEpoch::new(epoch), leader)
+        };
+        let mut leaders = Leaders([said(0, 3, Some(1)), said(1, 7, Some(2))].into());
+        assert_eq!(leaders.unsettled(), 0);
+        leaders.0.insert(said(1, 8, Some(3)));
+        assert_eq!(leaders.unsettled(), 1);
+        leaders.0.insert(said(2, 4, None));
+        assert_eq!(leaders.unsettled(), 2);
+    }
+}

@@ -1,0 +1,156 @@
+//! The examples do what they say, with a real broker.
+#![allow(dead_code)] // `main` of the examples.
+
+use std::error::Error;
+use std::pin::pin;
+use std::time::Duration;
+
+use highwater_broker::EmbeddedBroker;
+use highwater_client::{Client, NewTopic, Offset, Until};
+use tokio::sync::oneshot;
+
+use crate::support::soon;
+
+#[path = "examples/consume_group.rs"]
+mod consume_group;
+#[path = "examples/dead_letters.rs"]
+mod dead_letters;
+#[path = "examples/embedded_broker.rs"]
+mod embedded_broker;
+#[path = "examples/exactly_once.rs"]
+mod exactly_once;
+#[path = "examples/first_steps.rs"]
+mod first_steps;
+#[path = "examples/graceful_stop.rs"]
+mod graceful_stop;
+#[path = "examples/json_values.rs"]
+mod json_values;
+#[path = "examples/rebuild_table.rs"]
+mod rebuild_table;
+
+/// A broker that has a topic with these records.
+async fn broker_with(topic: &str, values: &[&str]) -> (EmbeddedBroker, String, Client) {
+    let broker = EmbeddedBroker::start_with(|config| config.coordinators.group_partitions = 1);
+    let broker = soon(broker).await.unwrap();
+    let address = broker.address().to_string();
+    let client = soon(Client::connect(address.clone())).await.unwrap();
+    let new = NewTopic::new(topic).partitions(2);
+    soon(client.admin().create_topic(new)).await.unwrap();
+    let producer = client.producer().build();
+    let written = producer.enqueue_many(topic, None, values.iter().copied());
+    soon(soon(written).await.unwrap()).await.unwrap();
+    (broker, address, client)
+}
+
+/// Waits until a group has committed this many records.
+async fn committed(client: &Client, group: &str, records: u64) {
+    loop {
+        let positions = client.admin().group_positions(group).await.unwrap();
+        let committed = positions.iter().filter_map(|position| position.committed);
+        if committed.map(Offset::get).sum::<u64>() == records {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+fn stop_signal() -> (oneshot::Sender<()>, impl Future<Output = ()>) {
+    let (stop, stopped) = oneshot::channel::<()>();
+    (stop, async { stopped.await.unwrap_or_default() })
+}
+
+/// Runs a program until its group has handled these records, and stops it.
+async fn until_handled(
+    program: impl Future<Output = Result<(), Box<dyn Error>>>,
+    stop: oneshot::Sender<()>,
+    client: &Client,
+    group: &str,
+    records: u64,
+) {
+    let mut program = pin!(program);
+    tokio::select! {
+        ended = &mut program => panic!("it has stopped: {ended:?}"),
+        () = soon(committed(client, group, records)) => {}
+    }
+    stop.send(()).unwrap();
+    soon(program).await.unwrap();
+    let group = soon(client.admin().describe_group(group)).await.unwrap();
+    assert!(group.members.is_empty(), "it has left the group");
+}
+
+async fn values(client: &Client, topic: &str) -> Vec<String> {
+    let reader = client.reader(topic).until(Until::End).build();
+    let mut reader = soon(reader).await.unwrap();
+    let mut values = Vec::new();
+    while let Some(record) = soon(reader.next()).await.unwrap() {
+        let value = record.value.as_deref().unwrap_or_default();
+        values.push(String::from_utf8(value.to_vec()).unwrap());
+    }
+    values.sort();
+    values
+}
+
+#[tokio::test]
+async fn a_record_is_produced_and_read() {
+    let (_broker, address, client) = broker_with("greetings", &[]).await;
+    soon(first_steps::run(&address)).await.unwrap();
+    assert_eq!(values(&client, "greetings").await, ["hello"]);
+}
+
+#[tokio::test]
+async fn a_group_handles_all_records() {
+    let (_broker, address, client) = broker_with("greetings", &["hello", "good day"]).await;
+    let (stop, stopped) = stop_signal();
+    let program = consume_group::run(&address, stopped);
+    until_handled(program, stop, &client, "greeters", 2).await;
+}
+
+#[tokio::test]
+async fn a_stopped_program_has_finished_its_work() {
+    let (_broker, address, client) = broker_with("orders", &["tea", "rice"]).await;
+    let (stop, stopped) = stop_signal();
+    let program = graceful_stop::run(&address, stopped);
+    until_handled(program, stop, &client, "invoicing", 2).await;
+    let invoices = values(&client, "invoices").await;
+    assert_eq!(invoices, ["invoice for rice", "invoice for tea"]);
+}
+
+#[tokio::test]
+async fn each_order_has_one_invoice() {
+    let (_broker, address, client) = broker_with("orders", &["tea", "rice"]).await;
+    let (stop, stopped) = stop_signal();
+    let program = exactly_once::run(&address, "1", stopped);
+    until_handled(program, stop, &client, "billing", 2).await;
+    let invoices = values(&client, "invoices").await;
+    assert_eq!(invoices, ["invoice for rice", "invoice for tea"]);
+}
+
+#[tokio::test]
+async fn records_that_cannot_be_handled_become_dead_letters() {
+    let (_broker, address, client) = broker_with("payments", &["12", "nonsense", "30"]).await;
+    let (stop, stopped) = stop_signal();
+    let program = dead_letters::run(&address, stopped);
+    until_handled(program, stop, &client, "charging", 3).await;
+    assert_eq!(values(&client, "payments.dead").await, ["nonsense"]);
+}
+
+#[tokio::test]
+async fn a_table_is_rebuilt_from_its_topic() {
+    let broker = soon(EmbeddedBroker::start()).await.unwrap();
+    let address = broker.address().to_string();
+    for _ in 0..2 {
+        soon(rebuild_table::run(&address)).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn values_can_be_json() {
+    let broker = soon(EmbeddedBroker::start()).await.unwrap();
+    let address = broker.address().to_string();
+    soon(json_values::run(&address)).await.unwrap();
+}
+
+#[tokio::test]
+async fn applications_can_be_tested_with_a_broker() {
+    soon(embedded_broker::words_are_counted()).await.unwrap();
+}

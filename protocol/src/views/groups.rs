@@ -1,0 +1,338 @@
+//! Consumer groups: their members, positions and lag.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::{TopicNames, named, texts};
+use crate::ids::{GroupEpoch, NodeId, Offset, PartitionId, Timestamp, TopicName};
+use crate::messages::{self as m, GroupEngine, GroupState, OffsetSpec, TopicPartition};
+
+/// The offsets from the first unhandled record to the end. The count begins at that record, not at the committed offset,
+/// because neither deleted records nor markers of transactions wait for anybody.
+#[must_use]
+pub fn lag_records(end: Offset, next_record: Option<Offset>) -> u64 {
+    next_record.map_or(0, |next| end.records_since(next))
+}
+
+/// A consumer group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupDescription {
+    /// Its name.
+    pub name: String,
+    /// The broker that coordinates it.
+    pub coordinator: Option<NodeId>,
+    /// The protocol of its members.
+    pub engine: GroupEngine,
+    /// Its state.
+    pub state: GroupState,
+    /// Grows with every change of members, subscriptions or partitions.
+    pub epoch: GroupEpoch,
+    /// The assignor, or the protocol that classic members have chosen.
+    pub assignor: String,
+    /// A note of the coordinator, for example that the group has too many partitions.
+    pub note: Option<String>,
+    /// Its members.
+    pub members: Vec<GroupMember>,
+}
+
+/// A member of a consumer group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupMember {
+    /// Its id.
+    pub id: String,
+    /// Name of a static member.
+    pub instance: Option<String>,
+    /// Its rack.
+    pub rack: Option<String>,
+    /// Name of the client.
+    pub client_name: String,
+    /// Address of the client.
+    pub client_host: String,
+    /// The epoch of its assignment.
+    pub epoch: GroupEpoch,
+    /// The topics that it subscribes to.
+    pub topics: Vec<TopicName>,
+    /// The pattern of topics that it subscribes to.
+    pub pattern: Option<String>,
+    /// The partitions that it owns.
+    pub partitions: Vec<TopicPartition>,
+    /// The partitions that it shall own, once other members have given them up.
+    pub target: Vec<TopicPartition>,
+}
+
+/// The position of a group in a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupPosition {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The first offset that the group has not handled; `None` if it has committed none.
+    pub committed: Option<Offset>,
+    /// The time of the commit.
+    pub committed_at: Option<Timestamp>,
+    /// The text that was committed with the offset.
+    pub metadata: Option<String>,
+    /// The first offset of the partition; `None` if its leader does not respond.
+    pub start: Option<Offset>,
+    /// The end of the partition; `None` if its leader does not respond.
+    pub end: Option<Offset>,
+    /// The first record from `committed` on; `None` if there is none, or if nothing is known of it.
+    pub next_record: Option<Offset>,
+    /// For how long the next record has been waiting, by the leader's clock. `None` if nothing is committed, or if the
+    /// leader does not respond.
+    pub waiting: Option<Duration>,
+}
+
+impl GroupPosition {
+    /// A position in a partition whose leader has not been asked yet.
+    #[must_use]
+    pub fn new(partition: TopicPartition, committed: Option<m::CommittedOffset>) -> Self {
+        Self {
+            partition,
+            committed: committed.as_ref().map(|committed| committed.offset),
+            committed_at: committed.as_ref().map(|committed| committed.committed_at),
+            metadata: committed.and_then(|committed| committed.metadata),
+            start: None,
+            end: None,
+            next_record: None,
+            waiting: None,
+        }
+    }
+
+    /// The number of offsets that the group has not handled. Compacted partitions have fewer records. `None` if nothing is
+    /// committed, or if the leader does not respond.
+    #[must_use]
+    pub fn lag(&self) -> Option<u64> {
+        self.committed?;
+        Some(lag_records(self.end?, self.next_record))
+    }
+
+    /// The positions in the partitions that have a committed offset or an owner, in order. No leader has been asked yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn all(
+        group: Option<&GroupDescription>,
+        committed: BTreeMap<TopicPartition, m::CommittedOffset>,
+    ) -> Vec<Self> {
+        let owned = group
+            .map(GroupDescription::owners)
+            .unwrap_or_default()
+            .into_keys();
+        let mut all: BTreeMap<_, _> = owned.map(|at| (at.clone(), None)).collect();
+        all.extend(committed.into_iter().map(|(at, offset)| (at, Some(offset))));
+        let all = all.into_iter();
+        all.map(|(at, offset)| Self::new(at, offset)).collect()
+    }
+
+    /// The look-ups whose results are `start`, `end` and `next_record`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn look_ups(&self) -> [OffsetSpec; 3] {
+        let next = OffsetSpec::FromOffset(self.committed.unwrap_or(Offset::MAX));
+        [OffsetSpec::Earliest, OffsetSpec::Latest, next]
+    }
+}
+
+impl GroupDescription {
+    /// From the response of its coordinator.
+    #[doc(hidden)]
+    pub fn new(
+        group: m::GroupDescription,
+        coordinator: Option<NodeId>,
+        names: TopicNames<'_>,
+    ) -> Self {
+        let by_name = |topics: &[m::PartitionsOfTopic]| {
+            named(
+                topics.iter().map(|one| (one.topic_id, &one.partitions)),
+                names,
+            )
+        };
+        let members = group.members.into_iter().map(|member| GroupMember {
+            partitions: by_name(&member.assigned),
+            target: by_name(&member.target),
+            id: member.member_id,
+            instance: member.instance_id,
+            rack: member.rack,
+            client_name: member.client_name,
+            client_host: member.client_host,
+            epoch: member.epoch,
+            topics: member.subscription.topics,
+            pattern: member.subscription.pattern,
+        });
+        Self {
+            members: members.collect(),
+            name: group.group_id,
+            coordinator,
+            engine: group.engine,
+            state: group.state,
+            epoch: group.epoch,
+            assignor: group.assignor,
+            note: group.message,
+        }
+    }
+
+    /// The member that owns each partition. A static member goes by its name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn owners(&self) -> BTreeMap<&TopicPartition, &str> {
+        let owners = self.members.iter().flat_map(|member| {
+            let name = member.instance.as_deref().unwrap_or(&member.id);
+            member.partitions.iter().map(move |at| (at, name))
+        });
+        owners.collect()
+    }
+}
+
+/// A group in a list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct GroupSummary {
+    /// The name of the group.
+    pub name: String,
+    /// Its state.
+    pub state: GroupState,
+    /// Number of members.
+    pub members: u32,
+    /// The protocol of its members.
+    pub protocol: GroupEngine,
+}
+
+impl From<&m::ListedGroup> for GroupSummary {
+    fn from(group: &m::ListedGroup) -> Self {
+        Self {
+            name: group.group_id.clone(),
+            state: group.state,
+            members: group.members,
+            protocol: group.engine,
+        }
+    }
+}
+
+/// A group with its members and offsets.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct GroupView {
+    /// The name of the group.
+    pub name: String,
+    /// Its state.
+    pub state: GroupState,
+    /// The protocol of its members.
+    pub protocol: GroupEngine,
+    /// The broker that coordinates it.
+    pub coordinator: Option<NodeId>,
+    /// Grows with every change of members, subscriptions or partitions.
+    pub epoch: GroupEpoch,
+    /// The assignor, or the protocol that classic members have chosen.
+    pub assignor: String,
+    /// A note of the coordinator.
+    pub note: Option<String>,
+    /// Sum of the lag of all partitions.
+    pub lag_records: u64,
+    /// The longest time that a record has been waiting.
+    pub lag_seconds: f64,
+    /// The members.
+    pub members: Vec<MemberView>,
+    /// The partitions in which the group has committed an offset, or that its members own.
+    pub partitions: Vec<GroupPartitionView>,
+}
+
+/// A member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct MemberView {
+    /// Its id.
+    pub id: String,
+    /// Name of a static member.
+    pub instance: Option<String>,
+    /// Name of the client.
+    pub client_name: String,
+    /// Address of the client.
+    pub client_host: String,
+    /// Its rack.
+    pub rack: Option<String>,
+    /// The epoch of its assignment.
+    pub epoch: GroupEpoch,
+    /// The topics that it subscribes to.
+    pub topics: Vec<TopicName>,
+    /// The pattern of topics that it subscribes to.
+    pub pattern: Option<String>,
+    /// The partitions that it owns, as `topic/number`.
+    pub partitions: Vec<String>,
+    /// The partitions that it shall own.
+    pub target: Vec<String>,
+}
+
+/// The position of a group in a partition.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct GroupPartitionView {
+    /// The topic.
+    pub topic: String,
+    /// The partition.
+    pub partition: PartitionId,
+    /// The first offset that the group has not handled.
+    pub committed_offset: Option<Offset>,
+    /// Time of the commit, in ms since 1970.
+    pub committed_at: Option<i64>,
+    /// The text that was committed with the offset.
+    pub metadata: Option<String>,
+    /// The first offset of the partition.
+    pub start_offset: Option<Offset>,
+    /// The end of the partition.
+    pub end_offset: Option<Offset>,
+    /// Offsets that the group has not handled.
+    pub lag_records: Option<u64>,
+    /// For how long the next record has been waiting.
+    pub lag_seconds: Option<f64>,
+    /// The member that owns the partition.
+    pub member: Option<String>,
+}
+
+impl GroupView {
+    /// Sums up the positions of a group.
+    #[must_use]
+    pub fn new(group: &GroupDescription, positions: &[GroupPosition]) -> Self {
+        let owners = group.owners();
+        let partitions = positions.iter().map(|at| GroupPartitionView {
+            topic: at.partition.topic.clone(),
+            partition: at.partition.partition,
+            committed_offset: at.committed,
+            committed_at: at.committed_at.map(Timestamp::millis),
+            metadata: at.metadata.clone(),
+            start_offset: at.start,
+            end_offset: at.end,
+            // The end may be known although the look-up of the next record has failed.
+            lag_records: at.waiting.and(at.lag()),
+            lag_seconds: at.waiting.map(|waiting| waiting.as_secs_f64()),
+            member: owners.get(&at.partition).map(|name| (*name).to_owned()),
+        });
+        let partitions: Vec<_> = partitions.collect();
+        let members = group.members.iter().cloned().map(|member| MemberView {
+            id: member.id,
+            instance: member.instance,
+            client_name: member.client_name,
+            client_host: member.client_host,
+            rack: member.rack,
+            epoch: member.epoch,
+            topics: member.topics,
+            pattern: member.pattern,
+            partitions: texts(&member.partitions),
+            target: texts(&member.target),
+        });
+        let records = partitions.iter().filter_map(|at| at.lag_records);
+        let seconds = partitions.iter().filter_map(|at| at.lag_seconds);
+        Self {
+            name: group.name.clone(),
+            state: group.state,
+            protocol: group.engine,
+            coordinator: group.coordinator,
+            epoch: group.epoch,
+            assignor: group.assignor.clone(),
+            note: group.note.clone(),
+            lag_records: records.fold(0, u64::saturating_add),
+            lag_seconds: seconds.fold(0.0, f64::max),
+            members: members.collect(),
+            partitions,
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! The frames and records of rules and quotas.
+
+use bytes::Bytes;
+use highwater_protocol::messages::*;
+use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::metadata_version::SECURITY;
+
+use super::messages::check;
+use super::metadata_records::check_since;
+
+fn acl() -> Acl {
+    Acl::allow(
+        "User:alice",
+        AclOperation::Read,
+        ResourceKind::Topic,
+        "orders.",
+    )
+    .prefixed()
+}
+
+#[test]
+fn acls() {
+    let filter = AclFilter {
+        principal: Some("User:alice".into()),
+        operation: Some(AclOperation::Read),
+        name: Some("orders.eu".into()),
+        covering: true,
+        ..AclFilter::ALL
+    };
+    assert!(filter.selects(&acl()));
+    let acls = || vec![acl()];
+    check(
+        76,
+        &CreateAclsRequest { acls: acls() },
+        &CreateAclsResponse { created: 1 },
+    );
+    let deleted = DeleteAclsResponse {
+        filters: vec![DeletedAcls { acls: acls() }],
+    };
+    let filters = vec![filter.clone()];
+    check(77, &DeleteAclsRequest { filters }, &deleted);
+    check(
+        78,
+        &DescribeAclsRequest { filter },
+        &DescribeAclsResponse { acls: acls() },
+    );
+    check_since(SECURITY, &MetadataRecord::AclAdded { acl: acl() });
+    check_since(SECURITY, &MetadataRecord::AclRemoved { acl: acl() });
+}
+
+#[test]
+fn forward() {
+    let request = ForwardRequest {
+        principal: "User:alice".into(),
+        groups: vec!["ops".into()],
+        is_local_administrator: false,
+        address: Some("10.0.0.9:50000".into()),
+        proof: None,
+        request: Bytes::from_static(&[0, 67, 0, 1, 0, 0, 0, 0, 0]),
+    };
+    let response = Bytes::from_static(&[0, 0, 0, 0, 0, 0, 0, 3, 0, 3]);
+    check(81, &request, &ForwardResponse { response });
+}
+
+#[test]
+fn quotas() {
+    let prefix = || "team.".to_owned();
+    let quota = || Quota {
+        entity: QuotaEntity::TopicPrefix,
+        name: Some(prefix()),
+        limit: QuotaLimit::StorageBytes,
+        value: Some(1 << 30),
+    };
+    check(
+        79,
+        &AlterQuotasRequest {
+            quotas: vec![quota()],
+        },
+        &AlterQuotasResponse { changed: 1 },
+    );
+    check(
+        80,
+        &DescribeQuotasRequest { reserved: false },
+        &DescribeQuotasResponse {
+            quotas: vec![quota()],
+            full: vec![prefix()],
+        },
+    );
+    check(
+        86,
+        &MeasureStorageRequest {
+            prefixes: vec![prefix()],
+        },
+        &MeasureStorageResponse { bytes: vec![4096] },
+    );
+    check_since(SECURITY, &MetadataRecord::QuotaChanged { quota: quota() });
+    check_since(
+        SECURITY,
+        &MetadataRecord::StorageQuotaReached {
+            prefix: prefix(),
+            reached: true,
+        },
+    );
+}

@@ -1,0 +1,283 @@
+//! The frames of transactions.
+
+use bytes::Bytes;
+use highwater_protocol::codec::ApiVersion;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{
+    LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp,
+};
+use highwater_protocol::messages::*;
+use highwater_protocol::transaction_record::{
+    TransactionResult, TransactionState, TransactionVersion,
+};
+
+use super::messages::{check, check_in, text, topic_id};
+
+const fn identity(epoch: u16) -> ProducerIdentity {
+    ProducerIdentity {
+        producer_id: ProducerId::new(4000),
+        producer_epoch: ProducerEpoch::new(epoch),
+    }
+}
+
+#[test]
+fn init_transactions() {
+    let request = InitTransactionsRequest {
+        transactional_id: text("billing-7"),
+        timeout_ms: 60_000,
+        present: None,
+    };
+    let response = InitTransactionsResponse {
+        identity: identity(3),
+    };
+    check(90, &request, &response);
+}
+
+#[test]
+fn end_transaction() {
+    let request = EndTransactionRequest {
+        transactional_id: text("billing-7"),
+        identity: identity(3),
+        result: TransactionResult::Commit,
+    };
+    let response = EndTransactionResponse {
+        identity: identity(4),
+    };
+    check(91, &request, &response);
+}
+
+#[test]
+fn describe_transactions() {
+    let request = DescribeTransactionsRequest {
+        transactional_ids: vec![text("billing-7")],
+    };
+    let response = DescribeTransactionsResponse {
+        transactions: vec![TransactionDescription {
+            transactional_id: text("billing-7"),
+            error: ErrorCode::None,
+            message: None,
+            identity: identity(3),
+            state: TransactionState::Ongoing,
+            timeout_ms: 60_000,
+            begun: Some(Timestamp::from_millis(1_700_000_000_000)),
+            topics: vec![TransactionTopic {
+                topic_id: topic_id(),
+                partitions: vec![PartitionId::new(0), PartitionId::new(2)],
+            }],
+        }],
+    };
+    check(92, &request, &response);
+}
+
+#[test]
+fn list_transactions() {
+    let request = ListTransactionsRequest {
+        producer_id: None,
+        open_ms_min: Some(60_000),
+        after: Some(text("billing-6")),
+    };
+    let mut response = ListTransactionsResponse {
+        transactions: vec![ListedTransaction {
+            transactional_id: text("billing-7"),
+            producer_id: ProducerId::new(4000),
+            state: TransactionState::Ongoing,
+            begun: Some(Timestamp::from_millis(1_700_000_000_000)),
+        }],
+        has_more: false,
+        unavailable: 1,
+        coordinators: Vec::new(),
+    };
+    check(93, &request, &response);
+    response.coordinators = vec![ListedCoordinator {
+        partition: PartitionId::new(2),
+        epoch: LeaderEpoch::new(5),
+    }];
+    check_in(ApiVersion(2), 93, &request, &response);
+}
+
+#[test]
+fn abort_transaction() {
+    let request = AbortTransactionRequest {
+        transactional_id: text("billing-7"),
+        identity: identity(3),
+    };
+    let response = AbortTransactionResponse { reserved: false };
+    check(94, &request, &response);
+}
+
+#[test]
+fn open_transactions() {
+    let request = OpenTransactionsRequest {
+        topics: vec![PartitionsOfTopic {
+            topic_id: topic_id(),
+            partitions: vec![PartitionId::new(2)],
+        }],
+    };
+    let response = OpenTransactionsResponse {
+        topics: vec![OpenTransactionsTopic {
+            topic_id: topic_id(),
+            partitions: vec![OpenTransactionsPartition {
+                partition: PartitionId::new(2),
+                error: ErrorCode::None,
+                message: None,
+                transactions: vec![OpenTransaction {
+                    identity: identity(3),
+                    first_offset: Offset::new(17),
+                    last_written: Timestamp::from_millis(1_700_000_000_000),
+                }],
+            }],
+        }],
+    };
+    check(95, &request, &response);
+}
+
+#[test]
+fn abort_hanging_transaction() {
+    let request = AbortHangingTransactionRequest {
+        topic_id: topic_id(),
+        partition: PartitionId::new(2),
+        identity: identity(3),
+    };
+    let response = AbortHangingTransactionResponse {
+        offset: Offset::new(21),
+    };
+    check(96, &request, &response);
+}
+
+#[test]
+fn write_markers() {
+    let request = WriteMarkersRequest {
+        coordinator: PartitionId::new(9),
+        markers: vec![TransactionMarker {
+            identity: identity(4),
+            coordinator_epoch: LeaderEpoch::new(5),
+            version: TransactionVersion::Two,
+            result: TransactionResult::Commit,
+            topics: vec![TransactionTopic {
+                topic_id: topic_id(),
+                partitions: vec![PartitionId::new(0), PartitionId::new(2)],
+            }],
+        }],
+    };
+    let response = WriteMarkersResponse {
+        markers: vec![TransactionMarkerResult {
+            topics: vec![GroupTopicResult {
+                topic_id: topic_id(),
+                partitions: vec![
+                    GroupPartitionResult {
+                        partition: PartitionId::new(0),
+                        error: ErrorCode::None,
+                        message: None,
+                    },
+                    GroupPartitionResult {
+                        partition: PartitionId::new(2),
+                        error: ErrorCode::NotLeader,
+                        message: Some(text("not the leader")),
+                    },
+                ],
+            }],
+        }],
+    };
+    check(97, &request, &response);
+
+    let mut request = FencedMarkersRequest {
+        coordinator: request.coordinator,
+        markers: request.markers,
+        fence: None,
+    };
+    check(97, &request, &response);
+
+    request.markers[0].version = TransactionVersion::One;
+    let partitions = [(0, 7), (2, 3)].map(|(partition, epoch)| FencedPartition {
+        topic_id: topic_id(),
+        partition: PartitionId::new(partition),
+        leader_epoch: LeaderEpoch::new(epoch),
+    });
+    request.fence = Some(MarkerFence {
+        sent_ms: 86_400_000,
+        partitions: partitions.to_vec(),
+    });
+    check_in(ApiVersion(2), 97, &request, &response);
+}
+
+#[test]
+fn verify_transaction() {
+    let request = VerifyTransactionRequest {
+        transactional_id: text("billing-7"),
+        identity: identity(3),
+        version: TransactionVersion::Two,
+        is_addition: true,
+        topics: vec![TransactionTopic {
+            topic_id: topic_id(),
+            partitions: vec![PartitionId::new(0), PartitionId::new(2)],
+        }],
+    };
+    let response = VerifyTransactionResponse {
+        error: ErrorCode::None,
+    };
+    check(98, &request, &response);
+}
+
+#[test]
+fn produce_in_a_transaction() {
+    let request = ProduceRequest {
+        acks: Acks::All,
+        timeout_ms: 10_000,
+        topics: vec![ProduceTopic {
+            topic_id: topic_id(),
+            partitions: vec![ProducePartition {
+                partition: PartitionId::new(2),
+                leader_epoch: None,
+                records: Bytes::new(),
+            }],
+        }],
+        transactional_id: Some(text("billing-7")),
+    };
+    let response = ProduceResponse {
+        throttle_ms: 0,
+        topics: vec![ProduceTopicResult {
+            topic_id: topic_id(),
+            partitions: vec![ProducePartitionResult {
+                partition: PartitionId::new(2),
+                error: ErrorCode::InvalidBatch,
+                message: None,
+                base_offset: None,
+                log_start: None,
+                rejected: Vec::new(),
+            }],
+        }],
+    };
+    check_in(ApiVersion(2), 99, &request, &response);
+}
+
+#[test]
+fn produce_names_the_records_without_a_key() {
+    let request = ProduceRequest {
+        acks: Acks::All,
+        timeout_ms: 10_000,
+        topics: vec![ProduceTopic {
+            topic_id: topic_id(),
+            partitions: vec![ProducePartition {
+                partition: PartitionId::new(2),
+                leader_epoch: None,
+                records: Bytes::new(),
+            }],
+        }],
+        transactional_id: None,
+    };
+    let response = ProduceResponse {
+        throttle_ms: 0,
+        topics: vec![ProduceTopicResult {
+            topic_id: topic_id(),
+            partitions: vec![ProducePartitionResult {
+                partition: PartitionId::new(2),
+                error: ErrorCode::KeyRequired,
+                message: None,
+                base_offset: None,
+                log_start: None,
+                rejected: vec![0, 2],
+            }],
+        }],
+    };
+    check_in(ApiVersion(3), 99, &request, &response);
+}

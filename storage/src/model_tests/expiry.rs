@@ -1,0 +1,311 @@
+//! Scenarios in which retention or compaction could remove too much or too little. The rules of `lifetimes` judge each check.
+
+use super::compacted::Keyed;
+use super::lifetimes::{NONE, TICK, World, finish, keep_all};
+use super::*;
+use crate::CompactionOptions;
+
+const RETENTION_MS: i64 = 200;
+const LONG_AGO: i64 = 5;
+const FAR_AHEAD: i64 = 1 << 50;
+
+fn deleting() -> LogOptions {
+    LogOptions {
+        retention_ms: Some(RETENTION_MS),
+        ..keep_all()
+    }
+}
+
+fn compacting(lag_min_ms: i64, mut settings: LogOptions) -> LogOptions {
+    settings.compaction = Some(CompactionOptions {
+        lag_min_ms,
+        lag_max_ms: Some(lag_min_ms + TICK),
+        dirty_millionths_min: 1_000_000,
+        tombstone_retention_ms: 50,
+    });
+    settings
+}
+
+#[test]
+fn a_record_without_a_timestamp_counts_from_its_append() {
+    for restarts in [false, true] {
+        let mut world = World::new(deleting());
+        world.append(&[(1, true, LONG_AGO)]);
+        world.append(&[(2, true, NONE)]);
+        if restarts {
+            world.log().flush().unwrap();
+            world.restart(Some(&mut Dice::new(1)));
+        }
+        world.wait(RETENTION_MS);
+        assert_eq!(world.readable(), [0, 1]);
+        world.wait(2 * TICK);
+        assert!(world.readable().is_empty());
+    }
+}
+
+#[test]
+fn a_start_does_not_extend_the_retention() {
+    let mut world = World::new(deleting());
+    for key in 0..2 {
+        world.append(&[(key, true, NONE)]);
+        world.wait(TICK);
+    }
+    for _ in 0..4 {
+        world.restart(None);
+        world.wait(RETENTION_MS / 4);
+    }
+    assert!(world.readable().is_empty());
+}
+
+#[test]
+fn offsets_stay_valid_when_compaction_removes_their_records() {
+    for moves in [false, true] {
+        let settings = LogOptions {
+            segment_bytes: 4096,
+            ..compacting(0, deleting())
+        };
+        let mut world = World::new(settings);
+        world.append(&[(1, true, world.now)]);
+        // Too large to share a segment with the first record.
+        world.append(&[(1, true, world.now); 100]);
+        let keys: Vec<_> = (1..100).map(|key| (key, true, world.now)).collect();
+        world.append(&keys);
+        world.wait(2 * TICK);
+        assert_eq!(world.readable()[0], 101);
+        if moves {
+            world.move_to_new_replica();
+        }
+        world.wait(TICK);
+        world.restart(None);
+        world.wait(RETENTION_MS - 3 * TICK);
+        assert_eq!(world.log().log_start(), Offset::ZERO);
+    }
+}
+
+/// The records that are left are old, and those that were removed are not.
+#[test]
+fn a_segment_is_as_young_as_the_records_that_it_has_lost() {
+    let mut world = World::new(compacting(0, deleting()));
+    world.append(&[(1, true, LONG_AGO), (2, true, world.now)]);
+    world.wait(TICK);
+    let keys: Vec<_> = (2..100).map(|key| (key, true, world.now)).collect();
+    world.append(&keys);
+    world.wait(RETENTION_MS / 2);
+    assert_eq!(world.readable()[..2], [0, 2]);
+}
+
+#[test]
+fn a_quiet_log_expires_as_a_whole_and_goes_on() {
+    let mut world = World::new(keep_all());
+    world.append(&[(1, true, world.now), (2, true, world.now)]);
+    world.wait(2 * RETENTION_MS);
+    world.configure(deleting());
+    world.wait(TICK);
+    assert_eq!(world.log().size_bytes(), 0);
+    world.restart(Some(&mut Dice::new(1)));
+    assert_eq!(world.log().latest_epoch(), Some(LeaderEpoch::new(1)));
+    world.append(&[(3, true, world.now)]);
+    assert_eq!(world.readable(), [2]);
+}
+
+#[test]
+fn an_expired_segment_that_a_crash_brings_back_goes_again() {
+    let mut came_back = false;
+    for seed in 0..20 {
+        let mut world = World::new(deleting());
+        world.append(&[(1, true, LONG_AGO)]);
+        world.wait(TICK);
+        world.restart(Some(&mut Dice::new(seed)));
+        came_back |= world.log().size_bytes() > 0;
+        world.wait(TICK);
+        assert_eq!(world.log().size_bytes(), 0, "seed {seed}");
+    }
+    assert!(came_back);
+}
+
+#[test]
+fn a_trickle_of_records_does_not_keep_old_ones() {
+    for settings in [deleting(), compacting(0, deleting())] {
+        let mut world = World::new(settings);
+        // Each round has about as many bytes as all earlier ones, so that compaction would merge them.
+        let mut keys = 0..=u8::MAX;
+        for count in [1, 1, 2, 4, 8, 16, 32] {
+            for key in keys.by_ref().take(count) {
+                world.append(&[(key, true, world.now)]);
+            }
+            world.wait(RETENTION_MS / 2);
+        }
+        assert!(world.readable()[0] > 0);
+    }
+}
+
+#[test]
+fn the_last_batch_replaces_and_deletes_values() {
+    let mut world = World::new(compacting(0, keep_all()));
+    world.append(&[(1, true, world.now), (1, false, world.now)]);
+    world.wait(2 * TICK);
+    assert_eq!(world.readable(), [1]);
+    world.append(&[(2, true, world.now)]);
+    world.wait(2 * TICK);
+    world.append(&[(2, false, world.now)]);
+    world.wait(1000);
+    assert_eq!(world.readable(), [3], "only the last record stays");
+}
+
+#[test]
+fn the_tombstones_of_a_quiet_log_expire_in_one_pass() {
+    let mut world = World::new(compacting(0, keep_all()));
+    world.append(&[(1, false, world.now), (2, false, world.now)]);
+    world.wait(50);
+    assert_eq!(world.readable(), [0, 1]);
+    world.wait(2 * TICK);
+    assert_eq!(world.readable(), [1]);
+    let dirt = world
+        .log()
+        .dirt(Timestamp::from_millis(FAR_AHEAD), Offset::MAX);
+    assert!(!dirt.unwrap().is_due);
+}
+
+#[test]
+fn the_compaction_lags_count_from_the_append_if_the_timestamp_is_of_no_use() {
+    for timestamp in [NONE, FAR_AHEAD] {
+        for restarts in [false, true] {
+            let mut world = World::new(compacting(100, keep_all()));
+            world.append(&[(1, true, timestamp), (1, true, timestamp)]);
+            if restarts {
+                world.restart(None);
+            }
+            world.wait(90);
+            assert_eq!(world.readable(), [0, 1]);
+            world.wait(200);
+            assert_eq!(world.readable(), [1]);
+        }
+    }
+}
+
+#[test]
+fn a_lower_size_frees_the_space_of_one_large_segment() {
+    let mut world = World::new(keep_all());
+    for key in 0..200 {
+        world.append(&[(key, true, world.now); 4]);
+    }
+    let used = world.harness.disk.used_bytes();
+    world.configure(LogOptions {
+        retention_bytes: Some(5000),
+        ..keep_all()
+    });
+    world.wait(TICK);
+    assert!(world.harness.disk.used_bytes() < used / 4);
+    let readable = world.readable();
+    world.restart(Some(&mut Dice::new(1)));
+    assert_eq!(world.readable(), readable);
+}
+
+/// A log of one segment, trimmed past the only batch of a producer, and that batch.
+fn trimmed_past_a_producer() -> (World, Vec<u8>) {
+    let world = World::new(keep_all());
+    let (log, now) = (world.log(), Timestamp::from_millis(1));
+    let first = batch_of(Some(producer_stamp(7, 0, 0)), 1, 100, 1, 0);
+    log.append(&first, LeaderEpoch::new(1), now).unwrap();
+    for epoch in 1..=4 {
+        let batch = batch(1, if epoch < 4 { 1300 } else { 10 }, 1, 1);
+        log.append(&batch, LeaderEpoch::new(epoch), now).unwrap();
+    }
+    log.trim_prefix(Offset::new(4)).unwrap();
+    (world, first)
+}
+
+fn is_recognized(world: &World, retry: &[u8]) -> bool {
+    let (epoch, now) = (LeaderEpoch::new(4), Timestamp::from_millis(1));
+    let appended = world.log().append_idempotent(retry, epoch, now);
+    appended.unwrap().is_duplicate()
+}
+
+#[test]
+fn producers_outlive_the_copy_of_a_trimmed_segment() {
+    let (mut world, retry) = trimmed_past_a_producer();
+    // No snapshot has the producer, and no roll will take one.
+    world.log().roll().unwrap();
+    world.harness.engine().run_pending();
+    for offset in crate::producer_snapshot::list(&world.harness.disk, &dir()).unwrap() {
+        let path = crate::layout::producer_snapshot_path(&dir(), offset);
+        world.harness.disk.lose_file(&path);
+    }
+    world.restart(None);
+    let now = Timestamp::from_millis(1);
+    finish(world.log().begin_reclaim(now).unwrap(), now);
+    assert!(world.log().size_bytes() < 300);
+    assert!(world.log().reclaimable().is_none());
+    world.restart(None);
+    assert!(is_recognized(&world, &retry));
+}
+
+#[test]
+fn a_crash_at_every_operation_of_the_copy_of_a_trimmed_segment_is_recovered_from() {
+    let now = Timestamp::from_millis(1);
+    let reclaim = |world: &World| -> Result<(), StorageError> {
+        let mut pass = world.log().begin_reclaim(now)?.unwrap();
+        while let crate::CompactionStep::Working(_) = pass.step(1000, now)? {}
+        Ok(())
+    };
+    let (whole, _) = trimmed_past_a_producer();
+    let first = whole.harness.disk.operations();
+    reclaim(&whole).unwrap();
+    for at in first..whole.harness.disk.operations() {
+        let (mut world, retry) = trimmed_past_a_producer();
+        world.harness.disk.lose_power_at(at);
+        // The removal of the old files may fail unnoticed.
+        let _ = reclaim(&world);
+        world.restart(Some(&mut Dice::new(at)));
+        finish(world.log().begin_reclaim(now).unwrap(), now);
+        let log = world.log();
+        assert!(log.size_bytes() < 300, "crash at {at}");
+        assert_eq!((log.log_start().get(), log.end().get()), (4, 5));
+        let slice = log.read(log.log_start(), log.end(), 1000).unwrap();
+        assert_eq!(verify_batch(&slice.records).unwrap().record_count, 1);
+        assert_eq!(log.latest_epoch(), Some(LeaderEpoch::new(4)));
+        assert!(is_recognized(&world, &retry), "crash at {at}");
+    }
+}
+
+#[test]
+fn an_open_transaction_outlives_the_expiry_of_the_whole_log() {
+    for commits in [false, true] {
+        let mut keyed = Keyed::new();
+        keyed.write(0, &[1, 2]).unwrap();
+        keyed.flush().unwrap();
+        keyed.log().set_options(deleting());
+        let (later, end) = (Timestamp::from_millis(1000), keyed.log().end());
+        let outcome = keyed.log().apply_retention(later, end).unwrap();
+        assert_eq!(outcome.log_start, end);
+        keyed.truth.start = end.get();
+        keyed.reopen(Some(&mut Dice::new(1)), "expired");
+        assert_eq!(keyed.log().open_transactions(9).len(), 1);
+        keyed.write(0, &[3]).unwrap();
+        keyed.end(0, commits).unwrap();
+        keyed.flush().unwrap();
+        keyed.check("ended");
+        assert_eq!(keyed.log().last_stable(keyed.log().end()).get(), 4);
+    }
+}
+
+/// A marker has no key, and an aborted record must replace nothing, also in the last batch.
+#[test]
+fn a_transaction_at_the_end_of_a_pass_counts_by_its_result() {
+    for (commits, is_marker_last) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut keyed = Keyed::new();
+        keyed.append(&[vec![1]]).unwrap();
+        keyed.write(0, &[1]).unwrap();
+        if !is_marker_last {
+            keyed.seal().unwrap();
+        }
+        keyed.end(0, commits).unwrap();
+        if is_marker_last {
+            keyed.seal().unwrap();
+        }
+        keyed.flush().unwrap();
+        let removed = keyed.compact().unwrap().unwrap().records_removed;
+        assert_eq!(removed, u64::from(commits || is_marker_last));
+        keyed.check("compacted");
+    }
+}

@@ -1,0 +1,273 @@
+//! The age of a segment, for retention and compaction.
+//!
+//! Usually it is that of its newest timestamp, which the batches and the seal have. But a record may have no timestamp, and
+//! compaction removes records whose offsets must stay valid for consumers. For those the segment has a time by this broker's
+//! clock, the *floor*, in its file `.time`.
+//!
+//! The file is written when the segment first needs one, before a start could skip the batch that shows the need. After
+//! that each retention check brings it up to date. A start that finds it out of date counts from the first check: a time
+//! that is not known is never taken for an early one.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use highwater_protocol::ids::{Offset, Timestamp};
+use highwater_protocol::record_batch::{BatchHeader, TimestampType};
+use parking_lot::Mutex;
+
+use super::{BatchPlace, NO_TIMESTAMP, Segment};
+use crate::disk::Disk;
+use crate::error::{IoError, StorageError};
+use crate::layout::SegmentFileKind;
+use crate::log::{Log, SyncState};
+use crate::mutant::{Mutant, is_on};
+use crate::small_file::{self, Fields, Kind, SmallFileError};
+
+const KIND: Kind = *b"HWtm";
+const VERSION: u16 = 1;
+/// Some time before this process first looked at the segment. Until then, nothing is later.
+const UNKNOWN: i64 = i64::MAX;
+
+/// The content of a file `.time`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SavedTime {
+    /// The floor holds as long as the segment ends here.
+    pub(crate) end: Offset,
+    pub(crate) floor_ms: i64,
+}
+
+impl SavedTime {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let payload = [self.end.get().to_le_bytes(), self.floor_ms.to_le_bytes()];
+        small_file::wrap(KIND, VERSION, payload.as_flattened())
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
+        let mut fields = Fields::new(small_file::unwrap(KIND, VERSION, bytes)?);
+        let (end, floor_ms) = (fields.u64()?, fields.i64()?);
+        fields.finish()?;
+        if end > Offset::MAX.get() {
+            return Err(SmallFileError::Content);
+        }
+        let end = Offset::new(end);
+        Ok(Self { end, floor_ms })
+    }
+
+    /// The caller syncs the directory.
+    pub(crate) fn write(self, disk: &dyn Disk, path: &Path) -> Result<(), IoError> {
+        small_file::replace_unsynced_name(disk, path, &self.encode())
+    }
+}
+
+/// Whether the header of a batch does not tell the time of all its records: the first or all of them have no timestamp, or
+/// the producer has not filled in the newest one.
+pub(crate) fn is_untimed(header: &BatchHeader) -> bool {
+    let (first, newest) = (header.base_timestamp, header.max_timestamp);
+    let is_from_producer = header.timestamp_type == TimestampType::Create && !header.is_control;
+    let is_incomplete = first.millis() < 0 || (newest < first && header.has_every_offset());
+    header.record_count > 0 && (newest.millis() < 0 || (is_from_producer && is_incomplete))
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Times {
+    last_append: AtomicI64,
+    floor: AtomicI64,
+    /// The last batch has no records. Those that a leader has removed from other batches count as no newer than the next
+    /// record.
+    ends_empty: AtomicBool,
+    /// Changed under the lock of syncs.
+    saved: Mutex<Option<SavedTime>>,
+}
+
+impl Default for Times {
+    fn default() -> Self {
+        Self {
+            last_append: AtomicI64::new(UNKNOWN),
+            floor: AtomicI64::new(NO_TIMESTAMP),
+            ends_empty: AtomicBool::new(false),
+            saved: Mutex::new(None),
+        }
+    }
+}
+
+impl Segment {
+    /// Notes the time of an append, before its batches are published.
+    pub(crate) fn note_append(&self, batches: &[BatchPlace], now: Timestamp) {
+        let (times, now) = (&self.times, now.millis());
+        if self.log_bytes() == 0 {
+            self.first_append.store(now, Ordering::Relaxed);
+        }
+        times.last_append.store(now, Ordering::Relaxed);
+        let has_untimed = batches.iter().any(|place| is_untimed(&place.header));
+        if has_untimed && !is_on(Mutant::UntimedIsAncient) {
+            times.floor.store(now, Ordering::Relaxed);
+        }
+        let last = batches.last();
+        let ends_empty = last.is_some_and(|last| last.header.record_count == 0)
+            && !is_on(Mutant::CopiedGapIsAncient);
+        times.ends_empty.store(ends_empty, Ordering::Relaxed);
+    }
+
+    /// Reads the floor at a start. `needs_floor`: recovery has read batches that need one.
+    pub(crate) fn load_time(&self, disk: &dyn Disk, needs_floor: bool) -> Result<(), IoError> {
+        let bytes = small_file::read_all(disk, &self.path(SegmentFileKind::Time))?;
+        let saved = bytes.map(|bytes| SavedTime::decode(&bytes).unwrap_or(self.open_time()));
+        let has_timestamps = self.max_timestamp_ms().is_some_and(|newest| newest >= 0);
+        let floor = match saved {
+            Some(saved) if saved.end == self.end() => saved.floor_ms,
+            None if has_timestamps && !needs_floor => NO_TIMESTAMP,
+            _ => UNKNOWN,
+        };
+        self.times.floor.store(floor, Ordering::Relaxed);
+        *self.times.saved.lock() = saved;
+        Ok(())
+    }
+
+    /// Sets the times of a segment that compaction wrote.
+    pub(crate) fn inherit_times(&self, saved: Option<SavedTime>, last_append_ms: i64) {
+        let times = &self.times;
+        let floor = saved.map_or(NO_TIMESTAMP, |saved| saved.floor_ms);
+        times.floor.store(floor, Ordering::Relaxed);
+        times.last_append.store(last_append_ms, Ordering::Relaxed);
+        *times.saved.lock() = saved;
+    }
+
+    /// What was appended at an unknown time counts as appended now.
+    fn date(&self, now: Timestamp) {
+        let (now, order) = (now.millis(), Ordering::Relaxed);
+        for time in [&self.times.last_append, &self.times.floor] {
+            // Fails if the time is known.
+            let _ = time.compare_exchange(UNKNOWN, now, order, order);
+        }
+        if !is_on(Mutant::FirstAppendInFuture) {
+            // After a start this is a producer's timestamp.
+            self.first_append.fetch_min(now, order);
+        }
+    }
+
+    /// No record was appended after this time.
+    pub(crate) fn last_append_ms(&self) -> i64 {
+        self.times.last_append.load(Ordering::Relaxed)
+    }
+
+    fn floor_ms(&self) -> i64 {
+        let floor = self.times.floor.load(Ordering::Relaxed);
+        if self.times.ends_empty.load(Ordering::Relaxed) {
+            floor.max(self.last_append_ms())
+        } else {
+            floor
+        }
+    }
+
+    /// The time from which retention counts.
+    pub(crate) fn time_ms(&self) -> i64 {
+        let newest = self.max_timestamp_ms().unwrap_or(NO_TIMESTAMP);
+        newest.max(self.floor_ms())
+    }
+
+    /// Like [`Self::time_ms`], but a timestamp in the future counts as the time of its append.
+    pub(crate) fn written_ms(&self) -> i64 {
+        if is_on(Mutant::FutureDelaysCompaction) {
+            return self.time_ms();
+        }
+        self.time_ms().min(self.last_append_ms())
+    }
+
+    /// A file that only says that the segment has a floor: no segment ends at its base offset.
+    const fn open_time(&self) -> SavedTime {
+        SavedTime {
+            end: self.base,
+            floor_ms: UNKNOWN,
+        }
+    }
+
+    /// What must be written to the file, if anything. A floor is saved only for durable batches: after a crash, later ones
+    /// could take the same offsets.
+    fn unsaved_time(&self, durable_end: Offset, is_check: bool) -> Option<SavedTime> {
+        // The end first: an append sets the floor before it.
+        let (end, floor_ms) = (self.end(), self.floor_ms());
+        let saved = *self.times.saved.lock();
+        let now = SavedTime { end, floor_ms };
+        let is_final = end <= durable_end && floor_ms != UNKNOWN;
+        match saved {
+            None if floor_ms == NO_TIMESTAMP => None,
+            None if is_final => Some(now),
+            None => Some(self.open_time()),
+            Some(saved) => (is_check && is_final && saved != now).then_some(now),
+        }
+    }
+}
+
+impl Log {
+    /// The segments, of which none has an unknown time any more.
+    pub(crate) fn dated_segments(&self, now: Timestamp) -> Arc<Vec<Arc<Segment>>> {
+        let list = self.segment_list();
+        for segment in list.iter() {
+            segment.date(now);
+        }
+        list
+    }
+
+    /// Writes the files that unsealed segments lack, before a checkpoint or a seal lets a start skip their batches.
+    pub(crate) fn save_new_times(&self, sync: &mut SyncState) -> Result<(), StorageError> {
+        if is_on(Mutant::FloorNotSynced) {
+            return Ok(());
+        }
+        let list = self.segment_list();
+        let mut unsealed = list.iter().rev().take_while(|segment| !segment.is_sealed());
+        unsealed.try_for_each(|segment| self.save_time(sync, segment, false))
+    }
+
+    /// Brings the files of all segments up to date.
+    pub(crate) fn save_times(&self) -> Result<(), StorageError> {
+        for segment in self.segment_list().iter() {
+            let is_due = segment.unsaved_time(self.durable_end(), true).is_some();
+            if is_due && !is_on(Mutant::FloorNotUpdated) {
+                self.save_time(&mut self.sync.lock(), segment, true)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Nothing fails for lack of space: the next check tries again.
+    fn save_time(
+        &self,
+        _sync: &mut SyncState,
+        segment: &Segment,
+        is_check: bool,
+    ) -> Result<(), StorageError> {
+        let unsaved = segment.unsaved_time(self.durable_end(), is_check);
+        let Some(time) = unsaved.filter(|_| !segment.is_gone()) else {
+            return Ok(());
+        };
+        self.check_online().map_err(StorageError::Offline)?;
+        let path = segment.path(SegmentFileKind::Time);
+        match small_file::replace(self.shared.disk(), &path, &time.encode()) {
+            Ok(()) => *segment.times.saved.lock() = Some(time),
+            Err(error) if error.is_transient() => {
+                tracing::debug!(%error, "cannot save the time of a segment");
+            }
+            Err(error) => return Err(self.failed(error)),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_1_has_its_layout() {
+        let saved = SavedTime {
+            end: Offset::new(7),
+            floor_ms: 0x0102,
+        };
+        let payload = [7, 0, 0, 0, 0, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0];
+        let bytes = small_file::wrap(*b"HWtm", 1, &payload);
+        assert_eq!(saved.encode(), bytes);
+        assert_eq!(SavedTime::decode(&bytes), Ok(saved));
+    }
+}

@@ -1,0 +1,49 @@
+//! Engines and partitions for the tests of this crate.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
+
+use crate::sim_disk::SimDisk;
+use crate::{Background, Engine, EngineOptions, PartitionMeta};
+
+pub(crate) const TOPIC: TopicId = TopicId::from_bytes([1; 16]);
+
+pub(crate) fn partition(number: u32) -> PartitionMeta {
+    PartitionMeta {
+        topic_id: TOPIC,
+        topic: TopicName::new("model").unwrap(),
+        partition: PartitionId::new(number),
+    }
+}
+
+/// The partition of a test that has only one.
+pub(crate) fn meta() -> PartitionMeta {
+    partition(0)
+}
+
+fn manual() -> EngineOptions {
+    EngineOptions {
+        background: Background::Manual,
+        ..EngineOptions::default()
+    }
+}
+
+/// The options of an engine without threads on a simulated disk.
+pub(crate) fn simulated(disk: &SimDisk) -> EngineOptions {
+    EngineOptions {
+        disk: Arc::new(disk.clone()),
+        ..manual()
+    }
+}
+
+/// Starts an engine without threads in `/data`. Its logs are not opened.
+pub(crate) fn start(disk: &SimDisk) -> Arc<Engine> {
+    Engine::open(Path::new("/data"), simulated(disk)).unwrap()
+}
+
+/// The same in a real directory.
+pub(crate) fn start_in(dir: &Path) -> Arc<Engine> {
+    Engine::open(dir, manual()).unwrap()
+}

@@ -1,0 +1,393 @@
+//! The limits of a single connection, and the guarantee that its requests are answered.
+
+use std::io::Write;
+use std::net::{Ipv4Addr, Shutdown, SocketAddr};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use highwater_broker::EmbeddedBroker;
+use highwater_client::moment;
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
+use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
+use highwater_protocol::messages::{
+    Acks, FetchRequest, MetadataRequest, ProducePartition, ProduceRequest,
+};
+use highwater_tests::raw::{RawClient, batch_of, numbered_frame};
+use highwater_tests::requests;
+use highwater_tests::waiting::retry;
+
+const ZERO: PartitionId = PartitionId::ZERO;
+
+fn produce_request(topic_id: TopicId, acks: Acks, copies: usize, value: &[u8]) -> ProduceRequest {
+    let mut request = requests::produce_request(topic_id, ZERO, acks, batch_of([value]));
+    let partitions = &mut request.topics[0].partitions;
+    *partitions = vec![partitions[0].clone(); copies];
+    request
+}
+
+fn fetch_request(topic_id: TopicId, copies: usize, bytes_min: u32, bytes_max: u32) -> FetchRequest {
+    let mut request = requests::fetch_request(topic_id, ZERO, Offset::ZERO, 300_000);
+    (request.bytes_min, request.bytes_max) = (bytes_min, bytes_max);
+    let partitions = &mut request.topics[0].partitions;
+    partitions[0].bytes_max = u32::MAX;
+    *partitions = vec![partitions[0].clone(); copies];
+    request
+}
+
+/// Requests that arrive together are all answered without further bytes from the client. Otherwise, each round of this
+/// test would wait until the connection next checks its timeouts.
+#[tokio::test]
+async fn requests_that_came_together_are_answered_without_waiting_for_more() {
+    const ROUNDS: u32 = 60;
+    const PIPELINED: u32 = 700;
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let began = Instant::now();
+    for _ in 0..ROUNDS {
+        let topics = Some(Vec::new());
+        let frames: Vec<u8> = (0..PIPELINED)
+            .flat_map(|n| {
+                let topics = topics.clone();
+                numbered_frame(&MetadataRequest { topics }, n)
+            })
+            .collect();
+        client.stream().write_all(&frames).unwrap();
+        for n in 0..PIPELINED {
+            let ((correlation, error), _) = client.receive().unwrap();
+            assert_eq!((correlation.get(), error), (n, ErrorCode::None));
+        }
+    }
+    let took = began.elapsed();
+    assert!(
+        took < Duration::from_secs(u64::from(ROUNDS)),
+        "took {took:?}"
+    );
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_that_closes_its_side_gets_the_answers_to_what_it_asked() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let topic = client.create_topic("t", 1);
+    // The topic is `synced`, so the responses wait for the disk.
+    client.send(&produce_request(topic, Acks::All, 1, b"a"));
+    client.stream().shutdown(Shutdown::Write).unwrap();
+    let response = client.any_answer::<ProduceRequest>().unwrap();
+    let result = &response.topics[0].partitions[0];
+    assert_eq!(result.base_offset, Some(Offset::ZERO), "{result:?}");
+    assert!(client.until_closed().is_empty());
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_name_asked_for_many_times_is_answered_once() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    client.create_topic("many", 500);
+    let mut names = vec!["many".to_owned(); 100_000];
+    names.push("none".to_owned());
+    let response = client
+        .call(&MetadataRequest {
+            topics: Some(names),
+        })
+        .unwrap();
+    let found: Vec<_> = response
+        .topics
+        .iter()
+        .map(|topic| (topic.name.as_str(), topic.error))
+        .collect();
+    assert_eq!(
+        found,
+        [
+            ("many", ErrorCode::None),
+            ("none", ErrorCode::UnknownTopicOrPartition)
+        ]
+    );
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_request_of_too_many_elements_is_refused_and_the_connection_lives() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let topics = Some(vec![String::new(); REQUEST_ELEMENTS_MAX + 1]);
+    let refused = client.call(&MetadataRequest { topics }).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::MalformedRequest);
+    assert!(
+        refused
+            .message
+            .contains(&format!("{REQUEST_ELEMENTS_MAX} array elements")),
+        "{}",
+        refused.message
+    );
+    client.assert_served();
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_large_frame_before_hello_is_rejected() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::connect(broker.address()).unwrap();
+    client
+        .stream()
+        .write_all(&(1u32 << 20).to_be_bytes())
+        .unwrap();
+    let ((_, error), _) = client.receive().unwrap();
+    assert_eq!(error, ErrorCode::FrameTooLarge);
+    client.until_closed();
+    broker.shutdown().await.unwrap();
+}
+
+/// Clients cannot connect to `0.0.0.0`, so the metadata must contain the address at which the client reached the
+/// broker.
+#[tokio::test]
+async fn a_broker_on_all_addresses_is_where_the_client_reached_it() {
+    let broker = EmbeddedBroker::start_with(|config| {
+        config.listen = "0.0.0.0:0".to_owned();
+        config.security.mode = Some(highwater_config::SecurityMode::Off);
+    })
+    .await
+    .unwrap();
+    let port = broker.address().port();
+    for host in [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 0, 2)] {
+        let mut client = RawClient::hello(SocketAddr::from((host, port)));
+        let metadata = client.call(&MetadataRequest { topics: None }).unwrap();
+        let endpoint = &metadata.brokers[0];
+        assert_eq!(
+            (endpoint.host.as_str(), endpoint.port),
+            (host.to_string().as_str(), port)
+        );
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// With `durability = synced` records become readable when they are on disk, even without a waiting
+/// producer.
+#[tokio::test]
+async fn records_without_acknowledgement_become_readable_without_the_background_flush() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let settings = [("durability", "synced"), ("flush.max.delay", "1h")];
+    let topic = client.create_topic_with("t", 1, &settings);
+    client.send(&produce_request(topic, Acks::None, 1, b"a"));
+    let response = client.call(&fetch_request(topic, 1, 1, 1 << 20)).unwrap();
+    assert!(!response.topics[0].partitions[0].records.is_empty());
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn more_than_may_be_sent_is_not_waited_for_and_an_answer_stays_a_frame() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let topic = client.create_topic("t", 1);
+    let value = vec![7; 500_000];
+    client.append(topic, ZERO, Acks::All, batch_of([&value[..]]));
+    // The fetch may wait for five minutes, but the client waits for only a minute.
+    let response = client
+        .call(&fetch_request(topic, 1, u32::MAX, 1000))
+        .unwrap();
+    assert!(!response.topics[0].partitions[0].records.is_empty());
+
+    // The response has no room for another batch, although it is smaller than requested.
+    for _ in 0..2 {
+        client.append(topic, ZERO, Acks::All, batch_of([&value[..]]));
+    }
+    let response = client
+        .call(&fetch_request(topic, 1, 1_200_000, 1_200_000))
+        .unwrap();
+    let bytes = response.topics[0].partitions[0].records.len();
+    assert!((1_000_000..1_200_000).contains(&bytes), "{bytes} bytes");
+
+    // 20,000 copies of the same half MB would be 10 GB.
+    let request = fetch_request(topic, 20_000, 1, u32::MAX);
+    let response = client.call(&request).unwrap();
+    let partitions = &response.topics[0].partitions;
+    assert_eq!(partitions.len(), 20_000);
+    let bytes: usize = partitions.iter().map(|p| p.records.len()).sum();
+    assert!(bytes <= 65 << 20, "{bytes} bytes");
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn one_partition_many_times_in_a_request_is_appended_to_in_order() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let topic = client.create_topic("t", 1);
+    let response = client
+        .call(&produce_request(topic, Acks::All, 1000, b"a"))
+        .unwrap();
+    let offsets: Vec<u64> = response.topics[0]
+        .partitions
+        .iter()
+        .map(|result| result.base_offset.unwrap().get())
+        .collect();
+    assert_eq!(offsets, (0..1000).collect::<Vec<_>>());
+    broker.shutdown().await.unwrap();
+}
+
+async fn with_memory_for_one_frame(bytes: usize) -> EmbeddedBroker {
+    let broker = EmbeddedBroker::start_with(|config| {
+        config.network.frame_bytes_max = bytes as u32;
+        config.network.connection_in_flight_bytes_max = bytes as u64;
+        config.network.in_flight_bytes_max = Some(bytes as u64);
+    });
+    broker.await.unwrap()
+}
+
+/// Many incomplete frames that together exceed the broker's budget must all get through.
+#[tokio::test]
+async fn frames_that_are_half_there_do_not_wait_for_each_other() {
+    const FRAME: usize = 4 << 20;
+    let broker = with_memory_for_one_frame(FRAME).await;
+    let mut clients: Vec<_> = (0..8).map(|_| RawClient::hello(broker.address())).collect();
+    let mut frame = numbered_frame(&MetadataRequest { topics: None }, 1);
+    frame.resize(4 + FRAME, 0);
+    frame[..4].copy_from_slice(&(FRAME as u32).to_be_bytes());
+    let (first, second) = frame.split_at(FRAME / 2);
+    let mut writers = Vec::new();
+    for client in &mut clients {
+        let mut stream = client.stream().try_clone().unwrap();
+        let (first, second) = (first.to_vec(), second.to_vec());
+        writers.push(std::thread::spawn(move || {
+            stream.write_all(&first).unwrap();
+            stream.write_all(&second).unwrap();
+        }));
+    }
+    for client in &mut clients {
+        let ((correlation, error), _) = client.receive().unwrap();
+        assert_eq!((correlation.get(), error), (1, ErrorCode::MalformedRequest));
+    }
+    for writer in writers {
+        writer.join().unwrap();
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// Clients use all connections, and hundreds of further connections send nothing. Another broker must still be able to
+/// connect. It may have to try again: while many older connections are being closed, new ones are closed, too.
+#[tokio::test]
+async fn clients_cannot_lock_other_brokers_out() {
+    let broker = EmbeddedBroker::start_with(|config| {
+        config.network.connections_max = 4;
+        config.network.connections_per_ip_max = 4;
+    })
+    .await
+    .unwrap();
+    let address = broker.address();
+    let cluster = Some(broker.running().cluster_id());
+    let connect = |node_id| {
+        retry("Hello", || {
+            RawClient::try_hello_as(address, node_id, cluster)
+        })
+    };
+    let mut served: Vec<_> = (0..4).map(|_| RawClient::hello(address)).collect();
+    let mut silent = Vec::new();
+    let mut brokers = Vec::new();
+    for _ in 0..3 {
+        silent.extend((0..200).map(|_| RawClient::connect(address).unwrap()));
+        brokers.push(connect(Some(NodeId::new(7))).unwrap());
+    }
+    let refused = connect(None).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
+    for client in &mut served {
+        client.assert_served();
+    }
+    for other in &mut brokers {
+        other.describe_cluster();
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// Incomplete frames hold all memory. Appended records must still be acknowledged.
+#[tokio::test]
+async fn what_was_appended_is_acknowledged_without_memory() {
+    const FRAME: usize = 4 << 20;
+    const PIPELINED: usize = 8;
+    let broker = with_memory_for_one_frame(FRAME).await;
+    let mut client = RawClient::hello(broker.address());
+    let topic = client.create_topic("t", 1);
+    let half = vec![0; FRAME - 1000];
+    let _holders: Vec<_> = (0..3)
+        .map(|_| {
+            let mut holder = RawClient::hello(broker.address());
+            let stream = holder.stream();
+            stream.write_all(&(FRAME as u32).to_be_bytes()).unwrap();
+            stream
+                .set_write_timeout(Some(Duration::from_millis(300)))
+                .unwrap();
+            // The broker does not read the last frames, because they wait for memory.
+            let _ = stream.write_all(&half);
+            holder
+        })
+        .collect();
+    let request = produce_request(topic, Acks::All, 300, b"a");
+    for _ in 0..PIPELINED {
+        client.send(&request);
+    }
+    for _ in 0..PIPELINED {
+        let response = client.any_answer::<ProduceRequest>().unwrap();
+        let results = &response.topics[0].partitions;
+        assert!(results.iter().all(|result| result.error == ErrorCode::None));
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// A client with a hundred consumers on one connection. The broker must not answer any of them at once without records,
+/// because they would ask again at once.
+#[tokio::test]
+async fn long_polls_beyond_the_limit_wait_too() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let topic = client.create_topic("t", 1);
+    let began = Instant::now();
+    for _ in 0..100 {
+        client.send(&fetch_request(topic, 1, 1, 1000));
+    }
+    // These polls are not woken by new records.
+    for _ in 0..36 {
+        let ((_, error), _) = client.receive().unwrap();
+        assert_eq!(error, ErrorCode::None);
+    }
+    assert!(began.elapsed() >= Duration::from_millis(100));
+    RawClient::hello(broker.address()).append(topic, ZERO, Acks::All, batch_of([b"a".as_slice()]));
+    for _ in 0..64 {
+        let ((_, error), _) = client.receive().unwrap();
+        assert_eq!(error, ErrorCode::None);
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// A kilobyte can decompress to many megabytes, and the network thread that verifies it serves nobody else meanwhile.
+#[tokio::test]
+async fn the_batches_of_a_request_decompress_to_a_limited_size() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let topic_id = client.create_topic_with("t", 2, &[("verify.compressed.batches", "on")]);
+    let zeros = vec![0; 20 << 20];
+    let mut builder = BatchBuilder::new(Compression::Zstd, None);
+    builder.push(moment::now(), None, Some(&zeros), &[]);
+    let bomb = builder.build();
+    let mut produce = |batches: &[usize]| {
+        let partitions = (0..)
+            .zip(batches)
+            .map(|(number, batches)| ProducePartition {
+                partition: PartitionId::new(number),
+                leader_epoch: None,
+                records: bomb.repeat(*batches).into(),
+            });
+        let mut request = requests::produce_request(topic_id, ZERO, Acks::All, Bytes::new());
+        request.topics[0].partitions = partitions.collect();
+        let response = client.call(&request).unwrap();
+        let results = response.topics[0].partitions.iter();
+        results.map(|result| result.error).collect::<Vec<_>>()
+    };
+    assert_eq!(produce(&[1]), [ErrorCode::None]);
+    assert_eq!(produce(&[100]), [ErrorCode::BatchTooLarge]);
+    // The second one is accepted when it is sent again.
+    assert_eq!(produce(&[1, 1]), [ErrorCode::None, ErrorCode::Busy]);
+    broker.shutdown().await.unwrap();
+}

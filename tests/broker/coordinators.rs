@@ -1,0 +1,169 @@
+//! Coordinators of consumer groups and their internal topics, with real brokers.
+
+use std::time::{Duration, Instant};
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::PartitionId;
+use highwater_protocol::messages::{
+    Acks, Coordinator, CoordinatorKind, CreatePartitionsRequest, DescribeGroupsRequest,
+    FindCoordinatorRequest, ListGroupsRequest, ListGroupsResponse, MetadataRequest, MorePartitions,
+    TopicMetadata,
+};
+use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::embedded::{add_broker, client, quick, start_broker, start_cluster};
+use highwater_tests::raw::{RawClient, batch_of};
+use highwater_tests::requests::{create_request, delete_request, trim_request};
+use highwater_tests::waiting::eventually;
+
+const OFFSETS: &str = CoordinatorKind::Group.topic();
+const WITHIN: Duration = Duration::from_secs(60);
+
+fn find(client: &mut RawClient, ids: &[&str]) -> Vec<Coordinator> {
+    let request = FindCoordinatorRequest {
+        kind: CoordinatorKind::Group,
+        ids: ids.iter().map(|id| (*id).to_owned()).collect(),
+    };
+    client.call(&request).unwrap().coordinators
+}
+
+fn topics(client: &mut RawClient, names: Option<&[&str]>) -> Vec<TopicMetadata> {
+    let topics = names.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+    client.call(&MetadataRequest { topics }).unwrap().topics
+}
+
+#[tokio::test]
+async fn the_first_use_creates_the_coordinators_whose_topic_clients_cannot_change() {
+    let broker = start_broker(|_| {}).await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let unknown = topics(&mut client, Some(&[OFFSETS]));
+    assert_eq!(unknown[0].error, ErrorCode::UnknownTopicOrPartition);
+    for found in find(&mut client, &["billing", "shipping"]) {
+        let at = found.broker.unwrap();
+        assert_eq!(
+            (found.error, at.port),
+            (ErrorCode::None, broker.address().port())
+        );
+    }
+
+    assert!(topics(&mut client, None).is_empty(), "it is not listed");
+    let topic = topics(&mut client, Some(&[OFFSETS])).remove(0);
+    assert_eq!(topic.partitions.len(), 16);
+    let deadline = Instant::now() + WITHIN;
+    loop {
+        let ListGroupsResponse { groups, loading } =
+            client.call(&ListGroupsRequest { states: vec![] }).unwrap();
+        assert!(groups.is_empty());
+        if loading == 0 {
+            break;
+        }
+        assert!(
+            Instant::now() < deadline,
+            "{loading} coordinators are loading"
+        );
+        std::thread::sleep(Duration::from_millis(5));
+    }
+
+    let topic_id = topic.topic_id.unwrap();
+    let create = create_request(CoordinatorKind::Transaction.topic(), 1, None, &[]);
+    let delete = delete_request(OFFSETS);
+    let enlarge = CreatePartitionsRequest {
+        topics: vec![MorePartitions {
+            name: OFFSETS.to_owned(),
+            total: 17,
+            assigned: Vec::new(),
+        }],
+        validate_only: false,
+    };
+    let trim = trim_request(topic_id, 0);
+    let produced = client.produce(
+        topic_id,
+        PartitionId::ZERO,
+        Acks::All,
+        batch_of([&b"x"[..]]),
+    );
+    let refused = [
+        client.call(&create).unwrap().topics[0].error,
+        client.call(&delete).unwrap().topics[0].error,
+        client.call(&enlarge).unwrap().topics[0].error,
+        client.call(&trim).unwrap().topics[0].partitions[0].error,
+        produced.unwrap().unwrap_err().code,
+    ];
+    assert_eq!(refused, [ErrorCode::InvalidTopic; 5]);
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_request_about_very_many_groups_is_refused() {
+    let broker = start_broker(|_| {}).await.unwrap();
+    let mut client = RawClient::hello(broker.address());
+    let many = DescribeGroupsRequest {
+        groups: vec!["billing".to_owned(); 1001],
+    };
+    let refused = client.call(&many).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::InvalidRequest);
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_topics_of_a_first_broker_get_replicas_on_the_next_ones() {
+    let mut cluster = start_cluster(1, |index, config| {
+        quick(index, config);
+        config.coordinators.group_partitions = 3;
+    })
+    .await
+    .unwrap();
+    find(&mut RawClient::hello(cluster.broker(0).address()), &["a"]);
+    for index in 1..3 {
+        add_broker(&mut cluster, |config| quick(index, config))
+            .await
+            .unwrap();
+    }
+    let client = client(&cluster).await;
+    eventually("every replica is in sync", async || {
+        let topics = client.admin().list_all_topics().await.unwrap();
+        let partitions = topics[0].partitions.iter();
+        partitions.map(|partition| partition.isr.len()).eq([3; 3])
+    })
+    .await;
+    cluster.shutdown().await.unwrap();
+}
+
+/// How often the threads of the coordinators go to sleep within a second.
+fn sleeps_per_second(broker: &BrokerProcess) -> u64 {
+    let count = || -> u64 {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap();
+        let sleeps = threads.flatten().filter_map(|thread| {
+            let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
+            let (_, rest) = status.split_once("\nvoluntary_ctxt_switches:")?;
+            let sleeps: u64 = rest.split_whitespace().next()?.parse().ok()?;
+            status.starts_with("Name:\thw-coordinate").then_some(sleeps)
+        });
+        sleeps.sum()
+    };
+    let before = count();
+    std::thread::sleep(Duration::from_secs(1));
+    count().saturating_sub(before)
+}
+
+#[test]
+fn coordinators_rest_until_a_request_comes() {
+    // Each tick wakes two threads. There are ten ticks a second, and two at rest.
+    const BUSY: u64 = 15;
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let mut client = RawClient::hello(broker.address());
+    find(&mut client, &["billing"]);
+    let deadline = Instant::now() + WITHIN;
+    for _ in 0..2 {
+        loop {
+            client.call(&ListGroupsRequest { states: vec![] }).unwrap();
+            if sleeps_per_second(&broker) >= BUSY {
+                break;
+            }
+            assert!(Instant::now() < deadline, "the coordinators do not wake");
+        }
+        while sleeps_per_second(&broker) >= BUSY {
+            assert!(Instant::now() < deadline, "the coordinators do not rest");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Three brokers with faults, and a workload that may see nothing worse than a pause: no acknowledged record is lost,
+//! none is duplicated, and all are in order.
+
+use std::time::{Duration, Instant};
+
+use highwater_broker::EmbeddedCluster;
+use highwater_client::NewTopic;
+use highwater_tests::embedded::{client, quick, start_cluster};
+use highwater_tests::waiting::{DEADLINE, until_topic};
+use highwater_tests::workload::Workload;
+
+async fn create(cluster: &EmbeddedCluster, topic: &str, partitions: u32, durability: &str) {
+    let topic = NewTopic::new(topic)
+        .partitions(partitions)
+        .replicas(3)
+        .config("durability", durability)
+        .config("segment.bytes", "2MiB");
+    client(cluster)
+        .await
+        .admin()
+        .create_topic(topic)
+        .await
+        .unwrap();
+}
+
+/// Waits until every replica of a topic is in sync.
+async fn whole(cluster: &EmbeddedCluster, topic: &str) {
+    let admin = client(cluster).await.admin();
+    until_topic(&admin, topic, "all are in sync", |described| {
+        let mut partitions = described.partitions.iter();
+        partitions.all(|partition| partition.isr.len() == 3 && partition.leader.is_some())
+    })
+    .await;
+}
+
+/// The index of the broker that leads a partition.
+async fn leader(cluster: &EmbeddedCluster, topic: &str, partition: usize) -> usize {
+    let client = client(cluster).await;
+    let began = Instant::now();
+    loop {
+        let described = client.admin().describe_topic(topic).await.unwrap();
+        if let Some(leader) = described.partitions[partition].leader {
+            return leader.get() as usize - 1;
+        }
+        assert!(began.elapsed() < DEADLINE, "no leader");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_brokers_form_one_cluster_and_replicate() {
+    let cluster = start_cluster(3, quick).await.unwrap();
+    let ids: std::collections::BTreeSet<_> = (0..3)
+        .map(|index| cluster.broker(index).running().cluster_id())
+        .collect();
+    assert_eq!(ids.len(), 1, "one cluster");
+    create(&cluster, "t", 3, "synced").await;
+    let load = Workload::start(cluster.addresses(), "t", 3, 2).await;
+    load.progress(500, DEADLINE).await;
+    let outcome = load.stop().await;
+    whole(&cluster, "t").await;
+    outcome.check(cluster.addresses()).await;
+    cluster.shutdown().await.unwrap();
+}
+
+async fn kill_the_leader_again_and_again(durability: &str, orderly: bool) {
+    let mut cluster = start_cluster(3, quick).await.unwrap();
+    create(&cluster, "t", 2, durability).await;
+    whole(&cluster, "t").await;
+    let load = Workload::start(cluster.addresses(), "t", 2, 3).await;
+    for _ in 0..3 {
+        load.progress(300, DEADLINE).await;
+        let victim = leader(&cluster, "t", 0).await;
+        if orderly {
+            cluster.stop(victim).await.unwrap();
+        } else {
+            cluster.kill(victim).await.unwrap();
+        }
+        load.progress(300, DEADLINE).await;
+        cluster.restart(victim).await.unwrap();
+        whole(&cluster, "t").await;
+    }
+    let outcome = load.stop().await;
+    println!(
+        "{durability}, orderly {orderly}: {} records, longest pause {} ms",
+        outcome.acked(),
+        outcome.gap_ms_max
+    );
+    outcome.check(cluster.addresses()).await;
+    cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killed_leaders_lose_nothing_when_synced() {
+    kill_the_leader_again_and_again("synced", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killed_leaders_lose_nothing_when_replicated() {
+    kill_the_leader_again_and_again("replicated", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaders_that_stop_in_order_lose_nothing() {
+    kill_the_leader_again_and_again("synced", true).await;
+}
+
+/// It cannot hand over its leaderships, and no controller will come.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_broker_of_a_cluster_does_not_wait_for_a_controller() {
+    let mut cluster = start_cluster(3, quick).await.unwrap();
+    cluster.stop(0).await.unwrap();
+    cluster.broker_mut(0).configure(|config| {
+        config.cluster.election_timeout = DEADLINE;
+        config.shutdown_timeout = DEADLINE * 10;
+    });
+    cluster.restart(0).await.unwrap();
+    for other in 1..3 {
+        cluster.kill(other).await.unwrap();
+    }
+    let stopped = tokio::time::timeout(DEADLINE, cluster.stop(0)).await;
+    stopped.expect("it stops soon").unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_brokers_killed_at_once_come_back_by_themselves() {
+    for durability in ["synced", "replicated"] {
+        let mut cluster = start_cluster(3, quick).await.unwrap();
+        create(&cluster, "t", 2, durability).await;
+        whole(&cluster, "t").await;
+        let load = Workload::start(cluster.addresses(), "t", 2, 2).await;
+        load.progress(300, DEADLINE).await;
+        for index in 0..3 {
+            cluster.kill(index).await.unwrap();
+        }
+        cluster.restart_all().await.unwrap();
+        load.progress(100, DEADLINE).await;
+        let outcome = load.stop().await;
+        whole(&cluster, "t").await;
+        outcome.check(cluster.addresses()).await;
+        cluster.shutdown().await.unwrap();
+    }
+}

@@ -1,0 +1,505 @@
+//! The Kafka listener, in every version of the APIs that carry records, and in the order that clients rely on. What real
+//! clients do with it is tested by `kafka_clients`.
+
+use std::fmt::Write;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use highwater_broker::EmbeddedBroker;
+use highwater_kafka::api::ApiKey;
+use highwater_kafka::error::codes::{
+    COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, INVALID_REQUIRED_ACKS, NONE,
+    NOT_COORDINATOR, OFFSET_OUT_OF_RANGE, UNKNOWN_MEMBER_ID, UNKNOWN_TOPIC_ID,
+    UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
+};
+use highwater_kafka::messages::alter_configs::{
+    AlterConfigsRequest, AlterConfigsResource, AlterableConfig,
+};
+use highwater_kafka::messages::api_versions::ApiVersionsRequest;
+use highwater_kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use highwater_kafka::messages::create_topics::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use highwater_kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use highwater_kafka::messages::find_coordinator::FindCoordinatorRequest;
+use highwater_kafka::messages::init_producer_id::InitProducerIdRequest;
+use highwater_kafka::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
+use highwater_kafka::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use highwater_kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::Timestamp;
+use highwater_protocol::record_batch::set_max_timestamp;
+use highwater_tests::embedded::start_broker;
+use highwater_tests::kafka_connection::KafkaConnection;
+use uuid::Uuid;
+
+mod amplification;
+mod gaps;
+mod groups;
+mod leaders;
+mod replicas;
+mod settings;
+mod transactions;
+
+const TOPIC: &str = "orders";
+
+fn batch(values: &[&str]) -> Bytes {
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    for value in values {
+        let now = Timestamp::from_millis(1_700_000_000_000);
+        builder.push(now, None, Some(value.as_bytes()), &[]);
+    }
+    builder.build()
+}
+
+/// Names a topic in the way of a version.
+fn named(id: Uuid, version: i16, ids_from: i16) -> (String, Uuid) {
+    match version >= ids_from {
+        true => (String::new(), id),
+        false => (TOPIC.to_owned(), Uuid::nil()),
+    }
+}
+
+fn produce(id: Uuid, version: i16, acks: i16, records: &Bytes) -> ProduceRequest {
+    let (name, topic_id) = named(id, version, 13);
+    ProduceRequest {
+        acks,
+        timeout_ms: 10_000,
+        topic_data: vec![TopicProduceData {
+            name,
+            topic_id,
+            partition_data: vec![PartitionProduceData {
+                index: 0,
+                records: Some(records.clone()),
+            }],
+        }],
+        ..ProduceRequest::default()
+    }
+}
+
+fn fetch(id: Uuid, version: i16, offset: i64, max_wait_ms: i32) -> FetchRequest {
+    let (topic, topic_id) = named(id, version, 13);
+    FetchRequest {
+        max_wait_ms,
+        min_bytes: 1,
+        topics: vec![FetchTopic {
+            topic,
+            topic_id,
+            partitions: vec![FetchPartition {
+                fetch_offset: offset,
+                partition_max_bytes: 1 << 20,
+                ..FetchPartition::default()
+            }],
+        }],
+        ..FetchRequest::default()
+    }
+}
+
+fn latest(timestamp: i64) -> ListOffsetsRequest {
+    ListOffsetsRequest {
+        replica_id: -1,
+        topics: vec![ListOffsetsTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![ListOffsetsPartition {
+                timestamp,
+                ..ListOffsetsPartition::default()
+            }],
+        }],
+        ..ListOffsetsRequest::default()
+    }
+}
+
+/// A new broker, and a connection to its Kafka listener.
+async fn connected() -> (EmbeddedBroker, KafkaConnection) {
+    let broker = start_broker(|_| {}).await.unwrap();
+    let client = KafkaConnection::open(broker.kafka_address());
+    (broker, client)
+}
+
+fn metadata() -> MetadataRequest {
+    MetadataRequest {
+        topics: Some(vec![MetadataRequestTopic {
+            name: Some(TOPIC.to_owned()),
+            ..MetadataRequestTopic::default()
+        }]),
+        ..MetadataRequest::default()
+    }
+}
+
+/// Asks for a topic, which is created by that.
+fn create(client: &mut KafkaConnection) -> Uuid {
+    let metadata = client.ask(&metadata(), 12);
+    let [topic] = &metadata.topics[..] else {
+        panic!("{metadata:?}");
+    };
+    assert_eq!(
+        (topic.error_code, topic.partitions[0].error_code),
+        (NONE, NONE)
+    );
+    let leader = topic.partitions[0].leader_id;
+    assert!(
+        metadata
+            .brokers
+            .iter()
+            .any(|broker| broker.node_id == leader)
+    );
+    topic.topic_id
+}
+
+/// Repeats a request as clients do, until its coordinator is there and has read its log. Returns the final error code.
+fn with_coordinator(
+    client: &mut KafkaConnection,
+    mut ask: impl FnMut(&mut KafkaConnection) -> i16,
+) -> i16 {
+    for key_type in [0, 1] {
+        let find = FindCoordinatorRequest {
+            key_type,
+            coordinator_keys: vec!["any".to_owned()],
+            ..FindCoordinatorRequest::default()
+        };
+        client.ask(&find, 4);
+    }
+    let transient = [
+        COORDINATOR_LOAD_IN_PROGRESS,
+        COORDINATOR_NOT_AVAILABLE,
+        NOT_COORDINATOR,
+    ];
+    loop {
+        let code = ask(client);
+        if !transient.contains(&code) {
+            return code;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// The id and epoch of a transactional producer.
+fn init_transactions(client: &mut KafkaConnection, transactional_id: &str) -> (i64, i16) {
+    let request = InitProducerIdRequest {
+        transactional_id: Some(transactional_id.to_owned()),
+        transaction_timeout_ms: 60_000,
+        producer_id: -1,
+        producer_epoch: -1,
+    };
+    let mut producer = (-1, -1);
+    let code = with_coordinator(client, |client| {
+        let given = client.ask(&request, 4);
+        producer = (given.producer_id, given.producer_epoch);
+        given.error_code
+    });
+    assert_eq!(code, NONE);
+    producer
+}
+
+#[tokio::test]
+async fn records_pass_unchanged_in_every_version() {
+    let (broker, mut client) = connected().await;
+    let id = create(&mut client);
+    let mut end = 0;
+    for version in ApiKey::Produce.versions() {
+        let records = batch(&["a", "b", "c"]);
+        let produced = client.ask(&produce(id, version, -1, &records), version);
+        let result = &produced.responses[0].partition_responses[0];
+        assert_eq!(
+            (result.error_code, result.base_offset),
+            (NONE, end),
+            "{version}"
+        );
+        end += 3;
+    }
+    for version in ApiKey::Fetch.versions() {
+        let fetched = client.ask(&fetch(id, version, 3, 0), version);
+        let result = &fetched.responses[0].partitions[0];
+        assert_eq!((result.error_code, result.high_watermark), (NONE, end));
+        let records = result.records.as_ref().unwrap();
+        // Offset and leader epoch are stamped; what the checksum covers is as the producer wrote it.
+        let sent = batch(&["a", "b", "c"]);
+        assert_eq!(records[17..sent.len()], sent[17..], "{version}");
+        let beyond = client.ask(&fetch(id, version, end + 1, 0), version);
+        assert_eq!(
+            beyond.responses[0].partitions[0].error_code,
+            OFFSET_OUT_OF_RANGE
+        );
+    }
+    for version in ApiKey::ListOffsets.versions() {
+        for (timestamp, offset) in [(-1, end), (-2, 0), (1_700_000_000_000, 0), (i64::MAX, -1)] {
+            let found = client.ask(&latest(timestamp), version);
+            let result = &found.topics[0].partitions[0];
+            assert_eq!(
+                (result.error_code, result.offset),
+                (NONE, offset),
+                "{version}"
+            );
+        }
+    }
+    let unknown = client.ask(&fetch(Uuid::from_u128(7), 13, 0, 0), 13);
+    assert_eq!(
+        unknown.responses[0].partitions[0].error_code,
+        UNKNOWN_TOPIC_ID
+    );
+    let mut unknown = latest(-1);
+    unknown.topics[0].name = "nothing".to_owned();
+    let unknown = client.ask(&unknown, 7);
+    let error = unknown.topics[0].partitions[0].error_code;
+    assert_eq!(error, UNKNOWN_TOPIC_OR_PARTITION);
+    broker.shutdown().await.unwrap();
+}
+
+/// sarama before 1.45.1 leaves the largest timestamp out. Its batches are accepted, even if they compress well.
+#[tokio::test]
+async fn batches_without_a_largest_timestamp_get_one() {
+    let (broker, mut client) = connected().await;
+    let id = create(&mut client);
+    let time = 1_700_000_000_000;
+    for value in [b"short".to_vec(), vec![b'x'; 1 << 20]] {
+        let mut builder = BatchBuilder::new(Compression::Gzip, None);
+        builder.push(Timestamp::from_millis(time), None, Some(&value), &[]);
+        let mut records = builder.build().to_vec();
+        set_max_timestamp(&mut records, Timestamp::from_millis(-1));
+        let produced = client.ask(&produce(id, 7, -1, &records.into()), 7);
+        let result = &produced.responses[0].partition_responses[0];
+        assert_eq!(result.error_code, NONE);
+        let found = client.ask(&latest(time), 7);
+        let found = &found.topics[0].partitions[0];
+        assert_eq!((found.offset, found.timestamp), (0, time));
+        let later = client.ask(&latest(time + 1), 7);
+        assert_eq!(later.topics[0].partitions[0].offset, -1);
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn responses_and_effects_have_the_order_of_the_requests() {
+    let (broker, mut client) = connected().await;
+    let id = create(&mut client);
+    let records = batch(&["a"]);
+    for round in 0..50 {
+        // The fetch waits for a record that only the request behind it could bring: it must not begin earlier.
+        client.send(&fetch(id, 12, round * 10, 20), 12);
+        for _ in 0..10 {
+            client.send(&produce(id, 9, -1, &records), 9);
+        }
+        client.send(&latest(-1), 7);
+        let fetched = client.receive::<FetchRequest>(12);
+        let result = &fetched.responses[0].partitions[0];
+        assert_eq!(
+            (result.error_code, result.high_watermark),
+            (NONE, round * 10)
+        );
+        for number in 0..10 {
+            let produced = client.receive::<ProduceRequest>(9);
+            let result = &produced.responses[0].partition_responses[0];
+            assert_eq!(result.base_offset, round * 10 + number);
+        }
+        let found = client.receive::<ListOffsetsRequest>(7);
+        assert_eq!(found.topics[0].partitions[0].offset, (round + 1) * 10);
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_newer_client_learns_the_versions() {
+    let (broker, mut client) = connected().await;
+    // ApiVersions 99 with a body of an unknown layout.
+    let request = [&[0, 0, 0, 12, 0, 18, 0, 99, 0, 0, 0, 5][..], &[0xff; 4]].concat();
+    client.write(&request);
+    let expected = [0, 0, 0, 5, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4];
+    assert_eq!(client.frame().unwrap(), &expected[..]);
+
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    for version in ApiKey::ApiVersions.versions() {
+        let answer = client.ask(&ApiVersionsRequest::default(), version);
+        assert_eq!(answer.error_code, NONE);
+        let produce = answer.api_keys.iter().find(|api| api.api_key == 0).unwrap();
+        // librdkafka before 2.11.1 does not compress unless version 0 is announced.
+        assert_eq!((produce.min_version, produce.max_version), (0, 13));
+        // Java's clients with version 3 fail at features whose lowest level is 0.
+        let lowest = answer
+            .supported_features
+            .iter()
+            .map(|feature| feature.min_version);
+        assert!(version >= 4 || lowest.min().is_none());
+    }
+    assert_eq!(UNSUPPORTED_VERSION, 35);
+    broker.shutdown().await.unwrap();
+}
+
+/// A lowest version is as much an interface as a highest one: clients give up functions when the one version that they
+/// know is missing. So a change of the ranges has to be visible as a change of this file.
+#[tokio::test]
+async fn the_announced_versions_are_those_on_file() {
+    let (broker, mut client) = connected().await;
+    let announced = client.ask(&ApiVersionsRequest::default(), 4);
+    let mut found = "# What a broker tells Kafka's clients (ApiVersions). HIGHWATER_TEST_BLESS=1 writes this file anew.\n"
+        .to_owned();
+    for api in announced.api_keys {
+        let name = ApiKey::from_number(api.api_key).unwrap().name();
+        let (min, max) = (api.min_version, api.max_version);
+        writeln!(found, "{} {name} {min} to {max}", api.api_key).unwrap();
+    }
+    for feature in announced.finalized_features {
+        writeln!(found, "{} {}", feature.name, feature.max_version_level).unwrap();
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kafka/api_versions.txt");
+    if std::env::var_os("HIGHWATER_TEST_BLESS").is_some() {
+        std::fs::write(path, &found).unwrap();
+    }
+    assert_eq!(found, std::fs::read_to_string(path).unwrap());
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn what_has_no_response_ends_the_connection() {
+    let broker = start_broker(|_| {}).await.unwrap();
+    let address = broker.kafka_address();
+    let mut client = KafkaConnection::open(address);
+    let id = create(&mut client);
+    let records = batch(&["a"]);
+    // Without acknowledgement there is no response, and the next request is answered.
+    client.write(
+        &highwater_kafka::api::encode_request(&produce(id, 9, 0, &records), 9, 7, "test").concat(),
+    );
+    let found = client.ask(&latest(-1), 7);
+    assert_eq!(found.topics[0].partitions[0].offset, 1);
+    let refused = client.ask(&produce(id, 9, 5, &records), 9);
+    let result = &refused.responses[0].partition_responses[0];
+    assert_eq!(result.error_code, INVALID_REQUIRED_ACKS);
+
+    // An error of such a request, an API and a version that do not exist, and a request that cannot be read.
+    let lost = produce(id, 9, 0, &Bytes::from_static(b"no batch"));
+    let lost = highwater_kafka::api::encode_request(&lost, 9, 8, "test").concat();
+    for request in [
+        &lost[..],
+        &[0, 0, 0, 10, 3, 200, 0, 0, 0, 0, 0, 1, 0xff, 0xff],
+        &[0, 0, 0, 10, 0, 0, 0, 2, 0, 0, 0, 1, 0xff, 0xff],
+        &[0, 0, 0, 14, 0, 1, 0, 4, 0, 0, 0, 1, 0xff, 0xff, 1, 2, 3, 4],
+        &[0, 0, 0, 2, 0, 0],
+    ] {
+        let mut client = KafkaConnection::open(address);
+        client.write(request);
+        assert_eq!(client.frame(), None, "{request:?}");
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// Java's consumers learn the names of topics in this way when they subscribe to a pattern that the broker evaluates.
+#[tokio::test]
+async fn a_topic_is_described_by_its_id() {
+    let (broker, mut client) = connected().await;
+    let id = create(&mut client);
+    for (topic_id, expected) in [(id, NONE), (Uuid::from_u128(1), UNKNOWN_TOPIC_ID)] {
+        // Java's clients leave the name empty; others, null.
+        for name in [Some(String::new()), None] {
+            let topic = MetadataRequestTopic { topic_id, name };
+            let request = MetadataRequest {
+                topics: Some(vec![topic]),
+                ..MetadataRequest::default()
+            };
+            let found = client.ask(&request, 12);
+            assert_eq!(found.topics[0].error_code, expected);
+            let name = found.topics[0].name.as_deref();
+            assert_eq!(name, (expected == NONE).then_some(TOPIC));
+        }
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// A new topic is described with its settings. AlterConfigs does not wait for a setting to have no value if its default
+/// is stored with the topic.
+#[tokio::test]
+async fn settings_are_changed_at_once() {
+    let (broker, mut client) = connected().await;
+    let retention = |value: &str| ("retention.ms".to_owned(), Some(value.to_owned()));
+    let (name, value) = retention("3600000");
+    let request = CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: TOPIC.to_owned(),
+            num_partitions: 1,
+            replication_factor: 1,
+            configs: vec![CreatableTopicConfig { name, value }],
+            ..CreatableTopic::default()
+        }],
+        ..CreateTopicsRequest::default()
+    };
+    let created = client.ask(&request, 7);
+    let settings = created.topics[0].configs.as_ref().unwrap();
+    let found = settings.iter().find(|found| found.name == "retention.ms");
+    assert_eq!(found.unwrap().value.as_deref(), Some("3600000"));
+
+    let began = Instant::now();
+    let (name, value) = retention("7200000");
+    let request = AlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type: 2,
+            resource_name: TOPIC.to_owned(),
+            configs: vec![AlterableConfig { name, value }],
+        }],
+        validate_only: false,
+    };
+    let altered = client.ask(&request, 2);
+    assert_eq!(altered.responses[0].error_code, NONE, "{altered:?}");
+    assert!(began.elapsed() < Duration::from_secs(5));
+    broker.shutdown().await.unwrap();
+}
+
+/// An administrator removes a static member, which is gone for good, from a group of either protocol.
+#[tokio::test]
+async fn members_of_consumer_groups_can_be_removed() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: "group".to_owned(),
+        member_id: "member".to_owned(),
+        instance_id: Some("static".to_owned()),
+        rebalance_timeout_ms: 60_000,
+        // A subscription to an invalid name is no error: clients give up at one.
+        subscribed_topic_names: Some(vec![TOPIC.to_owned(), "#!".to_owned()]),
+        topic_partitions: Some(Vec::new()),
+        ..ConsumerGroupHeartbeatRequest::default()
+    };
+    // The first one who looks for a coordinator makes the broker create all of them.
+    let find = FindCoordinatorRequest {
+        coordinator_keys: vec!["group".to_owned()],
+        ..FindCoordinatorRequest::default()
+    };
+    let began = Instant::now();
+    while client.ask(&find, 4).coordinators[0].error_code != NONE
+        || client.ask(&join, 1).error_code != NONE
+    {
+        assert!(began.elapsed() < Duration::from_secs(60));
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let leave = LeaveGroupRequest {
+        group_id: "group".to_owned(),
+        members: vec![MemberIdentity {
+            group_instance_id: Some("static".to_owned()),
+            ..MemberIdentity::default()
+        }],
+        ..LeaveGroupRequest::default()
+    };
+    let of_no_group = LeaveGroupRequest {
+        group_id: "absent".to_owned(),
+        ..leave.clone()
+    };
+    for (leave, expected) in [
+        (&leave, NONE),
+        (&leave, UNKNOWN_MEMBER_ID),
+        (&of_no_group, UNKNOWN_MEMBER_ID),
+    ] {
+        let mut left = client.ask(leave, 5);
+        // The other group may have a coordinator that is still loading.
+        while left.members.is_empty() && left.error_code != UNKNOWN_MEMBER_ID {
+            assert!(began.elapsed() < Duration::from_secs(60), "{left:?}");
+            left = client.ask(leave, 5);
+        }
+        assert_eq!(
+            (left.error_code, left.members[0].error_code),
+            (NONE, expected)
+        );
+    }
+    broker.shutdown().await.unwrap();
+}

@@ -1,0 +1,164 @@
+//! Small requests that once needed gigabytes, or had very large responses.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use highwater_broker::free_loopback_addresses;
+use highwater_kafka::api::encode_request;
+use highwater_kafka::error::codes::INVALID_REQUEST;
+use highwater_kafka::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use highwater_kafka::messages::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsRequest,
+};
+use highwater_kafka::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use highwater_kafka::messages::find_coordinator::FindCoordinatorRequest;
+use highwater_kafka::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use highwater_kafka::messages::metadata::MetadataRequest;
+use highwater_kafka::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
+use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::embedded::start_broker;
+use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::RawClient;
+use uuid::Uuid;
+
+use super::{TOPIC, batch, produce};
+
+#[test]
+fn a_long_name_is_not_copied_for_each_partition() {
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_loopback_addresses(1).unwrap()[0];
+    let broker = BrokerProcess::start_on(
+        dir.path(),
+        &format!("{}:0", address.ip()),
+        &[&format!("kafka.listeners={address}")],
+    );
+    let mut client = KafkaConnection::open(address);
+    let (topic, partitions) = ("x".repeat(30_000), (0..10_000).collect::<Vec<_>>());
+    let elect = ElectLeadersRequest {
+        topic_partitions: Some(vec![TopicPartitions {
+            topic: topic.clone(),
+            partitions: partitions.clone(),
+        }]),
+        ..ElectLeadersRequest::default()
+    };
+    assert_eq!(client.ask(&elect, 2).error_code, INVALID_REQUEST);
+    let reassign = AlterPartitionReassignmentsRequest {
+        topics: vec![ReassignableTopic {
+            name: topic.clone(),
+            partitions: vec![ReassignablePartition::default(); partitions.len()],
+        }],
+        ..AlterPartitionReassignmentsRequest::default()
+    };
+    assert_eq!(client.ask(&reassign, 0).error_code, INVALID_REQUEST);
+    let topics = Some(vec![DescribableLogDirTopic { topic, partitions }]);
+    client.ask(&DescribeLogDirsRequest { topics }, 4);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).unwrap();
+    let mut words = status
+        .split_whitespace()
+        .skip_while(|word| *word != "VmHWM:");
+    let peak_kib: u64 = words.nth(1).unwrap().parse().unwrap();
+    assert!(peak_kib < 200 << 10, "{peak_kib} KiB");
+}
+
+#[tokio::test]
+async fn repeated_entries_do_not_multiply_the_work() {
+    let broker = start_broker(|_| {}).await.unwrap();
+    RawClient::hello(broker.address()).create_topic_with(
+        TOPIC,
+        1,
+        &[("cleanup.policy", "compact")],
+    );
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    let offsets = OffsetFetchRequest {
+        group_id: "billing".to_owned(),
+        topics: Some(vec![OffsetFetchRequestTopic {
+            name: TOPIC.to_owned(),
+            partition_indexes: vec![0; 1000],
+        }]),
+        ..OffsetFetchRequest::default()
+    };
+    assert_eq!(client.ask(&offsets, 7).topics[0].partitions.len(), 1);
+
+    let mut keyless = produce(Uuid::nil(), 12, -1, &batch(&[""; 600]));
+    keyless.topic_data = vec![keyless.topic_data.remove(0); 3];
+    let refused = client.ask(&keyless, 12).responses;
+    let named = refused
+        .iter()
+        .map(|topic| topic.partition_responses[0].record_errors.len());
+    assert_eq!(named.collect::<Vec<_>>(), [600, 400, 0]);
+
+    let append = AlterableConfig {
+        name: "cleanup.policy".to_owned(),
+        config_operation: 2,
+        value: Some("delete".to_owned()),
+    };
+    let resources = vec![AlterConfigsResource {
+        resource_type: 2,
+        resource_name: TOPIC.to_owned(),
+        configs: vec![append; 2],
+    }];
+    let change = IncrementalAlterConfigsRequest {
+        resources,
+        validate_only: false,
+    };
+    assert_eq!(
+        client.ask(&change, 1).responses[0].error_code,
+        INVALID_REQUEST
+    );
+    broker.shutdown().await.unwrap();
+}
+
+/// Responses count for a turn even if they are not ready at once, or a few KB of requests could hold the thread for
+/// seconds.
+#[test]
+fn large_responses_end_the_turn_of_their_connection() {
+    const REQUESTS: usize = 600;
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_loopback_addresses(1).unwrap()[0];
+    let listeners = format!("kafka.listeners={address}");
+    let listen = format!("{}:0", address.ip());
+    let broker = BrokerProcess::start_on(dir.path(), &listen, &[&listeners, "network.threads=1"]);
+    RawClient::hello(broker.address()).create_topic_with(TOPIC, 1500, &[]);
+    let [mut greedy, mut modest] = [(); 2].map(|()| KafkaConnection::open(address));
+    let metadata = |topics| MetadataRequest {
+        topics,
+        ..MetadataRequest::default()
+    };
+    let frame = encode_request(&metadata(None), 12, 1, "test").concat();
+    let answered = AtomicUsize::new(0);
+    let mut turns = 0;
+    std::thread::scope(|scope| {
+        let reader = scope.spawn(|| {
+            greedy.write(&frame.repeat(REQUESTS));
+            for _ in 0..REQUESTS {
+                greedy.frame().unwrap();
+                answered.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        let mut seen = 0;
+        while !reader.is_finished() {
+            modest.ask(&metadata(Some(Vec::new())), 12);
+            let before = std::mem::replace(&mut seen, answered.load(Ordering::Relaxed));
+            turns += usize::from(seen > before);
+        }
+    });
+    // A response has 39 KB, and a turn 1 MiB.
+    assert!(turns >= 8, "{turns} turns");
+}
+
+#[tokio::test]
+async fn too_many_coordinators_are_refused_without_a_message_for_each() {
+    let broker = start_broker(|_| {}).await.unwrap();
+    let request = FindCoordinatorRequest {
+        coordinator_keys: vec![String::new(); 10_000],
+        ..FindCoordinatorRequest::default()
+    };
+    let response = KafkaConnection::open(broker.kafka_address()).ask(&request, 4);
+    let refused = response.coordinators.iter();
+    assert!(refused.clone().all(|one| one.error_code == INVALID_REQUEST));
+    assert_eq!(refused.filter(|one| one.error_message.is_some()).count(), 1);
+    broker.shutdown().await.unwrap();
+}

@@ -1,0 +1,104 @@
+//! Idempotent producers that send further batches before they know that the first one was refused.
+
+use highwater_kafka::api::encode_request;
+use highwater_kafka::error::codes::{
+    NONE, NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER, UNKNOWN_TOPIC_OR_PARTITION,
+};
+use highwater_kafka::messages::produce::{ProduceRequest, ProduceResponse};
+use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
+use highwater_protocol::record_batch::{ProducerStamp, set_producer};
+use highwater_tests::embedded::start_broker;
+use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::RawClient;
+use uuid::Uuid;
+
+use super::{TOPIC, batch, connected, create, produce};
+
+fn numbered(sequence: u32) -> ProduceRequest {
+    let mut records = batch(&["a"]).to_vec();
+    let stamp = ProducerStamp {
+        id: ProducerId::new(7),
+        epoch: ProducerEpoch::ZERO,
+        base_sequence: Some(Sequence::new(sequence)),
+    };
+    set_producer(&mut records, Some(stamp));
+    produce(Uuid::nil(), 12, -1, &records.into())
+}
+
+/// Breaks the checksum of the first partition's batch.
+fn damaged(mut request: ProduceRequest) -> ProduceRequest {
+    let records = &mut request.topic_data[0].partition_data[0].records;
+    let mut bytes = records.take().expect("it has a batch").to_vec();
+    *bytes.last_mut().expect("it has a record") ^= 1;
+    *records = Some(bytes.into());
+    request
+}
+
+fn outcome(response: &ProduceResponse) -> (i16, i64) {
+    let result = &response.responses[0].partition_responses[0];
+    (result.error_code, result.base_offset)
+}
+
+/// librdkafka takes the acknowledgement of the second batch for that of the first one, too.
+#[tokio::test]
+async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
+    let (broker, mut client) = connected().await;
+    assert_eq!(
+        outcome(&client.ask(&numbered(0), 12)),
+        (UNKNOWN_TOPIC_OR_PARTITION, -1)
+    );
+    create(&mut client);
+    let outcomes = [1, 0, 1].map(|sequence| outcome(&client.ask(&numbered(sequence), 12)));
+    assert_eq!(
+        outcomes,
+        [(NOT_LEADER_OR_FOLLOWER, -1), (NONE, 0), (NONE, 1)]
+    );
+    broker.shutdown().await.unwrap();
+}
+
+/// After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka begins a new epoch, and writes a batch again that has timed out.
+#[tokio::test]
+async fn a_batch_behind_a_refused_one_is_not_called_out_of_order() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    assert_eq!(outcome(&client.ask(&numbered(0), 12)), (NONE, 0));
+    assert_ne!(outcome(&client.ask(&damaged(numbered(1)), 12)).0, NONE);
+    // A producer that does not go back to the gap has really skipped numbers.
+    let errors = [2, 3, 2, 1, 2, 4].map(|sequence| outcome(&client.ask(&numbered(sequence), 12)).0);
+    let (retry, skipped) = (NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER);
+    assert_eq!(errors, [retry, retry, skipped, NONE, NONE, skipped]);
+    broker.shutdown().await.unwrap();
+}
+
+/// KafkaJS does not cope with a request of which only a part succeeds, so nothing is refused without need.
+#[tokio::test]
+async fn a_gap_that_another_connection_has_filled_holds_nothing_back() {
+    let broker = start_broker(|_| {}).await.unwrap();
+    let [mut client, mut other] = [(); 2].map(|()| KafkaConnection::open(broker.kafka_address()));
+    client.ask(&numbered(0), 12);
+    create(&mut other);
+    assert_eq!(outcome(&other.ask(&numbered(0), 12)), (NONE, 0));
+    assert_eq!(outcome(&client.ask(&numbered(1), 12)), (NONE, 1));
+    let skipped = outcome(&client.ask(&numbered(3), 12));
+    assert_eq!(skipped.0, OUT_OF_ORDER_SEQUENCE_NUMBER);
+    broker.shutdown().await.unwrap();
+}
+
+/// The response with the refusal waits for the sync of another partition when the next request arrives.
+#[tokio::test]
+async fn a_batch_does_not_overtake_a_refusal_that_is_not_answered_yet() {
+    let broker = start_broker(|_| {}).await.unwrap();
+    RawClient::hello(broker.address()).create_topic_with(TOPIC, 2, &[("durability", "synced")]);
+    let mut first = numbered(0);
+    let partitions = &mut first.topic_data[0].partition_data;
+    partitions.push(partitions[0].clone());
+    partitions[1].index = 1;
+
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    let frames = [(damaged(first), 1), (numbered(1), 2), (numbered(0), 3)];
+    let frames = frames.map(|(request, id)| encode_request(&request, 12, id, "test").concat());
+    client.write(&frames.concat());
+    let offsets = frames.map(|_| outcome(&client.receive::<ProduceRequest>(12)).1);
+    assert_eq!(offsets, [-1, -1, 0]);
+    broker.shutdown().await.unwrap();
+}

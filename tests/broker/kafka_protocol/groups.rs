@@ -1,0 +1,243 @@
+//! Groups, as clients and tools of Kafka see them.
+
+use bytes::Bytes;
+use highwater_kafka::error::codes::{INVALID_REGULAR_EXPRESSION, INVALID_REQUEST, NONE};
+use highwater_kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use highwater_kafka::messages::describe_groups::DescribeGroupsRequest;
+use highwater_kafka::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use highwater_kafka::messages::list_groups::ListGroupsRequest;
+use highwater_kafka::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use highwater_kafka::messages::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use highwater_kafka::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use highwater_kafka::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{PartitionId, TopicId};
+use highwater_protocol::messages as m;
+use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::RawClient;
+use highwater_tests::requests::commit_request;
+
+use super::{TOPIC, connected, create, init_transactions, with_coordinator};
+
+const GROUP: &str = "billing";
+
+fn commit(client: &mut KafkaConnection, offset: i64) -> i16 {
+    let request = OffsetCommitRequest {
+        group_id: GROUP.to_owned(),
+        topics: vec![OffsetCommitRequestTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![OffsetCommitRequestPartition {
+                committed_offset: offset,
+                ..OffsetCommitRequestPartition::default()
+            }],
+            ..OffsetCommitRequestTopic::default()
+        }],
+        ..OffsetCommitRequest::default()
+    };
+    with_coordinator(client, |client| {
+        client.ask(&request, 9).topics[0].partitions[0].error_code
+    })
+}
+
+fn committed(client: &mut KafkaConnection) -> i64 {
+    let request = OffsetFetchRequest {
+        groups: vec![OffsetFetchRequestGroup {
+            group_id: GROUP.to_owned(),
+            topics: Some(vec![OffsetFetchRequestTopics {
+                name: TOPIC.to_owned(),
+                partition_indexes: vec![0],
+                ..OffsetFetchRequestTopics::default()
+            }]),
+            ..OffsetFetchRequestGroup::default()
+        }],
+        ..OffsetFetchRequest::default()
+    };
+    let found = client.ask(&request, 9);
+    let partition = &found.groups[0].topics[0].partitions[0];
+    assert_eq!(partition.error_code, NONE);
+    partition.committed_offset
+}
+
+/// A coordinator may learn of a new topic later than a consumer, and Java's consumer does not survive an error then.
+#[tokio::test]
+async fn an_unknown_topic_has_no_offset_and_no_error() {
+    let (broker, mut client) = connected().await;
+    let describe = DescribeGroupsRequest {
+        groups: vec![GROUP.to_owned()],
+        ..DescribeGroupsRequest::default()
+    };
+    with_coordinator(&mut client, |client| {
+        client.ask(&describe, 5).groups[0].error_code
+    });
+    assert_eq!(committed(&mut client), -1);
+    broker.shutdown().await.unwrap();
+}
+
+/// Java's consumer tells the application what is wrong with its pattern only if it gets this code.
+#[tokio::test]
+async fn a_pattern_that_is_none_has_its_own_error() {
+    let (broker, mut client) = connected().await;
+    let mut join = |pattern: &str| {
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: GROUP.to_owned(),
+            member_id: "a".to_owned(),
+            rebalance_timeout_ms: 10_000,
+            subscribed_topic_regex: Some(pattern.to_owned()),
+            topic_partitions: Some(Vec::new()),
+            ..ConsumerGroupHeartbeatRequest::default()
+        };
+        with_coordinator(&mut client, |client| client.ask(&request, 1).error_code)
+    };
+    assert_eq!(join("orders-("), INVALID_REGULAR_EXPRESSION);
+    assert_eq!(join("orders-.*"), NONE);
+    broker.shutdown().await.unwrap();
+}
+
+/// KafkaJS commits that it has no position when its last one is out of range, and then asks for the offset. An answer
+/// of 0 may be out of range as well.
+#[tokio::test]
+async fn a_group_without_a_position_has_no_offset() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    for no_position in [-1, -2] {
+        assert_eq!(commit(&mut client, 5), NONE);
+        assert_eq!(committed(&mut client), 5);
+        assert_eq!(commit(&mut client, no_position), NONE);
+        assert_eq!(committed(&mut client), -1);
+    }
+    let (producer_id, producer_epoch) = init_transactions(&mut client, "copy");
+    let in_transaction = TxnOffsetCommitRequest {
+        transactional_id: "copy".to_owned(),
+        group_id: GROUP.to_owned(),
+        producer_id,
+        producer_epoch,
+        topics: vec![TxnOffsetCommitRequestTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![TxnOffsetCommitRequestPartition {
+                committed_offset: -1,
+                ..TxnOffsetCommitRequestPartition::default()
+            }],
+        }],
+        ..TxnOffsetCommitRequest::default()
+    };
+    // Version 5 adds the group to the transaction by itself.
+    let refused = client.ask(&in_transaction, 5);
+    let error = refused.topics[0].partitions[0].error_code;
+    assert_eq!(error, INVALID_REQUEST);
+    broker.shutdown().await.unwrap();
+}
+
+/// Java's tools give up at a group of Connect workers that has the type of consumers. A group with only offsets is not
+/// dead.
+#[tokio::test]
+async fn tools_see_which_groups_have_consumers() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    assert_eq!(commit(&mut client, 5), NONE);
+    let join = JoinGroupRequest {
+        group_id: "workers".to_owned(),
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 10_000,
+        protocol_type: "connect".to_owned(),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: "sessioned".to_owned(),
+            metadata: Bytes::from_static(b"x"),
+        }],
+        ..JoinGroupRequest::default()
+    };
+    assert_eq!(client.ask(&join, 3).error_code, NONE);
+    let listed = client.ask(&ListGroupsRequest::default(), 5).groups;
+    let listed = listed.iter().map(|group| {
+        let id = group.group_id.as_str();
+        (id, &*group.protocol_type, &*group.group_type)
+    });
+    let expected = [(GROUP, "", "classic"), ("workers", "connect", "classic")];
+    assert_eq!(listed.collect::<Vec<_>>(), expected);
+    let request = DescribeGroupsRequest {
+        groups: vec![GROUP.to_owned(), "unknown".to_owned()],
+        ..DescribeGroupsRequest::default()
+    };
+    let described = client.ask(&request, 5).groups;
+    let states = described
+        .iter()
+        .map(|group| (group.error_code, &*group.group_state));
+    assert_eq!(
+        states.collect::<Vec<_>>(),
+        [(NONE, "Empty"), (NONE, "Dead")]
+    );
+    broker.shutdown().await.unwrap();
+}
+
+/// A small request must not collect hundreds of megabytes of groups.
+#[tokio::test]
+async fn a_list_of_too_many_groups_is_refused() {
+    const GROUPS: usize = 50_000;
+    const AT_ONCE: usize = 500;
+    let (broker, mut client) = connected().await;
+    let topic_id = TopicId::from_bytes(create(&mut client).into_bytes());
+    assert_eq!(commit(&mut client, 5), NONE);
+    // Highwater's own protocol decides on many requests at once.
+    let mut many = RawClient::hello(broker.address());
+    let commit = |number: usize| commit_request(&format!("{number:0>255}"), topic_id, 0);
+    for first in (0..GROUPS).step_by(AT_ONCE) {
+        for number in first..first + AT_ONCE {
+            many.send(&commit(number));
+        }
+        for _ in 0..AT_ONCE {
+            let done = many.any_answer::<m::OffsetCommitRequest>().unwrap();
+            assert_eq!(done.topics[0].partitions[0].error, ErrorCode::None);
+        }
+    }
+    let mut request = ListGroupsRequest::default();
+    assert_eq!(client.ask(&request, 5).error_code, INVALID_REQUEST);
+    request.states_filter = vec!["stable".to_owned()];
+    let listed = client.ask(&request, 5);
+    assert_eq!((listed.error_code, listed.groups.len()), (NONE, 0));
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn operators_see_the_partitions_of_classic_members() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    let join = JoinGroupRequest {
+        group_id: GROUP.to_owned(),
+        session_timeout_ms: 30_000,
+        rebalance_timeout_ms: 30_000,
+        protocol_type: "consumer".to_owned(),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: "range".to_owned(),
+            metadata: Bytes::new(),
+        }],
+        ..JoinGroupRequest::default()
+    };
+    let mut sync = SyncGroupRequest {
+        group_id: GROUP.to_owned(),
+        ..SyncGroupRequest::default()
+    };
+    with_coordinator(&mut client, |client| {
+        let joined = client.ask(&join, 3);
+        (sync.member_id, sync.generation_id) = (joined.member_id, joined.generation_id);
+        joined.error_code
+    });
+    // Partitions 0 and 9 of the topic, which has only the first.
+    let assignment = b"\0\x03\0\0\0\x01\0\x06orders\0\0\0\x02\0\0\0\0\0\0\0\x09";
+    sync.assignments.push(SyncGroupRequestAssignment {
+        member_id: sync.member_id.clone(),
+        assignment: Bytes::from_static(assignment),
+    });
+    assert_eq!(client.ask(&sync, 3).error_code, NONE);
+    let groups = vec![GROUP.to_owned()];
+    let described = RawClient::hello(broker.address()).call(&m::DescribeGroupsRequest { groups });
+    assert_eq!(
+        described.unwrap().groups[0].members[0].assigned[0].partitions,
+        [PartitionId::ZERO]
+    );
+    broker.shutdown().await.unwrap();
+}

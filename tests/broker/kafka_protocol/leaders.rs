@@ -1,0 +1,146 @@
+//! What a client hears from a broker that does not lead its partition, and what tools hear of the producers in one.
+
+use highwater_kafka::error::codes::{FENCED_LEADER_EPOCH, NONE, NOT_LEADER_OR_FOLLOWER};
+use highwater_kafka::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use highwater_kafka::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
+use highwater_protocol::record_batch::{ProducerStamp, set_producer, set_transactional};
+use highwater_tests::embedded::{start_broker, start_cluster};
+use highwater_tests::kafka_connection::KafkaConnection;
+
+use super::{TOPIC, batch, connected, create, fetch, init_transactions, metadata, produce};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_are_told_the_new_leader() {
+    let cluster = start_cluster(3, |_, _| {}).await.unwrap();
+    let mut clients = [0, 1, 2].map(|at| KafkaConnection::open(cluster.broker(at).kafka_address()));
+    let id = create(&mut clients[0]);
+    let records = batch(&["a"]);
+    let mut others = 0;
+    for client in &mut clients {
+        // A broker may hear of the topic later than the first one.
+        let partition = loop {
+            let mut metadata = client.ask(&metadata(), 12);
+            let partition = metadata.topics.remove(0).partitions.into_iter().next();
+            if let Some(partition) = partition.filter(|found| found.error_code == NONE) {
+                break partition;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        };
+        let fetched = client.ask(&fetch(id, 16, 0, 0), 16);
+        let result = &fetched.responses[0].partitions[0];
+        if result.error_code == NONE {
+            continue;
+        }
+        others += 1;
+        let leader = (partition.leader_id, partition.leader_epoch);
+        assert_eq!(result.error_code, NOT_LEADER_OR_FOLLOWER);
+        let told = &result.current_leader;
+        assert_eq!((told.leader_id, told.leader_epoch), leader);
+        assert_eq!(fetched.node_endpoints.len(), 1);
+        assert_eq!(fetched.node_endpoints[0].node_id, leader.0);
+
+        let produced = client.ask(&produce(id, 13, -1, &records), 13);
+        let result = &produced.responses[0].partition_responses[0];
+        assert_eq!(result.error_code, NOT_LEADER_OR_FOLLOWER);
+        let told = &result.current_leader;
+        assert_eq!((told.leader_id, told.leader_epoch), leader);
+        let endpoint = &produced.node_endpoints[0];
+        let known = [0, 1, 2].map(|at| cluster.broker(at).kafka_address().port());
+        assert!(known.iter().any(|port| i32::from(*port) == endpoint.port));
+    }
+    assert_eq!(others, 2);
+    cluster.shutdown().await.unwrap();
+}
+
+/// After a restart, a broker leads its partitions in a later epoch.
+#[tokio::test]
+async fn clients_are_told_the_new_epoch_of_the_same_leader() {
+    let mut broker = start_broker(|_| {}).await.unwrap();
+    let id = create(&mut KafkaConnection::open(broker.kafka_address()));
+    broker.stop().await.unwrap();
+    broker.restart().await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    let mut outdated = fetch(id, 16, 0, 0);
+    outdated.topics[0].partitions[0].current_leader_epoch = 0;
+    let fetched = client.ask(&outdated, 16);
+    let result = &fetched.responses[0].partitions[0];
+    assert_eq!(result.error_code, FENCED_LEADER_EPOCH);
+    assert!(result.current_leader.leader_epoch > 0);
+    assert_eq!(fetched.node_endpoints.len(), 1);
+    broker.shutdown().await.unwrap();
+}
+
+/// After a change of the leader, consumers ask for this to find out whether the log was truncated.
+#[tokio::test]
+async fn an_epoch_ends_where_the_next_one_begins() {
+    let (mut broker, mut client) = connected().await;
+    let append = produce(create(&mut client), 13, -1, &batch(&["a", "b"]));
+    client.ask(&append, 13);
+    broker.stop().await.unwrap();
+    broker.restart().await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    assert_eq!(
+        client.ask(&append, 13).responses[0].partition_responses[0].base_offset,
+        2
+    );
+    let request = OffsetForLeaderEpochRequest {
+        topics: vec![OffsetForLeaderTopic {
+            topic: TOPIC.to_owned(),
+            partitions: vec![OffsetForLeaderPartition::default()],
+        }],
+        ..OffsetForLeaderEpochRequest::default()
+    };
+    for version in 2..=4 {
+        let end = &client.ask(&request, version).topics[0].partitions[0];
+        assert_eq!(
+            (end.error_code, end.leader_epoch, end.end_offset),
+            (NONE, 0, 2)
+        );
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn tools_find_the_transaction_that_holds_back_readers() {
+    let (broker, mut client) = connected().await;
+    let id = create(&mut client);
+    let (producer_id, epoch) = init_transactions(&mut client, "copy");
+    let mut records = batch(&["a"]).to_vec();
+    set_producer(
+        &mut records,
+        Some(ProducerStamp {
+            id: ProducerId::new(u64::try_from(producer_id).unwrap()),
+            epoch: ProducerEpoch::new(u16::try_from(epoch).unwrap()),
+            base_sequence: Some(Sequence::ZERO),
+        }),
+    );
+    set_transactional(&mut records);
+    let mut request = produce(id, 13, -1, &records.into());
+    request.transactional_id = Some("copy".to_owned());
+    let produced = client.ask(&request, 13);
+    assert_eq!(
+        produced.responses[0].partition_responses[0].error_code,
+        NONE
+    );
+
+    let request = DescribeProducersRequest {
+        topics: vec![TopicRequest {
+            name: TOPIC.to_owned(),
+            partition_indexes: vec![0],
+        }],
+    };
+    let described = client.ask(&request, 0);
+    let partition = &described.topics[0].partitions[0];
+    assert_eq!(partition.error_code, NONE);
+    let [state] = &partition.active_producers[..] else {
+        panic!("{partition:?}");
+    };
+    assert_eq!(
+        (state.producer_id, state.current_txn_start_offset),
+        (producer_id, 0)
+    );
+    broker.shutdown().await.unwrap();
+}

@@ -1,0 +1,198 @@
+//! Requests that say which brokers hold the replicas of new partitions, as tools for moves and mirrors do.
+
+use std::time::{Duration, Instant};
+
+use highwater_broker::EmbeddedBroker;
+use highwater_kafka::error::codes::{
+    INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_REQUEST, NONE,
+    UNSUPPORTED_VERSION,
+};
+use highwater_kafka::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use highwater_kafka::messages::create_partitions::{
+    CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
+};
+use highwater_kafka::messages::create_topics::{
+    CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
+};
+use highwater_kafka::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use highwater_kafka::messages::metadata::MetadataRequest;
+use highwater_protocol::ids::MetadataVersion;
+use highwater_tests::embedded::start_cluster;
+use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::waiting::DEADLINE;
+
+use super::{TOPIC, metadata};
+
+/// Partitions with their replicas.
+type Named<'a> = &'a [(i32, &'a [i32])];
+
+fn create(client: &mut KafkaConnection, assignments: Named<'_>, count: i32) -> (i16, i32) {
+    let assignments =
+        assignments
+            .iter()
+            .map(|(partition_index, broker_ids)| CreatableReplicaAssignment {
+                partition_index: *partition_index,
+                broker_ids: broker_ids.to_vec(),
+            });
+    let request = CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: TOPIC.to_owned(),
+            num_partitions: count,
+            replication_factor: -1,
+            assignments: assignments.collect(),
+            ..CreatableTopic::default()
+        }],
+        ..CreateTopicsRequest::default()
+    };
+    let created = client.ask(&request, 7).topics.remove(0);
+    (created.error_code, created.num_partitions)
+}
+
+fn add(client: &mut KafkaConnection, count: i32, assignments: &[&[i32]]) -> i16 {
+    let assignments = assignments.iter().map(|nodes| CreatePartitionsAssignment {
+        broker_ids: nodes.to_vec(),
+    });
+    let request = CreatePartitionsRequest {
+        topics: vec![CreatePartitionsTopic {
+            name: TOPIC.to_owned(),
+            count,
+            assignments: Some(assignments.collect()),
+        }],
+        timeout_ms: 10_000,
+        ..CreatePartitionsRequest::default()
+    };
+    client.ask(&request, 3).results[0].error_code
+}
+
+fn delete(client: &mut KafkaConnection) {
+    let request = DeleteTopicsRequest {
+        topics: vec![DeleteTopicState {
+            name: Some(TOPIC.to_owned()),
+            ..DeleteTopicState::default()
+        }],
+        ..DeleteTopicsRequest::default()
+    };
+    assert_eq!(client.ask(&request, 6).responses[0].error_code, NONE);
+}
+
+/// The replicas of each partition, and its leader.
+fn replicas(client: &mut KafkaConnection) -> Vec<(Vec<i32>, i32)> {
+    let mut partitions = client.ask(&metadata(), 12).topics.remove(0).partitions;
+    partitions.sort_by_key(|partition| partition.partition_index);
+    let partitions = partitions.into_iter();
+    partitions
+        .map(|partition| (partition.replica_nodes, partition.leader_id))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_partitions_get_the_replicas_that_a_request_names() {
+    let cluster = start_cluster(3, |_, _| {}).await.unwrap();
+    // One of the brokers that pass the request on to the controller, if it is not the first one.
+    for at in [0, 1] {
+        let mut client = KafkaConnection::open(cluster.broker(at).kafka_address());
+        let brokers = client.ask(&MetadataRequest::default(), 12).brokers;
+        let [a, b, c] = [0, 1, 2].map(|at| brokers[at].node_id);
+        let refused: [(i32, Named<'_>, i16); 9] = [
+            (-1, &[(0, &[a, 99])], INVALID_REPLICA_ASSIGNMENT),
+            (-1, &[(0, &[a, -1])], INVALID_REPLICA_ASSIGNMENT),
+            (-1, &[(0, &[a, a])], INVALID_REPLICA_ASSIGNMENT),
+            (-1, &[(0, &[])], INVALID_REPLICA_ASSIGNMENT),
+            (-1, &[(0, &[a, b]), (1, &[a])], INVALID_REPLICA_ASSIGNMENT),
+            (-1, &[(0, &[a]), (0, &[b])], INVALID_REPLICA_ASSIGNMENT),
+            (-1, &[(0, &[a]), (2, &[b])], INVALID_REPLICA_ASSIGNMENT),
+            (-1, &[(-1, &[a]), (0, &[b])], INVALID_REPLICA_ASSIGNMENT),
+            (1, &[(0, &[a])], INVALID_REQUEST),
+        ];
+        for (count, assignments, expected) in refused {
+            let (code, _) = create(&mut client, assignments, count);
+            assert_eq!(code, expected, "{count} {assignments:?}");
+        }
+        // The order of the partitions in the request has no meaning.
+        let created = create(&mut client, &[(1, &[b, c]), (0, &[c, a])], -1);
+        assert_eq!(created, (NONE, 2));
+        assert_eq!(
+            replicas(&mut client),
+            [(vec![c, a], c), (vec![b, c], b)],
+            "the first replica leads"
+        );
+
+        let refused: [&[&[i32]]; 5] = [&[], &[&[a, b], &[b, a]], &[&[a]], &[&[b, b]], &[&[b, 99]]];
+        for assignments in refused {
+            let code = add(&mut client, 3, assignments);
+            assert_eq!(code, INVALID_REPLICA_ASSIGNMENT, "{assignments:?}");
+        }
+        assert_eq!(add(&mut client, 3, &[&[a, b]]), NONE);
+        assert_eq!(replicas(&mut client)[2], (vec![a, b], a));
+        delete(&mut client);
+    }
+    cluster.shutdown().await.unwrap();
+}
+
+/// In such a cluster the controller may be an older build, which would place the replicas itself.
+#[tokio::test]
+async fn old_clusters_refuse_named_replicas() {
+    let broker = EmbeddedBroker::start_build(MetadataVersion::FIRST);
+    let broker = broker.await.unwrap();
+    let mut client = KafkaConnection::open(broker.kafka_address());
+    let brokers = client.ask(&MetadataRequest::default(), 12).brokers;
+    let (code, _) = create(&mut client, &[(0, &[brokers[0].node_id])], -1);
+    assert_eq!(code, UNSUPPORTED_VERSION);
+    assert_eq!(create(&mut client, &[], 1), (NONE, 1));
+    broker.shutdown().await.unwrap();
+}
+
+fn reassign(client: &mut KafkaConnection, targets: Named<'_>, may_change: bool) -> Vec<i16> {
+    let partitions = targets.iter().map(|(index, nodes)| ReassignablePartition {
+        partition_index: *index,
+        replicas: Some(nodes.to_vec()),
+    });
+    let request = AlterPartitionReassignmentsRequest {
+        allow_replication_factor_change: may_change,
+        topics: vec![ReassignableTopic {
+            name: TOPIC.to_owned(),
+            partitions: partitions.collect(),
+        }],
+        ..AlterPartitionReassignmentsRequest::default()
+    };
+    let results = client.ask(&request, 1).responses.remove(0).partitions;
+    results.iter().map(|result| result.error_code).collect()
+}
+
+async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_so() {
+        assert!(began.elapsed() < DEADLINE, "never: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reassignments_change_the_replication_factor() {
+    let cluster = start_cluster(3, |_, _| {}).await.unwrap();
+    let mut client = KafkaConnection::open(cluster.broker(0).kafka_address());
+    let counts = |client: &mut KafkaConnection| -> Vec<usize> {
+        let partitions = replicas(client);
+        partitions.iter().map(|(nodes, _)| nodes.len()).collect()
+    };
+    assert_eq!(create(&mut client, &[(0, &[1]), (1, &[2])], -1).0, NONE);
+    let refused = reassign(&mut client, &[(0, &[1, 2, 3]), (1, &[2])], false);
+    assert_eq!(refused, [INVALID_REPLICATION_FACTOR, NONE]);
+    assert_eq!(counts(&mut client), [1, 1]);
+
+    let raised = reassign(&mut client, &[(0, &[1, 2, 3]), (1, &[2, 3, 1])], true);
+    assert_eq!(raised, [NONE; 2]);
+    until("a new partition gets three replicas", || {
+        add(&mut client, 3, &[&[3, 1, 2]]) == NONE
+    })
+    .await;
+
+    let lowered = reassign(&mut client, &[(0, &[2]), (1, &[2]), (2, &[3])], true);
+    assert_eq!(lowered, [NONE; 3]);
+    until("one replica", || counts(&mut client) == [1; 3]).await;
+    assert_eq!(add(&mut client, 4, &[&[1]]), NONE);
+    assert_eq!(counts(&mut client), [1; 4]);
+    cluster.shutdown().await.unwrap();
+}

@@ -1,0 +1,182 @@
+//! Topics with the settings that Kafka's tools give them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use highwater_kafka::error::codes::{INVALID_CONFIG, INVALID_RECORD, NONE, OFFSET_OUT_OF_RANGE};
+use highwater_kafka::messages::create_topics::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use highwater_kafka::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use highwater_kafka::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence, Timestamp};
+use highwater_protocol::record::{RecordIter, RecordLimits};
+use highwater_protocol::record_batch::{ProducerStamp, set_producer};
+use highwater_tests::kafka_connection::KafkaConnection;
+
+use super::{TOPIC, batch, connected, fetch, latest, produce};
+
+const TOPIC_RESOURCE: i8 = 2;
+const OF_TOPIC: i8 = 1;
+const DEFAULT: i8 = 5;
+
+fn create(client: &mut KafkaConnection, name: &str, configs: &[(&str, &str)]) -> i16 {
+    let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
+        name: (*name).to_owned(),
+        value: Some((*value).to_owned()),
+    });
+    let request = CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: 1,
+            replication_factor: 1,
+            configs: configs.collect(),
+            ..CreatableTopic::default()
+        }],
+        ..CreateTopicsRequest::default()
+    };
+    client.ask(&request, 7).topics[0].error_code
+}
+
+#[tokio::test]
+async fn records_can_have_the_time_of_their_append() {
+    let (broker, mut client) = connected().await;
+    let configs = [("message.timestamp.type", "LogAppendTime")];
+    assert_eq!(create(&mut client, TOPIC, &configs), NONE);
+    let id = super::create(&mut client);
+    let mut records = batch(&["a", "b"]).to_vec();
+    let first = ProducerStamp {
+        id: ProducerId::new(7),
+        epoch: ProducerEpoch::ZERO,
+        base_sequence: Some(Sequence::ZERO),
+    };
+    set_producer(&mut records, Some(first));
+    let records = records.into();
+    // The second one is a repetition, whose time of the append would differ.
+    for _ in 0..2 {
+        let produced = client.ask(&produce(id, 9, -1, &records), 9);
+        let result = &produced.responses[0].partition_responses[0];
+        assert_eq!((result.error_code, result.base_offset), (NONE, 0));
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let fetched = client.ask(&fetch(id, 12, 0, 0), 12);
+    let result = &fetched.responses[0].partitions[0];
+    assert_eq!(result.high_watermark, 2);
+    let fetched = result.records.clone().unwrap();
+    let fetched = RecordIter::new(fetched, RecordLimits::default()).unwrap();
+    let times: Vec<_> = fetched.map(|record| record.unwrap().timestamp).collect();
+    let hour_ago = SystemTime::now() - Duration::from_secs(3600);
+    let hour_ago = hour_ago.duration_since(UNIX_EPOCH).unwrap().as_millis();
+    assert_eq!(times.len(), 2);
+    assert!(
+        times.iter().all(|time| time.millis() as u128 > hour_ago),
+        "{times:?}"
+    );
+    let found = client.ask(&latest(times[0].millis()), 7);
+    assert_eq!(found.topics[0].partitions[0].offset, 0);
+    broker.shutdown().await.unwrap();
+}
+
+/// Clients tell the application about these records alone that they are at fault (KIP-467).
+#[tokio::test]
+async fn records_without_a_key_are_named() {
+    let (broker, mut client) = connected().await;
+    assert_eq!(
+        create(&mut client, TOPIC, &[("cleanup.policy", "compact")]),
+        NONE
+    );
+    let id = super::create(&mut client);
+    let mut builder = BatchBuilder::new(Compression::Zstd, None);
+    for key in [Some("a"), None, Some(""), None] {
+        let now = Timestamp::from_millis(1_700_000_000_000);
+        builder.push(now, key.map(str::as_bytes), Some(b"x"), &[]);
+    }
+    let records = builder.build();
+    for version in [7, 8, 13] {
+        let produced = client.ask(&produce(id, version, -1, &records), version);
+        let result = &produced.responses[0].partition_responses[0];
+        assert_eq!(result.error_code, INVALID_RECORD);
+        let errors = result.record_errors.iter();
+        let named: Vec<_> = errors.map(|error| error.batch_index).collect();
+        assert_eq!(named, if version < 8 { vec![] } else { vec![1, 3] });
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// librdkafka sends -1001 for an offset that was not set. That must not delete all records.
+#[tokio::test]
+async fn records_are_not_deleted_without_an_offset() {
+    let (broker, mut client) = connected().await;
+    let id = super::create(&mut client);
+    client.ask(&produce(id, 9, -1, &batch(&["a", "b"])), 9);
+    for (offset, expected) in [
+        (-1001, (OFFSET_OUT_OF_RANGE, -1)),
+        (3, (OFFSET_OUT_OF_RANGE, -1)),
+        (1, (NONE, 1)),
+        (-1, (NONE, 2)),
+    ] {
+        let request = DeleteRecordsRequest {
+            topics: vec![DeleteRecordsTopic {
+                name: TOPIC.to_owned(),
+                partitions: vec![DeleteRecordsPartition {
+                    partition_index: 0,
+                    offset,
+                }],
+            }],
+            timeout_ms: 10_000,
+        };
+        let deleted = client
+            .ask(&request, 2)
+            .topics
+            .remove(0)
+            .partitions
+            .remove(0);
+        let result = (deleted.error_code, deleted.low_watermark);
+        assert_eq!(result, expected, "{offset}");
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// Topics can be created with a codec. Tools try for ever to remove a setting that is shown although nobody has made
+/// it.
+#[tokio::test]
+async fn topics_show_the_settings_that_they_were_given() {
+    let (broker, mut client) = connected().await;
+    for codec in ["gzip", "snappy", "lz4", "zstd", "uncompressed", "producer"] {
+        let configs = [("compression.type", codec), ("cleanup.policy", "compact")];
+        assert_eq!(create(&mut client, codec, &configs), NONE, "{codec}");
+    }
+    let unknown = create(&mut client, "x", &[("compression.type", "rar")]);
+    assert_eq!(unknown, INVALID_CONFIG);
+
+    let request = DescribeConfigsRequest {
+        resources: vec![DescribeConfigsResource {
+            resource_type: TOPIC_RESOURCE,
+            resource_name: "lz4".to_owned(),
+            configuration_keys: None,
+        }],
+        ..DescribeConfigsRequest::default()
+    };
+    let described = client.ask(&request, 4).results.remove(0);
+    assert_eq!(described.error_code, NONE);
+    let configs = described.configs.into_iter();
+    let configs: BTreeMap<_, _> = configs
+        .map(|config| (config.name, (config.value.unwrap(), config.config_source)))
+        .collect();
+    assert_eq!(
+        configs["compression.type"],
+        ("producer".to_owned(), DEFAULT)
+    );
+    assert_eq!(configs["cleanup.policy"], ("compact".to_owned(), OF_TOPIC));
+    let own = configs
+        .iter()
+        .filter(|(_, (_, source))| *source == OF_TOPIC);
+    assert_eq!(own.count(), 1, "{configs:?}");
+    broker.shutdown().await.unwrap();
+}

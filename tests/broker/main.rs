@@ -1,0 +1,23 @@
+//! Brokers as their clients see them: both protocols, security, groups, transactions, restarts and failovers.
+//! No test here needs root.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod cluster_view;
+mod compaction;
+mod connection_limits;
+mod consumer_groups;
+mod coordinators;
+mod damage;
+mod embedded;
+mod failover;
+mod idempotence;
+mod kafka_protocol;
+mod operations;
+mod process_kill;
+mod relocation;
+mod security;
+mod sendfile;
+mod topic_crash_points;
+mod transactions;
+mod unclean_election;
+mod upgrades;

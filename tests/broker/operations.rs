@@ -1,0 +1,106 @@
+//! Every setting, metric and log line in `docs/OPERATIONS.md` and `docs/reference/ALARMS.md` exists.
+
+use std::path::Path;
+
+use highwater_tests::workspace_root;
+
+fn document() -> String {
+    ["docs/OPERATIONS.md", "docs/reference/ALARMS.md"]
+        .map(|page| std::fs::read_to_string(workspace_root().join(page)).unwrap())
+        .concat()
+}
+
+/// The sources of all crates that write logs or metrics.
+fn sources() -> String {
+    fn walk(dir: &Path, found: &mut String) {
+        for entry in std::fs::read_dir(dir).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                walk(&path, found);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                found.push_str(&std::fs::read_to_string(path).unwrap());
+            }
+        }
+    }
+    let mut found = String::new();
+    for name in [
+        "broker",
+        "broker/coordination",
+        "broker/quorum",
+        "broker/replica",
+        "storage",
+        "protocol",
+    ] {
+        walk(&workspace_root().join(name).join("src"), &mut found);
+    }
+    // Long strings are split over several lines.
+    let lines: Vec<&str> = found.lines().map(str::trim_start).collect();
+    lines.join("\n").replace("\\\n", "")
+}
+
+/// The strings in backquotes in the first column of the table after a heading.
+fn first_column(text: &str, heading: &str) -> Vec<String> {
+    let (_, rest) = text
+        .split_once(heading)
+        .unwrap_or_else(|| panic!("the document has no {heading:?}"));
+    let table = rest
+        .lines()
+        .skip_while(|line| !line.starts_with('|'))
+        .skip(2)
+        .take_while(|line| line.starts_with('|'));
+    let cells = table.filter_map(|line| line.split('|').nth(1));
+    let names: Vec<String> = cells
+        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+        .map(str::to_owned)
+        .collect();
+    assert!(names.len() > 2, "the table after {heading:?} has {names:?}");
+    names
+}
+
+#[test]
+fn settings_exist() {
+    let text = document();
+    let mut known = 0;
+    for name in text.split('`').skip(1).step_by(2) {
+        let is_name = name.contains('.')
+            && !name.ends_with(".yml")
+            // The version of the cluster's formats, which is not a setting but is raised by a command.
+            && name != "metadata.version"
+            // A file in the data directory.
+            && name != "admin.token"
+            && name.chars().all(|c| c.is_ascii_lowercase() || c == '.');
+        if is_name {
+            assert!(highwater_config::find(name).is_some(), "no setting {name}");
+            known += 1;
+        }
+    }
+    assert!(known > 10, "only {known} settings are named");
+}
+
+#[test]
+fn metrics_exist() {
+    let (text, sources) = (document(), sources());
+    // Prometheus checks those of the alarms: `tests/external/monitoring/live.rs`.
+    for name in first_column(&text, "## Metrics") {
+        assert!(sources.contains(&format!("{name:?}")), "no metric {name}");
+    }
+}
+
+#[test]
+fn lines_of_the_log_exist() {
+    let (text, sources) = (document(), sources());
+    for heading in [
+        "### A broker does not come up",
+        "### Lines that need attention",
+    ] {
+        for line in first_column(&text, heading) {
+            // Capital letters stand for variable parts, and the ellipsis for omitted ones.
+            let is_fixed = |word: &&str| !matches!(*word, "X" | "A" | "N" | "…");
+            let words: Vec<&str> = line.split(' ').collect();
+            for part in words.split(|word| !is_fixed(word)) {
+                let part = part.join(" ");
+                assert!(sources.contains(&part), "{line:?}: nobody says {part:?}");
+            }
+        }
+    }
+}

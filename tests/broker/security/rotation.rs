@@ -1,0 +1,193 @@
+//! Certificates and modes change while a cluster is used.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use highwater_broker::EmbeddedCluster;
+use highwater_client::{Client, ClientConfig, NewTopic, NodeId, ProducerRecord, Start, Until};
+use highwater_config::SecurityMode;
+use highwater_security::pki::{Holder, Rotation, YEAR};
+use highwater_tests::embedded::quick;
+use highwater_tests::secured::{Secured, admin, for_brokers};
+use highwater_tests::waiting::eventually;
+use tokio::task::JoinHandle;
+
+async fn connect(cluster: &EmbeddedCluster, config: ClientConfig) -> Client {
+    let client = Client::builder().seeds(cluster.addresses()).config(config);
+    client.connect().await.unwrap()
+}
+
+/// Writes the numbers from 0 to a new topic with three replicas. Every one must be acknowledged.
+struct Load {
+    client: Client,
+    topic: &'static str,
+    acked: Arc<AtomicU64>,
+    stop: Arc<AtomicBool>,
+    task: JoinHandle<()>,
+}
+
+impl Load {
+    async fn start(client: Client, topic: &'static str) -> Self {
+        let new = NewTopic::new(topic).partitions(3).replicas(3);
+        client.admin().create_topic(new).await.unwrap();
+        let (acked, stop) = (
+            Arc::new(AtomicU64::new(0)),
+            Arc::new(AtomicBool::new(false)),
+        );
+        let (producer, counted, stopped) = (
+            client.producer().build(),
+            Arc::clone(&acked),
+            Arc::clone(&stop),
+        );
+        let task = tokio::spawn(async move {
+            while !stopped.load(Ordering::Relaxed) {
+                let number = counted.load(Ordering::Relaxed).to_string();
+                let record = ProducerRecord::new(topic, number.clone()).key(number);
+                producer.send(record).await.unwrap();
+                counted.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        Self {
+            client,
+            topic,
+            acked,
+            stop,
+            task,
+        }
+    }
+
+    /// Waits for further records, and until all replicas are in sync.
+    async fn progress(&self) {
+        let wanted = self.acked.load(Ordering::Relaxed) + 10;
+        eventually("records are written and replicated", || async {
+            assert!(!self.task.is_finished(), "a record has failed");
+            let topic = self.client.admin().describe_topic(self.topic).await;
+            let is_whole =
+                topic.is_ok_and(|topic| topic.partitions.iter().all(|one| one.isr.len() == 3));
+            is_whole && self.acked.load(Ordering::Relaxed) >= wanted
+        })
+        .await;
+    }
+
+    async fn check(self) {
+        self.stop.store(true, Ordering::Relaxed);
+        self.task.await.unwrap();
+        let reader = self
+            .client
+            .reader(self.topic)
+            .start(Start::Beginning)
+            .until(Until::End);
+        let (mut reader, mut numbers) = (reader.build().await.unwrap(), Vec::<u64>::new());
+        while let Some(batch) = reader.next_batch().await.unwrap() {
+            for record in &batch {
+                numbers.push(
+                    str::from_utf8(record.unwrap().value.unwrap())
+                        .unwrap()
+                        .parse()
+                        .unwrap(),
+                );
+            }
+        }
+        numbers.sort_unstable();
+        assert!(
+            numbers
+                .into_iter()
+                .eq(0..self.acked.load(Ordering::Relaxed))
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn twenty_changes_of_certificates_fail_no_request() {
+    let secured = Secured::default();
+    let cluster =
+        EmbeddedCluster::start_with(3, |_, config| secured.configure(config, SecurityMode::On));
+    let cluster = cluster.await.unwrap();
+    let load = Load::start(connect(&cluster, secured.client(&admin())).await, "t").await;
+    let nodes = [1, 2, 3].map(NodeId::new);
+    for change in 0..20 {
+        match change % 5 {
+            0 => drop(secured.pki.renew(YEAR).unwrap()),
+            1 => secured.pki.rotate(Rotation::Add, YEAR).unwrap(),
+            2 => secured.pki.rotate(Rotation::Use, YEAR).unwrap(),
+            3 => secured.pki.rotate(Rotation::Drop, YEAR).unwrap(),
+            _ => {
+                for node in nodes {
+                    std::fs::write(secured.pki.key_files(&Holder::Node(node)).key, "broken")
+                        .unwrap();
+                }
+            }
+        }
+        // New connections, so each broker presents what it has in force.
+        let admin = connect(&cluster, secured.client(&admin())).await.admin();
+        for node in nodes {
+            match admin.reload_certificates(node).await {
+                Ok(_) => assert_ne!(change % 5, 4),
+                Err(error) => assert!(
+                    change % 5 == 4 && error.to_string().contains("node.key"),
+                    "{error}"
+                ),
+            }
+        }
+        load.progress().await;
+    }
+    load.check().await;
+}
+
+#[tokio::test]
+async fn new_files_are_noticed_without_a_signal_and_broken_ones_are_counted() {
+    let secured = Secured::default();
+    let broker = highwater_broker::EmbeddedBroker::start_with(|config| {
+        secured.configure(config, SecurityMode::Permissive);
+        config.tls.reload_interval = Duration::from_millis(20);
+    });
+    let broker = broker.await.unwrap();
+    let metric = |name| super::tls::metric(&broker, name);
+    std::fs::write(secured.pki.broker_files(NodeId::new(1)).node_trust, "").unwrap();
+    eventually("the failure is counted", || async {
+        metric("tls_reload_failures_total").await > 0
+    })
+    .await;
+    assert_eq!(metric("tls_reloads_total").await, 0);
+    secured.pki.renew(Duration::from_secs(3600)).unwrap();
+    let left = || metric("tls_certificate_expiry_seconds{certificate=\"node\"}");
+    eventually("the new certificate is in force", || async {
+        left().await < 7200
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_cluster_is_closed_and_opened_again() {
+    let secured = Secured::default();
+    let mut cluster = EmbeddedCluster::start_with(3, quick).await.unwrap();
+    let seeds = cluster.addresses().to_vec();
+    let mut roll = async |mode, load: &Load| {
+        for index in 0..3 {
+            cluster.stop(index).await.unwrap();
+            cluster.broker_mut(index).configure(|config| {
+                secured.configure(config, mode);
+                config.seeds = match mode {
+                    SecurityMode::On => for_brokers(&seeds),
+                    _ => seeds.clone(),
+                };
+            });
+            cluster.restart(index).await.unwrap();
+            load.progress().await;
+        }
+    };
+    let client = |config| Client::builder().seeds(&seeds).config(config).connect();
+
+    let plain = Load::start(client(ClientConfig::default()).await.unwrap(), "before").await;
+    roll(SecurityMode::Permissive, &plain).await;
+    plain.check().await;
+    let encrypted = Load::start(client(secured.client(&admin())).await.unwrap(), "closed").await;
+    roll(SecurityMode::On, &encrypted).await;
+    assert!(client(ClientConfig::default()).await.is_err());
+    roll(SecurityMode::Permissive, &encrypted).await;
+    encrypted.check().await;
+    let plain = Load::start(client(ClientConfig::default()).await.unwrap(), "after").await;
+    roll(SecurityMode::Off, &plain).await;
+    plain.check().await;
+}

@@ -1,0 +1,290 @@
+//! TLS on the listeners of one broker, and its start.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use highwater_broker::EmbeddedBroker;
+use highwater_client::{
+    Client, ClientConfig, ClientTls, NewTopic, NodeId, ProducerRecord, Start, Until,
+};
+use highwater_config::{BrokerConfig, ClientCertificates, SecurityMode};
+use highwater_kafka::api::{encode_request, read_response};
+use highwater_kafka::messages::api_versions::ApiVersionsRequest;
+use highwater_protocol::ids::MetadataVersion;
+use highwater_security::pki::Holder;
+use highwater_tests::http::{self, get};
+use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::RawClient;
+use highwater_tests::secured::{Secured, admin};
+use rustls::{ClientConnection, StreamOwned};
+
+async fn start(
+    mode: SecurityMode,
+    change: impl FnOnce(&mut BrokerConfig),
+) -> (Secured, EmbeddedBroker) {
+    let secured = Secured::default();
+    let broker = EmbeddedBroker::start_with(|config| {
+        secured.configure(config, mode);
+        change(config);
+    });
+    let broker = broker.await.unwrap();
+    (secured, broker)
+}
+
+async fn connect(address: impl ToString, config: ClientConfig) -> Result<Client, String> {
+    let client = Client::builder().seed(address.to_string()).config(config);
+    client.connect().await.map_err(|error| error.to_string())
+}
+
+fn encrypted(address: SocketAddr, secured: &Secured) -> StreamOwned<ClientConnection, TcpStream> {
+    let config = secured.client(&admin()).tls.unwrap().config();
+    let tls = ClientConnection::new(config, address.ip().into()).unwrap();
+    StreamOwned::new(tls, TcpStream::connect(address).unwrap())
+}
+
+/// The value of the metric with this name and labels.
+pub(crate) async fn metric(broker: &EmbeddedBroker, name: &str) -> i64 {
+    let value = http::metric(broker.admin_address(), name).await;
+    value.expect(name)
+}
+
+/// Sizes around those of a TLS record and of a write, and more at once than the socket holds.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_of_every_size_come_back_unchanged() {
+    let (secured, broker) = start(SecurityMode::On, |_| {}).await;
+    let client = connect(broker.address(), secured.client(&admin()))
+        .await
+        .unwrap();
+    client
+        .admin()
+        .create_topic(NewTopic::new("t"))
+        .await
+        .unwrap();
+    let sizes = [0, 1, 2047, 4096, 16_300, 16_384, 16_385, 131_000, 131_073].into_iter();
+    let sizes = sizes.chain([1_000_003; 16]);
+    let values: Vec<Bytes> = sizes
+        .enumerate()
+        .map(|(number, size)| {
+            (0..size)
+                .map(|at: usize| (at % 251 + number) as u8)
+                .collect()
+        })
+        .collect();
+    let producer = client.producer().build();
+    let mut acks = Vec::new();
+    for value in &values {
+        acks.push(
+            producer
+                .enqueue(ProducerRecord::new("t", value.clone()))
+                .await
+                .unwrap(),
+        );
+    }
+    for ack in acks {
+        ack.await.unwrap();
+    }
+    let reader = client.reader("t").start(Start::Beginning).until(Until::End);
+    let (mut reader, mut expected) = (reader.build().await.unwrap(), values.iter());
+    while let Some(batch) = reader.next_batch().await.unwrap() {
+        for record in &batch {
+            assert!(record.unwrap().value.unwrap()[..] == expected.next().unwrap()[..]);
+        }
+    }
+    assert_eq!(expected.count(), 0);
+}
+
+#[tokio::test]
+async fn a_client_is_told_what_does_not_fit() {
+    let demanded =
+        |config: &mut BrokerConfig| config.tls.client_certificates = ClientCertificates::Demanded;
+    let (secured, broker) = start(SecurityMode::On, demanded).await;
+    let open = EmbeddedBroker::start().await.unwrap();
+    let other = Secured::default();
+    let trusting = |own| {
+        let mut config = ClientConfig::default();
+        let trust = secured.pki.broker_files(NodeId::new(1)).node_trust;
+        config.tls = Some(ClientTls::from_files(trust, own).unwrap());
+        config
+    };
+    let (here, by_name) = (
+        broker.address().to_string(),
+        format!("localhost:{}", broker.address().port()),
+    );
+    for (address, config, words) in [
+        (&here, ClientConfig::default(), "this port needs TLS"),
+        (
+            &open.address().to_string(),
+            secured.client(&admin()),
+            "does not use TLS",
+        ),
+        (
+            &here,
+            other.client(&admin()),
+            "not signed by an authority in the trust file",
+        ),
+        (&by_name, secured.client(&admin()), "not valid for name"),
+        (&here, trusting(None), "demands a client certificate"),
+        (
+            &here,
+            trusting(Some(other.pki.key_files(&admin()))),
+            "does not trust the authority",
+        ),
+    ] {
+        let error = connect(address, config).await.unwrap_err();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn kafka_and_admin_listeners_use_tls_and_plain_text_only_while_permissive() {
+    for mode in [SecurityMode::Permissive, SecurityMode::On] {
+        let (secured, broker) = start(mode, |_| {}).await;
+        let mut kafka = encrypted(broker.kafka_address(), &secured);
+        let request = ApiVersionsRequest::default();
+        kafka
+            .write_all(&encode_request(&request, 0, 7, "test").concat())
+            .unwrap();
+        let mut length = [0; 4];
+        kafka.read_exact(&mut length).unwrap();
+        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+        kafka.read_exact(&mut frame).unwrap();
+        let answer = read_response::<ApiVersionsRequest>(frame.into(), 0, 1 << 20);
+        assert!(!answer.unwrap().1.api_keys.is_empty());
+
+        let (mut https, mut answer) = (encrypted(broker.admin_address(), &secured), String::new());
+        https
+            .write_all(b"GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+            .unwrap();
+        https.read_to_string(&mut answer).unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        assert_eq!(get(broker.admin_address(), "/readyz").await.0, 200);
+
+        let is_permissive = mode == SecurityMode::Permissive;
+        let mut plain = KafkaConnection::open(broker.kafka_address());
+        plain.send(&request, 0);
+        assert_eq!(plain.frame().is_some(), is_permissive);
+        assert_eq!(
+            connect(broker.address(), ClientConfig::default())
+                .await
+                .is_ok(),
+            is_permissive
+        );
+        connect(broker.address(), secured.client(&admin()))
+            .await
+            .unwrap();
+        if is_permissive {
+            assert_eq!(metric(&broker, "plain_text_connections_total").await, 2);
+            let left = metric(
+                &broker,
+                "tls_certificate_expiry_seconds{certificate=\"node\"}",
+            )
+            .await;
+            assert_eq!(left / (24 * 3600), 372, "a year and a week");
+        }
+    }
+}
+
+#[tokio::test]
+async fn slow_handshakes_are_ended_and_keep_nobody_else_out() {
+    let limit = Duration::from_secs(3);
+    let (secured, broker) = start(SecurityMode::On, |config| {
+        config.network.handshake_timeout = limit;
+    })
+    .await;
+    let stranger = [127, 0, 0, 9].into();
+    let mut slow: Vec<_> = (0..100)
+        .map(|_| RawClient::connect_from(stranger, broker.address()).unwrap())
+        .collect();
+    let began = Instant::now();
+    for one in &mut slow {
+        // The start of a record of 512 bytes.
+        one.stream().write_all(&[0x16, 3, 1, 2, 0]).unwrap();
+    }
+    connect(broker.address(), secured.client(&admin()))
+        .await
+        .unwrap();
+    let last = slow.last_mut().unwrap().stream();
+    last.set_nonblocking(true).unwrap();
+    assert!(
+        last.peek(&mut [0]).is_err(),
+        "the client had to wait for the slow ones"
+    );
+    while !slow.is_empty() {
+        assert!(
+            began.elapsed() < limit * 10,
+            "a byte now and then keeps a handshake open"
+        );
+        slow.retain_mut(|one| one.stream().write_all(&[1]).is_ok());
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
+
+#[tokio::test]
+async fn records_that_carry_next_to_nothing_end_the_connection() {
+    let patient =
+        |config: &mut BrokerConfig| config.network.handshake_timeout = Duration::from_secs(600);
+    let (secured, broker) = start(SecurityMode::On, patient).await;
+    let mut stream = encrypted(broker.address(), &secured);
+    // The start of a frame that never ends. rustls alone ends a connection after 32 updates without any data.
+    stream.write_all(&[0, 3, 0, 0]).unwrap();
+    let is_cut_off = (0..5000).any(|_| {
+        for _ in 0..20 {
+            stream.conn.refresh_traffic_keys().unwrap();
+        }
+        stream
+            .write_all(&[0])
+            .and_then(|()| stream.flush())
+            .is_err()
+    });
+    stream
+        .sock
+        .set_read_timeout(Some(Duration::from_secs(5)))
+        .unwrap();
+    let end = stream.read(&mut [0]).map_err(|error| error.kind());
+    assert!(is_cut_off || end != Err(std::io::ErrorKind::WouldBlock));
+}
+
+#[tokio::test]
+async fn a_broker_beyond_loopback_starts_only_with_a_mode() {
+    let start = |mode| {
+        EmbeddedBroker::start_with(move |config| {
+            config.listen = "0.0.0.0:0".to_owned();
+            config.security.mode = mode;
+        })
+    };
+    let error = start(None).await.unwrap_err().to_string();
+    assert!(
+        error.contains("--secure") && error.contains("security.mode=off"),
+        "{error}"
+    );
+    let open = start(Some(SecurityMode::Off)).await.unwrap();
+    assert_eq!(metric(&open, "security_mode{mode=\"off\"}").await, 1);
+}
+
+#[tokio::test]
+async fn a_broker_does_not_start_with_the_certificate_of_another_or_before_the_upgrade() {
+    let secured = Secured::default();
+    let mut broker = EmbeddedBroker::start_build(MetadataVersion::new(2))
+        .await
+        .unwrap();
+    broker.stop().await.unwrap();
+    broker.install_build(highwater_protocol::metadata_version::MetadataVersions::KNOWN.highest);
+    broker.configure(|config| {
+        secured.configure(config, SecurityMode::Permissive);
+        config.tls.broker_listen = Some("127.0.0.1:0".to_owned());
+    });
+    let error = broker.restart().await.unwrap_err().to_string();
+    assert!(error.contains("highwater cluster upgrade"), "{error}");
+
+    let two = Holder::Node(NodeId::new(2));
+    secured.issue(&two, "127.0.0.1:1");
+    let files = secured.pki.key_files(&two);
+    broker.configure(|config| {
+        (config.tls.node_certificate, config.tls.node_key) =
+            (Some(files.certificate), Some(files.key));
+    });
+    let error = broker.restart().await.unwrap_err().to_string();
+    assert!(error.contains("node"), "{error}");
+}

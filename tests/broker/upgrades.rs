@@ -1,0 +1,134 @@
+//! Upgrades: first the brokers, one after the other, then the formats of the cluster. "The new build" is the current
+//! build, configured to support one more metadata version.
+
+use std::time::Duration;
+
+use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
+use highwater_client::{AdminError, Client, ErrorCode, NewTopic, ProducerRecord};
+use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::messages::{Acks, ProduceRequest};
+use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_tests::health::Health;
+use highwater_tests::raw::RawClient;
+
+const WITHIN: Duration = Duration::from_secs(60);
+const OLD: MetadataVersion = MetadataVersions::KNOWN.highest;
+const NEW: MetadataVersion = MetadataVersion::new(OLD.get() + 1);
+
+async fn raise(
+    client: &Client,
+    to: Option<MetadataVersion>,
+) -> Result<MetadataVersion, AdminError> {
+    let raised = client.admin().raise_metadata_version(to).await?;
+    Ok(raised.now)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn formats_change_by_command_when_every_broker_knows_them_and_shut_old_builds_out() {
+    let mut cluster = EmbeddedCluster::start(3).await.unwrap();
+    let health = Health::of(cluster.addresses(), WITHIN).await;
+    let client = health.client();
+    health.create("t", 1, &[]).await;
+    for index in 0..2 {
+        cluster.broker_mut(index).install_build(NEW);
+        cluster.restart(index).await.unwrap();
+        health.whole("t").await;
+    }
+    // One member still has the old build, whether it is running or not.
+    assert_eq!(raise(client, None).await.unwrap(), OLD);
+    let refused = raise(client, Some(NEW)).await.unwrap_err().to_string();
+    assert!(refused.contains("node 3"), "{refused}");
+    cluster.stop(2).await.unwrap();
+    assert!(raise(client, Some(NEW)).await.is_err());
+    // A downgrade is possible until the command is run.
+    cluster.broker_mut(1).install_build(OLD);
+    cluster.restart(1).await.unwrap();
+    for index in 1..3 {
+        cluster.broker_mut(index).install_build(NEW);
+        cluster.restart(index).await.unwrap();
+    }
+    health.whole("t").await;
+    assert_eq!(raise(client, None).await.unwrap(), NEW);
+    assert_eq!(raise(client, Some(NEW)).await.unwrap(), NEW, "a retry");
+    assert!(
+        raise(client, Some(OLD)).await.is_err(),
+        "it never goes back"
+    );
+    let described = client.admin().describe_cluster().await.unwrap();
+    assert_eq!(described.metadata_version, NEW);
+
+    cluster.broker_mut(2).install_build(OLD);
+    let refused = cluster.restart(2).await.unwrap_err().to_string();
+    assert!(
+        refused.contains(&format!("start the broker with a build that knows {NEW}")),
+        "{refused}"
+    );
+    let joining = cluster.add(|_| {}).await.unwrap_err().to_string();
+    assert!(
+        joining.contains(&format!("a build that knows {NEW}")),
+        "{joining}"
+    );
+    // The other brokers continue, and the broker comes back with its data.
+    cluster.broker_mut(2).install_build(NEW);
+    cluster.restart(2).await.unwrap();
+    health.whole("t").await;
+    cluster.shutdown().await.unwrap();
+}
+
+/// A single broker has no other broker to learn the version from. It finds the version in its own metadata log.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_is_alone_does_not_start_with_a_build_that_is_too_old() {
+    let mut broker = EmbeddedBroker::start().await.unwrap();
+    broker.install_build(NEW);
+    broker.restart().await.unwrap();
+    let seeds = [broker.address().to_string()];
+    let health = Health::of(&seeds, WITHIN).await;
+    assert_eq!(raise(health.client(), None).await.unwrap(), NEW);
+    RawClient::hello(broker.address()).create_topic("t", 1);
+    broker.install_build(OLD);
+    for _ in 0..2 {
+        let refused = broker.restart().await.unwrap_err().to_string();
+        assert!(
+            refused.contains(&format!("a build that knows {NEW}")),
+            "{refused}"
+        );
+    }
+    broker.install_build(NEW);
+    broker.restart().await.unwrap();
+    let described = health.client().admin().describe_topic("t").await;
+    assert!(described.is_ok(), "{described:?}");
+}
+
+/// An older build could not read the data of a cluster with transactions, so the brokers wait for the command.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_are_refused_before_the_upgrade_of_the_cluster() {
+    let old = EmbeddedBroker::start_build(MetadataVersion::FIRST);
+    let mut broker = old.await.unwrap();
+    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let topic = NewTopic::new("t").partitions(1);
+    client.admin().create_topic(topic).await.unwrap();
+    for build in [MetadataVersion::FIRST, OLD] {
+        broker.install_build(build);
+        broker.restart().await.unwrap();
+        let refused = client.transactional("billing").build().await.unwrap_err();
+        assert_eq!(refused.code(), "Unsupported");
+        let refused = refused.to_string();
+        assert!(refused.contains("`highwater cluster upgrade`"), "{refused}");
+        // A client that has not asked for a coordinator.
+        let request = ProduceRequest {
+            transactional_id: Some("billing".to_owned()),
+            acks: Acks::All,
+            timeout_ms: 1000,
+            topics: Vec::new(),
+        };
+        let refused = RawClient::hello(broker.address()).call(&request);
+        assert_eq!(refused.unwrap_err().code, ErrorCode::Unsupported);
+    }
+    assert_eq!(raise(&client, None).await.unwrap(), OLD);
+    let mut producer = client.transactional("billing").build().await.unwrap();
+    let transaction = producer.begin().await.unwrap();
+    let record = ProducerRecord::new("t", "a");
+    transaction.send(record).await.unwrap();
+    transaction.commit().await.unwrap();
+    broker.shutdown().await.unwrap();
+}

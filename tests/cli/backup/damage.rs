@@ -1,0 +1,164 @@
+//! Backups that are damaged or forged.
+
+use std::fs;
+
+use highwater_protocol::compacted_batch::filler;
+use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId};
+use highwater_protocol::record_batch::stamp;
+
+use super::*;
+
+const DATA: &str = "data/0/0/00000000000000000000.log";
+
+fn sha256(bytes: &[u8]) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA256, bytes);
+    let digits: Vec<_> = hash.as_ref().iter().map(|b| format!("{b:02x}")).collect();
+    digits.concat()
+}
+
+/// Writes a manifest with a valid seal.
+fn forge(backup: &Path, manifest: &Value) {
+    let text = manifest.to_string();
+    let seal = format!("{}  manifest.json\n", sha256(text.as_bytes()));
+    fs::write(backup.join("manifest.json"), text).unwrap();
+    fs::write(backup.join("manifest.sha256"), seal).unwrap();
+}
+
+fn manifest_of(backup: &Path) -> Value {
+    serde_json::from_slice(&fs::read(backup.join("manifest.json")).unwrap()).unwrap()
+}
+
+#[test]
+fn a_damaged_or_forged_backup_is_refused_before_anything_is_created() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.run("topic create t").ok();
+    sh.feed("produce t", "hello\n").ok();
+    sh.run("backup create b").ok();
+    sh.run("backup create b.tar").ok();
+    sh.run("topic delete t -y").ok();
+    let refused = |backup: &str, words: &str| {
+        let verdict = sh.run(&format!("backup verify {backup}")).fails(2);
+        assert!(verdict.contains(words), "{words}: {verdict}");
+        sh.run(&format!("backup restore {backup}")).fails(1);
+    };
+
+    let backup = dir.path().join("b");
+    for name in [DATA, "manifest.json", "manifest.sha256"] {
+        let (file, intact) = (backup.join(name), fs::read(backup.join(name)).unwrap());
+        let mut flipped = intact.clone();
+        // In a batch, this is the leader epoch, which its own checksum does not cover.
+        flipped[15] ^= 1;
+        for damaged in [flipped, intact[1..].to_vec(), intact.repeat(2)] {
+            fs::write(&file, damaged).unwrap();
+            refused("b", "is damaged");
+        }
+        fs::rename(&file, backup.join("aside")).unwrap();
+        fs::write(backup.join("aside"), &intact).unwrap();
+        std::os::unix::fs::symlink(backup.join("aside"), &file).unwrap();
+        refused("b", name);
+        fs::rename(backup.join("aside"), &file).unwrap();
+    }
+    let intact = manifest_of(&backup);
+    for (field, value, words) in [
+        ("name", json!("../t"), "../t"),
+        ("name", json!("__offsets"), "internal"),
+        ("partitions", json!([]), "number of partitions"),
+        ("partitions/0/start", json!(u64::MAX), "out of range"),
+        ("partitions/0/end", json!(9), "manifest lists"),
+        ("partitions/0/files/0/bytes", json!(1_u64 << 50), "size"),
+        ("partitions/0/files/0/base", json!("../x"), "invalid type"),
+        ("settings", json!({ "restore.id": "1" }), "restore.id"),
+        (
+            "groups",
+            json!({ "g": [{ "partition": 1, "offset": 0 }] }),
+            "a group",
+        ),
+    ] {
+        let mut manifest = intact.clone();
+        *manifest.pointer_mut(&format!("/topics/0/{field}")).unwrap() = value;
+        forge(&backup, &manifest);
+        refused("b", words);
+    }
+
+    let tar = fs::read(dir.path().join("b.tar")).unwrap();
+    let entries = &tar[..tar.len() - 1024];
+    let mut huge = tar::Header::new_gnu();
+    huge.set_path("manifest.sha256").unwrap();
+    huge.set_size(1 << 60);
+    huge.set_cksum();
+    for (bytes, words) in [
+        (&tar[..550], "not a complete"),
+        (&entries[..entries.len() - 500], "not a complete"),
+        (&tar[1024..], "is missing"),
+        (&entries.repeat(2), "not a valid tar"),
+        (&[7; 2000], "not a valid tar"),
+        (huge.as_bytes(), "not a complete"),
+    ] {
+        fs::write(dir.path().join("x.tar"), bytes).unwrap();
+        refused("x.tar", words);
+    }
+    assert_eq!(sh.run("topic list -o json").json(), json!([]));
+    sh.run("backup restore b.tar").ok();
+    assert_eq!(sh.values("t"), "0:hello,");
+}
+
+#[test]
+fn a_log_may_start_beyond_the_offsets_of_one_segment() {
+    const START: u64 = 1 << 40;
+    let dir = tempfile::tempdir().unwrap();
+    let (data, backup) = (dir.path().join("data"), dir.path().join("b"));
+    let mut broker = Broker::start_in(&data, &[]);
+    let sh = Shell::new(&dir, &broker.address);
+    sh.run("topic create t -c cleanup.policy=compact").ok();
+    sh.feed("produce t -k k", "hello\n").ok();
+    sh.run("backup create b").ok();
+    let mut batch = fs::read(backup.join(DATA)).unwrap();
+    stamp(&mut batch, Offset::new(START), LeaderEpoch::new(77));
+    fs::write(backup.join(format!("data/0/0/{START:020}.log")), &batch).unwrap();
+    let mut manifest = manifest_of(&backup);
+    manifest["topics"][0]["partitions"][0] = json!({
+        "start": START, "end": START + 1, "committed_below": 0, "records": 1,
+        "files": [{ "base": START, "bytes": batch.len(), "sha256": sha256(&batch) }],
+    });
+    forge(&backup, &manifest);
+    sh.run("backup restore b --as far").ok();
+    sh.feed("produce far -k k", "again\n").ok();
+
+    broker.stop();
+    let broker = Broker::start_in(&data, &[]);
+    let sh = Shell::new(&dir, &broker.address);
+    assert_eq!(sh.offset("far", "earliest"), Some(START));
+    assert_eq!(
+        sh.values("far"),
+        format!("{START}:hello,{}:again,", START + 1)
+    );
+}
+
+#[test]
+fn a_topic_that_differs_from_its_backup_stays_locked() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.run("topic create t").ok();
+    sh.feed("produce t --from-json", timed(&[1])).ok();
+    sh.run("backup create b").ok();
+    // It stops after it has created the topic, because the record has expired.
+    sh.run("backup restore b --as copy").fails(1);
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = highwater_client::Client::connect(&broker.address).await;
+        let admin = client.unwrap().admin();
+        let topic = admin.describe_topic("copy").await.unwrap();
+        let id = admin.describe_configs("copy", Some(&["restore.id"])).await;
+        let id = id.unwrap()[0].value.parse().unwrap();
+        let other = filler(Offset::ZERO, Offset::new(1), LeaderEpoch::ZERO).to_vec();
+        let planted = admin.restore_batches(&topic, PartitionId::ZERO, id, other.into(), None);
+        planted.await.unwrap();
+    });
+    let error = sh
+        .run("backup restore b --as copy -c retention.ms=unlimited")
+        .fails(1);
+    assert!(error.contains("copy/0 differs from the backup"), "{error}");
+    assert!(sh.run("topic config copy").ok().contains("restore.id"));
+    let error = sh.run("topic trim copy --before end -y").fails(1);
+    assert!(error.contains("is being restored"), "{error}");
+}

@@ -1,0 +1,164 @@
+//! Transactions over several partitions, and with the offsets of a group, while a backup begins.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use highwater_client::{Client, Offset, PartitionId, PartitionName, ProducerRecord};
+
+use super::*;
+
+fn entry(partition: u32, value: &'static str) -> ProducerRecord {
+    ProducerRecord::new("accounts", value).partition(PartitionId::new(partition))
+}
+
+fn position(offset: u64) -> BTreeMap<PartitionName, Offset> {
+    let at = PartitionName::new("orders", PartitionId::ZERO);
+    BTreeMap::from([(at, Offset::new(offset))])
+}
+
+impl Shell<'_> {
+    /// Starts a backup, and returns when it waits for a transaction.
+    fn waiting_backup(self, name: &str) -> Child {
+        let mut command = self.command(&format!("backup create {name}"));
+        command.stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let mut note = String::new();
+        BufReader::new(child.stderr.as_mut().unwrap())
+            .read_line(&mut note)
+            .unwrap();
+        assert!(note.contains("waiting for"), "{note}");
+        child
+    }
+
+    /// The offset of the group `billing` in a backup.
+    fn position_in(self, name: &str) -> Value {
+        let shown = self.run(&format!("backup show {name} -o json")).json();
+        let mut topics = shown["topics"].as_array().unwrap().iter();
+        let orders = topics.find(|topic| topic["name"] == "orders").unwrap();
+        orders["groups"]["billing"][0]["offset"].clone()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_that_began_before_the_backup_has_all_its_partitions_and_offsets() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.run("topic create accounts orders -p 2").ok();
+    sh.feed("produce orders -p 0", "a\nb\n").ok();
+    let client = Client::connect(broker.address.clone()).await.unwrap();
+    let mut producer = client.transactional("bank").build().await.unwrap();
+
+    let transaction = producer.begin().await.unwrap();
+    transaction.send(entry(0, "debit")).await.unwrap();
+    let mut backup = sh.waiting_backup("first");
+    transaction.send(entry(1, "credit")).await.unwrap();
+    transaction
+        .commit_positions("billing", &position(1))
+        .await
+        .unwrap();
+    transaction.commit().await.unwrap();
+    assert!(wait(&mut backup).success());
+    assert_eq!(sh.position_in("first"), 1);
+    sh.run("backup restore first --topic accounts --as copy")
+        .ok();
+    let restored = sh.records("copy");
+    assert!(
+        restored.len() == 2 && restored == sh.records("accounts"),
+        "{restored:?}"
+    );
+
+    // This one begins with its offsets, which no partition shows.
+    let transaction = producer.begin().await.unwrap();
+    transaction
+        .commit_positions("billing", &position(2))
+        .await
+        .unwrap();
+    let early = sh.run("backup create early --transaction-wait 200ms");
+    assert!(
+        early.status == 2 && early.stdout.contains("billing"),
+        "{early:?}"
+    );
+    let mut backup = sh.waiting_backup("second");
+    transaction.send(entry(1, "fee")).await.unwrap();
+    transaction.commit().await.unwrap();
+    assert!(wait(&mut backup).success());
+    assert_eq!(sh.position_in("second"), 2);
+    let shown = sh.run("backup show second -o json").json();
+    assert_eq!(shown["topics"][0]["records"], 3);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_point_in_time_that_divides_a_transaction_is_a_warning() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.run("topic create accounts -p 2").ok();
+    let client = Client::connect(broker.address.clone()).await.unwrap();
+    let mut producer = client.transactional("bank").build().await.unwrap();
+    let transaction = producer.begin().await.unwrap();
+    transaction.send(entry(0, "debit")).await.unwrap();
+    transaction.send(entry(1, "credit")).await.unwrap();
+    // A clock that is ahead ends the second partition before the marker.
+    let ahead = timed(&[moment::now().millis() + 600_000]);
+    sh.feed("produce accounts -p 1 --from-json", ahead).ok();
+    transaction.commit().await.unwrap();
+    sh.run("backup create all").ok();
+
+    let time = moment::now().millis();
+    let created = sh.run(&format!("backup create cut --until {time}"));
+    let restored = sh.run(&format!("backup restore all --as copy --until {time}"));
+    assert!(
+        restored
+            .stdout
+            .contains("copy/1 lacks its part of 1 committed"),
+        "{restored:?}"
+    );
+    for run in [created, restored] {
+        assert!(
+            run.status == 2 && run.stdout.contains("/1 may lack its part"),
+            "{run:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_that_never_pause_are_whole_or_there_is_a_warning() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.run("topic create accounts -p 2").ok();
+    let client = Client::connect(broker.address.clone()).await.unwrap();
+    let (is_over, mut tellers) = (Arc::new(AtomicBool::new(false)), Vec::new());
+    for id in ["a", "b", "c"] {
+        let mut producer = client.transactional(id).build().await.unwrap();
+        let is_over = Arc::clone(&is_over);
+        tellers.push(tokio::spawn(async move {
+            while !is_over.load(Ordering::Relaxed) {
+                let transaction = producer.begin().await.unwrap();
+                transaction.send(entry(0, "debit")).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                transaction.send(entry(1, "credit")).await.unwrap();
+                transaction.commit().await.unwrap();
+            }
+        }));
+    }
+    until("transfers are made", || {
+        sh.offset("accounts", "latest") > Some(6)
+    });
+    // Only ends between the markers of one transaction give a warning, so most backups have none.
+    let (mut made, mut whole) = (0, 0);
+    until("three backups have no warning", || {
+        made += 1;
+        let run = sh.run(&format!("backup create {made} -o json"));
+        let summary: Value = run.stdout.parse().unwrap();
+        let partitions = &summary["topics"][0]["partitions"];
+        let is_whole = partitions[0]["records"] == partitions[1]["records"];
+        assert!(run.status == 2 || run.status == 0 && is_whole, "{run:?}");
+        whole += u32::from(run.status == 0);
+        whole == 3
+    });
+    is_over.store(true, Ordering::Relaxed);
+    for teller in tellers {
+        teller.await.unwrap();
+    }
+}

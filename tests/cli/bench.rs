@@ -1,0 +1,272 @@
+//! `highwater bench`: the fields that scripts rely on, and the removal of all temporary data.
+
+use highwater_tests::command_line::{run, run_args};
+use serde_json::Value;
+
+/// Runs a workload with few records, in a directory that must be empty again afterwards.
+#[track_caller]
+fn bench(line: &str) -> Value {
+    let workload: Vec<_> = line.split_whitespace().collect();
+    let dir = tempfile::tempdir().unwrap();
+    let data_dir = dir.path().to_str().unwrap();
+    let mut args = vec!["bench"];
+    args.extend(&workload);
+    if !workload.contains(&"--repeat") {
+        args.extend(["--repeat", "1"]);
+    }
+    if ["produce", "consume", "e2e"].contains(&workload[0]) {
+        args.push("--warm=false");
+    }
+    args.extend(["--data-dir", data_dir, "-o", "json"]);
+    let ran = run_args(&args);
+    assert_eq!(ran.stderr.matches("Measuring a").count(), 1, "{ran:?}");
+    let report = ran.json();
+    assert_eq!(
+        std::fs::read_dir(dir.path()).unwrap().count(),
+        0,
+        "{report}"
+    );
+    report
+}
+
+#[track_caller]
+fn has_numbers(report: &Value, fields: &[&str]) {
+    for field in fields {
+        let value = report.pointer(field).and_then(Value::as_f64);
+        assert!(
+            value.is_some_and(|value| value >= 0.0),
+            "{field} in {report}"
+        );
+    }
+}
+
+const WORKLOAD_FIELDS: [&str; 12] = [
+    "/plain_write_bytes_per_s",
+    "/records_per_s",
+    "/bytes_per_s",
+    "/limit_bytes_per_s",
+    "/ratio",
+    "/latency_us/p50",
+    "/latency_us/p99",
+    "/latency_us/p999",
+    "/latency_us/max",
+    "/broker_cpu_s_per_gb",
+    "/broker_faults_per_mb",
+    "/client_cpu_s_per_gb",
+];
+
+#[test]
+fn with_tls_the_brokers_and_the_limit_are_encrypted() {
+    let report = bench("consume --tls --records 2000");
+    has_numbers(&report, &WORKLOAD_FIELDS);
+    assert_eq!(report["tls"], true);
+    assert_eq!(report["limit_method"], "map", "sendfile cannot encrypt");
+}
+
+#[test]
+fn an_ordinary_user_is_compared_with_the_administrator() {
+    let dir = tempfile::tempdir().unwrap();
+    let line = "bench compare --pairs 1 --warm=false --new-with=--acls=100 -o json -- produce --tls --records 2000 --data-dir";
+    let mut args: Vec<_> = line.split(' ').collect();
+    args.push(dir.path().to_str().unwrap());
+    let ran = run_args(&args);
+    assert_eq!(ran.stderr.matches("Measuring a").count(), 1, "{ran:?}");
+    let report = ran.json();
+    assert_eq!(report["figures"][0]["name"], "records/s");
+    has_numbers(&report["figures"][0], &["/old", "/new", "/ratio"]);
+    // Only the second program gets the option, and its failure is shown.
+    args[5] = "--new-with=--acls=0";
+    let error = run_args(&args).fails(1);
+    assert!(error.contains("--acls"), "{error}");
+}
+
+#[test]
+fn produce_reports_what_was_acknowledged() {
+    let report = bench("produce --records 20000 --size 100 --partitions 3");
+    assert_eq!(report["workload"], "produce");
+    assert_eq!(report["limit"], "sink");
+    let method = report["limit_method"].as_str();
+    assert!(matches!(method, Some("write" | "splice")), "{report}");
+    assert_eq!(report["records"], 20_000);
+    has_numbers(&report, &WORKLOAD_FIELDS);
+}
+
+#[test]
+fn records_that_retention_deletes_during_the_run_count() {
+    let line = "produce --records 2000 --rate 2000 --batch 16KiB --set segment.bytes=64KiB --set max.message.bytes=64KiB \
+                --set retention.bytes=0 --set storage.retention.check.interval=100ms";
+    let report = bench(line);
+    assert_eq!(report["records"], 2000);
+}
+
+#[test]
+fn produce_one_at_a_time_is_held_against_an_echo() {
+    let report = bench("produce --records 300 --in-flight 1");
+    assert_eq!(report["limit"], "echo");
+    has_numbers(
+        &report,
+        &[
+            "/latency_ratio/p50",
+            "/latency_ratio/p99",
+            "/limit_latency_us/p50",
+        ],
+    );
+}
+
+#[test]
+fn the_echo_of_many_producers_carries_all_their_records() {
+    let line = "produce --records 300 --in-flight 1 --producers 16 --size 1000";
+    let report = bench(line);
+    assert_eq!(report["limit"], "echo");
+    let figure = |field| report.pointer(field).and_then(Value::as_f64).unwrap();
+    let bytes = figure("/limit_bytes_per_s") * figure("/limit_latency_us/mean") / 1e6;
+    assert!((15_900.0..16_100.0).contains(&bytes), "{report}");
+}
+
+#[test]
+fn limits_are_measured_without_a_broker() {
+    let report = bench("limits --records 1 --duration 10ms");
+    let fields = ["/sink", "/source", "/relay", "/relay_cpu_s_per_gb"];
+    has_numbers(&report, &fields);
+    has_numbers(&report, &["/echo_us/p50", "/fdatasync_us/p50"]);
+}
+
+#[test]
+fn produce_at_a_rate_with_several_producers() {
+    let report = bench("produce --records 2000 --rate 4000 --producers 3 --acks all");
+    assert_eq!(report["records"], 2000);
+    let rate = report["records_per_s"].as_f64().unwrap();
+    assert!(rate < 4100.0, "{report}");
+}
+
+/// Each repetition starts another single broker for comparison.
+#[test]
+fn three_replicas_are_held_against_a_single_broker_again_and_again() {
+    let report = bench("produce --records 300 --replicas 3 --acks all --repeat 2");
+    assert_eq!(report["limit"], "alone");
+    assert_eq!(report["runs"], 2);
+    has_numbers(&report, &WORKLOAD_FIELDS);
+}
+
+#[test]
+fn unacknowledged_records_are_waited_for() {
+    let report = bench("produce --records 5000 --acks 0 -z lz4");
+    assert_eq!(report["records"], 5000);
+}
+
+#[test]
+fn consume_reads_everything_back() {
+    let report = bench("consume --records 20000 --partitions 2");
+    assert_eq!(report["workload"], "consume");
+    assert_eq!(report["limit"], "source");
+    let method = report["limit_method"].as_str();
+    assert!(matches!(method, Some("map" | "sendfile")), "{report}");
+    // One more record per partition, which creates its segment before the measurement starts.
+    assert_eq!(report["records"], 20_002);
+    has_numbers(&report, &WORKLOAD_FIELDS);
+}
+
+#[test]
+fn e2e_measures_every_record_from_when_it_was_due() {
+    let line = "e2e --records 500 --rate 1000 --size 64 --partitions 3";
+    let report = bench(line);
+    assert_eq!(report["workload"], "e2e");
+    assert_eq!(report["records"], 500);
+    has_numbers(&report, &WORKLOAD_FIELDS);
+    let too_small = run("bench e2e --size 4").fails(1);
+    assert!(too_small.contains("--size"), "{too_small}");
+}
+
+#[test]
+fn first_records_that_would_fill_the_page_cache_are_refused() {
+    let line = "bench produce --warm=false --records 1 --size 16MiB --partitions 129";
+    let error = run(line).fails(1);
+    assert!(error.contains("lower --size"), "{error}");
+}
+
+#[test]
+fn contradictions_are_usage_errors() {
+    for line in [
+        "bench produce --rate 5 --in-flight 2",
+        "bench produce --size 0",
+        "bench produce --acks 2",
+        "bench consume --producers 0",
+        "bench",
+    ] {
+        assert_eq!(run(line).status, 64, "{line}");
+    }
+}
+
+#[test]
+fn compaction_reports_each_size_of_records() {
+    let report = bench("compaction --size 8MiB --record 1KiB,100");
+    for log in ["/logs/0", "/logs/1"] {
+        let fields = ["bytes_per_s", "limit_bytes_per_s", "ratio", "cpu_s_per_gb"];
+        let fields = fields.map(|field| format!("{log}/{field}"));
+        has_numbers(&report, &fields.each_ref().map(String::as_str));
+        let left = report
+            .pointer(&format!("{log}/left"))
+            .and_then(Value::as_f64);
+        assert!(
+            left.is_some_and(|left| (0.2..0.8).contains(&left)),
+            "{report}"
+        );
+    }
+}
+
+#[test]
+fn groups_report_commits_or_rebalances() {
+    let report = bench("groups --consumers 3 --duration 1s");
+    assert_eq!(
+        report["loads"].as_array().map(Vec::len),
+        Some(2),
+        "{report}"
+    );
+    has_numbers(
+        &report,
+        &[
+            "/loads/1/per_s",
+            "/loads/1/limit_records_per_s",
+            "/loads/1/ratio",
+            "/loads/1/latency_us/p50",
+            "/loads/1/limit_latency_us/p99",
+        ],
+    );
+    let report = bench("groups --members 4 --partitions 9");
+    has_numbers(&report, &["/joined_s", "/left_s"]);
+}
+
+#[test]
+fn transactions_are_compared_with_plain_producers() {
+    let report = bench("transactions --producers 3 --duration 1s");
+    for load in ["/loads/0", "/loads/1"] {
+        let fields = ["per_s", "limit_records_per_s", "ratio", "latency_us/p50"];
+        let fields = fields.map(|field| format!("{load}/{field}"));
+        has_numbers(&report, &fields.each_ref().map(String::as_str));
+    }
+    let report = bench("transactions --read 20000 --repeat 1");
+    for read in ["/reads/0", "/reads/1"] {
+        let fields = ["committed_per_s", "all_per_s", "ratio"];
+        let fields = fields.map(|field| format!("{read}/{field}"));
+        has_numbers(&report, &fields.each_ref().map(String::as_str));
+    }
+}
+
+#[test]
+fn a_producer_is_measured_during_compaction_and_after_it() {
+    let report = bench("compaction --latency --size 8MiB");
+    has_numbers(
+        &report,
+        &["/latency_us/p99", "/limit_latency_us/p99", "/p99_ratio"],
+    );
+}
+
+#[test]
+fn kafka_s_protocol_is_compared_with_our_own() {
+    let report = bench("kafka --size 4MiB --duration 100ms --warm=false --repeat 2");
+    let loads = report["loads"].as_array().unwrap();
+    assert_eq!(loads.len(), 7, "{report}");
+    for load in loads {
+        has_numbers(load, &["/kafka", "/own", "/ratio"]);
+    }
+}

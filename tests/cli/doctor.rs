@@ -1,0 +1,151 @@
+//! `highwater doctor` against broker processes. The crate `diagnosis` plants the faults that need no process.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::{Duration, Instant};
+
+use highwater_client::Client;
+use highwater_diagnosis::{Report, Scope, State, Subject, Surveyor};
+use highwater_rig::{BrokerProcess, Cleanup, Launch, Observer, node_of, number_of};
+use highwater_tests::broker_process::binary;
+use highwater_tests::command_line::{Broker, Run, as_user, launches, run, run_args, start_cluster};
+use highwater_tests::waiting::retry;
+use serde_json::Value;
+
+/// Repeats a run of `doctor -o json` until it has a finding with this code. Returns the finding and the report.
+#[track_caller]
+fn finds(code: &str, doctor: impl Fn() -> Run) -> (Value, Value) {
+    retry(code, || {
+        let run = doctor();
+        let report: Value = serde_json::from_str(&run.stdout).unwrap_or_default();
+        let mut findings = report["findings"].as_array().into_iter().flatten();
+        let Some(finding) = findings.find(|finding| finding["code"] == code) else {
+            return Err(run);
+        };
+        assert_eq!(run.status, 2);
+        Ok((finding.clone(), report))
+    })
+}
+
+#[test]
+fn a_low_limit_of_files_is_reported_with_its_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    let limited = ["sh", "-c", "ulimit -n 512 && exec \"$0\" \"$@\""].map(str::to_owned);
+    let launch = Launch::new(binary(), "127.0.0.1:0", dir.path())
+        .settings(["log.level=error"])
+        .behind(&limited);
+    let broker = BrokerProcess::start(&launch, &Cleanup::default()).unwrap();
+    let address = broker.address().to_string();
+    let (finding, report) = finds("file-limit", || {
+        run(&format!("doctor -b {address} -o json"))
+    });
+    assert_eq!(finding["subjects"][0]["kind"], "broker");
+    assert_eq!(report["state"], "healthy");
+
+    let text = run(&format!("doctor -b {address}")).stdout;
+    for part in [
+        "there is 1 warning",
+        "warning file-limit: ",
+        "may open 512 files",
+        "ulimit -Hn",
+        "checks found nothing",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+    let text = run(&format!("doctor -b {address} --skip file-limit")).ok();
+    assert!(!text.contains("file-limit"), "{text}");
+    run(&format!("cluster health -b {address}")).ok();
+    assert!(run("doctor --skip nonsense").fails(64).contains("--list"));
+    assert!(run("doctor --list").ok().contains("file-limit"));
+}
+
+#[test]
+fn faults_of_a_closed_broker_are_found_and_missing_rights_are_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start_in(dir.path(), &["--secure", "--set", "audit.file=/dev/full"]);
+    let pki = dir.path().join("security");
+    let (admin, pki_text) = (pki.join("user-admin"), pki.to_str().unwrap());
+    let doctor = || as_user(&admin, "doctor -o json", b"");
+    as_user(&admin, "topic create orders", b"").ok();
+    let (_, report) = finds("audit-incomplete", doctor);
+    assert_eq!(report["findings"].as_array().unwrap().len(), 1, "{report}");
+
+    run_args(&["security", "issue", "--dir", pki_text, "--for-user", "eve"]).ok();
+    let as_eve = as_user(
+        &pki.join("user-eve"),
+        &format!("doctor -b {}", broker.address),
+        b"",
+    );
+    assert_eq!(as_eve.status, 6, "{as_eve:?}");
+    assert!(
+        as_eve.stdout.contains("not checked: ") && as_eve.stdout.contains("NotAuthorized"),
+        "{as_eve:?}"
+    );
+
+    let guess = admin.join("guess.toml");
+    std::fs::write(admin.join("guess"), "wrong password").unwrap();
+    std::fs::set_permissions(admin.join("guess"), Permissions::from_mode(0o600)).unwrap();
+    std::fs::write(
+        &guess,
+        "tls.trust.file = 'nodes-ca.pem'\nuser = 'admin'\npassword.file = 'guess'",
+    )
+    .unwrap();
+    finds("logins-failing", || {
+        for _ in 0..5 {
+            broker.run_args(&[
+                "topic",
+                "list",
+                "--timeout",
+                "2s",
+                "--client-config",
+                guess.to_str().unwrap(),
+            ]);
+        }
+        doctor()
+    });
+
+    run_args(&["security", "renew", "--dir", pki_text, "--lifetime", "10d"]).ok();
+    as_user(&admin, "security reload", b"").ok();
+    let (finding, _) = finds("certificate-expiring", doctor);
+    assert!(
+        finding["evidence"].as_str().unwrap().contains("expires in"),
+        "{finding}"
+    );
+
+    std::fs::write(pki.join("node-1/node.pem"), "").unwrap();
+    as_user(&admin, "security reload", b"");
+    finds("certificate-refused", doctor);
+}
+
+#[test]
+fn a_broker_that_hangs_blanks_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = start_cluster(launches(dir.path(), 3, &["cluster.session.timeout=2m"]));
+    let seeds = cluster.seeds();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let (began, within) = (Instant::now(), Duration::from_secs(60));
+        let observer = Observer::new(Client::connect(&seeds[0]).await.unwrap().admin(), within);
+        observer.voters(3).await.unwrap();
+        // Less than the 3 seconds after which other requests try another broker. A busy machine may need several attempts.
+        let mut scope = Scope::OVERVIEW;
+        scope.deadline = Duration::from_millis(2900);
+        loop {
+            let victim = (number_of(observer.controller().await.unwrap()) + 1) % 3;
+            // The client's usual broker is the one that hangs.
+            let admin = Client::connect(&seeds[victim]).await.unwrap().admin();
+            admin.active_brokers().await.unwrap();
+            cluster.process(victim).unwrap().pause().unwrap();
+            let survey = Surveyor::new(admin).survey(&scope).await;
+            cluster.process(victim).unwrap().resume().unwrap();
+            let report = Report::of(&survey);
+            if report.verdict.state == State::Degraded && survey.readings().count() == 2 {
+                assert_eq!(
+                    report.findings[0].subjects,
+                    [Subject::Broker(node_of(victim))]
+                );
+                return;
+            }
+            assert!(began.elapsed() < within, "{report:#?}");
+        }
+    });
+}

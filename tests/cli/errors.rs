@@ -1,0 +1,154 @@
+//! What a user sees when something goes wrong: one line, a hint, and the right exit status.
+
+use highwater_tests::command_line::{command_at, run, run_args, run_command};
+
+/// An address on which no process listens: the port was free a moment ago.
+fn closed_port() -> String {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.local_addr().unwrap().to_string()
+}
+
+#[test]
+fn no_broker() {
+    let address = closed_port();
+    for line in [
+        "topic list",
+        "cluster info",
+        "consume t",
+        "produce t",
+        "topic offsets t",
+    ] {
+        let error = run(&format!("{line} -b {address}")).fails(1);
+        let lines: Vec<&str> = error.lines().collect();
+        assert_eq!(lines.len(), 2, "{error}");
+        assert!(
+            lines[0].starts_with("error: ") && lines[0].contains(&address),
+            "{error}"
+        );
+        assert!(
+            lines[1].starts_with("hint: ") && lines[1].contains("highwater broker"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn no_broker_in_json() {
+    let error = run_args(&["topic", "list", "-o", "json", "-b", &closed_port()]).fails(1);
+    let error: serde_json::Value = serde_json::from_str(&error).unwrap();
+    assert_eq!(error["error"]["code"], "ConnectFailed");
+    assert!(
+        error["error"]["hint"]
+            .as_str()
+            .unwrap()
+            .contains("highwater broker")
+    );
+}
+
+#[test]
+fn somebody_who_does_not_answer() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let error = run(&format!("topic list -b {address} --timeout 200ms")).fails(3);
+    assert!(error.contains("hint: "), "{error}");
+}
+
+#[test]
+fn usage_errors_have_their_own_status() {
+    for line in [
+        "nonsense",
+        "topic",
+        "consume",
+        "consume t -o sideways",
+        "consume t -f %q",
+        "produce t --acks 2",
+        "topic create t -p 0",
+        "topic list -b nonsense",
+    ] {
+        let run = run(line);
+        assert_eq!(run.status, 64, "{line}: {run:?}");
+    }
+    let offset = run("consume t -o sideways").fails(64);
+    assert!(offset.contains("@-1h:end"), "{offset}");
+}
+
+#[test]
+fn without_arguments_the_last_lines_are_what_to_try_first() {
+    let help = run("").fails(64);
+    let last: Vec<&str> = help.trim_end().lines().rev().take(3).collect();
+    assert!(last[2].ends_with("Try first:"), "{help}");
+    assert!(last[1].trim().starts_with("highwater demo "), "{help}");
+    assert!(last[0].trim().starts_with("highwater broker "), "{help}");
+}
+
+#[test]
+fn help_has_examples_for_every_verb() {
+    for line in [
+        "--help",
+        "broker --help",
+        "topic create --help",
+        "topic list --help",
+        "topic describe --help",
+        "topic delete --help",
+        "topic add-partitions --help",
+        "topic config --help",
+        "topic offsets --help",
+        "topic trim --help",
+        "produce --help",
+        "consume --help",
+        "cluster info --help",
+        "cluster health --help",
+        "cluster quorum --help",
+        "cluster voters --help",
+        "node list --help",
+        "node describe --help",
+        "node drain --help",
+        "node undrain --help",
+        "node remove --help",
+        "partition list --help",
+        "partition move --help",
+        "partition elect --help",
+        "balance plan --help",
+        "balance run --help",
+        "balance status --help",
+        "balance cancel --help",
+        "log dump --help",
+        "log verify --help",
+        "config check --help",
+        "config explain --help",
+        "completion --help",
+    ] {
+        let help = run(line).ok();
+        assert!(help.contains("Examples:"), "{line}: {help}");
+    }
+}
+
+#[test]
+fn manual_pages_keep_the_lines_of_examples() {
+    let dir = tempfile::tempdir().unwrap();
+    let pages = dir.path().join("man1");
+    run_args(&["manual", pages.to_str().unwrap()]).ok();
+    let page = |name| std::fs::read_to_string(pages.join(name)).unwrap();
+    assert!(page("highwater.1").contains("\n.nf\n  highwater demo "));
+    assert!(page("highwater-topic-create.1").contains("partitions"));
+    assert!(!pages.join("highwater-help.1").exists());
+}
+
+#[test]
+fn completions_name_the_verbs() {
+    for shell in ["bash", "zsh", "fish"] {
+        let script = run(&format!("completion {shell}")).ok();
+        for verb in ["produce", "consume", "add-partitions"] {
+            assert!(script.contains(verb), "{shell} lacks {verb}");
+        }
+    }
+}
+
+#[test]
+fn several_addresses_are_tried_in_turn() {
+    let broker = highwater_tests::command_line::Broker::start();
+    let closed = closed_port();
+    run_args(&["topic", "list", "-b", &closed, "-b", &broker.address]).ok();
+    let both = format!("{closed},{}", broker.address);
+    run_command(&mut command_at(&both, "topic list"), b"").ok();
+}

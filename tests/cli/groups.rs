@@ -1,0 +1,401 @@
+//! `highwater group`, and `highwater consume --group`.
+
+use std::io::{BufRead as _, BufReader, Lines};
+use std::process::{Child, ChildStdout, Stdio};
+use std::time::{Duration, Instant};
+
+use highwater_tests::command_line::{Broker, highwater, run_args, run_command, signal, wait};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+/// The topic `orders` with four records in two partitions.
+fn broker() -> Broker {
+    let broker = Broker::start();
+    broker.run("topic create orders -p 2").ok();
+    produce(&broker, "0", "a\nb\nc\n");
+    produce(&broker, "1", "d\n");
+    broker
+}
+
+fn produce(broker: &Broker, partition: &str, records: &str) {
+    broker
+        .run_with(&format!("produce orders -p {partition}"), records)
+        .ok();
+}
+
+/// What a member reads until nothing is left.
+#[track_caller]
+fn read(broker: &Broker, more: &str) -> String {
+    let text = broker
+        .run(&format!("consume orders --group billing -e {more}"))
+        .ok();
+    let mut lines: Vec<_> = text.lines().collect();
+    lines.sort_unstable();
+    lines.concat()
+}
+
+#[track_caller]
+fn describe(broker: &Broker) -> Value {
+    broker.run("group describe billing -o json").json()
+}
+
+/// The group as soon as it has committed an offset in every partition.
+#[track_caller]
+fn committed(broker: &Broker) -> Value {
+    let began = Instant::now();
+    loop {
+        let group = describe(broker);
+        let mut partitions = group["partitions"].as_array().unwrap().iter();
+        if partitions.all(|partition| partition["committed_offset"].is_u64()) {
+            return group;
+        }
+        assert!(began.elapsed() < Duration::from_secs(30), "{group}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// A member that reads until it is stopped.
+struct Member {
+    child: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl Member {
+    fn join(broker: &Broker, options: &str) -> Self {
+        let mut child = broker
+            .command(&format!("consume {options} -g billing"))
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        Self { child, lines }
+    }
+
+    fn next(&mut self) -> String {
+        self.lines.next().unwrap().unwrap()
+    }
+
+    fn stop(mut self) {
+        signal(&self.child, Signal::INT);
+        assert_eq!(wait(&mut self.child).code(), Some(0));
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        // It may have ended.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn a_group_from_its_first_record_to_its_deletion() {
+    let broker = broker();
+    let none = broker.run("group list");
+    assert!(none.stderr.contains("no groups yet"), "{none:?}");
+    assert_eq!(none.ok(), "");
+
+    assert_eq!(read(&broker, ""), "abcd");
+    assert_eq!(read(&broker, ""), "");
+    let internal = broker.run("topic list --internal").ok();
+    assert!(internal.contains("__offsets"), "{internal}");
+    assert!(!broker.run("topic list").ok().contains("__"));
+    produce(&broker, "0", "e\n");
+    let group = describe(&broker);
+    assert_eq!(
+        (&group["state"], &group["lag_records"]),
+        (&json!("empty"), &json!(1))
+    );
+    assert!(group["lag_seconds"].as_f64() > Some(0.0), "{group}");
+    let position = |n: usize| {
+        let partition = &group["partitions"][n];
+        ["partition", "committed_offset", "end_offset", "lag_records"]
+            .map(|name| partition[name].as_u64().unwrap())
+    };
+    assert_eq!([position(0), position(1)], [[0, 3, 4, 1], [1, 1, 1, 0]]);
+    let text = broker.run("group describe billing").ok();
+    assert!(
+        text.contains("1 record, ") && text.contains("orders/0"),
+        "{text}"
+    );
+
+    let list = |more: &str| broker.run(&format!("group list -o json {more}")).json();
+    let listed =
+        json!([{ "name": "billing", "state": "empty", "members": 0, "protocol": "consumer" }]);
+    assert_eq!(list(""), listed);
+    assert_eq!(list("--state stable"), json!([]));
+    assert!(broker.run("group list").ok().contains("billing"));
+
+    let delete = |more: &str| broker.run(&format!("group delete billing {more}"));
+    assert_eq!(delete("--dry-run").ok(), "group billing would be deleted\n");
+    assert_eq!(delete("").ok(), "group billing deleted\n");
+    assert_eq!(delete("--if-exists").ok(), "group billing did not exist\n");
+    let gone = delete("").fails(5);
+    assert!(gone.contains("hint: `highwater group list`"), "{gone}");
+    broker.run("group describe billing").fails(5);
+}
+
+#[test]
+fn offsets_are_reset_and_forgotten() {
+    let broker = broker();
+    assert_eq!(read(&broker, ""), "abcd");
+    let reset = |more: &str| broker.run(&format!("group reset billing --topic orders {more}"));
+    let plan = reset("--to start --dry-run").ok();
+    assert!(
+        plan.contains("3 records again") && !plan.contains("are set"),
+        "{plan}"
+    );
+    assert_eq!(read(&broker, ""), "");
+    let set = reset("--to -2 -p 0 -o json").json();
+    let expected = json!([{
+        "topic": "orders", "partition": 0, "committed_offset_before": 3, "committed_offset": 1,
+        "records_again": 2, "records_skipped": 0, "set": true,
+    }]);
+    assert_eq!(set, expected);
+    assert_eq!(read(&broker, ""), "bc");
+    assert!(reset("--to start").ok().contains("are set"));
+    assert_eq!(read(&broker, "--commit never"), "abcd");
+    assert_eq!(read(&broker, "--commit end"), "abcd");
+
+    let outside = reset("--to 9").fails(1);
+    assert!(
+        outside.contains("orders/0 has the offsets 0 to 3"),
+        "{outside}"
+    );
+    reset("--to 0 -p 2").fails(5);
+    // A group can begin with offsets.
+    assert!(
+        broker
+            .run("group reset new --topic orders --to end -y")
+            .ok()
+            .contains("first offset")
+    );
+
+    let forget = |more: &str| broker.run(&format!("group forget billing --topic orders {more}"));
+    let dry = forget("--dry-run").ok();
+    assert_eq!(dry, "2 offsets of group billing would be deleted\n");
+    assert_eq!(forget("-p 1").ok(), "1 offset of group billing deleted\n");
+    assert_eq!(
+        describe(&broker)["partitions"].as_array().map(Vec::len),
+        Some(1)
+    );
+    let nothing = forget("-p 1");
+    assert!(nothing.stderr.contains("nothing there"), "{nothing:?}");
+}
+
+#[test]
+fn a_group_with_members_is_shown_and_protected() {
+    let broker = broker();
+    let mut member = Member::join(&broker, "orders");
+    let mut read: Vec<String> = (0..4).map(|_| member.next()).collect();
+    read.sort_unstable();
+    assert_eq!(read.concat(), "abcd");
+
+    let group = committed(&broker);
+    assert_eq!(group["state"], "stable");
+    let partitions = json!(["orders/0", "orders/1"]);
+    assert_eq!(group["members"][0]["partitions"], partitions);
+    assert_eq!(group["partitions"][1]["member"], group["members"][0]["id"]);
+    let text = broker.run("group describe billing --members");
+    let text = text.ok();
+    assert!(
+        text.contains("highwater-cli") && text.contains("orders/0,1"),
+        "{text}"
+    );
+
+    for line in [
+        "reset billing --topic orders --to start",
+        "delete billing",
+        "delete billing --dry-run",
+        "forget billing --topic orders",
+    ] {
+        let refused = broker.run(&format!("group {line}")).fails(1);
+        assert!(refused.contains("hint: "), "{line}: {refused}");
+    }
+    member.stop();
+    let group = describe(&broker);
+    assert_eq!(
+        (&group["state"], &group["lag_records"]),
+        (&json!("empty"), &json!(0))
+    );
+}
+
+/// It waited for ever for partitions that the other member has.
+#[test]
+fn a_member_without_partitions_is_at_the_end() {
+    let broker = Broker::start();
+    broker.run("topic create one -p 1").ok();
+    broker.run_with("produce one", "a\n").ok();
+    let mut member = Member::join(&broker, "one");
+    assert_eq!(member.next(), "a");
+    assert_eq!(broker.run("consume one -g billing -e").ok(), "");
+    member.stop();
+}
+
+#[test]
+fn a_part_of_a_batch_is_committed() {
+    let broker = broker();
+    let first = read(&broker, "--commit each -n 1 -o start");
+    assert_eq!(first.len(), 1);
+    assert_eq!(read(&broker, "").len(), 3);
+    for range in ["1:3", "+1"] {
+        broker
+            .run(&format!("consume orders -g billing -o {range}"))
+            .fails(64);
+    }
+}
+
+#[test]
+fn a_group_is_watched_until_ctrl_c() {
+    let broker = broker();
+    assert_eq!(read(&broker, ""), "abcd");
+    let mut child = broker
+        .command("group describe billing --watch")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let states = lines.filter(|line| line.as_ref().unwrap().starts_with("state "));
+    assert_eq!(states.take(2).count(), 2);
+    signal(&child, Signal::INT);
+    assert_eq!(wait(&mut child).code(), Some(0));
+}
+
+/// `script` gives the command a terminal.
+#[test]
+fn on_a_terminal_it_asks_first() {
+    let broker = broker();
+    assert_eq!(read(&broker, ""), "abcd");
+    let delete = |answer: &str, more: &str| {
+        let program = env!("CARGO_BIN_EXE_highwater");
+        let line = format!("{program} group delete billing {more}");
+        let mut command = std::process::Command::new("script");
+        command.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+        let clean = highwater();
+        for (name, value) in clean.get_envs() {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        command.env("HIGHWATER_BOOTSTRAP", &broker.address);
+        run_command(&mut command, answer.as_bytes())
+    };
+    let refused = delete("n\n", "");
+    assert_eq!(refused.status, 1, "{refused:?}");
+    let question = "Delete billing and all committed offsets permanently? [y/N]";
+    assert!(refused.stdout.contains(question), "{refused:?}");
+    assert!(refused.stdout.contains("nothing was changed"));
+    describe(&broker);
+    assert!(delete("y\n", "").ok().contains("group billing deleted"));
+    let unasked = delete("", "-y --if-exists").ok();
+    assert!(!unasked.contains("[y/N]"), "{unasked}");
+}
+
+/// The lag by the clocks, which differs between two looks, is left out.
+fn without_times(mut group: Value) -> Value {
+    group["lag_seconds"].take();
+    for partition in group["partitions"].as_array_mut().unwrap() {
+        partition["lag_seconds"].take();
+    }
+    group
+}
+
+#[test]
+fn the_admin_endpoint_and_the_metrics_have_the_same_numbers() {
+    let broker = broker();
+    let get = |path: &str| {
+        let (status, body) = broker.http("GET", path, "");
+        assert_eq!(status, 200, "{path}: {body}");
+        serde_json::from_str::<Value>(&body).unwrap()
+    };
+    assert_eq!(get("/v1/groups")["groups"], json!([]));
+    assert_eq!(broker.http("GET", "/v1/groups/billing", "").0, 404);
+    assert_eq!(read(&broker, ""), "abcd");
+    produce(&broker, "0", "e\n");
+    // It reads the fifth record, and does not commit it.
+    let mut member = Member::join(&broker, "orders --commit never");
+    assert_eq!(member.next(), "e");
+
+    let listed = broker.run("group list -o json").json();
+    assert_eq!(get("/v1/groups")["groups"], listed);
+    let group = get("/v1/groups/billing");
+    assert_eq!(group["lag_records"], 1);
+    assert!(group["lag_seconds"].as_f64() > Some(0.0), "{group}");
+    assert_eq!(without_times(group), without_times(describe(&broker)));
+
+    let samples = [
+        "highwater_group_lag_records{group=\"billing\",topic=\"orders\",partition=\"0\"} 1\n",
+        "highwater_groups{engine=\"consumer\",state=\"stable\"} 1\n",
+        "highwater_group_rebalances_total{reason=\"join\"} 2\n",
+        "highwater_offset_commits_total 2\n",
+    ];
+    // Rebalances are timed to the next tick, and two without a tick between them count as one.
+    let timed = |metrics: &str| {
+        let counts = ["1\n", "2\n"].map(|n| format!("highwater_group_rebalance_seconds_count {n}"));
+        counts.iter().any(|count| metrics.contains(count))
+    };
+    let began = Instant::now();
+    loop {
+        let (_, metrics) = broker.http("GET", "/metrics", "");
+        if samples.iter().all(|sample| metrics.contains(sample)) && timed(&metrics) {
+            break;
+        }
+        assert!(began.elapsed() < Duration::from_secs(30), "{metrics}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+
+    let reset = r#"{"topics": ["orders"], "partitions": [0], "to": {"offset": 1}}"#;
+    let post = || broker.http("POST", "/v1/groups/billing/reset", reset);
+    let (status, refused) = post();
+    assert_eq!(status, 409, "{refused}");
+    assert_eq!(broker.http("DELETE", "/v1/groups/billing", "").0, 409);
+    member.stop();
+    let (status, done) = post();
+    assert_eq!(status, 200, "{done}");
+    let done: Value = serde_json::from_str(&done).unwrap();
+    let expected = json!([{
+        "topic": "orders", "partition": 0, "committed_offset_before": 3, "committed_offset": 1,
+        "records_again": 2, "records_skipped": 0, "set": true,
+    }]);
+    assert_eq!(done["offsets"], expected);
+    assert_eq!(read(&broker, ""), "bce");
+    assert_eq!(broker.http("DELETE", "/v1/groups/billing", "").0, 204);
+    broker.run("group describe billing").fails(5);
+}
+
+#[test]
+fn the_log_of_the_coordinators_can_be_read() {
+    let mut broker = broker();
+    assert_eq!(read(&broker, ""), "abcd");
+    broker.stop();
+    let directory = broker.data_dir().to_str().unwrap();
+    let dump = run_args(&["log", "dump", directory, "--decode", "group"]).ok();
+    let records = dump.lines().filter(|line| line.starts_with('{'));
+    let records: Vec<Value> = records
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let committed = |record: &&Value| record["committed"]["offset"] == 3;
+    let found = records.iter().find(committed);
+    let found = found.unwrap_or_else(|| panic!("{dump}"));
+    assert_eq!(found["group"], "billing");
+}
+
+/// Without a commit the lag is not 0, and a reset to the end skips records.
+#[test]
+fn partitions_without_a_commit_are_not_forgotten() {
+    let broker = broker();
+    let reset = "group reset g --topic orders --to end";
+    broker.run(&format!("{reset} -p 1 -y")).ok();
+    let text = broker.run("group describe g").ok();
+    for part in [
+        "≥ 0 records",
+        "no committed offset in 1 partition",
+        "orders/0",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+    let plan = broker.run(&format!("{reset} --dry-run")).ok();
+    assert!(plan.contains("up to 3 records in 1 partition"), "{plan}");
+}

@@ -1,0 +1,288 @@
+//! A scripted Kafka broker that holds records back, in the ways in which a real one does.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use highwater_kafka::api::{ApiKey, encode_response, read_body, read_client, read_start};
+use highwater_kafka::error::codes;
+use highwater_kafka::messages::api_versions::ApiVersionsResponse;
+use highwater_kafka::messages::describe_configs::{
+    DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
+};
+use highwater_kafka::messages::fetch::{
+    FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData,
+};
+use highwater_kafka::messages::list_offsets::{
+    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
+};
+use highwater_kafka::messages::metadata::{
+    MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::{LeaderEpoch, Offset};
+use highwater_protocol::record_batch::stamp;
+use highwater_tests::command_line::{Broker, Run};
+use parking_lot::Mutex;
+use serde_json::Value;
+
+/// The high watermark of the only partition. The value of each record is its offset.
+const END: i64 = 4;
+
+#[derive(Default)]
+struct Script {
+    start: i64,
+    /// A transaction is open at this offset.
+    open_at: Option<i64>,
+    /// The number of fetches that get no records at offset 2.
+    empty_fetches: u32,
+    is_compacted: bool,
+    /// A fetch that asks for more is throttled.
+    quota_bytes: Option<i32>,
+    /// The number of requests for metadata that find no topic.
+    unknown_answers: u32,
+    /// Connections on which something was fetched.
+    fetchers: u32,
+}
+
+impl Script {
+    fn stable(&self) -> i64 {
+        self.open_at.unwrap_or(END)
+    }
+
+    fn metadata(&mut self, port: u16) -> MetadataResponse {
+        let mut topic = MetadataResponseTopic {
+            name: Some("t".to_owned()),
+            ..MetadataResponseTopic::default()
+        };
+        if self.unknown_answers > 0 {
+            self.unknown_answers -= 1;
+            topic.error_code = codes::UNKNOWN_TOPIC_OR_PARTITION;
+        } else {
+            topic.partitions.push(MetadataResponsePartition::default());
+        }
+        MetadataResponse {
+            brokers: vec![MetadataResponseBroker {
+                host: "127.0.0.1".to_owned(),
+                port: port.into(),
+                ..MetadataResponseBroker::default()
+            }],
+            topics: vec![topic],
+            ..MetadataResponse::default()
+        }
+    }
+
+    fn offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+        let offset = match request.topics[0].partitions[0].timestamp {
+            -2 => self.start,
+            _ if request.isolation_level == 1 => self.stable(),
+            _ => END,
+        };
+        ListOffsetsResponse {
+            topics: vec![ListOffsetsTopicResponse {
+                name: "t".to_owned(),
+                partitions: vec![ListOffsetsPartitionResponse {
+                    offset,
+                    ..ListOffsetsPartitionResponse::default()
+                }],
+            }],
+            ..ListOffsetsResponse::default()
+        }
+    }
+
+    fn fetch(&mut self, request: &FetchRequest) -> FetchResponse {
+        if self
+            .quota_bytes
+            .is_some_and(|most| request.max_bytes > most)
+        {
+            return FetchResponse {
+                throttle_time_ms: 300,
+                ..FetchResponse::default()
+            };
+        }
+        let offset = request.topics[0].partitions[0].fetch_offset;
+        let mut records = Vec::new();
+        if offset == 2 && self.empty_fetches > 0 {
+            self.empty_fetches -= 1;
+        } else if offset < self.stable() {
+            let mut builder = BatchBuilder::new(Compression::None, None);
+            let now = highwater_client::moment::now();
+            builder.push(now, None, Some(offset.to_string().as_bytes()), &[]);
+            records = builder.build().to_vec();
+            let base = Offset::new(offset.unsigned_abs());
+            stamp(&mut records, base, LeaderEpoch::ZERO);
+        }
+        FetchResponse {
+            responses: vec![FetchableTopicResponse {
+                partitions: vec![PartitionData {
+                    high_watermark: END,
+                    last_stable_offset: self.stable(),
+                    records: Some(records.into()),
+                    ..PartitionData::default()
+                }],
+                ..FetchableTopicResponse::default()
+            }],
+            ..FetchResponse::default()
+        }
+    }
+
+    fn settings(&self) -> DescribeConfigsResponse {
+        let policy = if self.is_compacted {
+            "compact"
+        } else {
+            "delete"
+        };
+        DescribeConfigsResponse {
+            results: vec![DescribeConfigsResult {
+                configs: vec![DescribeConfigsResourceResult {
+                    name: "cleanup.policy".to_owned(),
+                    value: Some(policy.to_owned()),
+                    ..DescribeConfigsResourceResult::default()
+                }],
+                ..DescribeConfigsResult::default()
+            }],
+            ..DescribeConfigsResponse::default()
+        }
+    }
+}
+
+fn serve(mut stream: TcpStream, script: &Mutex<Script>) -> io::Result<()> {
+    let (port, mut has_fetched) = (stream.local_addr()?.port(), false);
+    loop {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length)?;
+        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut frame)?;
+        let (start, rest) = read_start(Bytes::from(frame)).unwrap();
+        let (api, version) = (ApiKey::from_number(start.api).unwrap(), start.version);
+        let (_, body) = read_client(api, version, rest, 16).unwrap();
+        let (id, mut script) = (start.correlation_id, script.lock());
+        let response = match api {
+            ApiKey::Metadata => encode_response(api, version, id, &script.metadata(port)),
+            ApiKey::ListOffsets => {
+                encode_response(api, version, id, &script.offsets(&read_body(body).unwrap()))
+            }
+            ApiKey::Fetch => {
+                script.fetchers += u32::from(!has_fetched);
+                has_fetched = true;
+                encode_response(api, version, id, &script.fetch(&read_body(body).unwrap()))
+            }
+            ApiKey::DescribeConfigs => encode_response(api, version, id, &script.settings()),
+            _ => encode_response(api, version, id, &ApiVersionsResponse::default()),
+        };
+        stream.write_all(&response.concat())?;
+    }
+}
+
+/// The scripted source, and a broker with the topic to copy to.
+struct Stage {
+    script: Arc<Mutex<Script>>,
+    from: String,
+    to: Broker,
+}
+
+impl Stage {
+    fn new(script: Script) -> Self {
+        let script = Arc::new(Mutex::new(script));
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let from = listener.local_addr().unwrap().to_string();
+        let shared = Arc::clone(&script);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().map_while(Result::ok) {
+                let script = Arc::clone(&shared);
+                std::thread::spawn(move || serve(stream, &script));
+            }
+        });
+        let to = Broker::start();
+        to.run("topic create t -p 1").ok();
+        Self { script, from, to }
+    }
+
+    fn import(&self, more: &str) -> Run {
+        let from = &self.from;
+        self.to
+            .run(&format!("import t --from {from} -o json {more}"))
+    }
+
+    fn copied(&self) -> String {
+        self.to.run("consume t -e -f %v").ok()
+    }
+}
+
+#[test]
+fn an_empty_response_is_not_the_end() {
+    let stage = Stage::new(Script {
+        empty_fetches: 2,
+        ..Script::default()
+    });
+    assert_eq!(stage.import("").json()["is_complete"], true);
+    assert_eq!(stage.copied(), "0123");
+}
+
+#[test]
+fn records_that_never_come_are_an_error_unless_compaction_has_removed_them() {
+    let stage = Stage::new(Script {
+        empty_fetches: u32::MAX,
+        ..Script::default()
+    });
+    let error = stage.import("--timeout 3s").fails(3);
+    assert!(error.contains("no records from offset 2"), "{error}");
+    stage.script.lock().is_compacted = true;
+    assert_eq!(stage.import("--timeout 3s").json()["is_complete"], true);
+    assert_eq!(stage.copied(), "01");
+}
+
+#[test]
+fn a_copy_that_an_open_transaction_holds_back_is_not_complete() {
+    let stage = Stage::new(Script {
+        open_at: Some(1),
+        ..Script::default()
+    });
+    let held = stage.import("--transaction-wait 1500ms");
+    let result: Value = held.stdout.parse().unwrap();
+    assert_eq!(result["is_complete"], false);
+    let error = held.fails(3);
+    assert!(
+        error.contains("waiting for a transaction that is open at offset 1"),
+        "{error}"
+    );
+    assert!(error.contains("OpenTransaction"), "{error}");
+    stage.script.lock().open_at = None;
+    assert_eq!(stage.import("").json()["is_complete"], true);
+    assert_eq!(stage.copied(), "0123");
+}
+
+#[test]
+fn records_that_the_source_deleted_before_they_were_copied_are_reported_once() {
+    let stage = Stage::new(Script {
+        open_at: Some(1),
+        ..Script::default()
+    });
+    stage.import("--transaction-wait 1ms").fails(3);
+    *stage.script.lock() = Script {
+        start: END,
+        ..Script::default()
+    };
+    let late = stage.import("");
+    let result: Value = late.stdout.parse().unwrap();
+    assert_eq!(result["is_complete"], false);
+    assert_eq!(result["missed_offsets"], 3);
+    assert!(late.fails(2).contains("from offset 1 to 4"));
+    stage.import("").ok();
+}
+
+#[test]
+fn a_quota_and_a_broker_with_old_metadata_only_delay_the_copy() {
+    let stage = Stage::new(Script {
+        quota_bytes: Some(1 << 20),
+        unknown_answers: 2,
+        ..Script::default()
+    });
+    let run = stage.import("");
+    assert!(run.stderr.contains("a quota"), "{run:?}");
+    assert_eq!(run.json()["is_complete"], true);
+    assert_eq!(stage.copied(), "0123");
+    assert_eq!(stage.script.lock().fetchers, 1);
+}

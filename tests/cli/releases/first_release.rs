@@ -1,0 +1,165 @@
+//! Release 07874dc has other layouts than all later ones, and had no `security.mode`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, Launch};
+use highwater_storage::disk::FsDisk;
+use highwater_storage::durable_file;
+use highwater_tests::broker_process::refused;
+use highwater_tests::cluster_process::free_addresses;
+use serde_json::Value;
+
+use super::fixtures::{Fixture, files};
+use super::record::fill_metadata_log;
+use super::workdir::{http, reach};
+use super::{items, releases_dir, text};
+
+fn fixture(name: &str) -> Fixture {
+    Fixture::unpack(&releases_dir().join("07874dc"), name)
+}
+
+fn snapshot(node: &Path) -> Option<PathBuf> {
+    let mut all = files(&node.join("raft")).into_iter();
+    all.find(|path| path.extension().is_some_and(|end| end == "snapshot"))
+}
+
+/// Raises `metadata.version` and adds a node, which gets the metadata as it is stored. All of it outlasts a restart.
+fn upgrade_and_grow(fixture: &Fixture, mut cluster: Cluster) {
+    let work = &fixture.work;
+    let upgraded = work.json(&format!("cluster upgrade -y {}", reach(&cluster)));
+    let highest = MetadataVersions::KNOWN.highest.get();
+    assert_eq!(upgraded["now"], highest, "{upgraded}");
+    let seeds = format!("cluster.seeds={}", cluster.seeds().join(","));
+    let launch = work.launch("new", &free_addresses(1)[0]);
+    let added = cluster.add(launch.settings([&seeds]));
+    let new = added.unwrap_or_else(|error| panic!("{error}"));
+    let topics = |cluster: &Cluster, at: usize| {
+        let admin = cluster.process(at).unwrap().admin_address();
+        let (_, body) = http(admin, "GET /v1/topics/orders", "", None);
+        let topic: Value = serde_json::from_str(&body).unwrap();
+        (
+            topic["id"].as_str().unwrap().to_owned(),
+            topic["configs"].clone(),
+        )
+    };
+    assert_eq!(topics(&cluster, new), topics(&cluster, 0));
+    work.restart(&mut cluster);
+    let mut checks = items(&fixture.expected["checks"]).to_vec();
+    checks.retain(|check| !text(&check["run"]).starts_with("cluster info"));
+    let reach = format!("-b {}", cluster.seeds()[new]);
+    fixture.assert("through the new node", &Value::from(checks), &reach);
+    // Groups need the raised version.
+    let read = work.ok(&format!("consume reborn -g readers -e -f %o {reach}"));
+    assert_eq!(read, "012");
+}
+
+#[test]
+fn a_new_node_joins_from_an_old_snapshot() {
+    let fixture = fixture("clean");
+    upgrade_and_grow(&fixture, fixture.start());
+    assert!(snapshot(&fixture.work.path().join("new")).is_some());
+}
+
+#[test]
+fn a_new_node_joins_from_old_entries() {
+    let fixture = fixture("cluster");
+    upgrade_and_grow(&fixture, fixture.start());
+    assert_eq!(snapshot(&fixture.work.path().join("new")), None);
+}
+
+#[test]
+#[ignore = "writes 5,000 entries of metadata; .ci/rolling-upgrade runs it"]
+fn old_metadata_outlasts_a_new_snapshot() {
+    let fixture = fixture("cluster");
+    let mut cluster = fixture.start();
+    fill_metadata_log(cluster.processes(), "reborn");
+    fixture.work.restart(&mut cluster);
+    upgrade_and_grow(&fixture, cluster);
+    assert!(snapshot(&fixture.work.path().join("new")).is_some());
+}
+
+#[test]
+fn a_directory_stays_open_to_its_network_until_it_was_closed() {
+    let fixture = fixture("bounds");
+    let work = &fixture.work;
+    let start = |launch: &Launch| {
+        BrokerProcess::start(launch, &Cleanup::default()).unwrap_or_else(|error| panic!("{error}"))
+    };
+    let open = work.launch("node-1", "0.0.0.0:0");
+    let check = |dir: &str, key: &str| {
+        let line = format!("config check --set data.dir={dir} --set {key}=0.0.0.0:7000");
+        work.run(&line, "").status == 0
+    };
+    assert!(check("node-1", "listen") && check("node-1", "admin.listen"));
+    assert!(!check("node-1", "console.listen") && !check("new", "listen"));
+    for starts in 1..=2 {
+        let broker = start(&open);
+        let log = std::fs::read_to_string(open.log().unwrap()).unwrap();
+        assert_eq!(log.matches("`security.mode` is not set").count(), starts);
+        let port = broker.address().port();
+        let findings = work.run(&format!("doctor -o json -b 127.0.0.1:{port}"), "");
+        assert!(
+            findings.stdout.contains("cluster-open"),
+            "{}",
+            findings.stdout
+        );
+        broker.stop().unwrap();
+    }
+    let closed = work.launch("node-1", &free_addresses(1)[0]);
+    let closed = closed.arguments(["--secure"]);
+    let log = refused(&closed);
+    assert!(log.contains("cluster upgrade"), "{log}");
+    assert!(check("node-1", "listen"), "a failed attempt closes nothing");
+    let broker = start(&open.settings(["security.mode=off"]));
+    let port = broker.address().port();
+    work.ok(&format!("cluster upgrade -y -b 127.0.0.1:{port}"));
+    broker.stop().unwrap();
+    start(&closed).stop().unwrap();
+    assert!(!check("node-1", "listen"));
+
+    start(&work.launch("new", "127.0.0.1:0")).stop().unwrap();
+    let log = refused(&work.launch("new", "0.0.0.0:0"));
+    assert!(log.contains("security.mode"), "{log}");
+}
+
+#[test]
+fn a_directory_that_cannot_be_opened_says_why_and_is_unchanged() {
+    let fixture = fixture("clean");
+    let node = fixture.work.path().join("node-1");
+    let content = || -> BTreeMap<PathBuf, Vec<u8>> {
+        let read = |path: PathBuf| (path.clone(), std::fs::read(path).unwrap());
+        files(&node).into_iter().map(read).collect()
+    };
+    let is_refused = |path: &Path, spoil: &dyn Fn(&Path), reason: &str| {
+        let whole = std::fs::read(path).unwrap();
+        spoil(path);
+        let before = content();
+        let log = refused(&fixture.work.launch("node-1", "127.0.0.1:0"));
+        let is_named = log.contains(path.to_str().unwrap());
+        assert!(is_named && log.contains(reason), "{reason}: {log}");
+        assert!(content() == before, "changed: {log}");
+        std::fs::write(path, whole).unwrap();
+    };
+    let envelope = |kind: [u8; 4], version: u16| {
+        move |path: &Path| durable_file::replace(&FsDisk, path, kind, version, &[1; 36]).unwrap()
+    };
+    let flip = |at: usize| {
+        move |path: &Path| {
+            let mut bytes = std::fs::read(path).unwrap();
+            bytes[at] ^= 8;
+            std::fs::write(path, bytes).unwrap();
+        }
+    };
+    let (data_dir, vote) = (node.join("data-dir"), node.join("raft/vote"));
+    let snapshot = snapshot(&node).unwrap();
+    is_refused(&data_dir, &envelope(*b"HWid", 9), "version 9");
+    is_refused(&data_dir, &envelope(*b"HWid", 1), "payload of 36 bytes");
+    is_refused(&data_dir, &flip(20), "restore");
+    is_refused(&node.join("identity"), &flip(0), "restore");
+    is_refused(&vote, &envelope(*b"RVot", 9), "version 9");
+    is_refused(&vote, &flip(14), "restore");
+    is_refused(&snapshot, &flip(7), "version 9");
+    is_refused(&snapshot, &flip(200), "restore");
+}

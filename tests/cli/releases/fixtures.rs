@@ -1,0 +1,246 @@
+//! What a release has stored opens whole, opens again, and takes new records.
+//!
+//! A fixture is `NAME.tar.gz`, with `NAME.json` beside it:
+//!
+//! | field | meaning |
+//! |---|---|
+//! | `nodes`, `settings` | the data directories, and the settings of their brokers |
+//! | `offline` | checks without a broker |
+//! | `prepare` | checks that run once, before the others |
+//! | `checks` | checks that hold after every start |
+//! | `then` | checks that write |
+//! | `users`, `tokens` | logins, which are checked with security on |
+//!
+//! A check is a command (`run`, `stdin`) with its `status`, 0 by default, and its output: `text`, `json` to which fields
+//! may have been added, or the digest of its `records`. With `after_loading` it waits for coordinators.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+
+use highwater_rig::{BrokerProcess, Cleanup, Cluster};
+use highwater_tests::cluster_process::free_addresses;
+use serde_json::{Value, json};
+
+use super::workdir::{Workdir, http, patiently, reach, stop_cleanly};
+use super::{entries, items, members, read_json, releases, text};
+
+/// Fixtures that are checked at the same time.
+const PARALLEL: usize = 4;
+
+/// An unpacked fixture.
+pub(crate) struct Fixture {
+    pub(crate) work: Workdir,
+    pub(crate) expected: Value,
+    name: String,
+}
+
+impl Fixture {
+    pub(crate) fn unpack(release: &Path, name: &str) -> Self {
+        let work = Workdir::new();
+        work.tar(&["-xzf"], &release.join(format!("{name}.tar.gz")), &[]);
+        Self {
+            work,
+            expected: read_json(&release.join(format!("{name}.json"))),
+            name: format!("{}/{name}", release.file_name().unwrap().display()),
+        }
+    }
+
+    fn strings(&self, field: &str) -> Vec<String> {
+        let values = items(&self.expected[field]).iter();
+        values.map(|value| text(value).to_owned()).collect()
+    }
+
+    pub(crate) fn start(&self) -> Cluster {
+        self.work
+            .start(&self.strings("nodes"), &self.strings("settings"))
+    }
+
+    /// Runs checks, with the words `reach` after each command.
+    pub(crate) fn assert(&self, stage: &str, checks: &Value, reach: &str) {
+        for check in items(checks) {
+            let attempt = || outcome(&self.work, check, reach);
+            let result = if check["after_loading"] == true {
+                patiently(attempt)
+            } else {
+                attempt()
+            };
+            if let Err(problem) = result {
+                panic!("{}, {stage}: {}: {problem}", self.name, check["run"]);
+            }
+        }
+    }
+
+    pub(crate) fn check(&self) {
+        let expected = &self.expected;
+        self.assert("offline", &expected["offline"], "");
+        let nodes = self.strings("nodes");
+        if nodes.is_empty() {
+            return;
+        }
+        let mut cluster = self.start();
+        let reach = reach(&cluster);
+        self.assert("preparation", &expected["prepare"], &reach);
+        self.assert("first start", &expected["checks"], &reach);
+        self.work.restart(&mut cluster);
+        self.assert("second start", &expected["checks"], &reach);
+        self.assert("new records", &expected["then"], &reach);
+        stop_cleanly(&mut cluster);
+        for node in &nodes {
+            self.work.ok(&format!("log verify {node}"));
+        }
+        if expected["users"].is_array() {
+            self.check_logins(&nodes[0]);
+        }
+    }
+
+    /// Closes the broker with new certificates. The stored passwords, rules and tokens must be in force.
+    fn check_logins(&self, node: &str) {
+        let addresses = free_addresses(1);
+        let launch = self.work.launch(node, &addresses[0]);
+        let launch = launch.settings(self.strings("settings"));
+        let broker = BrokerProcess::start(&launch.arguments(["--secure"]), &Cleanup::default());
+        let broker = broker.unwrap_or_else(|error| panic!("{}: {error}", self.name));
+        let certificates = files(&self.work.path().join(node).join("security"));
+        let trust = certificates
+            .iter()
+            .find(|path| path.ends_with("nodes-ca.pem"));
+        let trust = trust.unwrap().strip_prefix(self.work.path()).unwrap();
+        let password = self.work.path().join("password");
+        for user in items(&self.expected["users"]) {
+            std::fs::write(&password, text(&user["password"])).unwrap();
+            std::fs::set_permissions(&password, std::fs::Permissions::from_mode(0o600)).unwrap();
+            let name = text(&user["name"]);
+            let reach = format!(
+                "-b {} --tls-trust {} --user {name} --password-file password",
+                broker.address(),
+                trust.display()
+            );
+            self.assert(&format!("as {name}"), &user["checks"], &reach);
+        }
+        for token in items(&self.expected["tokens"]) {
+            let secret = Some(text(&token["token"]));
+            let (status, _) = http(broker.admin_address(), "GET /v1/topics", "", secret);
+            assert_eq!(token["status"], status, "{}: {}", self.name, token["name"]);
+        }
+    }
+}
+
+/// All files below a directory.
+pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
+    let below = |path: PathBuf| {
+        if path.is_dir() {
+            files(&path)
+        } else {
+            vec![path]
+        }
+    };
+    entries(dir).into_iter().flat_map(below).collect()
+}
+
+fn outcome(work: &Workdir, check: &Value, reach: &str) -> Result<(), String> {
+    let line = format!("{} {reach}", text(&check["run"]));
+    let ended = work.run(&line, text(&check["stdin"]));
+    if i64::from(ended.status) != check["status"].as_i64().unwrap_or(0) {
+        return Err(format!("status {}: {}", ended.status, ended.stderr));
+    }
+    let (expected, found) = if let Some(expected) = check.get("records") {
+        (expected, json!(digest(&ended.stdout)))
+    } else if let Some(expected) = check.get("json") {
+        (expected, serde_json::from_str(&ended.stdout).unwrap())
+    } else if let Some(expected) = check.get("text") {
+        (expected, json!(ended.stdout))
+    } else {
+        return Ok(());
+    };
+    if is_within(expected, &found) {
+        return Ok(());
+    }
+    Err(format!("expected {expected}, found {found}"))
+}
+
+/// Objects may have gained fields. Arrays have the same entries, in any order.
+fn is_within(expected: &Value, found: &Value) -> bool {
+    match (expected, found) {
+        (Value::Object(_), Value::Object(found)) => members(expected)
+            .all(|(key, value)| found.get(key).is_some_and(|found| is_within(value, found))),
+        (Value::Array(expected), Value::Array(found)) => {
+            let is_found = |entry: &Value| found.iter().any(|other| is_within(entry, other));
+            expected.len() == found.len() && expected.iter().all(is_found)
+        }
+        _ => expected == found,
+    }
+}
+
+/// The number of the records that `consume --output json` has printed, and the 64-bit FNV-1a hash of their content, by
+/// partition and in the order of arrival.
+pub(crate) fn digest(lines: &str) -> String {
+    const FIELDS: &str = "partition offset timestamp key key_base64 value value_base64";
+    let parse = |line: &str| serde_json::from_str::<Value>(line).unwrap();
+    let mut records: Vec<Value> = lines.lines().map(parse).collect();
+    records.sort_by_key(|record| record["partition"].as_u64());
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    for record in &records {
+        let mut content: Vec<&Value> = FIELDS.split(' ').map(|name| &record[name]).collect();
+        for header in items(&record["headers"]) {
+            content.extend([&header["name"], &header["value"]]);
+        }
+        for byte in serde_json::to_vec(&content).unwrap() {
+            hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        }
+    }
+    format!("{} records, {hash:016x}", records.len())
+}
+
+/// The names of the fixtures of a release.
+pub(crate) fn names(release: &Path) -> Vec<String> {
+    let archive = |path: &PathBuf| {
+        let name = path.file_name()?.to_str()?.strip_suffix(".tar.gz")?;
+        Some(name.to_owned())
+    };
+    let names: Vec<String> = entries(release).iter().filter_map(archive).collect();
+    for needed in ["clean", "killed", "cluster"] {
+        let is_there = names.iter().any(|name| name == needed);
+        assert!(is_there, "{} lacks {needed}", release.display());
+    }
+    names
+}
+
+#[test]
+fn every_fixture_opens_whole_and_takes_new_records() {
+    let mut waiting = Vec::new();
+    for release in releases() {
+        waiting.extend(
+            names(&release)
+                .into_iter()
+                .map(|name| (release.clone(), name)),
+        );
+    }
+    // The clusters take longest, so they come first.
+    waiting.sort_by_key(|(_, name)| name == "cluster");
+    let waiting = Mutex::new(waiting);
+    let next = || waiting.lock().unwrap().pop();
+    std::thread::scope(|scope| {
+        for _ in 0..PARALLEL {
+            scope.spawn(|| {
+                while let Some((release, name)) = next() {
+                    Fixture::unpack(&release, &name).check();
+                }
+            });
+        }
+    });
+}
+
+#[test]
+fn a_comparison_allows_new_fields_and_nothing_else() {
+    let expected = json!([{"name": "a", "end": 1}, {"name": "b"}]);
+    let is_same = |found: Value| is_within(&expected, &found);
+    assert!(is_same(
+        json!([{"name": "b"}, {"name": "a", "end": 1, "new": 2}])
+    ));
+    assert!(!is_same(json!([{"name": "b"}, {"name": "a", "end": 2}])));
+    assert!(!is_same(json!([{"name": "b"}, {"name": "a"}])));
+    assert!(!is_same(
+        json!([{"name": "b"}, {"name": "a", "end": 1}, {"name": "c"}])
+    ));
+}

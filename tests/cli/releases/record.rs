@@ -1,0 +1,372 @@
+//! Records this build as a release: its fixtures and its surface (docs/TESTING.md, "Making a release").
+//!
+//! The expected results are what the build returns before its data is packed. Nothing in a fixture may expire.
+
+use std::io::Write as _;
+use std::path::Path;
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_rig::{BrokerProcess, Cluster};
+use highwater_tests::raw::RawClient;
+use highwater_tests::requests::alter_request;
+use serde_json::{Value, json};
+
+use super::fixtures::{Fixture, digest, files, names};
+use super::workdir::{Workdir, reach, stop_cleanly, until};
+use super::{items, members, releases_dir, surface, text};
+
+const SETTINGS: [&str; 4] = [
+    "offsets.retention=365000d",
+    "transactional.id.expiration=365000d",
+    "groups.partitions=2",
+    "transactions.partitions=2",
+];
+const SMALL_SEGMENTS: &str = "-c segment.bytes=64KiB -c max.message.bytes=32KiB";
+const PASSWORD: &str = "a-password-for-tests";
+
+/// Changes a setting of a topic until every broker has a snapshot of the metadata, and has purged entries.
+pub(crate) fn fill_metadata_log<'a>(brokers: impl Iterator<Item = &'a BrokerProcess>, topic: &str) {
+    let brokers: Vec<_> = brokers.collect();
+    let mut client = RawClient::hello(brokers[0].address());
+    for number in 0..5_100 {
+        let delay = format!("{}ms", 200 + number % 2);
+        let request = alter_request(topic, "flush.max.delay", &delay);
+        until("a setting is changed", || {
+            let response = client.call(&request);
+            response.is_ok_and(|response| response.topics[0].error == ErrorCode::None)
+        });
+    }
+    for broker in brokers {
+        let purged = broker.launch().data_dir().join("raft/purged");
+        until("entries are purged", || purged.exists());
+    }
+}
+
+/// Lines for `produce --from-json`, with every shape of record. There are `keys` different keys.
+fn records(count: u64, keys: u64) -> String {
+    let record = |n: u64| {
+        let mut record = json!({
+            "timestamp": 1_700_000_000_000 + 1000 * n,
+            "key": format!("key-{}", n % keys),
+            "value": format!("value {n} ü {}", "x".repeat(150)),
+        });
+        match n % 20 {
+            1 => record["value"] = Value::Null,
+            2 => {
+                record["headers"] =
+                    json!([{"name": "n", "value": "a"}, {"name": "n", "value": "b"}]);
+            }
+            _ => {}
+        }
+        format!("{record}\n")
+    };
+    (0..count).map(record).collect()
+}
+
+/// Only the named fields of an object, or of each object of an array.
+fn only(value: &Value, names: &str) -> Value {
+    if let Value::Array(all) = value {
+        return all.iter().map(|one| only(one, names)).collect();
+    }
+    let kept = names
+        .split(' ')
+        .map(|name| (name, value.get(name).expect(name).clone()));
+    kept.collect()
+}
+
+/// Writes an object with a line for each member, or for each of its items if they are objects.
+fn write_json(path: &Path, object: &Value) {
+    let member = |(name, value): (&String, &Value)| {
+        let name = json!(name);
+        if !value[0].is_object() {
+            return format!(" {name}: {value}");
+        }
+        let lines: Vec<_> = items(value)
+            .iter()
+            .map(|item| format!("  {item}"))
+            .collect();
+        format!(" {name}: [\n{}\n ]", lines.join(",\n"))
+    };
+    let lines: Vec<_> = members(object).map(member).collect();
+    std::fs::write(path, format!("{{\n{}\n}}\n", lines.join(",\n"))).unwrap();
+}
+
+/// A cluster that is being used.
+struct Story {
+    cluster: Cluster,
+    nodes: Vec<String>,
+    work: Workdir,
+}
+
+impl Story {
+    fn start(brokers: usize) -> Self {
+        let work = Workdir::new();
+        let nodes: Vec<_> = (1..=brokers).map(|n| format!("node-{n}")).collect();
+        let cluster = work.start(&nodes, &SETTINGS.map(str::to_owned));
+        let story = Self {
+            cluster,
+            nodes,
+            work,
+        };
+        until("all are voters", || {
+            let quorum = story.json("cluster quorum");
+            let members = items(&quorum["members"]).iter();
+            members.filter(|member| member["voter"] == true).count() == brokers
+        });
+        story
+    }
+
+    fn feed(&self, line: &str, stdin: &str) -> String {
+        let ended = self
+            .work
+            .run(&format!("{line} {}", reach(&self.cluster)), stdin);
+        assert_eq!(ended.status, 0, "`{line}`: {}", ended.stderr);
+        ended.stdout
+    }
+
+    fn run(&self, line: &str) -> String {
+        self.feed(line, "")
+    }
+
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} -o json"))).unwrap()
+    }
+
+    fn create(&self, topic: &str, options: &str) {
+        self.run(&format!(
+            "topic create {topic} -c retention.ms=unlimited {options}"
+        ));
+    }
+
+    fn produce(&self, topic: &str, options: &str, records: &str) {
+        self.feed(
+            &format!("produce {topic} --from-json --batch 8KiB {options}"),
+            records,
+        );
+    }
+
+    fn count(&self, topic: &str) -> usize {
+        let line = format!("consume {topic} -e --read-uncommitted --output json");
+        self.run(&line).lines().count()
+    }
+
+    fn await_file(&self, end: &str) {
+        // Files come and go meanwhile, but the directories of logs stay.
+        let is_it = |path: &std::path::PathBuf| path.to_string_lossy().ends_with(end);
+        until(end, || {
+            files(&self.work.path().join("node-1")).iter().any(is_it)
+        });
+    }
+
+    fn abort_transaction(&self) {
+        let before = self.count("ledger");
+        let reach = reach(&self.cluster);
+        let line = format!("produce ledger --from-json --transaction fails {reach}");
+        let mut producer = self.work.command(&line).spawn().unwrap();
+        let mut input = producer.stdin.take().unwrap();
+        input.write_all(records(5, 5).as_bytes()).unwrap();
+        until("the records arrive", || self.count("ledger") == before + 5);
+        input.write_all(b"not a record\n").unwrap();
+        drop(input);
+        assert!(!producer.wait_with_output().unwrap().status.success());
+    }
+
+    /// Every kind of log and of file in it, and groups.
+    fn fill(&self) {
+        self.create("orders", &format!("-p 2 {SMALL_SEGMENTS}"));
+        self.produce("orders", "-p 0", &records(1200, 1200));
+        self.produce("orders", "-p 1", &records(900, 900));
+        self.run("topic trim orders -p 1 --before 450 -y");
+        self.create(
+            "packed",
+            "-c durability=replicated -c segment.ms=1ms -c index.interval.bytes=256",
+        );
+        for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
+            self.produce("packed", &format!("-z {codec}"), &records(60, 60));
+        }
+        self.run("topic add-partitions packed --to 2");
+
+        self.create("ledger", SMALL_SEGMENTS);
+        self.abort_transaction();
+        self.produce("ledger", "--transaction pays", &records(500, 500));
+        self.abort_transaction();
+        self.await_file(".aborted");
+
+        self.create(
+            "table",
+            &format!("{SMALL_SEGMENTS} -c delete.retention.ms=365000d"),
+        );
+        // The last segments have keys that occur once, so that no later pass removes anything.
+        let once = records(500, 500).replace("key-", "once-");
+        self.produce("table", "", &(records(800, 40) + &once));
+        self.run("topic config table set cleanup.policy=compact");
+        until("a pass", || self.count("table") == 540);
+        self.await_file("/cleaned");
+
+        self.run("consume orders -g billing -e");
+        self.run("group reset billing --topic orders -p 0 --to 700 -y");
+        self.create("reborn", "");
+        self.run("topic delete reborn -y");
+        self.create("reborn", "");
+        self.produce("reborn", "", &records(3, 3));
+    }
+
+    /// Adds users, rules, a quota and tokens, and their checks to `expected`.
+    fn grant(&self, expected: &mut Value) {
+        self.feed("user create shop", &format!("{PASSWORD}\n"));
+        self.run("user create boss --administrator --no-password");
+        self.run("acl allow shop read --topic ord* --topic reborn");
+        self.run("acl deny shop all --topic reborn");
+        self.run("quota set --for-user shop produce-bytes=10MiB");
+        let token = |name: &str, status: u16| {
+            let made = self.json(&format!("token create {name} --for boss --forever"));
+            json!({"name": name, "token": made["token"], "status": status})
+        };
+        expected["tokens"] = json!([token("monitor", 200), token("revoked", 401)]);
+        self.run("token revoke revoked");
+        let read = |topic: &str, status: u8| json!({"run": format!("consume {topic} -p 0 -e -n 1"), "status": status});
+        expected["users"] = json!([
+            {"name": "shop", "password": PASSWORD, "checks": [read("orders", 0), read("reborn", 4)]},
+            {"name": "shop", "password": "another", "checks": [read("orders", 4)]},
+        ]);
+        for line in ["acl list", "quota list"] {
+            let check = json!({"run": format!("{line} -o json"), "json": self.json(line)});
+            expected["checks"].as_array_mut().unwrap().push(check);
+        }
+    }
+
+    /// The checks of what the cluster has now. A backup has neither ids nor transactions.
+    fn expected(&self, about: &str, is_backup: bool) -> Value {
+        let check = |line: &str, fields: &str| json!({"run": format!("{line} -o json"), "json": only(&self.json(line), fields)});
+        let read = |line: String| json!({"records": digest(&self.run(&line)), "run": line});
+        let (mut checks, mut then) = (
+            vec![check("topic list", "name partitions replicas")],
+            Vec::new(),
+        );
+        for topic in items(&self.json("topic list")) {
+            let name = text(&topic["name"]);
+            let offsets = format!("topic offsets {name}");
+            checks.push(check(&offsets, "partition start_offset end_offset"));
+            let settings = self.json(&format!("topic config {name} get"));
+            let own = items(&settings)
+                .iter()
+                .filter(|one| one["source"] == "topic");
+            let keys: Vec<_> = own.map(|one| text(&one["key"])).collect();
+            checks.push(check(
+                &format!("topic config {name} get {}", keys.join(" ")),
+                "key value",
+            ));
+            checks.push(read(format!("consume {name} -e --output json")));
+            let end = self.json(&offsets)[0]["end_offset"].clone();
+            then.push(json!({"run": format!("produce {name} -p 0 -k new"), "stdin": "later\n"}));
+            let line = format!("consume {name} -p 0 -o {end} -e -n 1 -f %o:%v");
+            then.push(json!({"run": line, "text": format!("{end}:later")}));
+        }
+        checks.push(
+            json!({"run": "consume orders -p 0 -o @1700000600000 -e -n 1 -f %o", "text": "600"}),
+        );
+        let group = self.json("group describe billing");
+        let offsets = only(&group["partitions"], "topic partition committed_offset");
+        let line = "group describe billing -o json";
+        checks.push(json!({"run": line, "json": {"partitions": offsets}, "after_loading": true}));
+        if !is_backup {
+            checks.push(check("topic list", "name topic_id"));
+            checks.push(check("cluster info", "cluster_id"));
+            checks.push(read(
+                "consume ledger -e --read-uncommitted --output json".to_owned(),
+            ));
+            let mut transactions = check("txn list", "transactional_id state");
+            transactions["after_loading"] = json!(true);
+            checks.push(transactions);
+        }
+        json!({"about": about, "nodes": self.nodes, "settings": SETTINGS, "checks": checks, "then": then})
+    }
+
+    fn pack(&self, release: &Path, name: &str, content: &[String], expected: &Value) {
+        let options = [
+            "--sparse",
+            "--sort=name",
+            "--owner=0",
+            "--group=0",
+            "--numeric-owner",
+            "-czf",
+        ];
+        self.work
+            .tar(&options, &release.join(format!("{name}.tar.gz")), content);
+        write_json(&release.join(format!("{name}.json")), expected);
+    }
+}
+
+fn record_clean(release: &Path) {
+    let mut story = Story::start(1);
+    story.fill();
+    fill_metadata_log(story.cluster.processes(), "reborn");
+    story.create("late", "");
+
+    story.run("backup create backup.tar");
+    let mut expected = story.expected("A backup, which is restored into a new broker.", true);
+    expected["offline"] = json!([{"run": "backup verify backup.tar"}]);
+    expected["prepare"] = json!([{"run": "backup restore backup.tar"}]);
+    story.pack(release, "backup", &["backup.tar".to_owned()], &expected);
+
+    let about = "One broker, stopped cleanly. Its metadata is a snapshot and the entries after it.";
+    let mut expected = story.expected(about, false);
+    story.grant(&mut expected);
+    stop_cleanly(&mut story.cluster);
+    story.pack(release, "clean", &story.nodes, &expected);
+}
+
+fn record_killed(release: &Path) {
+    let mut story = Story::start(1);
+    story.fill();
+    story.produce("orders", "-p 0", &records(30, 30));
+    let expected = story.expected("One broker, killed.", false);
+    story.cluster.kill(0).unwrap();
+    story.pack(release, "killed", &story.nodes, &expected);
+}
+
+fn record_cluster(release: &Path) {
+    let mut story = Story::start(3);
+    story.fill();
+    for at in 0..3 {
+        story.cluster.kill(at).unwrap();
+        story.produce("orders", "-p 0", &records(30, 30));
+        story.cluster.restart(at).unwrap();
+        story.work.await_health(&story.cluster);
+    }
+    let expected = story.expected(
+        "Three brokers, stopped cleanly. Each was killed once.",
+        false,
+    );
+    stop_cleanly(&mut story.cluster);
+    story.pack(release, "cluster", &story.nodes, &expected);
+}
+
+fn record_history(release: &Path) {
+    let story = Story::start(1);
+    story.run("verify run -d 6s --rate 100 --history history.jsonl");
+    let about = "A valid history of `verify run`.";
+    let expected = json!({"about": about, "offline": [{"run": "verify check history.jsonl"}]});
+    story.pack(release, "history", &["history.jsonl".to_owned()], &expected);
+}
+
+#[test]
+#[ignore = "writes the directory that RECORD_AS names in tests/releases; see docs/TESTING.md"]
+fn record_this_build() {
+    let release = releases_dir().join(std::env::var_os("RECORD_AS").expect("RECORD_AS"));
+    let created = std::fs::create_dir(&release);
+    created.unwrap_or_else(|error| panic!("{}: {error}", release.display()));
+    record_clean(&release);
+    record_killed(&release);
+    record_cluster(&release);
+    record_history(&release);
+    for name in names(&release) {
+        Fixture::unpack(&release, &name).check();
+    }
+    let mut surface = surface::observe();
+    for facts in surface.values_mut() {
+        facts.remove("label null");
+    }
+    // The directory counts as a release once it has this file.
+    write_json(&release.join("surface.json"), &json!(surface));
+}

@@ -1,0 +1,191 @@
+//! A cluster of the previous release gets this build one broker at a time, under load, and loses nothing.
+
+use std::path::PathBuf;
+use std::process::Child;
+
+use highwater_rig::{BrokerProcess, Cleanup, Launch};
+use highwater_tests::broker_process::binary;
+use highwater_tests::cluster_process::free_addresses;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::items;
+use super::record::fill_metadata_log;
+use super::workdir::{Workdir, until};
+
+/// `highwater verify run`: producers with `acks=all`, a group, a compacted table and transactions. Killed when dropped.
+struct Checker<'a> {
+    work: &'a Workdir,
+    topic: &'a str,
+    reach: &'a str,
+    child: Child,
+}
+
+impl<'a> Checker<'a> {
+    fn start(work: &'a Workdir, topic: &'a str, reach: &'a str) -> Self {
+        let line = format!("verify run -d 1h --rate 100 --topic {topic} {reach}");
+        let report = std::fs::File::create(work.path().join("report")).unwrap();
+        let mut command = work.command(&line);
+        command.stderr(report.try_clone().unwrap()).stdout(report);
+        Self {
+            work,
+            topic,
+            reach,
+            child: command.spawn().unwrap(),
+        }
+    }
+
+    fn report(&self) -> String {
+        std::fs::read_to_string(self.work.path().join("report")).unwrap()
+    }
+
+    /// Waits until the stream and both transactional topics have grown.
+    fn await_progress(&mut self) {
+        for (suffix, records) in [("", 200), ("-copy", 100), ("-accounts", 20)] {
+            let topic = format!("{}{suffix}", self.topic);
+            let mut first = None;
+            until(&format!("{topic} grows"), || {
+                assert!(
+                    self.child.try_wait().unwrap().is_none(),
+                    "{}",
+                    self.report()
+                );
+                let line = format!("topic offsets {topic} -o json {}", self.reach);
+                let ended = self.work.run(&line, "");
+                if ended.status != 0 {
+                    return false;
+                }
+                let partitions: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
+                let ends = items(&partitions).iter();
+                let end: u64 = ends.map(|one| one["end_offset"].as_u64().unwrap()).sum();
+                end >= *first.get_or_insert(end) + records
+            });
+        }
+    }
+
+    fn assert_valid(mut self) {
+        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
+        let status = self.child.wait().unwrap();
+        println!("{}", self.report());
+        assert!(
+            status.success(),
+            "the verdict of `{}`: {status}",
+            self.topic
+        );
+    }
+}
+
+impl Drop for Checker<'_> {
+    fn drop(&mut self) {
+        // It has usually ended.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn previous() -> PathBuf {
+    PathBuf::from(std::env::var_os("PREVIOUS_BINARY").expect("PREVIOUS_BINARY"))
+}
+
+fn start(launch: &Launch) -> BrokerProcess {
+    BrokerProcess::start(launch, &Cleanup::default()).unwrap_or_else(|error| panic!("{error}"))
+}
+
+#[test]
+#[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
+fn a_rolling_upgrade_under_load_loses_nothing() {
+    let previous = previous();
+    let (old, new) = (Workdir::with_program(&previous), Workdir::new());
+    let addresses = free_addresses(3);
+    let reach = format!("-b {}", addresses.join(","));
+    let seeds = format!("cluster.seeds={}", addresses.join(","));
+    let launch = |at: usize, is_new: bool| {
+        let program = if is_new { binary() } else { previous.as_path() };
+        let dir = old.path().join(format!("node-{at}"));
+        Launch::new(program, &addresses[at], &dir)
+            .settings([
+                seeds.as_str(),
+                "kafka.listeners=off",
+                "storage.min.free.bytes=0",
+            ])
+            .log_to(&dir.with_extension("log"))
+    };
+    let mut brokers: Vec<BrokerProcess> = std::thread::scope(|scope| {
+        let launches = [0, 1, 2].map(|at| launch(at, false));
+        let starting = launches.map(|launch| scope.spawn(move || start(&launch)));
+        starting.map(|thread| thread.join().unwrap()).into()
+    });
+    let await_health = || {
+        new.ok(&format!(
+            "cluster health --wait healthy --timeout 2m {reach}"
+        ))
+    };
+    until("three voters", || {
+        let quorum = old.json(&format!("cluster quorum {reach}"));
+        let members = items(&quorum["members"]).iter();
+        members.filter(|member| member["voter"] == true).count() == 3
+    });
+    await_health();
+
+    // The clients of both builds meet the brokers of both.
+    let mut checkers = [
+        Checker::start(&old, "old", &reach),
+        Checker::start(&new, "new", &reach),
+    ];
+    let mut await_progress = || checkers.iter_mut().for_each(Checker::await_progress);
+    await_progress();
+    // Before `cluster upgrade` a broker can go back.
+    for (at, is_new) in [(0, true), (1, true), (0, false), (2, true), (0, true)] {
+        brokers.remove(at).stop().unwrap();
+        await_progress();
+        brokers.insert(at, start(&launch(at, is_new)));
+        await_health();
+        await_progress();
+    }
+    new.ok(&format!("cluster upgrade -y {reach}"));
+    await_progress();
+    for checker in checkers {
+        checker.assert_valid();
+    }
+    for broker in brokers {
+        broker.stop().unwrap();
+    }
+    for at in 0..3 {
+        let dir = old.path().join(format!("node-{at}"));
+        new.ok(&format!("log verify {}", dir.display()));
+    }
+}
+
+/// In an upgrade, a broker of the previous release may also receive such a snapshot.
+#[test]
+#[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
+fn the_previous_release_reads_the_snapshot_of_this_build() {
+    let old = Workdir::with_program(&previous());
+    let address = free_addresses(1).remove(0);
+    let run = |line: &str| old.ok(&format!("{line} -b {address}"));
+    let state =
+        || ["topic list", "user list", "acl list"].map(|line| run(&format!("{line} -o json")));
+    let launch = old.launch("node", &address);
+    let broker = start(&launch);
+    for line in [
+        "topic create orders -p 2",
+        "topic create deleted",
+        "topic delete deleted -y",
+        "consume orders -g billing -e",
+        "user create shop --no-password",
+        "acl allow shop read --topic orders",
+    ] {
+        run(line);
+    }
+    let before = state();
+    broker.stop().unwrap();
+
+    let upgraded = Launch::new(binary(), &address, launch.data_dir());
+    let upgraded = upgraded.log_to(&old.path().join("upgraded.log"));
+    let broker = start(&upgraded.settings(["kafka.listeners=off", "storage.min.free.bytes=0"]));
+    fill_metadata_log([&broker].into_iter(), "orders");
+    broker.stop().unwrap();
+
+    let broker = start(&launch);
+    assert_eq!(state(), before);
+    broker.stop().unwrap();
+}

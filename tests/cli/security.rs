@@ -1,0 +1,201 @@
+//! `highwater security`, `broker --secure` and `client.toml`.
+
+use std::time::{Duration, Instant};
+
+use highwater_broker::free_loopback_addresses;
+use highwater_rig::{Cleanup, Cluster, Launch};
+use highwater_tests::broker_process::binary;
+use highwater_tests::command_line::{Broker, as_user, highwater, run, run_args, run_command};
+
+#[test]
+fn a_secure_broker_needs_one_flag_and_its_clients_one_variable() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut broker = Broker::start_in(dir.path(), &["--secure", "--set", "tls.reload.interval=1d"]);
+    let (pki, admin) = (
+        dir.path().join("security"),
+        dir.path().join("security/user-admin"),
+    );
+    let error = broker.run("topic list").fails(4);
+    assert!(
+        error.contains("needs TLS") && error.contains("--client-config"),
+        "{error}"
+    );
+    as_user(&admin, "topic create orders", b"").ok();
+    as_user(&admin, "produce orders", b"hello\n").ok();
+    as_user(&admin, "security check", b"").ok();
+
+    let by_password = dir.path().join("security/user-admin/by-password.toml");
+    let text = "tls.trust.file = 'nodes-ca.pem'\nuser = 'admin'\npassword.file = 'password'";
+    std::fs::write(&by_password, text).unwrap();
+    broker
+        .run_args(&[
+            "topic",
+            "list",
+            "--client-config",
+            by_password.to_str().unwrap(),
+        ])
+        .ok();
+
+    let pki = pki.to_str().unwrap();
+    run_args(&["security", "issue", "--dir", pki, "--for-user", "eve"]).ok();
+    run_args(&["security", "revoke", "--dir", pki, "--for-user", "eve"]).ok();
+    broker.hang_up();
+    let (began, eve) = (Instant::now(), dir.path().join("security/user-eve"));
+    while !as_user(&eve, &format!("topic list -b {}", broker.address), b"")
+        .stderr
+        .contains("revoked")
+    {
+        assert!(
+            began.elapsed() < Duration::from_secs(60),
+            "SIGHUP has no effect"
+        );
+    }
+
+    broker.stop();
+    let data = dir.path().to_str().unwrap();
+    let forgotten = run_args(&["broker", "--data-dir", data, "--listen", "127.0.0.1:0"]);
+    assert!(forgotten.fails(64).contains("add --secure"));
+    let _broker = Broker::start_in(dir.path(), &["--secure"]);
+    assert_eq!(
+        as_user(&admin, "consume orders -o start -e", b"").ok(),
+        "hello\n"
+    );
+}
+
+#[test]
+fn the_files_of_init_make_a_closed_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let pki = dir.path().join("pki");
+    let (text, admin) = (pki.to_str().unwrap(), pki.join("user-admin"));
+    let hosts = free_loopback_addresses(3).unwrap();
+    let hosts = || hosts.iter().map(std::net::SocketAddr::ip).zip(1..);
+    let mut init = highwater();
+    init.args(["security", "init", "--dir", text]);
+    init.args(hosts().map(|(host, id)| format!("--node={id}={host}")));
+    run_command(&mut init, b"").ok();
+    assert!(
+        run_command(&mut init, b"")
+            .fails(1)
+            .contains("has authorities already")
+    );
+
+    let launches = hosts().map(|(host, id)| {
+        let config = pki.join(format!("node-{id}/highwater.toml"));
+        run_args(&["security", "check", "--config", config.to_str().unwrap()]).ok();
+        Launch::new(
+            binary(),
+            &format!("{host}:7171"),
+            &dir.path().join(format!("data-{id}")),
+        )
+        .arguments(["--config".into(), config])
+        .log_to(&dir.path().join(format!("log-{id}")))
+    });
+    let _cluster = Cluster::start(launches.collect(), &Cleanup::default()).unwrap();
+    as_user(&admin, "cluster health --wait healthy", b"").ok();
+    as_user(&admin, "topic create orders -r 3", b"").ok();
+    as_user(&admin, "produce orders", b"hello\n").ok();
+    assert_eq!(
+        as_user(&admin, "security check", b"")
+            .ok()
+            .matches("mode on")
+            .count(),
+        3
+    );
+
+    run_args(&["security", "check", "--dir", text]).ok();
+    run_args(&["security", "renew", "--dir", text, "--lifetime", "10d"]).ok();
+    assert_eq!(run_args(&["security", "check", "--dir", text]).status, 2);
+    assert_eq!(
+        as_user(&admin, "security reload", b"").ok().lines().count(),
+        3
+    );
+    std::fs::write(pki.join("node-2/node.pem"), "").unwrap();
+    let reloaded = as_user(&admin, "security reload", b"");
+    assert!(
+        reloaded.status == 1 && reloaded.stdout.contains("node-2/node.pem"),
+        "{reloaded:?}"
+    );
+    assert_eq!(
+        as_user(&admin, "consume orders -o start -e", b"").ok(),
+        "hello\n"
+    );
+}
+
+#[test]
+fn an_open_broker_is_a_finding() {
+    let checked = Broker::start().run("security check");
+    assert!(
+        checked.status == 2 && checked.stdout.contains("it is open"),
+        "{checked:?}"
+    );
+    let checked = run("config check --set listen=0.0.0.0:7171");
+    assert!(
+        checked.status == 2 && checked.stdout.contains("--secure"),
+        "{checked:?}"
+    );
+}
+
+#[test]
+fn a_user_may_do_what_the_commands_have_allowed_until_it_is_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start_in(dir.path(), &["--secure"]);
+    let admin = dir.path().join("security/user-admin");
+    let as_admin = |line: &str| as_user(&admin, line, b"").ok();
+    let shop = tempfile::tempdir().unwrap();
+    let (shop, trust) = (shop.path(), admin.join("nodes-ca.pem"));
+    let address = &broker.address;
+    let config = format!(
+        "bootstrap = ['{address}']\ntls.trust.file = {trust:?}\nuser = 'shop'\npassword.file = 'password'"
+    );
+    std::fs::write(shop.join("client.toml"), config).unwrap();
+    as_admin("topic create orders");
+    as_admin(&format!(
+        "user create shop --generate {}/password",
+        shop.display()
+    ));
+    assert!(as_admin("user list").contains("shop"));
+    let assert_refused = |line: &str, reason: &str| {
+        let refused = as_user(shop, line, b"hello\n");
+        assert!(
+            refused.status != 0 && refused.stderr.contains(reason),
+            "{refused:?}"
+        );
+    };
+
+    assert_refused("topic delete orders -y", "User:shop may not");
+    as_admin("acl allow shop write --topic orders");
+    assert!(as_admin("acl list shop").contains("orders"));
+    as_user(shop, "produce orders", b"hello\n").ok();
+    as_user(shop, "topic describe orders", b"").ok();
+    assert_refused("consume orders -o start -e", "User:shop may not Read");
+    assert_refused(
+        "user create other --no-password",
+        "User:shop may not Alter Cluster",
+    );
+    as_admin("quota set --for-user shop produce-bytes=10MiB");
+    assert!(as_admin("quota list").contains("shop"));
+    assert!(as_admin("token create scraper --for shop").starts_with("hwt_"));
+
+    as_admin("user delete shop -y");
+    assert!(!as_admin("token list").contains("scraper"));
+    assert_refused("produce orders", "authentication failed");
+    assert_eq!(as_admin("consume orders -o start -e"), "hello\n");
+}
+
+#[test]
+fn a_broker_does_not_start_with_a_protection_that_it_would_ignore() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let refusal = |args: &[&str]| {
+        let start = ["broker", "--listen", "127.0.0.1:0", "--data-dir"];
+        let refused = run_args(&[&start[..], &[data.to_str().unwrap()], args].concat());
+        assert!(refused.status != 0 && !data.exists(), "{refused:?}");
+        refused.stderr
+    };
+    let listener = "listeners=SASL_SSL://127.0.0.1:0";
+    let error = refusal(&["--set", listener]);
+    assert!(error.contains("SASL_SSL would serve plain"), "{error}");
+    let error = refusal(&["--secure", "--set", "tls.crl.file=lists.pem"]);
+    assert!(error.contains("would ignore tls.crl.file"), "{error}");
+    Broker::start_in(&data, &["--secure", "--set", listener]).stop();
+}

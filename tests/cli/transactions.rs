@@ -1,0 +1,213 @@
+//! `highwater produce --transaction`, and `highwater txn`.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use highwater_broker::EmbeddedBroker;
+use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::metadata_version::TRANSACTIONS;
+use highwater_tests::command_line::{Broker, command_at, run_args, run_command, wait};
+use serde_json::{Value, json};
+
+#[test]
+fn all_records_count_or_none() {
+    let broker = Broker::start();
+    broker.run("topic create t -p 2").ok();
+    let none = broker.run("txn list");
+    assert!(none.stderr.contains("no transactional ids yet"), "{none:?}");
+    let produce = |input: &str| broker.run_with("produce t -K : --transaction import", input);
+    let read = |more: &str| {
+        let text = broker.run(&format!("consume t -e {more}")).ok();
+        let mut lines: Vec<_> = text.lines().collect();
+        lines.sort_unstable();
+        lines.concat()
+    };
+    produce("1:a\n2:b\n3:c\n").ok();
+    assert_eq!(read(""), "abc");
+    // The last line has no separator.
+    let refused = produce("1:d\n2:e\nf\n").fails(1);
+    assert!(refused.contains("no record counts"), "{refused}");
+    assert_eq!(read(""), "abc");
+    assert!(read("--read-uncommitted").starts_with("abc"));
+    assert_eq!(read("-g billing"), "abc");
+    produce("1:g\n").ok();
+    assert_eq!(read("-g billing"), "g");
+
+    let listed = broker.run("txn list -o json").json();
+    assert_eq!(listed[0]["transactional_id"], "import");
+    assert_eq!(listed[0]["open_seconds"], Value::Null);
+    broker.run("txn describe other").fails(5);
+}
+
+#[test]
+fn an_open_transaction_is_shown_and_aborted() {
+    let broker = Broker::start();
+    broker.run("topic create t -p 1").ok();
+    let mut producing = broker
+        .command("produce t --transaction import")
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut input = producing.stdin.take().unwrap();
+    input.write_all(b"a\n").unwrap();
+    let read = broker.run("consume t -n 1 --read-uncommitted");
+    assert_eq!(read.ok(), "a\n");
+    let committed = broker.run("consume t -e");
+    assert!(committed.stderr.contains("txn list"), "{committed:?}");
+    assert_eq!(committed.ok(), "");
+
+    let listed = broker.run("txn list -o json").json();
+    assert_eq!(listed[0]["state"], "ongoing");
+    assert_eq!(broker.run("txn list --older 1h -o json").json(), json!([]));
+    let mut described = broker.run("txn describe import -o json").json();
+    assert_eq!(described["partitions"], json!(["t/0"]));
+    let (status, body) = broker.http("GET", "/v1/transactions/import", "");
+    assert_eq!(status, 200, "{body}");
+    let mut over_http: Value = serde_json::from_str(&body).unwrap();
+    for view in [&mut described, &mut over_http] {
+        assert!(view["open_seconds"].take().as_f64() > Some(0.0));
+    }
+    assert_eq!(described, over_http);
+    assert_eq!(broker.run("txn hanging -o json").json(), json!([]));
+    let (status, hanging) = broker.http("GET", "/v1/hanging-transactions", "");
+    let hanging: Value = serde_json::from_str(&hanging).unwrap();
+    let nothing = json!({"transactions": [], "unavailable": []});
+    assert_eq!((status, hanging), (200, nothing));
+
+    let aborted = broker.run("txn abort import").ok();
+    assert!(aborted.contains("is aborted"), "{aborted}");
+    drop(input);
+    assert_eq!(wait(&mut producing).code(), Some(1));
+    let errors = BufReader::new(producing.stderr.take().unwrap()).lines();
+    let errors: Vec<_> = errors.map(Result::unwrap).collect();
+    assert!(errors.join(" ").contains("no record counts"), "{errors:?}");
+    assert_eq!(broker.run("consume t -e").ok(), "");
+}
+
+/// The directories of the coordinators' logs.
+fn coordinator_logs(data_dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(data_dir).unwrap();
+    let directories = entries.map(|entry| entry.unwrap().path());
+    let is_log = |directory: &PathBuf| {
+        let described = fs::read_to_string(directory.join("partition.toml"));
+        described.is_ok_and(|text| text.contains("\"__transactions\""))
+    };
+    directories.filter(is_log).collect()
+}
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+    }
+}
+
+/// The disk has lost the latest records of the coordinators, so none of them knows the transaction.
+#[test]
+fn a_hanging_transaction_is_found_and_aborted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data_dir, kept) = (dir.path().join("data"), dir.path().join("kept"));
+    let mut broker = Broker::start_in(&data_dir, &[]);
+    broker.run("topic create t -p 1").ok();
+    broker.run_with("produce t --transaction first", "a\n").ok();
+    broker.stop();
+    let logs = coordinator_logs(&data_dir);
+    assert!(!logs.is_empty());
+    for log in &logs {
+        copy(log, &kept.join(log.file_name().unwrap()));
+    }
+
+    let broker = Broker::start_in(&data_dir, &[]);
+    let mut producing = broker
+        .command("produce t --transaction import")
+        .stdin(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let mut input = producing.stdin.take().unwrap();
+    input.write_all(b"b\n").unwrap();
+    let read = broker.run("consume t -n 2 --read-uncommitted");
+    assert_eq!(read.ok(), "a\nb\n");
+    drop(broker);
+    producing.kill().unwrap();
+    producing.wait().unwrap();
+    for log in &logs {
+        fs::remove_dir_all(log).unwrap();
+        copy(&kept.join(log.file_name().unwrap()), log);
+    }
+
+    let broker = Broker::start_in(&data_dir, &[]);
+    broker.run("txn describe import").fails(5);
+    broker.run_with("produce t", "c\n").ok();
+    let mut reading = broker
+        .command("consume t -n 2")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(reading.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "a");
+    assert_eq!(broker.run("consume t -e").ok(), "a\n");
+
+    let found = broker.run("txn hanging -o json");
+    assert_eq!(found.status, 2, "{found:?}");
+    let found: Value = serde_json::from_str(&found.stdout).unwrap();
+    assert_eq!(
+        (&found[0]["topic"], &found[0]["partition"]),
+        (&json!("t"), &json!(0))
+    );
+    let producer = found[0]["producer_id"].to_string();
+    let abort = || broker.run(&format!("txn abort --partition t/0 --producer {producer}"));
+    let aborted = abort().ok();
+    assert!(aborted.contains("is aborted"), "{aborted}");
+    assert_eq!(lines.next().unwrap().unwrap(), "c");
+    assert_eq!(wait(&mut reading).code(), Some(0));
+    assert_eq!(broker.run("consume t -e").ok(), "a\nc\n");
+    assert!(broker.run("txn hanging").ok().is_empty());
+    abort().fails(5);
+}
+
+#[test]
+fn the_log_of_the_coordinators_can_be_read() {
+    let mut broker = Broker::start();
+    broker.run("topic create t -p 1").ok();
+    broker
+        .run_with("produce t --transaction import", "a\n")
+        .ok();
+    broker.stop();
+    let directory = broker.data_dir().to_str().unwrap();
+    let dump = run_args(&["log", "dump", directory, "--decode", "transaction"]).ok();
+    let records = dump.lines().filter(|line| line.starts_with('{'));
+    let records: Vec<Value> = records
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let of_import = records.iter().filter(|r| r["transactional_id"] == "import");
+    let states = of_import.map(|record| record["transaction"]["state"].as_str().unwrap());
+    let states: Vec<_> = states.collect();
+    let expected = ["empty", "ongoing", "prepare_commit"];
+    assert!(states.starts_with(&expected), "{dump}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_need_an_upgrade_of_the_cluster() {
+    let old = EmbeddedBroker::start_build(MetadataVersion::FIRST);
+    let mut broker = old.await.unwrap();
+    broker.install_build(TRANSACTIONS);
+    broker.restart().await.unwrap();
+    let address = broker.address().to_string();
+    let run = |line: &str, input: &str| {
+        let mut command = command_at(&address, line);
+        tokio::task::block_in_place(|| run_command(&mut command, input.as_bytes()))
+    };
+    run("topic create t -p 1", "").ok();
+    let produce = || run("produce t --transaction import", "a\n");
+    let refused = produce().fails(1);
+    assert!(refused.contains("`highwater cluster upgrade`"), "{refused}");
+    run("cluster upgrade", "").ok();
+    produce().ok();
+    assert_eq!(run("consume t -e", "").ok(), "a\n");
+    broker.shutdown().await.unwrap();
+}

@@ -1,0 +1,143 @@
+//! Every alert rule with made series: it fires for its fault, and not for a state that only resembles it.
+
+use std::process::Command;
+use std::time::Duration;
+
+use highwater_diagnosis::checks;
+use highwater_tests::command_line::{run, run_command_within};
+use serde_json::{Value, json};
+
+/// A code, the series that make its rule fire, and series that do not. A series is `NAME{LABELS} VALUES` in the notation of
+/// `promtool`, with a sample a minute; `x` stands for "from then on". Semicolons separate series, and ` | ` cases. Names
+/// lack `highwater_`, and series without `instance` belong to the broker `a`.
+#[rustfmt::skip]
+const CASES: &[(&str, &str, &str)] = &[
+    ("no-controller", "controller_active 0x; controller_active{instance='b'} 0x", "controller_active 0x; controller_active{instance='b'} 1x"),
+    ("broker-down", "brokers_fenced 1x", "brokers_fenced 1 0x"),
+    ("broker-unreachable", "up 1 0x; build_info 1 stale", "up 1x; build_info 1x; up{instance='not-a-broker'} 0x"),
+    ("broker-cut-off", "lease_remaining_seconds 0x | broker_fenced 1x | quorum_leader_known 0x", "lease_remaining_seconds 4x; broker_fenced 0x; quorum_leader_known 1x"),
+    ("healing-paused", "safe_mode 1x", "safe_mode 1 1 0x"),
+    ("mixed-versions", "build_info{version='1'} 1x; build_info{instance='b',version='2'} 1x", "build_info{version='1'} 1x; build_info{instance='b',version='1'} 1x"),
+    ("partition-offline", "partitions_leaderless 2x", "partitions_leaderless 0x"),
+    ("below-min-isr", "partitions_below_min_isr 2x", "partitions_below_min_isr 0x"),
+    ("under-replicated", "partitions_under_replicated 2x", "partitions_under_replicated 9 9 9 0x"),
+    ("isr-unstable", "isr_shrinks_total 0+1x", "isr_shrinks_total 0 500x"),
+    ("unclean-election", "unclean_elections_total 0 0 1x", "unclean_elections_total 1x"),
+    ("leader-skew", "partitions_led 30x; partitions_led{instance='b'} 5x", "partitions_led 6x; partitions_led{instance='b'} 1x | partitions_led 130x; partitions_led{instance='b'} 100x"),
+    ("disk-low", "disk_low 1x", "disk_low 0x"),
+    ("disk-filling", "disk_free_bytes 100000-100x; disk_min_free_bytes 1000x", "disk_free_bytes 100000-10x; disk_min_free_bytes 1000x"),
+    ("replica-offline", "partitions_offline 1x", "partitions_offline 1 1 0x"),
+    ("disk-errors", "scrub_damaged_segments_total 0 0 1x | sync_failures_total 0 0 1x", "scrub_damaged_segments_total 1x; sync_failures_total 1x"),
+    ("slow-sync", "sync_duration_seconds_bucket{le='1'} 0+90x; sync_duration_seconds_bucket{le='4'} 0+100x; sync_duration_seconds_bucket{le='+Inf'} 0+100x", "sync_duration_seconds_bucket{le='1'} 0+999x; sync_duration_seconds_bucket{le='4'} 0+1000x; sync_duration_seconds_bucket{le='+Inf'} 0+1000x"),
+    ("compaction-failing", "compaction_failed_total 0 0 1x", "compaction_failed_total 1x"),
+    ("compaction-memory", "compaction_map_used_ratio 1x", "compaction_map_used_ratio 0.9x"),
+    ("compaction-behind", "compaction_dirty_bytes{topic='t'} 900+10x; partition_size_bytes{topic='t',partition='0'} 1000+10x", "compaction_dirty_bytes{topic='t'} 100+1x; partition_size_bytes{topic='t',partition='0'} 1000+1x"),
+    ("tombstones-kept", "compaction_unsettled_records{topic='t'} 5+5x", "compaction_unsettled_records{topic='t'} 5 9 0x"),
+    ("clock-skew", "clock_seconds 5+60x | clock_seconds -5+60x", "clock_seconds 1+60x"),
+    ("file-limit", "process_max_fds 1024x; build_info 1x | process_max_fds 10000x; process_open_fds 9000x; build_info 1x", "process_max_fds 10000x; process_open_fds 500x; build_info 1x; process_max_fds{instance='not-a-broker'} 1024x"),
+    ("connections-refused", "connections_refused_total 0 0 1x", "connections_refused_total 7x"),
+    ("overloaded", "admission_waiting 3x", "admission_waiting 3 3 0x"),
+    ("tiny-batches", "produced_batches_total 0+60000x; produced_records_total 0+60000x; produced_bytes_total 0+6000000x", "produced_batches_total 0+60000x; produced_records_total 0+600000x; produced_bytes_total 0+6000000x | produced_batches_total 0+60x; produced_records_total 0+60x; produced_bytes_total 0+6000x | produced_batches_total 0+60000x; produced_records_total 0+60000x; produced_bytes_total 0+600000000x"),
+    ("coordinator-unavailable", "coordinators{state='unavailable'} 1x", "coordinators{state='unavailable'} 0x; coordinators{state='loaded'} 5x"),
+    ("coordinator-loading", "coordinators{state='loading'} 1x", "coordinators{state='loading'} 1 1 0x; coordinators{state='loaded'} 5x"),
+    ("group-stuck", "group_lag_seconds{group='g',topic='t'} 400+60x", "group_lag_seconds{group='g',topic='t'} 400+10x"),
+    ("group-behind", "group_lag_seconds{group='g',topic='t'} 1000x", "group_lag_seconds{group='g',topic='t'} 60x"),
+    ("members-expiring", "group_rebalances_total{reason='session_expired'} 0+1x", "group_rebalances_total{reason='session_expired'} 0 9x; group_rebalances_total{reason='join'} 0+9x"),
+    ("transaction-stuck", "transaction_oldest_seconds 300+60x", "transaction_oldest_seconds 20x"),
+    ("transaction-hanging", "partition_oldest_transaction_seconds{topic='t',partition='0'} 1200+60x", "partition_oldest_transaction_seconds{topic='t',partition='0'} 800x"),
+    ("cluster-open", "security_mode{mode='on'} 0x; security_mode{instance='b',mode='on'} 1x", "security_mode{mode='on'} 1x; security_mode{mode='off'} 0x"),
+    ("certificate-expiring", "tls_certificate_expiry_seconds 86400-60x", "tls_certificate_expiry_seconds 8640000-60x"),
+    ("certificate-refused", "tls_reload_failures_total 0 0 1x", "tls_reload_failures_total 1x"),
+    ("logins-failing", "logins_failed_total 0+2x; logins_deferred_total 0+2x", "logins_failed_total 0 0 2x; logins_deferred_total 0x"),
+    ("oidc-keys-failing", "oidc_key_failures_total 0 0 1x", "oidc_key_failures_total 1x"),
+    ("audit-incomplete", "audit_dropped_total 0 0 1x | audit_failing 1x", "audit_dropped_total 1x; audit_failing 0x"),
+];
+
+fn series(text: &str, minutes: u64) -> Value {
+    let (selector, values) = text.split_once(' ').unwrap();
+    let (name, labels) = selector.split_once('{').unwrap_or((selector, "}"));
+    let prefix = if name == "up" || name.starts_with("process_") {
+        ""
+    } else {
+        "highwater_"
+    };
+    let instance = if labels.contains("instance") {
+        ""
+    } else {
+        "instance='a',"
+    };
+    // This `promtool` wants the step in every repetition.
+    let last = values.rsplit(' ').next().unwrap();
+    let step = if last[1..].contains(['+', '-']) {
+        ""
+    } else {
+        "+0"
+    };
+    json!({
+        "series": format!("{prefix}{name}{{job='j',{instance}{labels}"),
+        "values": values.replace('x', &format!("{step}x{minutes}")),
+    })
+}
+
+/// Tests one rule. A file of its own keeps `promtool` from evaluating all rules for hours.
+fn test_file(rule_file: &str, code: &str, pending_minutes: u64) -> Value {
+    let case = CASES.iter().find(|case| case.0 == code);
+    let (_, firing, quiet) = case.unwrap_or_else(|| panic!("no series for {code}"));
+    let minutes = pending_minutes + 8;
+    let cases = firing.split(" | ").map(|case| (case, true));
+    let cases = cases.chain(quiet.split(" | ").map(|case| (case, false)));
+    let tests = cases.map(|(case, fires)| {
+        let expected: Vec<Value> = fires.then(|| json!({ "labels": "{}", "value": 1 })).into_iter().collect();
+        json!({
+            "interval": "1m",
+            "input_series": case.split("; ").map(|text| series(text, minutes)).collect::<Vec<_>>(),
+            "promql_expr_test": [{
+                // Whether it has ever fired.
+                "expr": format!("count(last_over_time(ALERTS{{code='{code}',alertstate='firing'}}[1d]))"),
+                "eval_time": format!("{minutes}m"),
+                "exp_samples": expected,
+            }],
+        })
+    });
+    json!({ "rule_files": [rule_file], "evaluation_interval": "1m", "tests": tests.collect::<Vec<_>>() })
+}
+
+#[test]
+fn every_rule_is_valid_fires_for_its_fault_and_is_quiet_otherwise() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    let promtool = |arguments: &[&str], files: &[String]| {
+        let mut command = Command::new("promtool");
+        run_command_within(
+            command.current_dir(dir.path()).args(arguments).args(files),
+            b"",
+            Duration::from_secs(300),
+        )
+        .ok()
+    };
+    let all = run("monitoring alerts").ok();
+    write("all.yml", &all);
+    let checked = promtool(&["check", "rules", "--lint-fatal", "all.yml"], &[]);
+    assert!(
+        checked.contains(&format!("SUCCESS: {} rules", CASES.len())),
+        "{checked}"
+    );
+
+    const START: &str = "      - alert: ";
+    let mut parts = all.split(START);
+    let head = parts.next().unwrap();
+    let alerts = checks().filter_map(|check| Some((check.code, check.alert?)));
+    let mut files = Vec::new();
+    for ((code, alert), rule) in alerts.zip(parts) {
+        let (rule_file, file) = (format!("{code}.yml"), format!("test-{code}.yml"));
+        write(&rule_file, &[head, START, rule].concat());
+        // JSON is YAML.
+        write(
+            &file,
+            &test_file(&rule_file, code, alert.pending.as_secs() / 60).to_string(),
+        );
+        files.push(file);
+    }
+    let tested = promtool(&["test", "rules"], &files);
+    assert_eq!(tested.matches("SUCCESS").count(), CASES.len(), "{tested}");
+}

@@ -1,0 +1,467 @@
+//! Brokers that are not members, belong to an earlier incarnation, or send false reports; and
+//! contradictory settings. All of it is rejected with a reason, and the cluster keeps working.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use highwater_broker::EmbeddedCluster;
+use highwater_config::BrokerConfig;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{
+    BrokerEpoch, ClusterId, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionId, StartNumber,
+    TopicId,
+};
+use highwater_protocol::messages::{
+    Acks, AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionTopic,
+    BrokerHeartbeatRequest, FetchPartitionResult, FetchReplica, FetchRequest, Isolation,
+    IsrDecision, IsrMember, IsrProposal, Listener, MetadataRequest, RaftProbeRequest,
+    RegisterBrokerRequest, SessionEnd,
+};
+use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::embedded::start_cluster;
+use highwater_tests::raw::{RawClient, Refused, batch_of};
+use highwater_tests::requests::{
+    alter_request, create_request, fetch_request, heartbeat_request, register_request,
+};
+use highwater_tests::waiting::{DEADLINE, retry};
+
+const ZERO: PartitionId = PartitionId::ZERO;
+
+/// Three brokers, and the information about them that an attacker can get.
+struct Target {
+    cluster: EmbeddedCluster,
+    id: ClusterId,
+    epochs: BTreeMap<NodeId, BrokerEpoch>,
+}
+
+fn steady(_: usize, config: &mut BrokerConfig) {
+    config.replication.fetch_wait_max = Duration::from_millis(200);
+    // The disk of the test machine may be nearly full.
+    config.healing.disk_percent_max = 100;
+}
+
+impl Target {
+    async fn start() -> Self {
+        let cluster = start_cluster(3, steady).await.unwrap();
+        let mut client = RawClient::hello(cluster.broker(0).address());
+        let described = client.describe_cluster();
+        let epochs = described
+            .brokers
+            .iter()
+            .map(|broker| (broker.node_id, broker.broker_epoch));
+        Self {
+            id: described.cluster_id,
+            epochs: epochs.collect(),
+            cluster,
+        }
+    }
+
+    fn address(&self, node: NodeId) -> SocketAddr {
+        self.cluster.broker(node.get() as usize - 1).address()
+    }
+
+    fn client(&self) -> RawClient {
+        RawClient::hello(self.address(NodeId::new(1)))
+    }
+
+    fn controller(&self) -> NodeId {
+        let began = Instant::now();
+        loop {
+            if let Some(controller) = self.client().describe_cluster().controller_id {
+                return controller;
+            }
+            assert!(began.elapsed() < DEADLINE, "there is a controller");
+        }
+    }
+
+    /// Sends a request to the current controller, on a connection that claims to belong to a node.
+    fn ask_as<R: highwater_protocol::api_key::Request>(
+        &self,
+        node: NodeId,
+        request: &R,
+    ) -> Result<R::Response, Refused> {
+        let began = Instant::now();
+        loop {
+            let address = self.address(self.controller());
+            let mut peer = RawClient::hello_as(address, node, Some(self.id)).unwrap();
+            match peer.call(request) {
+                Err(refused) if refused.code == ErrorCode::NotController => {
+                    assert!(began.elapsed() < DEADLINE, "{refused:?}");
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    /// A topic with one partition, its leader and the leader's epoch.
+    fn topic(&self, name: &str, replicas: u16) -> (TopicId, NodeId, LeaderEpoch, Vec<NodeId>) {
+        let mut client = self.client();
+        let (code, message) = create(&mut client, name, Some(replicas), &[]);
+        assert_eq!(code, ErrorCode::None, "{message}");
+        let request = MetadataRequest {
+            topics: Some(vec![name.to_owned()]),
+        };
+        let topic = client.call(&request).unwrap().topics.remove(0);
+        let partition = &topic.partitions[0];
+        let leader = partition.leader.unwrap();
+        let (epoch, replicas) = (partition.leader_epoch, partition.replicas.clone());
+        (topic.topic_id.unwrap(), leader, epoch, replicas)
+    }
+
+    /// Appends with `acks=all`, as soon as the broker knows that it is the leader.
+    fn append(&self, topic: TopicId, leader: NodeId, value: &str) -> Offset {
+        let mut client = RawClient::hello(self.address(leader));
+        retry("a record is accepted", || {
+            let batch = batch_of([value.as_bytes()]);
+            client.produce(topic, ZERO, Acks::All, batch).unwrap()
+        })
+    }
+
+    fn values(&self, topic: TopicId, leader: NodeId) -> Vec<String> {
+        let mut client = RawClient::hello(self.address(leader));
+        let records = client.read_all(topic, ZERO, Offset::ZERO);
+        let text = |value: Vec<u8>| String::from_utf8(value).unwrap();
+        records.into_iter().map(|(_, value)| text(value)).collect()
+    }
+}
+
+fn create(
+    client: &mut RawClient,
+    name: &str,
+    replicas: Option<u16>,
+    configs: &[(&str, &str)],
+) -> (ErrorCode, String) {
+    let request = create_request(name, 1, replicas, configs);
+    let result = client.call(&request).unwrap().topics.remove(0);
+    (result.error, result.message.unwrap_or_default())
+}
+
+fn heartbeat(node_id: NodeId, broker_epoch: BrokerEpoch) -> BrokerHeartbeatRequest {
+    BrokerHeartbeatRequest {
+        metadata_index: 0,
+        // If the controller accepted this, the broker would lose its leaderships.
+        wants_shutdown: true,
+        disk_free_bytes: 0,
+        disk_total_bytes: 0,
+        ..heartbeat_request(node_id, broker_epoch)
+    }
+}
+
+fn registration(node_id: NodeId, directory: DirectoryId) -> RegisterBrokerRequest {
+    RegisterBrokerRequest {
+        start: StartNumber::new(2),
+        listeners: vec![Listener::for_clients("localhost", 1)],
+        session_end: SessionEnd::Clean,
+        last_broker_epoch: Some(BrokerEpoch::new(1)),
+        ..register_request(node_id, directory, 1)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_of_another_cluster_or_in_the_name_of_another_is_refused() {
+    let target = Target::start().await;
+    let (one, two, three) = (NodeId::new(1), NodeId::new(2), NodeId::new(3));
+    let address = target.address(one);
+    for cluster in [None, Some(ClusterId::random())] {
+        let refused = RawClient::hello_as(address, two, cluster).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::WrongCluster, "{refused:?}");
+    }
+    let (topic, leader, ..) = target.topic("t", 3);
+    target.append(topic, leader, "before");
+    let epoch = target.epochs[&three];
+    let beat = heartbeat(three, epoch);
+    let register = registration(three, DirectoryId::from_bytes([1; 16]));
+    let alter = AlterPartitionRequest {
+        node_id: three,
+        broker_epoch: epoch,
+        topics: Vec::new(),
+    };
+    let ids = AllocateProducerIdsRequest {
+        node_id: three,
+        broker_epoch: epoch,
+    };
+    let probe = RaftProbeRequest {
+        target: one,
+        from: three,
+    };
+    // As a client, and as a broker that sends requests for another one.
+    let peers = [
+        RawClient::hello(address),
+        RawClient::hello_as(address, two, Some(target.id)).unwrap(),
+    ];
+    for mut peer in peers {
+        let refused = [
+            peer.call(&beat).unwrap_err(),
+            peer.call(&register).unwrap_err(),
+            peer.call(&alter).unwrap_err(),
+            peer.call(&ids).unwrap_err(),
+            peer.call(&probe).unwrap_err(),
+        ];
+        for refused in refused {
+            assert_eq!(refused.code, ErrorCode::InvalidRequest, "{refused:?}");
+        }
+        // The connection stays usable.
+        peer.call(&probe).unwrap_err();
+    }
+    // A probe for another node, which used to have this address.
+    let misled = RaftProbeRequest {
+        target: two,
+        from: three,
+    };
+    let mut peer = RawClient::hello_as(address, three, Some(target.id)).unwrap();
+    let refused = peer.call(&misled).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::NodeRefused, "{refused:?}");
+    target.append(topic, leader, "after");
+    assert_eq!(target.values(topic, leader), ["before", "after"]);
+    target.cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_an_earlier_life_or_another_process_sends_changes_nothing() {
+    let target = Target::start().await;
+    let two = NodeId::new(2);
+    let (topic, leader, ..) = target.topic("t", 3);
+    target.append(topic, leader, "before");
+    // Heartbeats of an earlier incarnation, and of incarnations that never existed.
+    for epoch in [0, target.epochs[&two].get() - 1, u64::MAX] {
+        let beat = heartbeat(two, BrokerEpoch::new(epoch));
+        let refused = target.ask_as(two, &beat).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::StaleBrokerEpoch, "{refused:?}");
+    }
+    let non_member = NodeId::new(99);
+    let beat = heartbeat(non_member, BrokerEpoch::new(1));
+    let refused = target.ask_as(non_member, &beat).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::UnknownNode, "{refused:?}");
+    // A registration with another data directory.
+    let register = registration(two, DirectoryId::from_bytes([9; 16]));
+    let refused = target.ask_as(two, &register).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::NodeRefused, "{refused:?}");
+    assert!(refused.message.contains("directory"), "{refused:?}");
+    let register = registration(non_member, DirectoryId::from_bytes([9; 16]));
+    let refused = target.ask_as(non_member, &register).unwrap_err();
+    assert!(refused.message.contains("not part of"), "{refused:?}");
+
+    for broker in target.client().describe_cluster().brokers {
+        let node = broker.node_id;
+        assert_eq!(broker.broker_epoch, target.epochs[&node], "node {node}");
+        assert!(!broker.fenced && !broker.shutting_down, "node {node}");
+    }
+    target.append(topic, leader, "after");
+    assert_eq!(target.values(topic, leader), ["before", "after"]);
+    target.cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_proposal_that_is_late_or_comes_twice_changes_nothing() {
+    let target = Target::start().await;
+    let (topic, leader, leader_epoch, replicas) = target.topic("t", 3);
+    target.append(topic, leader, "before");
+    let propose = |of: NodeId, epoch: BrokerEpoch, change: &dyn Fn(&mut IsrProposal)| {
+        let member = |node: &NodeId| IsrMember {
+            node_id: *node,
+            broker_epoch: target.epochs[node],
+        };
+        let mut proposal = IsrProposal {
+            partition: ZERO,
+            leader_epoch,
+            partition_epoch: 0,
+            isr: replicas.iter().map(member).collect(),
+            recovered: false,
+        };
+        change(&mut proposal);
+        let request = AlterPartitionRequest {
+            node_id: of,
+            broker_epoch: epoch,
+            topics: vec![AlterPartitionTopic {
+                topic_id: topic,
+                partitions: vec![proposal],
+            }],
+        };
+        let answer = target.ask_as(of, &request)?;
+        Ok::<IsrDecision, Refused>(answer.topics[0].partitions[0].clone())
+    };
+    let own = target.epochs[&leader];
+    let earlier = BrokerEpoch::new(own.get() - 1);
+    let refused = propose(leader, earlier, &|_| {}).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::StaleBrokerEpoch, "{refused:?}");
+    let follower = *replicas.iter().find(|node| **node != leader).unwrap();
+    let not_leader = propose(follower, target.epochs[&follower], &|_| {}).unwrap();
+    assert_eq!(not_leader.error, ErrorCode::InvalidRequest);
+    let now = not_leader.partition_epoch;
+    let by_leader = |change: &dyn Fn(&mut IsrProposal)| {
+        let decision = propose(leader, own, &|proposal| {
+            proposal.partition_epoch = now;
+            change(proposal);
+        });
+        decision.unwrap()
+    };
+    let with_non_member = by_leader(&|proposal| proposal.isr[0].node_id = NodeId::new(99));
+    assert_eq!(with_non_member.error, ErrorCode::InvalidRequest);
+    let named_twice = by_leader(&|proposal| proposal.isr[1] = proposal.isr[0].clone());
+    assert_eq!(named_twice.error, ErrorCode::InvalidRequest);
+    let of_earlier_life = by_leader(&|proposal| proposal.isr[1].broker_epoch = BrokerEpoch::new(1));
+    assert_eq!(of_earlier_life.error, ErrorCode::IneligibleReplica);
+    assert_eq!(of_earlier_life.partition_epoch, now, "nothing has changed");
+
+    // A proposal that is accepted, and then repeated many times, even after its leader has added the follower to the
+    // ISR again.
+    let without = |proposal: &mut IsrProposal| {
+        proposal.isr.retain(|member| member.node_id != follower);
+    };
+    let taken = by_leader(&without);
+    assert_eq!(taken.error, ErrorCode::None);
+    assert_eq!(taken.partition_epoch, now + 1);
+    let began = Instant::now();
+    loop {
+        let again = by_leader(&without);
+        assert_eq!(again.error, ErrorCode::StalePartitionEpoch);
+        if again.isr.len() == replicas.len() {
+            break;
+        }
+        assert!(began.elapsed() < DEADLINE, "the follower is taken in again");
+        target.append(topic, leader, "between");
+    }
+    target.append(topic, leader, "after");
+    let values = target.values(topic, leader);
+    assert_eq!(values.first().unwrap(), "before");
+    assert_eq!(values.last().unwrap(), "after");
+    target.cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_is_no_follower_or_lies_gets_no_records_and_commits_none() {
+    let target = Target::start().await;
+    let (topic, leader, leader_epoch, replicas) = target.topic("t", 2);
+    target.append(topic, leader, "before");
+    let follower = *replicas.iter().find(|node| **node != leader).unwrap();
+    let all = target.epochs.keys();
+    let outsider = *all.clone().find(|node| !replicas.contains(node)).unwrap();
+    let fetch = |node: NodeId, change: &dyn Fn(&mut FetchRequest)| -> FetchPartitionResult {
+        let mut request = fetch_request(topic, ZERO, Offset::ZERO, 0);
+        request.replica = Some(FetchReplica {
+            node_id: node,
+            broker_epoch: target.epochs[&node],
+            session: None,
+        });
+        request.bytes_max = 1 << 20;
+        let asked = &mut request.topics[0].partitions[0];
+        asked.leader_epoch = Some(leader_epoch);
+        asked.durable_end = Some(Offset::ZERO);
+        asked.bytes_max = 1 << 20;
+        change(&mut request);
+        let mut peer = RawClient::hello_as(target.address(leader), node, Some(target.id)).unwrap();
+        peer.call(&request).unwrap().topics[0].partitions.remove(0)
+    };
+    // A node that no longer has a replica, or never had one.
+    let removed = fetch(outsider, &|_| {});
+    assert_eq!(removed.error, ErrorCode::UnknownLeaderEpoch);
+    assert!(removed.records.is_empty());
+    let earlier = fetch(follower, &|request| {
+        request.replica.as_mut().unwrap().broker_epoch = BrokerEpoch::new(1);
+    });
+    assert_eq!(earlier.error, ErrorCode::StaleBrokerEpoch);
+    let of_future = fetch(follower, &|request| {
+        request.topics[0].partitions[0].last_epoch = Some(LeaderEpoch::new(7777));
+    });
+    assert_eq!(of_future.error, ErrorCode::EpochAhead);
+    let beyond = fetch(follower, &|request| {
+        let asked = &mut request.topics[0].partitions[0];
+        asked.offset = Offset::new(1 << 40);
+        asked.durable_end = Some(Offset::MAX);
+    });
+    assert_eq!(beyond.error, ErrorCode::OffsetOutOfRange);
+    // As a client, which has not identified itself as a broker.
+    let mut client = RawClient::hello(target.address(leader));
+    let stolen = FetchRequest {
+        replica: Some(FetchReplica {
+            node_id: follower,
+            broker_epoch: target.epochs[&follower],
+            session: None,
+        }),
+        wait_ms_max: 0,
+        bytes_min: 0,
+        bytes_max: 1,
+        isolation: Isolation::ReadUncommitted,
+        topics: Vec::new(),
+    };
+    let refused = client.call(&stolen).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::InvalidRequest, "{refused:?}");
+    let (_, high_watermark) = client.fetch(topic, ZERO, Offset::ZERO).unwrap();
+    assert_eq!(high_watermark, Offset::new(1));
+    target.append(topic, leader, "after");
+    assert_eq!(target.values(topic, leader), ["before", "after"]);
+    target.cluster.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_that_contradict_each_other_are_refused_with_the_remedy() {
+    let target = Target::start().await;
+    let mut client = target.client();
+    let (code, message) = create(&mut client, "none", Some(0), &[]);
+    assert_eq!(code, ErrorCode::InvalidReplicationFactor);
+    assert!(message.contains("at least"), "{message}");
+    let (code, message) = create(&mut client, "many", Some(4), &[]);
+    assert_eq!(code, ErrorCode::InvalidReplicationFactor);
+    assert!(message.contains("4 brokers"), "{message}");
+    assert!(message.contains("only 3"), "{message}");
+    let three = ("min.insync.replicas", "3");
+    let (code, message) = create(&mut client, "never", Some(2), &[three]);
+    assert_eq!(code, ErrorCode::InvalidConfig);
+    assert!(message.contains("2 replicas"), "{message}");
+
+    let (topic, leader, ..) = target.topic("t", 2);
+    target.append(topic, leader, "before");
+    let alter = alter_request("t", three.0, three.1);
+    let altered = client.call(&alter).unwrap().topics.remove(0);
+    assert_eq!(altered.error, ErrorCode::InvalidConfig);
+    let message = altered.message.unwrap();
+    assert!(message.contains("2 replicas"), "{message}");
+    // The rejected requests must have had no effect.
+    target.append(topic, leader, "after");
+    assert_eq!(target.values(topic, leader), ["before", "after"]);
+    target.cluster.shutdown().await.unwrap();
+}
+
+/// Invalid request bodies with wrong counts, for every API between brokers.
+#[test]
+fn garbage_between_brokers_gets_an_error_and_costs_bounded_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let described = RawClient::hello(broker.address()).describe_cluster();
+    let id = described.cluster_id;
+    let mut peer = RawClient::hello_as(broker.address(), NodeId::new(7), Some(id)).unwrap();
+    let before = broker.anonymous_bytes();
+    let mut noise = vec![0; 4 << 10];
+    let mut seed = 0x9e37_79b9_7f4a_7c15u64;
+    for byte in &mut noise {
+        seed ^= seed << 13;
+        seed ^= seed >> 7;
+        seed ^= seed << 17;
+        *byte = seed as u8;
+    }
+    let many = vec![0xff; 1 << 20];
+    let mut counted = vec![0; 300];
+    counted[20..28].fill(0x7f);
+    for api in (40u16..=50).chain(60..=66) {
+        for body in [&b""[..], &[0xff; 64], &[0; 300], &counted, &noise, &many] {
+            let mut frame = Vec::new();
+            frame.extend_from_slice(&(8 + body.len() as u32).to_be_bytes());
+            frame.extend_from_slice(&api.to_be_bytes());
+            frame.extend_from_slice(&1u16.to_be_bytes());
+            frame.extend_from_slice(&77u32.to_be_bytes());
+            frame.extend_from_slice(body);
+            peer.write_all(&frame).unwrap();
+            let ((correlation, _), _) = peer.receive().unwrap();
+            assert_eq!(correlation.get(), 77, "api {api}");
+        }
+    }
+    let grown = broker.anonymous_bytes().saturating_sub(before);
+    assert!(grown < 64 << 20, "garbage costs {grown} bytes");
+    // A frame that ends in the middle.
+    peer.write_all(&[0, 0, 1, 0, 0, 46]).unwrap();
+    drop(peer);
+    RawClient::hello(broker.address()).assert_served();
+    broker.terminate();
+}

@@ -1,0 +1,22 @@
+//! Clusters with kills, pauses, network partitions and bad disks. These tests need root, and mostly wait, so several
+//! run at once: `cargo test --test faults`.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod bit_rot;
+mod disk_full;
+mod exactly_once;
+mod full_disk_of_one;
+mod group_churn;
+mod hostile_peers;
+mod invented_leaders;
+mod kills;
+mod membership;
+mod one_way;
+mod partitions;
+mod pauses;
+mod quorum_recovery;
+mod self_healing;
+mod slow_link;
+mod swarm;
+mod version_one;
+mod wiped_disk;

@@ -1,0 +1,178 @@
+//! Cluster membership: joining, rejection, growth, draining and removal.
+
+use highwater_client::NewTopic;
+use highwater_config::BrokerConfig;
+use highwater_protocol::ids::NodeId;
+use highwater_tests::embedded::{add_broker, client, quick, start_broker, start_cluster};
+use highwater_tests::secured::follow_switch;
+use highwater_tests::waiting::{DEADLINE, eventually};
+use highwater_tests::workload::Workload;
+
+/// A node with the id of another one, or of a node whose disk was lost, is rejected with the
+/// reason.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_taken_id_and_an_empty_disk_are_refused_with_the_remedy() {
+    let mut cluster = start_cluster(3, quick).await.unwrap();
+    cluster.kill(2).await.unwrap();
+    let seeds = cluster.addresses().to_vec();
+    let refused = start_broker(|config| {
+        quick(0, config);
+        config.seeds = seeds;
+        config.node_id = Some(NodeId::new(3));
+    })
+    .await
+    .unwrap_err()
+    .to_string();
+    assert!(refused.contains("node id 3"), "{refused}");
+    assert!(refused.contains("node remove 3"), "{refused}");
+    cluster.restart(2).await.unwrap();
+    cluster.shutdown().await.unwrap();
+}
+
+/// A node with the data directory of one cluster cannot join another cluster.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seeds_of_two_clusters_are_refused() {
+    let one = start_cluster(1, quick).await.unwrap();
+    let other = start_cluster(1, quick).await.unwrap();
+    let seeds = [one.addresses(), other.addresses()].concat();
+    let refused = start_broker(|config| {
+        quick(0, config);
+        config.seeds = seeds;
+    })
+    .await
+    .unwrap_err()
+    .to_string();
+    assert!(refused.contains("two clusters"), "{refused}");
+    one.shutdown().await.unwrap();
+    other.shutdown().await.unwrap();
+}
+
+/// A broker with the data of one cluster does not start with the seeds of another cluster.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_another_cluster_is_refused() {
+    let cluster = start_cluster(1, quick).await.unwrap();
+    let seeds = cluster.addresses().to_vec();
+    let other = start_broker(|config| quick(0, config)).await.unwrap();
+    let own = other.running().cluster_id();
+    let kept = other.shutdown_and_keep().await.unwrap();
+    let mut config = BrokerConfig {
+        data_dir: kept.clone(),
+        listen: "127.0.0.1:0".to_owned(),
+        seeds,
+        ..BrokerConfig::default()
+    };
+    config.admin.listen = None;
+    follow_switch(&mut config);
+    let refused = highwater_broker::Broker::start(config)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(refused.contains("belongs to cluster"), "{refused}");
+    assert!(refused.contains(&own.to_string()), "{refused}");
+    std::fs::remove_dir_all(kept).unwrap();
+    cluster.shutdown().await.unwrap();
+}
+
+/// A fourth broker joins with nothing but its seeds, and gets an id and its share of the replicas. It can be drained
+/// and removed again while producers are running.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
+    let mut cluster = start_cluster(3, quick).await.unwrap();
+    let topic = NewTopic::new("t").partitions(8).replicas(3);
+    client(&cluster)
+        .await
+        .admin()
+        .create_topic(topic)
+        .await
+        .unwrap();
+    let load = Workload::start(cluster.addresses(), "t", 8, 2).await;
+    load.progress(200, DEADLINE).await;
+
+    let added = add_broker(&mut cluster, |config| {
+        quick(3, config);
+        config.node_id = None;
+    })
+    .await
+    .unwrap();
+    let id = cluster.broker(added).running().node_id();
+    assert_eq!(id, NodeId::new(4), "the cluster chose the next id");
+    let admin = client(&cluster).await.admin();
+    let holds = async |wanted: fn(usize) -> bool| {
+        let Ok(topic) = admin.describe_topic("t").await else {
+            return false;
+        };
+        let held = topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.replicas.contains(&id) && partition.isr.contains(&id))
+            .count();
+        let settled = topic
+            .partitions
+            .iter()
+            .all(|partition| partition.isr.len() == 3 && partition.replicas.len() == 3);
+        settled && wanted(held)
+    };
+    eventually("the new broker has its share", || holds(|held| held >= 5)).await;
+    load.progress(200, DEADLINE).await;
+
+    admin.drain_node(id, true).await.unwrap();
+    eventually("the drained broker holds nothing", || {
+        holds(|held| held == 0)
+    })
+    .await;
+    load.progress(200, DEADLINE).await;
+    cluster.stop(added).await.unwrap();
+    eventually("the stopped node can be removed", || async {
+        admin.remove_node(id, false).await.is_ok()
+    })
+    .await;
+    let described = admin.describe_cluster().await.unwrap();
+    assert!(described.brokers.iter().all(|broker| broker.node_id != id));
+
+    let outcome = load.stop().await;
+    outcome.check(cluster.addresses()).await;
+    cluster.shutdown().await.unwrap();
+}
+
+/// Three nodes become voters as soon as there are three. A fourth one becomes a learner.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_quorum_grows_to_three_voters_and_can_be_changed() {
+    let mut cluster = start_cluster(3, quick).await.unwrap();
+    add_broker(&mut cluster, |config| quick(3, config))
+        .await
+        .unwrap();
+    let admin = client(&cluster).await.admin();
+    let voters = || async {
+        admin.describe_quorum().await.ok().map(|quorum| {
+            quorum
+                .members
+                .iter()
+                .filter(|member| member.voter)
+                .map(|member| member.node_id.get())
+                .collect::<Vec<_>>()
+        })
+    };
+    eventually("three voters and a learner", || async {
+        voters().await.is_some_and(|voters| voters.len() == 3)
+            && admin
+                .describe_quorum()
+                .await
+                .is_ok_and(|quorum| quorum.members.len() == 4)
+    })
+    .await;
+    let now = voters().await.unwrap();
+    let learner = (1..=4).find(|node| !now.contains(node)).unwrap();
+    let leader = admin.describe_quorum().await.unwrap().leader_id.get();
+    let leaves = *now.iter().find(|node| **node != leader).unwrap();
+    admin
+        .alter_voters(&[NodeId::new(learner)], &[NodeId::new(leaves)])
+        .await
+        .unwrap();
+    eventually("the vote has moved", || async {
+        voters()
+            .await
+            .is_some_and(|voters| voters.contains(&learner) && !voters.contains(&leaves))
+    })
+    .await;
+    cluster.shutdown().await.unwrap();
+}

@@ -1,0 +1,291 @@
+//! Network partitions between network namespaces, in which links drop packets. At most one side acknowledges records,
+//! no acknowledged record is lost, and the cluster becomes healthy after the partition has ended.
+//!
+//! These tests need root for the network namespaces, and fail without it.
+
+use std::time::{Duration, Instant};
+
+use highwater_client::ErrorCode;
+use highwater_protocol::ids::{Offset, PartitionId, TopicId};
+use highwater_protocol::messages::Acks;
+use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, QUICK, quick_but};
+use highwater_tests::health::{Health, index, node};
+use highwater_tests::namespaces::Link;
+use highwater_tests::raw::{RawClient, Refused, batch_of};
+use highwater_tests::waiting::DEADLINE;
+use highwater_tests::workload::Workload;
+use highwater_verify::{AccountsPlan, CopyPlan, GroupPlan, Plan, TablePlan};
+
+const TOPIC: &str = "t";
+const PARTITIONS: u32 = 3;
+
+/// The session timeout of the quick settings.
+const SESSION: Duration = Duration::from_millis(1500);
+
+/// Partitions of the table, of the topic that is copied and its copy, and of the accounts.
+const OTHERS: u32 = 2;
+
+/// With these settings, a table is compacted several times in a short test.
+const TABLE: [(&str, &str); 6] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "64KiB"),
+    ("max.message.bytes", "32KiB"),
+    ("segment.ms", "1s"),
+    ("max.compaction.lag.ms", "2s"),
+    ("delete.retention.ms", "10s"),
+];
+
+struct Scene {
+    cluster: ClusterProcess,
+    health: Health,
+    load: Workload,
+    topic_id: TopicId,
+}
+
+impl Scene {
+    async fn set_up() -> Self {
+        Self::set_up_with(QUICK).await
+    }
+
+    async fn set_up_with(settings: &[&str]) -> Self {
+        let cluster = ClusterProcess::start_in_namespaces(3, settings);
+        let health = Health::of(cluster.seeds(), DEADLINE).await;
+        let configs = [("durability", "synced"), ("segment.bytes", "2MiB")];
+        health.create(TOPIC, PARTITIONS, &configs).await;
+        let load = Workload::start(cluster.seeds(), TOPIC, PARTITIONS, 3).await;
+        Self::with_load(cluster, health, load).await
+    }
+
+    /// With a consumer group, a table, an application that copies a topic exactly once, and transfers between accounts.
+    async fn set_up_with_groups() -> Self {
+        let cluster = ClusterProcess::start_in_namespaces(3, QUICK);
+        let health = Health::of(cluster.seeds(), DEADLINE).await;
+        health.create(TOPIC, PARTITIONS, &[]).await;
+        health.create("table", OTHERS, &TABLE).await;
+        for topic in ["source", "copy", "accounts"] {
+            health.create(topic, OTHERS, &[]).await;
+        }
+        let group = |name: &str| GroupPlan {
+            name: name.to_owned(),
+            members: 3,
+            turnover: true,
+        };
+        let mut plan = Plan::new(TOPIC, PARTITIONS);
+        plan.rate = Some(1000);
+        plan.group = Some(group("readers"));
+        plan.table = Some(TablePlan {
+            topic: "table".to_owned(),
+            partitions: OTHERS,
+            rate: 200,
+        });
+        plan.copy = Some(CopyPlan {
+            source: "source".to_owned(),
+            copy: "copy".to_owned(),
+            partitions: OTHERS,
+            rate: 200,
+            group: group("copiers"),
+        });
+        plan.accounts = Some(AccountsPlan {
+            topic: "accounts".to_owned(),
+            partitions: OTHERS,
+            tellers: 2,
+        });
+        let load = Workload::start_plan(cluster.seeds(), plan).await;
+        Self::with_load(cluster, health, load).await
+    }
+
+    async fn with_load(cluster: ClusterProcess, health: Health, load: Workload) -> Self {
+        load.progress(300, DEADLINE).await;
+        let admin = health.client().admin();
+        let topic_id = admin.describe_topic(TOPIC).await.unwrap().topic_id;
+        Self {
+            cluster,
+            health,
+            load,
+            topic_id,
+        }
+    }
+
+    /// A broker that is the controller and leads a partition, and that partition.
+    async fn victim(&self) -> (usize, u32) {
+        let victim = self.health.controller().await;
+        let leads = |topic: &highwater_client::TopicDescription| {
+            let mut partitions = topic.partitions.iter();
+            partitions
+                .find(|partition| partition.leader.map(index) == Some(victim))
+                .map(|partition| partition.partition.get())
+        };
+        let what = "the controller leads a partition";
+        let topic = self.health.until(TOPIC, what, |t| leads(t).is_some()).await;
+        (victim, leads(&topic).unwrap())
+    }
+
+    /// Waits until the other two brokers lead all partitions, and this one is in no ISR.
+    async fn others_lead(&self, without: usize) {
+        let elsewhere = Health::of(&self.cluster.seeds_without(without), DEADLINE).await;
+        elsewhere
+            .until(TOPIC, "the others lead", |topic| {
+                topic.partitions.iter().all(|partition| {
+                    let leader = partition.leader.map(index);
+                    leader.is_some_and(|leader| leader != without)
+                        && !partition.isr.contains(&node(without))
+                })
+            })
+            .await;
+    }
+
+    async fn wind_up(self) {
+        let began = Instant::now();
+        self.health.whole(TOPIC).await;
+        println!("whole {} ms after the network", began.elapsed().as_millis());
+        self.load.progress(300, DEADLINE).await;
+        let outcome = self.load.stop().await;
+        println!(
+            "{} records, {} in doubt, longest pause {} ms",
+            outcome.acked(),
+            outcome.in_doubt(),
+            outcome.gap_ms_max
+        );
+        outcome.check(self.cluster.seeds()).await;
+    }
+}
+
+/// Clients reach the old leader, but it reaches no other broker. It must not acknowledge records, nor return stale
+/// reads.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_only_clients_reach_acknowledges_nothing() {
+    // Six election timeouts, as by default: heartbeats are then confirmed by Raft's own rounds.
+    let scene = Scene::set_up_with(&quick_but(&["cluster.session.timeout=3s"])).await;
+    for _ in 0..2 {
+        let (victim, partition) = scene.victim().await;
+        let (cluster, at) = (&scene.cluster, PartitionId::new(partition));
+        let mut raw = RawClient::hello(cluster.address(victim));
+        cluster.note(victim, "cut off from the other brokers");
+        cluster.network().set_brokers_link(victim, Link::Cut);
+        let cut = Instant::now();
+        // The old leader cannot commit new records. It says so when its lease ends, long before the timeout of the
+        // request.
+        let value = b"to one who is cut off".as_slice();
+        let answer = raw.produce(scene.topic_id, at, Acks::All, batch_of([value]));
+        let refused = answer.unwrap().unwrap_err();
+        println!(
+            "acks=all was declined after {:?}: {refused:?}",
+            cut.elapsed()
+        );
+        assert_eq!(refused.code, ErrorCode::NotLeader, "{refused:?}");
+        scene.others_lead(victim).await;
+        scene.load.progress(300, DEADLINE).await;
+        // The other brokers only take over after the lease of the old leader has ended.
+        for acks in [Acks::All, Acks::Leader] {
+            let answer = raw.produce(scene.topic_id, at, acks, batch_of([value]));
+            let refused = answer.unwrap().unwrap_err();
+            assert_eq!(refused.code, ErrorCode::NotLeader, "{acks:?}: {refused:?}");
+        }
+        match raw.fetch(scene.topic_id, at, Offset::ZERO) {
+            Err(Refused { code, .. }) => assert_eq!(code, ErrorCode::NotLeader),
+            Ok(_) => panic!("it was overtaken, and answers"),
+        }
+        cluster.note(victim, "connected again");
+        cluster.network().set_brokers_link(victim, Link::Up);
+        scene.health.whole(TOPIC).await;
+    }
+    scene.wind_up().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_nobody_reaches_is_replaced() {
+    let scene = Scene::set_up().await;
+    for _ in 0..2 {
+        let (victim, _) = scene.victim().await;
+        let network = scene.cluster.network();
+        scene.cluster.note(victim, "cut off from everybody");
+        network.set_brokers_link(victim, Link::Cut);
+        network.set_clients_link(victim, Link::Cut);
+        scene.others_lead(victim).await;
+        scene.load.progress(300, DEADLINE).await;
+        scene.cluster.note(victim, "connected again");
+        network.set_brokers_link(victim, Link::Up);
+        network.set_clients_link(victim, Link::Up);
+        scene.health.whole(TOPIC).await;
+    }
+    scene.wind_up().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_is_cut_off_holds_nobody_up_and_deposes_nobody() {
+    let scene = Scene::set_up_with(&quick_but(&[PATIENT_QUORUM])).await;
+    for _ in 0..2 {
+        let controller = scene.health.controller().await;
+        let victim = (0..3).find(|broker| *broker != controller).unwrap();
+        let network = scene.cluster.network();
+        scene.cluster.note(victim, "cut off from the other brokers");
+        network.set_brokers_link(victim, Link::Cut);
+        scene.others_lead(victim).await;
+        scene.load.progress(300, DEADLINE).await;
+        scene.cluster.note(victim, "connected again");
+        network.set_brokers_link(victim, Link::Up);
+        scene.health.whole(TOPIC).await;
+        // Its pre-vote has failed, because the others have a leader, so it has not started an election.
+        assert_eq!(scene.health.controller().await, controller);
+    }
+    scene.wind_up().await;
+}
+
+/// Each broker is cut off once, from the other brokers alone or from everybody. Each leads coordinators, and one is the
+/// controller.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_tables_and_transactions_survive_partitions() {
+    let scene = Scene::set_up_with_groups().await;
+    for (victim, with_clients) in [true, false, true].into_iter().enumerate() {
+        let network = scene.cluster.network();
+        scene.cluster.note(victim, "cut off");
+        network.set_brokers_link(victim, Link::Cut);
+        if !with_clients {
+            network.set_clients_link(victim, Link::Cut);
+        }
+        scene.others_lead(victim).await;
+        scene.load.progress(1000, DEADLINE).await;
+        scene.cluster.note(victim, "connected again");
+        network.set_brokers_link(victim, Link::Up);
+        network.set_clients_link(victim, Link::Up);
+        scene.health.whole(TOPIC).await;
+    }
+    scene.load.settle().await;
+    scene.wind_up().await;
+}
+
+/// No two brokers reach each other, so nothing can be acknowledged. Afterwards, the cluster recovers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn brokers_that_do_not_reach_each_other_acknowledge_nothing() {
+    let scene = Scene::set_up().await;
+    let network = scene.cluster.network();
+    for broker in 0..3 {
+        scene.cluster.note(broker, "all cut off");
+        network.set_brokers_link(broker, Link::Cut);
+    }
+    // By now, requests that were in transit when the links were cut have ended.
+    tokio::time::sleep(SESSION).await;
+    let acked = scene.load.acked();
+    tokio::time::sleep(SESSION * 2).await;
+    assert_eq!(scene.load.acked(), acked, "nobody can commit anything");
+    for broker in 0..3 {
+        scene.cluster.note(broker, "all connected");
+        network.set_brokers_link(broker, Link::Up);
+    }
+    scene.load.progress(300, DEADLINE).await;
+    scene.wind_up().await;
+}
+
+/// Links that fail and recover faster than any timeout.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_that_flaps_loses_nothing() {
+    let scene = Scene::set_up().await;
+    for round in 0..12u64 {
+        let broker = (round % 3) as usize;
+        scene.cluster.network().set_brokers_link(broker, Link::Cut);
+        tokio::time::sleep(Duration::from_millis(100 * (1 + round % 7))).await;
+        scene.cluster.network().set_brokers_link(broker, Link::Up);
+        scene.load.progress(20, DEADLINE).await;
+    }
+    scene.wind_up().await;
+}

@@ -1,0 +1,347 @@
+//! Brokers that are suspended for a while without noticing it (by SIGSTOP, or with their machine). No acknowledged
+//! record is lost, other brokers take over, and a resumed broker serves no stale data.
+
+use std::time::{Duration, Instant};
+
+use highwater_client::{Client, ErrorCode, OffsetSpec, ProducerRecord, Start};
+use highwater_protocol::ids::{CorrelationId, NodeId, Offset, PartitionId, TopicId};
+use highwater_protocol::messages::{Acks, ListOffsetsRequest, ProduceRequest};
+use highwater_tests::cluster_process::{ClusterProcess, QUICK};
+use highwater_tests::health::{Health, index, node};
+use highwater_tests::raw::{RawClient, Refused, batch_of};
+use highwater_tests::requests::{fetch_request, offsets_request, produce_request};
+use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
+use highwater_tests::waiting::DEADLINE;
+use highwater_tests::workload::Workload;
+
+const PARTITIONS: u32 = 3;
+
+/// Longer than the session timeout of the quick settings.
+const LONG: Duration = Duration::from_secs(2);
+
+/// Time limit for a client to find the new leader after the cluster has elected it. See docs/PROTOCOL.md, "Who leads a
+/// partition".
+const FOUND_WITHIN: Duration = Duration::from_secs(2);
+
+/// How long the ISR is observed after a broker was resumed. A leader checks for lagging followers more often than this.
+const WATCH: Duration = Duration::from_secs(3);
+
+async fn set_up(durability: &str) -> (ClusterProcess, Health, Workload) {
+    let cluster = ClusterProcess::start(3, QUICK);
+    let health = Health::of(cluster.seeds(), DEADLINE).await;
+    let configs = [("durability", durability), ("segment.bytes", "2MiB")];
+    health.create(TOPIC, PARTITIONS, &configs).await;
+    let load = Workload::start(cluster.seeds(), TOPIC, PARTITIONS, 3).await;
+    load.progress(300, DEADLINE).await;
+    (cluster, health, load)
+}
+
+async fn wind_up(cluster: ClusterProcess, health: &Health, load: Workload) {
+    load.progress(300, DEADLINE).await;
+    let outcome = load.stop().await;
+    health.whole(TOPIC).await;
+    println!(
+        "{} records, {} in doubt, longest pause {} ms",
+        outcome.acked(),
+        outcome.in_doubt(),
+        outcome.gap_ms_max
+    );
+    outcome.check(cluster.seeds()).await;
+}
+
+/// A connection with a pending request, which the broker reads only when it is resumed.
+struct Question<R> {
+    client: RawClient,
+    asked: CorrelationId,
+    request: std::marker::PhantomData<R>,
+}
+
+impl<R: highwater_protocol::api_key::Request> Question<R> {
+    fn ask(mut client: RawClient, request: &R) -> Self {
+        let asked = client.send(request);
+        Self {
+            client,
+            asked,
+            request: std::marker::PhantomData,
+        }
+    }
+
+    fn answer(mut self) -> R::Response {
+        let answer = self.client.answer::<R>(self.asked).unwrap();
+        answer.unwrap()
+    }
+}
+
+fn produce(topic_id: TopicId, partition: PartitionId, acks: Acks) -> ProduceRequest {
+    // The check of the workload fails if this record is ever read.
+    let records = batch_of([b"from one who has been overtaken".as_slice()]);
+    ProduceRequest {
+        timeout_ms: 5_000,
+        ..produce_request(topic_id, partition, acks, records)
+    }
+}
+
+fn list(topic_id: TopicId, partition: PartitionId) -> ListOffsetsRequest {
+    let asked = [
+        OffsetSpec::Earliest,
+        OffsetSpec::Latest,
+        OffsetSpec::LogEnd,
+        OffsetSpec::MaxTimestamp,
+    ];
+    offsets_request(topic_id, partition, asked)
+}
+
+/// Whether a broker that is not the leader may return this error.
+fn is_declined(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::NotLeader | ErrorCode::Busy)
+}
+
+/// The leader, which is also the controller, is suspended for longer than its session. When it is resumed, it first
+/// reads the requests in its sockets, before it sends a heartbeat or learns of its successor.
+async fn a_leader_that_stood_still_serves_nothing_stale(durability: &str) {
+    let (cluster, health, load) = set_up(durability).await;
+    let admin = health.client().admin();
+    let topic_id = admin.describe_topic(TOPIC).await.unwrap().topic_id;
+    for _ in 0..2 {
+        let paused = health.controller().await;
+        let others: Vec<NodeId> = (0..3).filter(|i| *i != paused).map(node).collect();
+        let partition = led_by(&health, paused).await;
+        let at = PartitionId::new(partition);
+        let connect = || RawClient::hello(cluster.address(paused));
+        let (a, b, c, d) = (connect(), connect(), connect(), connect());
+        let mut later = connect();
+
+        cluster.pause(paused);
+        let elsewhere = Health::of(&cluster.seeds_without(paused), DEADLINE).await;
+        elsewhere
+            .until(TOPIC, "others lead", |topic| {
+                let leads = |leader: Option<NodeId>| leader.is_some_and(|l| others.contains(&l));
+                topic.partitions.iter().all(|p| leads(p.leader))
+            })
+            .await;
+        load.progress(300, DEADLINE).await;
+        let fetch = Question::ask(a, &fetch_request(topic_id, at, Offset::ZERO, 0));
+        let all = Question::ask(b, &produce(topic_id, at, Acks::All));
+        let leader = Question::ask(c, &produce(topic_id, at, Acks::Leader));
+        let list_offsets = Question::ask(d, &list(topic_id, at));
+        cluster.resume(paused);
+
+        let fetched = &fetch.answer().topics[0].partitions[0];
+        assert!(is_declined(fetched.error), "{fetched:?}");
+        assert!(fetched.records.is_empty(), "{fetched:?}");
+        for produced in [all, leader] {
+            let produced = &produced.answer().topics[0].partitions[0];
+            assert!(is_declined(produced.error), "{produced:?}");
+            assert_eq!(produced.base_offset, None);
+        }
+        for listed in &list_offsets.answer().topics[0].partitions {
+            assert!(is_declined(listed.error), "{listed:?}");
+            assert_eq!(listed.offset, None);
+        }
+        // It serves nothing later, either, and removes no replica from an ISR.
+        let began = Instant::now();
+        while began.elapsed() < WATCH {
+            match later.fetch(topic_id, at, Offset::ZERO) {
+                Err(Refused { code, .. }) => assert!(is_declined(code), "{code}"),
+                // On a busy machine, another broker may also lose its session, and this one may be elected again. Then
+                // the other brokers know it as the leader.
+                Ok(_) => {
+                    elsewhere
+                        .until(TOPIC, "it answers because it leads again", |topic| {
+                            topic.partitions[partition as usize].leader == Some(node(paused))
+                        })
+                        .await;
+                    break;
+                }
+            }
+            let produced = later.produce(
+                topic_id,
+                at,
+                Acks::Leader,
+                batch_of([b"from one who has been overtaken".as_slice()]),
+            );
+            if let Err(refused) = produced.unwrap() {
+                assert!(is_declined(refused.code), "{refused:?}");
+            } else {
+                continue;
+            }
+            let topic = elsewhere
+                .client()
+                .admin()
+                .describe_topic(TOPIC)
+                .await
+                .unwrap();
+            for partition in &topic.partitions {
+                let stay = others.iter().all(|node| partition.isr.contains(node));
+                assert!(stay, "{partition:?}");
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        health.whole(TOPIC).await;
+    }
+    wind_up(cluster, &health, load).await;
+}
+
+/// A partition that this broker leads.
+async fn led_by(health: &Health, broker: usize) -> u32 {
+    let topic = health
+        .until(TOPIC, "the controller leads a partition", |topic| {
+            topic
+                .partitions
+                .iter()
+                .any(|partition| partition.leader.map(index) == Some(broker))
+        })
+        .await;
+    let mut partitions = topic.partitions.iter();
+    let led = partitions.find(|partition| partition.leader.map(index) == Some(broker));
+    led.unwrap().partition.get()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_stood_still_serves_nothing_stale_when_synced() {
+    a_leader_that_stood_still_serves_nothing_stale("synced").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_stood_still_serves_nothing_stale_when_replicated() {
+    a_leader_that_stood_still_serves_nothing_stale("replicated").await;
+}
+
+/// The other two continue, including the broker that was suspended before.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_stands_still_holds_nobody_up() {
+    let (cluster, health, load) = set_up("synced").await;
+    for _ in 0..2 {
+        let controller = health.controller().await;
+        let paused = (0..3).find(|broker| *broker != controller).unwrap();
+        cluster.pause(paused);
+        load.progress(300, DEADLINE).await;
+        let without = |topic: &highwater_client::TopicDescription| {
+            let mut partitions = topic.partitions.iter();
+            partitions.all(|partition| !partition.isr.contains(&node(paused)))
+        };
+        health
+            .until(TOPIC, "it is out of the in-sync replicas", without)
+            .await;
+        load.progress(300, DEADLINE).await;
+        cluster.resume(paused);
+        health.whole(TOPIC).await;
+    }
+    wind_up(cluster, &health, load).await;
+}
+
+/// A producer and a reader are only connected to a leader that is suspended. Its connections stay open without
+/// responses. The clients must find the new leader long before their requests time out.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_leaves_a_leader_that_stands_still_for_its_successor() {
+    let cluster = ClusterProcess::start(3, QUICK);
+    let health = Health::of(cluster.seeds(), DEADLINE).await;
+    health.create(TOPIC, 1, &[]).await;
+    let paused = health.leader(TOPIC, 0).await;
+    let leader = cluster.address(paused).to_string();
+    let client = Client::connect(leader).await.unwrap();
+    let producer = client.producer().build();
+    let reader = client.reader(TOPIC).start(Start::Beginning).build();
+    let mut reader = reader.await.unwrap();
+    let before = ProducerRecord::new(TOPIC, "before");
+    producer.send(before).await.unwrap();
+    reader.next().await.unwrap().unwrap();
+
+    cluster.pause(paused);
+    let began = Instant::now();
+    let acked = async {
+        let after = ProducerRecord::new(TOPIC, "after");
+        producer.send(after).await.unwrap();
+        began.elapsed()
+    };
+    let read = async {
+        let record = reader.next().await.unwrap().unwrap();
+        assert_eq!(record.value.as_deref(), Some(&b"after"[..]));
+        began.elapsed()
+    };
+    let replaced = async {
+        let elsewhere = Health::of(&cluster.seeds_without(paused), DEADLINE).await;
+        let is_replaced = |topic: &highwater_client::TopicDescription| {
+            let leader = topic.partitions[0].leader;
+            leader.is_some_and(|leader| leader != node(paused))
+        };
+        elsewhere
+            .until(TOPIC, "another broker leads", is_replaced)
+            .await;
+        began.elapsed()
+    };
+    let (acked, read, replaced) = tokio::join!(acked, read, replaced);
+    println!("replaced after {replaced:?}, acknowledged after {acked:?}, read after {read:?}");
+    assert!(acked < replaced + FOUND_WITHIN, "the producer is late");
+    assert!(read < replaced + FOUND_WITHIN, "the reader is late");
+}
+
+/// Suspends a leader that is not the controller, and a controller that leads no partition. A broker must lose only the
+/// role that it had.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_and_a_controller_that_stand_still_are_replaced_one_without_the_other() {
+    let plan = Plan {
+        partitions: PARTITIONS,
+        configs: &[("durability", "synced"), ("segment.bytes", "2MiB")],
+        value_bytes: 100,
+    };
+    let scene = Scene::set_up(ClusterProcess::start(3, QUICK), plan).await;
+    for _ in 0..rounds() {
+        let controller = scene.health.controller().await;
+        let mut others = (0..3).filter(|broker| *broker != controller);
+        let (one, other) = (others.next().unwrap(), others.next().unwrap());
+        for (partition, leader) in [(0, one), (1, one), (2, other)] {
+            scene.give_lead(partition, leader).await;
+        }
+        for paused in [one, controller] {
+            scene.pause(paused);
+            let began = Instant::now();
+            scene.others_lead(paused).await;
+            println!("replaced after {:?}", began.elapsed());
+            scene.progress(30).await;
+            tokio::time::sleep(LONG.saturating_sub(began.elapsed())).await;
+            scene.resume(paused);
+            scene.health.whole(TOPIC).await;
+        }
+    }
+    scene.wind_up().await;
+}
+
+/// Suspends the current leader again and again for less than a session. No broker needs to be replaced, and if one is,
+/// no record is lost.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn short_pauses_of_leaders_cost_no_more_than_time() {
+    let (cluster, health, load) = set_up("synced").await;
+    for round in 0..12u64 {
+        let paused = health.leader(TOPIC, (round % 3) as u32).await;
+        cluster.pause(paused);
+        tokio::time::sleep(Duration::from_millis(150 * (1 + round % 8))).await;
+        cluster.resume(paused);
+        load.progress(20, DEADLINE).await;
+    }
+    health.whole(TOPIC).await;
+    wind_up(cluster, &health, load).await;
+}
+
+/// All brokers are suspended, like virtual machines whose host is suspended. They must all continue, whichever of them
+/// is resumed first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_brokers_that_stand_still_go_on() {
+    let (cluster, health, load) = set_up("synced").await;
+    for round in 0..3 {
+        for broker in 0..3 {
+            cluster.pause(broker);
+        }
+        tokio::time::sleep(LONG).await;
+        for step in 0..3 {
+            cluster.resume((round + step) % 3);
+            // In the last round, they are resumed at different times.
+            if round == 2 {
+                tokio::time::sleep(LONG).await;
+            }
+        }
+        load.progress(300, DEADLINE).await;
+        health.whole(TOPIC).await;
+    }
+    wind_up(cluster, &health, load).await;
+}

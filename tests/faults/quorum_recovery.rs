@@ -1,0 +1,319 @@
+//! A majority of the voters is lost permanently. A remaining node starts a new metadata quorum, and
+//! old voters that come back join it without harm.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use highwater_broker::{EmbeddedCluster, LostQuorum, QuorumRecoveryError};
+use highwater_client::{
+    Client, Election, ErrorCode, NewTopic, NodeId, PartitionDescription, PartitionId,
+    PartitionName, ProducerRecord, TopicDescription, Until,
+};
+use highwater_config::BrokerConfig;
+use highwater_tests::embedded::{quick, start_cluster};
+use highwater_tests::http::get;
+use highwater_tests::secured::follow_switch;
+use highwater_tests::waiting::{DEADLINE, until_topic};
+
+const TOPIC: &str = "t";
+const PARTITIONS: u32 = 4;
+const RECORDS: usize = 200;
+
+fn recover(data_dir: &Path) {
+    let identity = || std::fs::read_to_string(data_dir.join("identity")).unwrap();
+    let before = identity();
+    let lost = LostQuorum::read(data_dir).unwrap();
+    assert_eq!(lost.voters().len(), 3);
+    assert_eq!(identity(), before, "a report changes nothing");
+    lost.recover().unwrap();
+    assert_ne!(identity(), before);
+}
+
+/// The settings with which `highwater quorum recover` asks the other nodes.
+fn config_of_tool(node: u32) -> BrokerConfig {
+    let mut config = BrokerConfig {
+        node_id: Some(highwater_client::NodeId::new(node)),
+        ..BrokerConfig::default()
+    };
+    follow_switch(&mut config);
+    config
+}
+
+async fn connect(seeds: &[String]) -> Client {
+    let client = Client::builder().seeds(seeds.to_vec()).connect();
+    client.await.unwrap()
+}
+
+/// Produces records that all in-sync replicas acknowledge.
+async fn produce(seeds: &[String], prefix: &str) {
+    let client = connect(seeds).await;
+    let producer = client.producer().build();
+    for number in 0..RECORDS {
+        let record =
+            ProducerRecord::new(TOPIC, format!("{prefix}{number}")).key(format!("{number}"));
+        producer.send(record).await.unwrap();
+    }
+    producer.close(DEADLINE).await.unwrap();
+}
+
+/// The number of records with each prefix.
+async fn count(seeds: &[String], prefixes: &[&str]) -> Vec<usize> {
+    let client = connect(seeds).await;
+    let reader = client.reader(TOPIC).until(Until::End).build();
+    let mut reader = reader.await.unwrap();
+    let mut found = vec![0; prefixes.len()];
+    while let Some(record) = reader.next().await.unwrap() {
+        let value = record.value.as_deref().unwrap_or_default();
+        let value = String::from_utf8_lossy(value);
+        for (prefix, found) in prefixes.iter().zip(&mut found) {
+            *found += usize::from(value.starts_with(prefix));
+        }
+    }
+    found
+}
+
+/// Sets the seeds of a broker for its next starts.
+fn seeds_of(cluster: &mut EmbeddedCluster, broker: usize, seeds: &[usize]) {
+    let seeds = seeds.iter().map(|seed| cluster.addresses()[*seed].clone());
+    let seeds: Vec<_> = seeds.collect();
+    cluster.broker_mut(broker).configure(|config| {
+        config.seeds = seeds;
+        follow_switch(config);
+    });
+}
+
+/// Waits until a broker has stopped serving for this reason.
+async fn until_ended(cluster: &EmbeddedCluster, broker: usize, reason: &str) {
+    let began = Instant::now();
+    loop {
+        let (status, text) = get(cluster.broker(broker).admin_address(), "/readyz").await;
+        if status == 503 && text.contains(reason) {
+            return;
+        }
+        assert!(began.elapsed() < DEADLINE, "{status} {text}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Waits until every partition is in the expected state.
+async fn until_all(client: &Client, what: &str, is_so: impl Fn(&PartitionDescription) -> bool) {
+    let are_so = |topic: &TopicDescription| topic.partitions.iter().all(&is_so);
+    until_topic(&client.admin(), TOPIC, what, are_so).await;
+}
+
+fn partitions() -> impl Iterator<Item = PartitionName> {
+    (0..PARTITIONS).map(|number| PartitionName::new(TOPIC, PartitionId::new(number)))
+}
+
+async fn elect_longest_logs(seeds: &[String]) {
+    let client = connect(seeds).await;
+    let partitions: Vec<_> = partitions().collect();
+    let elected = client
+        .admin()
+        .elect_leaders(Election::Unclean, Some(&partitions))
+        .await
+        .unwrap();
+    assert!(
+        elected.iter().all(|one| one.error == ErrorCode::None),
+        "{elected:?}"
+    );
+    until_all(&client, "all partitions have a leader", |one| {
+        one.leader.is_some()
+    })
+    .await;
+}
+
+/// Three brokers with records. The first one stops, and misses further records and a whole topic.
+/// Then the other two stop as well.
+async fn disaster() -> EmbeddedCluster {
+    let mut cluster = start_cluster(3, quick).await.unwrap();
+    let client = connect(cluster.addresses()).await;
+    let topic = |name: &str, partitions, replicas| {
+        NewTopic::new(name)
+            .partitions(partitions)
+            .replicas(replicas)
+            .config("min.insync.replicas", "1")
+    };
+    let admin = client.admin();
+    admin
+        .create_topic(topic(TOPIC, PARTITIONS, 3))
+        .await
+        .unwrap();
+    produce(cluster.addresses(), "early-").await;
+    until_all(&client, "all replicas are in sync", |one| {
+        one.isr.len() == 3
+    })
+    .await;
+    cluster.kill(0).await.unwrap();
+    produce(&cluster.addresses()[1..], "late-").await;
+    let others = connect(&cluster.addresses()[1..]).await;
+    let unknown = topic("unknown-to-the-first", 1, 2);
+    others.admin().create_topic(unknown).await.unwrap();
+    cluster.kill(1).await.unwrap();
+    cluster.kill(2).await.unwrap();
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_remaining_node_serves_again_and_an_old_voter_joins_without_harm() {
+    let mut cluster = disaster().await;
+    recover(cluster.broker(0).data_dir());
+    cluster.restart(0).await.unwrap();
+    let first = [cluster.addresses()[0].clone()];
+    elect_longest_logs(&first).await;
+    assert_eq!(count(&first, &["early-", "late-"]).await, [RECORDS, 0]);
+    produce(&first, "new-").await;
+
+    // It belonged to the lost majority, and has records that are no longer valid.
+    cluster.restart(1).await.unwrap();
+    let client = connect(&first).await;
+    until_all(&client, "the old voter is in sync", |one| {
+        one.isr.len() == 2
+    })
+    .await;
+    produce(&first, "newer-").await;
+    cluster.stop(0).await.unwrap();
+    cluster.restart(0).await.unwrap();
+    let all = ["early-", "late-", "new-", "newer-"];
+    let found = count(&first, &all).await;
+    assert_eq!(found, [RECORDS, 0, RECORDS, RECORDS]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_longest_log_wins_wherever_it_is() {
+    let mut cluster = disaster().await;
+    recover(cluster.broker(0).data_dir());
+    cluster.restart(0).await.unwrap();
+    cluster.restart(1).await.unwrap();
+    let left = &cluster.addresses()[..2];
+    elect_longest_logs(left).await;
+    assert_eq!(count(left, &["early-", "late-"]).await, [RECORDS, RECORDS]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_recovered_quorums_reject_each_other_until_one_is_repeated() {
+    let mut cluster = disaster().await;
+    recover(cluster.broker(0).data_dir());
+    recover(cluster.broker(1).data_dir());
+    cluster.restart(1).await.unwrap();
+    let refused = cluster.restart(0).await.unwrap_err().to_string();
+    assert!(refused.contains("recovered on two nodes"), "{refused}");
+    cluster.stop(1).await.unwrap();
+    let lost = LostQuorum::read(cluster.broker(1).data_dir()).unwrap();
+    lost.recover().unwrap();
+    cluster.restart(1).await.unwrap();
+    cluster.restart(0).await.unwrap();
+    let left = &cluster.addresses()[..2];
+    elect_longest_logs(left).await;
+    assert_eq!(count(left, &["early-", "late-"]).await, [RECORDS, RECORDS]);
+}
+
+/// The recovery of the first node was interrupted before its last step, or undone. What it left must not make the
+/// node a second quorum when it joins that of another node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_an_undone_recovery_left_does_no_harm() {
+    let mut cluster = disaster().await;
+    let identity = cluster.broker(0).data_dir().join("identity");
+    let before = std::fs::read(&identity).unwrap();
+    recover(cluster.broker(0).data_dir());
+    std::fs::write(&identity, before).unwrap();
+    recover(cluster.broker(1).data_dir());
+    cluster.restart(1).await.unwrap();
+    cluster.restart(0).await.unwrap();
+    for asked in &cluster.addresses()[..2] {
+        let client = connect(std::slice::from_ref(asked)).await;
+        let described = client.admin().describe_cluster().await.unwrap();
+        let controller = described.controller_id.map(NodeId::get);
+        assert_eq!(controller, Some(2), "{asked}: {described:?}");
+    }
+    let left = &cluster.addresses()[..2];
+    elect_longest_logs(left).await;
+    assert_eq!(count(left, &["early-", "late-"]).await, [RECORDS, RECORDS]);
+}
+
+/// Two nodes were recovered and wrote at the same offsets. When they see each other they stop, and when one has
+/// joined the other, all replicas have the same records.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_quorums_that_both_served_end_in_one() {
+    let mut cluster = disaster().await;
+    recover(cluster.broker(0).data_dir());
+    recover(cluster.broker(1).data_dir());
+    seeds_of(&mut cluster, 1, &[1]);
+    cluster.restart(0).await.unwrap();
+    let each = [0, 1].map(|broker| [cluster.addresses()[broker].clone()]);
+    elect_longest_logs(&each[0]).await;
+    produce(&each[0], "zero-").await;
+    cluster.restart(1).await.unwrap();
+    elect_longest_logs(&each[1]).await;
+    produce(&each[1], "one-").await;
+    until_ended(&cluster, 0, "recovered on two nodes").await;
+
+    cluster.stop(1).await.unwrap();
+    let lost = LostQuorum::read(cluster.broker(1).data_dir()).unwrap();
+    lost.recover().unwrap();
+    cluster.restart(1).await.unwrap();
+    cluster.restart(0).await.unwrap();
+    let left = &cluster.addresses()[..2];
+    elect_longest_logs(left).await;
+    let client = connect(left).await;
+    until_all(&client, "both replicas are in sync", |one| {
+        one.isr.len() == 2
+    })
+    .await;
+    let mut seen = Vec::new();
+    for node in [1, 2].map(NodeId::new) {
+        let partitions: Vec<_> = partitions().collect();
+        let elect = Election::Node(node);
+        let elected = client.admin().elect_leaders(elect, Some(&partitions)).await;
+        elected.unwrap();
+        until_all(&client, "the node leads", |one| one.leader == Some(node)).await;
+        seen.push(count(left, &["early-", "zero-", "one-"]).await);
+    }
+    assert_eq!(seen[0], seen[1], "the replicas differ");
+    assert_eq!(seen[0][0], RECORDS);
+}
+
+/// An operator recovers a node of a healthy cluster.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quorum_that_is_not_lost_is_given_up_only_by_force_and_then_for_good() {
+    let mut cluster = start_cluster(3, quick).await.unwrap();
+    let client = connect(cluster.addresses()).await;
+    let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replicas(3);
+    client.admin().create_topic(topic).await.unwrap();
+    produce(cluster.addresses(), "early-").await;
+    cluster.stop(0).await.unwrap();
+    let lost = LostQuorum::read(cluster.broker(0).data_dir()).unwrap();
+    let refused = lost.check_lost(&config_of_tool(1)).await.unwrap_err();
+    assert!(
+        matches!(
+            refused,
+            QuorumRecoveryError::NotLost {
+                answering: 3,
+                voters: 3
+            }
+        ),
+        "{refused}"
+    );
+
+    lost.recover().unwrap();
+    cluster.restart(0).await.unwrap();
+    until_ended(&cluster, 1, "its quorum was replaced").await;
+    until_ended(&cluster, 2, "its quorum was replaced").await;
+    cluster.stop(1).await.unwrap();
+    let lost = LostQuorum::read(cluster.broker(1).data_dir()).unwrap();
+    let refused = lost.check_lost(&config_of_tool(2)).await.unwrap_err();
+    assert!(
+        matches!(refused, QuorumRecoveryError::RecoveredAlready { node, .. } if node.get() == 1),
+        "{refused}"
+    );
+    drop(lost);
+
+    // The old majority does not continue while the recovered node is down.
+    cluster.stop(0).await.unwrap();
+    let alone = tokio::time::timeout(Duration::from_secs(5), cluster.restart(1)).await;
+    assert!(alone.is_err(), "{alone:?}");
+    cluster.stop(2).await.unwrap();
+    cluster.restart_all().await.unwrap();
+    elect_longest_logs(cluster.addresses()).await;
+    assert_eq!(count(cluster.addresses(), &["early-"]).await, [RECORDS]);
+}

@@ -1,0 +1,128 @@
+//! The cluster repairs itself: the replicas of a lost broker are rebuilt on other brokers, and a damaged replica is
+//! rebuilt from the others.
+
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use highwater_client::{Admin, NewTopic};
+use highwater_protocol::ids::NodeId;
+use highwater_tests::embedded::{client, quick, start_cluster};
+use highwater_tests::waiting::{DEADLINE, until_topic};
+use highwater_tests::workload::Workload;
+
+/// Waits until every partition has three in-sync replicas, none of them on `gone`.
+async fn whole_without(admin: &Admin, topic: &str, gone: Option<NodeId>) {
+    until_topic(admin, topic, "it is whole", |described| {
+        described.partitions.iter().all(|partition| {
+            partition.isr.len() == 3
+                && partition.replicas.len() == 3
+                && partition.leader.is_some()
+                && gone.is_none_or(|gone| !partition.replicas.contains(&gone))
+        })
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_of_a_broker_that_is_gone_are_rebuilt_on_others() {
+    let mut cluster = start_cluster(4, |index, config| {
+        quick(index, config);
+        config.healing.after = Some(Duration::from_secs(2));
+    })
+    .await
+    .unwrap();
+    let admin = client(&cluster).await.admin();
+    let topic = NewTopic::new("t").partitions(6).replicas(3);
+    admin.create_topic(topic).await.unwrap();
+    whole_without(&admin, "t", None).await;
+    let load = Workload::start(cluster.addresses(), "t", 6, 2).await;
+    load.progress(300, DEADLINE).await;
+    cluster.kill(1).await.unwrap();
+    whole_without(&admin, "t", Some(NodeId::new(2))).await;
+    load.progress(300, DEADLINE).await;
+    let outcome = load.stop().await;
+    outcome.check(cluster.addresses()).await;
+    // The broker comes back, learns that its replicas were moved to others, and deletes them.
+    cluster.restart(1).await.unwrap();
+    outcome.check(cluster.addresses()).await;
+    cluster.shutdown().await.unwrap();
+}
+
+fn files(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(dir).unwrap().flatten() {
+        let path = entry.path();
+        if path.is_dir() {
+            files(&path, extension, found);
+        } else if path.extension().is_some_and(|ext| ext == extension) {
+            found.push(path);
+        }
+    }
+}
+
+/// Flips a bit in the middle of a file.
+fn damage(path: &Path) {
+    let mut file = std::fs::OpenOptions::new()
+        .read(true)
+        .write(true)
+        .open(path)
+        .unwrap();
+    let at = file.metadata().unwrap().len() / 2;
+    let mut byte = [0];
+    file.seek(SeekFrom::Start(at)).unwrap();
+    file.read_exact(&mut byte).unwrap();
+    file.seek(SeekFrom::Start(at)).unwrap();
+    file.write_all(&[byte[0] ^ 1]).unwrap();
+}
+
+/// Bit rot in a sealed segment: scrubbing finds it, the replica goes offline, and is rebuilt from the others
+/// automatically.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_replica_is_found_and_rebuilt_from_its_peers() {
+    let cluster = start_cluster(3, |index, config| {
+        quick(index, config);
+        config.storage.scrub_interval = Some(Duration::from_secs(1));
+        config.storage.scrub_rate = 64 << 20;
+    })
+    .await
+    .unwrap();
+    let admin = client(&cluster).await.admin();
+    let topic = NewTopic::new("t")
+        .partitions(1)
+        .replicas(3)
+        .config("segment.bytes", "64KiB")
+        .config("max.message.bytes", "16KiB");
+    admin.create_topic(topic).await.unwrap();
+    whole_without(&admin, "t", None).await;
+    let load = Workload::start(cluster.addresses(), "t", 1, 2).await;
+    let data_dir = cluster.broker(1).data_dir().to_owned();
+    let sealed = || {
+        let mut seals = Vec::new();
+        files(&data_dir, "seal", &mut seals);
+        seals
+    };
+    let began = Instant::now();
+    while sealed().len() < 2 {
+        assert!(began.elapsed() < DEADLINE, "no segment is finished");
+        load.progress(200, DEADLINE).await;
+    }
+    let segment = sealed().remove(0).with_extension("log");
+    damage(&segment);
+    // The damaged directory is set aside, and the replica is rebuilt.
+    let began = Instant::now();
+    loop {
+        let aside = std::fs::read_dir(&data_dir)
+            .unwrap()
+            .flatten()
+            .any(|entry| entry.file_name().to_string_lossy().contains("damaged"));
+        if aside {
+            break;
+        }
+        assert!(began.elapsed() < DEADLINE, "the damage is not found");
+        load.progress(20, DEADLINE).await;
+    }
+    whole_without(&admin, "t", None).await;
+    let outcome = load.stop().await;
+    outcome.check(cluster.addresses()).await;
+    cluster.shutdown().await.unwrap();
+}

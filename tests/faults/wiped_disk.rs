@@ -1,0 +1,114 @@
+//! A broker whose disk was replaced by an empty one. It is rejected under its old node id, and the
+//! message names the remedy, which restores all replicas.
+
+use std::time::Duration;
+
+use highwater_tests::broker_process::refused;
+use highwater_tests::cluster_process::{ClusterProcess, QUICK};
+use highwater_tests::health::node;
+use highwater_tests::rot::{files, flip_bit};
+use highwater_tests::scene::{Plan, Scene, TOPIC};
+use highwater_tests::waiting::DEADLINE;
+
+const PLAN: Plan<'_> = Plan {
+    partitions: 3,
+    configs: &[("durability", "replicated"), ("segment.bytes", "2MiB")],
+    value_bytes: 500,
+};
+
+/// The remedy: remove the node, and start one with a new id in its place.
+async fn replace(scene: &mut Scene, gone: usize) {
+    let admin = scene.health.client().admin();
+    let began = std::time::Instant::now();
+    // Only possible after its session has ended.
+    while let Err(error) = admin.remove_node(node(gone), true).await {
+        assert!(began.elapsed() < DEADLINE, "{error}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let new = tokio::task::block_in_place(|| scene.cluster.add());
+    let without = |topic: &highwater_client::TopicDescription| {
+        topic.partitions.iter().all(|partition| {
+            partition.isr.contains(&node(new)) && !partition.replicas.contains(&node(gone))
+        })
+    };
+    let what = "the new node has it all";
+    scene.health.until(TOPIC, what, without).await;
+    println!("rebuilt {:?} after the remedy began", began.elapsed());
+    scene.health.voters(3).await;
+    scene.progress(30).await;
+    // The new node must have all records. It becomes the leader, so that the final check reads from
+    // it.
+    for partition in scene.partitions() {
+        scene.give_lead(partition, new).await;
+    }
+}
+
+/// The broker is the first seed, which once formed the cluster. It must not form another one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_disk_is_refused_and_a_new_node_takes_its_place() {
+    let mut scene = Scene::set_up(ClusterProcess::start(3, QUICK), PLAN).await;
+    let wiped = 0;
+    scene.kill(wiped);
+    std::fs::remove_dir_all(scene.cluster.data_dir(wiped)).unwrap();
+    let said = tokio::task::block_in_place(|| scene.cluster.refused(wiped));
+    assert!(said.contains("node id 1"), "{said}");
+    assert!(said.contains("node remove 1"), "{said}");
+    // The second attempt must not succeed because of files that the first one has created.
+    let said = tokio::task::block_in_place(|| scene.cluster.refused(wiped));
+    assert!(said.contains("node remove 1"), "{said}");
+    scene.progress(30).await;
+    replace(&mut scene, wiped).await;
+    scene.wind_up().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_a_running_broker_is_refused_for_good() {
+    check_copy(|controller| (controller + 1) % 3).await;
+}
+
+/// The controller that must refuse the copy has the copy's own node id.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_the_controller_is_refused_for_good() {
+    check_copy(|controller| controller).await;
+}
+
+/// The copy ends by itself. Started again while the original is down, as by a supervisor, it does not take its place.
+async fn check_copy(choose: fn(usize) -> usize) {
+    let mut scene = Scene::set_up(ClusterProcess::start(3, QUICK), PLAN).await;
+    let original = choose(scene.health.controller().await);
+    let dir = tempfile::tempdir().unwrap();
+    let copy = scene.cluster.copy(original, dir.path());
+    scene.progress(30).await;
+    let said = tokio::task::block_in_place(|| refused(&copy));
+    assert!(said.contains("this data directory is a copy"), "{said}");
+    assert!(!copy.data_dir().join("broker-epoch").exists());
+    scene.kill(original);
+    let said = tokio::task::block_in_place(|| refused(&copy));
+    assert!(said.contains("stale-copy"), "{said}");
+    scene.restart(original);
+    scene.wind_up().await;
+}
+
+/// The metadata log of a stopped node is damaged in a part that the node has acknowledged. The node
+/// does not start, because it no longer knows its votes and acknowledgements. It is replaced.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_metadata_log_is_damaged_does_not_start_and_is_replaced() {
+    let mut scene = Scene::set_up(ClusterProcess::start(3, QUICK), PLAN).await;
+    let hurt = 1;
+    // A clean shutdown, so that the whole log is before the recovery point.
+    tokio::task::block_in_place(|| scene.cluster.terminate(hurt));
+    let logs = files(scene.cluster.data_dir(hurt), "-0");
+    let mut logs = logs.iter();
+    let is_metadata = |dir: &&std::path::PathBuf| {
+        let meta = std::fs::read_to_string(dir.join("partition.toml"));
+        meta.unwrap_or_default().contains("__metadata")
+    };
+    let metadata = logs.find(is_metadata).unwrap();
+    flip_bit(&files(metadata, ".log")[0], 20);
+    let said = tokio::task::block_in_place(|| scene.cluster.refused(hurt));
+    assert!(said.contains("damaged"), "{said}");
+    assert!(said.contains("node remove"), "{said}");
+    scene.progress(30).await;
+    replace(&mut scene, hurt).await;
+    scene.wind_up().await;
+}

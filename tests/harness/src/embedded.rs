@@ -1,0 +1,84 @@
+//! Embedded brokers that follow the [security switch](crate::secured), and timeouts that are short enough for a test.
+
+use std::time::Duration;
+
+use highwater_broker::{EmbeddedBroker, EmbeddedCluster, EmbeddedError};
+use highwater_client::Client;
+use highwater_config::BrokerConfig;
+
+use crate::secured::{follow_switch, switched_on};
+
+/// Starts one broker with changed settings.
+///
+/// # Errors
+/// Those of the start.
+pub async fn start_broker(
+    change: impl FnOnce(&mut BrokerConfig),
+) -> Result<EmbeddedBroker, EmbeddedError> {
+    EmbeddedBroker::start_with(|config| {
+        on_any_disk(config);
+        change(config);
+        follow_switch(config);
+    })
+    .await
+}
+
+/// Starts a cluster; `change` receives the index of each broker.
+///
+/// # Errors
+/// Those of the start.
+pub async fn start_cluster(
+    brokers: usize,
+    change: impl Fn(usize, &mut BrokerConfig),
+) -> Result<EmbeddedCluster, EmbeddedError> {
+    EmbeddedCluster::start_with(brokers, |index, config| {
+        on_any_disk(config);
+        change(index, config);
+        follow_switch(config);
+    })
+    .await
+}
+
+/// Adds a broker to a cluster, and returns its index.
+///
+/// # Errors
+/// Those of the start.
+pub async fn add_broker(
+    cluster: &mut EmbeddedCluster,
+    change: impl FnOnce(&mut BrokerConfig),
+) -> Result<usize, EmbeddedError> {
+    let added = cluster.add(|config| {
+        let next_id = config.node_id;
+        on_any_disk(config);
+        change(config);
+        // A certificate names the node, so a closed cluster does not choose the id.
+        config.node_id = config.node_id.or(switched_on().and(next_id));
+        follow_switch(config);
+    });
+    added.await
+}
+
+/// Timeouts like those of `cluster_process::QUICK`, for [`start_cluster`].
+pub fn quick(_: usize, config: &mut BrokerConfig) {
+    config.cluster.heartbeat_interval = Duration::from_millis(100);
+    config.cluster.session_timeout = Duration::from_millis(1500);
+    config.cluster.election_timeout = Duration::from_millis(500);
+    config.replication.lag_time_max = Duration::from_secs(2);
+    config.replication.fetch_wait_max = Duration::from_millis(200);
+    on_any_disk(config);
+}
+
+/// No test may depend on how full the disk of its machine is.
+fn on_any_disk(config: &mut BrokerConfig) {
+    config.healing.disk_percent_max = 100;
+}
+
+/// A client with all brokers as seeds.
+///
+/// # Panics
+/// When no broker answers.
+pub async fn client(cluster: &EmbeddedCluster) -> Client {
+    let seeds = cluster.addresses().to_vec();
+    let connected = Client::builder().seeds(seeds).connect().await;
+    connected.expect("a broker answers")
+}

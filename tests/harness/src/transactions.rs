@@ -1,0 +1,344 @@
+//! Transactional producers that send their requests one by one, to whichever broker is responsible.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use highwater_protocol::api_key::Request;
+use highwater_protocol::control_batch::Control;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{Offset, PartitionId, ProducerEpoch, Sequence, TopicId};
+use highwater_protocol::messages::{
+    Acks, CoordinatorKind, DescribeTransactionsRequest, EndTransactionRequest,
+    FindCoordinatorRequest, InitTransactionsRequest, MetadataRequest, ProduceRequest,
+    ProducerIdentity, TransactionDescription,
+};
+use highwater_protocol::record_batch::{Batches, ProducerStamp, set_producer, set_transactional};
+use highwater_protocol::transaction_record::TransactionResult;
+
+use crate::raw::{RawClient, Refused, batch_of};
+use crate::requests::produce_request;
+
+/// Time limit of every request, with its repetitions.
+const WITHIN: Duration = Duration::from_secs(60);
+
+/// A cluster, as a client without state sees it.
+#[derive(Debug, Clone)]
+pub struct Brokers {
+    /// Their addresses. Some may be down.
+    pub addresses: Vec<SocketAddr>,
+}
+
+/// The end of a transaction in a partition, or a record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Entry {
+    /// The value of a record.
+    Value(String),
+    /// A marker.
+    End(TransactionResult),
+}
+
+impl Brokers {
+    /// Sends a request to the broker that `find` names, until it is answered or refused for good.
+    ///
+    /// # Errors
+    /// The refusal.
+    ///
+    /// # Panics
+    /// When there is no answer in time.
+    fn ask<R: Request>(
+        &self,
+        find: impl Fn(&mut RawClient) -> io::Result<Option<SocketAddr>>,
+        request: &R,
+    ) -> Result<R::Response, Refused> {
+        let deadline = Instant::now() + WITHIN;
+        let mut last = None;
+        while Instant::now() < deadline {
+            for address in &self.addresses {
+                let found = RawClient::try_hello(*address).and_then(|mut any| find(&mut any));
+                let Ok(Some(responsible)) = found else {
+                    continue;
+                };
+                let answer =
+                    RawClient::try_hello(responsible).and_then(|mut one| one.try_call(request));
+                match answer {
+                    Ok(Err(refused)) if refused.code.is_retriable() => last = Some(refused),
+                    Ok(answer) => return answer,
+                    Err(_) => {}
+                }
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        panic!("no answer to {request:?}: {last:?}");
+    }
+
+    /// The address of a coordinator.
+    ///
+    /// # Panics
+    /// When there is none in time.
+    #[must_use]
+    pub fn coordinator(&self, kind: CoordinatorKind, id: &str) -> SocketAddr {
+        let deadline = Instant::now() + WITHIN;
+        while Instant::now() < deadline {
+            for address in &self.addresses {
+                let found = RawClient::try_hello(*address)
+                    .and_then(|mut any| find_coordinator(&mut any, kind, id));
+                if let Ok(Some(found)) = found {
+                    return found;
+                }
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        panic!("{id} has no coordinator");
+    }
+
+    /// Sends a request to a coordinator.
+    ///
+    /// # Errors
+    /// The refusal, if repetitions cannot help.
+    pub fn ask_coordinator<R: Request>(
+        &self,
+        kind: CoordinatorKind,
+        id: &str,
+        request: &R,
+    ) -> Result<R::Response, Refused> {
+        self.ask(|any| find_coordinator(any, kind, id), request)
+    }
+
+    /// Sends a request to the leader of a partition.
+    ///
+    /// # Errors
+    /// The refusal, if repetitions cannot help.
+    pub fn ask_leader<R: Request>(
+        &self,
+        topic: &str,
+        partition: PartitionId,
+        request: &R,
+    ) -> Result<R::Response, Refused> {
+        self.ask(|any| find_leader(any, topic, partition), request)
+    }
+
+    /// The state of a transactional id.
+    ///
+    /// # Panics
+    /// When the coordinator refuses to tell.
+    #[must_use]
+    pub fn describe(&self, transactional_id: &str) -> TransactionDescription {
+        let request = DescribeTransactionsRequest {
+            transactional_ids: vec![transactional_id.to_owned()],
+        };
+        let answer = self.ask_coordinator(CoordinatorKind::Transaction, transactional_id, &request);
+        answer
+            .expect("the coordinator answers")
+            .transactions
+            .remove(0)
+    }
+
+    /// All records and markers of a partition.
+    ///
+    /// # Panics
+    /// When the partition cannot be read.
+    #[must_use]
+    pub fn read(&self, topic: &str, topic_id: TopicId, partition: PartitionId) -> Vec<Entry> {
+        let deadline = Instant::now() + WITHIN;
+        loop {
+            for address in &self.addresses {
+                let leader = RawClient::try_hello(*address)
+                    .and_then(|mut any| find_leader(&mut any, topic, partition));
+                let Ok(Some(leader)) = leader else { continue };
+                let Ok(mut leader) = RawClient::try_hello(leader) else {
+                    continue;
+                };
+                if let Ok((bytes, _)) = leader.fetch(topic_id, partition, Offset::ZERO) {
+                    return entries(&bytes);
+                }
+            }
+            assert!(Instant::now() < deadline, "{topic} cannot be read");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+}
+
+fn find_coordinator(
+    any: &mut RawClient,
+    kind: CoordinatorKind,
+    id: &str,
+) -> io::Result<Option<SocketAddr>> {
+    let ids = vec![id.to_owned()];
+    let answer = any.try_call(&FindCoordinatorRequest { kind, ids })?;
+    let found = answer
+        .ok()
+        .and_then(|found| found.coordinators.into_iter().next());
+    let broker = found.and_then(|found| found.broker);
+    Ok(broker.and_then(|broker| format!("{}:{}", broker.host, broker.port).parse().ok()))
+}
+
+fn find_leader(
+    any: &mut RawClient,
+    topic: &str,
+    partition: PartitionId,
+) -> io::Result<Option<SocketAddr>> {
+    let topics = Some(vec![topic.to_owned()]);
+    let Ok(metadata) = any.try_call(&MetadataRequest { topics })? else {
+        return Ok(None);
+    };
+    let partitions = metadata.topics.first().map(|topic| &topic.partitions);
+    let leader = partitions
+        .and_then(|partitions| partitions.get(partition.get() as usize))
+        .and_then(|partition| partition.leader);
+    let mut brokers = metadata.brokers.iter();
+    let broker = brokers.find(|broker| Some(broker.node_id) == leader);
+    Ok(broker.and_then(|broker| format!("{}:{}", broker.host, broker.port).parse().ok()))
+}
+
+fn entries(bytes: &Bytes) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    for batch in Batches::new(bytes) {
+        let (header, batch) = batch.expect("whole batches");
+        if header.is_control {
+            if let Ok(Control::Marker(marker)) = Control::parse(batch) {
+                entries.push(Entry::End(marker.result));
+            }
+            continue;
+        }
+        for record in highwater_protocol::record::records_ref(batch).expect("plain batches") {
+            let value = record.expect("records decode").value.unwrap_or_default();
+            entries.push(Entry::Value(String::from_utf8_lossy(value).into_owned()));
+        }
+    }
+    entries
+}
+
+/// A transactional producer.
+#[derive(Debug)]
+pub struct RawProducer {
+    brokers: Brokers,
+    transactional_id: String,
+    /// The identity of the present transaction.
+    pub identity: ProducerIdentity,
+    sequences: HashMap<(TopicId, PartitionId), u32>,
+}
+
+impl RawProducer {
+    /// Starts a producer, and ends the transaction of the last one with this transactional id.
+    ///
+    /// # Errors
+    /// The refusal of the coordinator.
+    pub fn start(
+        brokers: &Brokers,
+        transactional_id: &str,
+        timeout_ms: u32,
+    ) -> Result<Self, Refused> {
+        let request = InitTransactionsRequest {
+            transactional_id: transactional_id.to_owned(),
+            timeout_ms,
+            present: None,
+        };
+        let kind = CoordinatorKind::Transaction;
+        let answer = brokers.ask_coordinator(kind, transactional_id, &request)?;
+        Ok(Self {
+            brokers: brokers.clone(),
+            transactional_id: transactional_id.to_owned(),
+            identity: answer.identity,
+            sequences: HashMap::new(),
+        })
+    }
+
+    /// A request with the next record for a partition.
+    pub fn next(
+        &mut self,
+        topic_id: TopicId,
+        partition: PartitionId,
+        value: &str,
+    ) -> ProduceRequest {
+        let sequence = self.sequences.entry((topic_id, partition)).or_default();
+        let mut batch = batch_of([value.as_bytes()]).to_vec();
+        let stamp = ProducerStamp {
+            id: self.identity.producer_id,
+            epoch: self.identity.producer_epoch,
+            base_sequence: Some(Sequence::new(*sequence)),
+        };
+        *sequence += 1;
+        set_producer(&mut batch, Some(stamp));
+        set_transactional(&mut batch);
+        ProduceRequest {
+            transactional_id: Some(self.transactional_id.clone()),
+            ..produce_request(topic_id, partition, Acks::All, batch.into())
+        }
+    }
+
+    /// Sends a record until it is in the partition, or refused for good.
+    ///
+    /// # Errors
+    /// The error of the partition.
+    ///
+    /// # Panics
+    /// When there is no answer in time.
+    pub fn send(
+        &mut self,
+        topic: &str,
+        topic_id: TopicId,
+        partition: u32,
+        value: &str,
+    ) -> Result<(), ErrorCode> {
+        let partition = PartitionId::new(partition);
+        let request = self.next(topic_id, partition, value);
+        let sent = self.send_until_done(topic, partition, &request);
+        if sent.is_err() {
+            // Nothing was appended, so the next record is the first one again.
+            self.sequences.remove(&(topic_id, partition));
+        }
+        sent
+    }
+
+    fn send_until_done(
+        &self,
+        topic: &str,
+        partition: PartitionId,
+        request: &ProduceRequest,
+    ) -> Result<(), ErrorCode> {
+        let deadline = Instant::now() + WITHIN;
+        loop {
+            let answer = self.brokers.ask_leader(topic, partition, request);
+            let answer = answer.map_err(|refused| refused.code)?;
+            match answer.topics[0].partitions[0].error {
+                ErrorCode::None => return Ok(()),
+                code if code.is_retriable() => {
+                    assert!(Instant::now() < deadline, "{code}");
+                    std::thread::sleep(Duration::from_millis(10));
+                }
+                code => return Err(code),
+            }
+        }
+    }
+
+    /// Ends the transaction. The next one begins with another identity.
+    ///
+    /// # Errors
+    /// The refusal of the coordinator.
+    pub fn end(&mut self, result: TransactionResult) -> Result<(), ErrorCode> {
+        let request = EndTransactionRequest {
+            transactional_id: self.transactional_id.clone(),
+            identity: self.identity.clone(),
+            result,
+        };
+        let kind = CoordinatorKind::Transaction;
+        let answer = self
+            .brokers
+            .ask_coordinator(kind, &self.transactional_id, &request);
+        self.identity = answer.map_err(|refused| refused.code)?.identity;
+        self.sequences.clear();
+        Ok(())
+    }
+}
+
+/// The identity this many epochs later.
+#[must_use]
+pub fn after(identity: &ProducerIdentity, epochs: u16) -> ProducerIdentity {
+    ProducerIdentity {
+        producer_id: identity.producer_id,
+        producer_epoch: ProducerEpoch::new(identity.producer_epoch.get() + epochs),
+    }
+}

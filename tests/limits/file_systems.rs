@@ -1,0 +1,337 @@
+//! Real file systems in image files, which lose power or fill up.
+//!
+//! These tests need root, `e2fsprogs`, `xfsprogs` and `btrfs-progs`, and fail without them. `HIGHWATER_CHAOS_ROUNDS` sets
+//! the number of rounds.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
+use highwater_protocol::messages::Acks;
+use highwater_storage::disk::{Disk, FsDisk};
+use highwater_storage::{
+    AppendError, Engine, EngineOptions, Log, LogOptions, OpenError, PartitionMeta,
+};
+use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::cluster_process::{ClusterProcess, quick_but};
+use highwater_tests::disk_image::{DiskImage, run};
+use highwater_tests::raw::{RawClient, batch_of};
+use highwater_tests::requests::delete_request;
+use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
+use highwater_tests::waiting::DEADLINE;
+use tokio::sync::RwLock;
+use tokio::task::block_in_place;
+
+/// A new mount namespace keeps every file system of its moment mounted. So the test that creates one runs alone.
+static MOUNTS: RwLock<()> = RwLock::const_new(());
+
+const NO_LIMITS: [&str; 2] = ["storage.min.free.bytes=0", "heal.disk.max.percent=100"];
+
+/// Stops the background syncs, so that a loss of power takes everything that was not synced for an acknowledgement.
+const NO_TIMER: (&str, &str) = ("flush.max.delay", "1h");
+
+/// Three brokers under load, on ext4, XFS and XFS.
+async fn on_images(durability: &str, disks: &mut Vec<DiskImage>) -> Scene {
+    let cluster = ClusterProcess::start_prepared(3, &quick_but(&NO_LIMITS), |broker, dir| {
+        disks.push(DiskImage::mount(["ext4", "xfs", "xfs"][broker], dir));
+        Vec::new()
+    });
+    let plan = Plan {
+        partitions: 3,
+        configs: &[
+            ("durability", durability),
+            ("segment.bytes", "2MiB"),
+            NO_TIMER,
+        ],
+        value_bytes: 100,
+    };
+    Scene::set_up(cluster, plan).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn synced_records_survive_a_loss_of_power_of_all_machines() {
+    let _shared = MOUNTS.read().await;
+    let mut disks = Vec::new();
+    let mut scene = on_images("synced", &mut disks).await;
+    for _ in 0..rounds() {
+        scene.progress(50).await;
+        for broker in 0..3 {
+            scene.fault("without power", broker);
+            scene.cluster.kill(broker);
+        }
+        block_in_place(|| {
+            disks.iter().for_each(DiskImage::lose_power);
+            scene.cluster.restart_all();
+        });
+        for broker in 0..3 {
+            scene.lifted("without power", broker);
+        }
+    }
+    let _cluster = scene.wind_up().await;
+    drop(disks);
+}
+
+/// One broker is stopped for maintenance, the file system of the second shuts down, and the third, which has every
+/// record, comes back last. The boot id never changes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_lost_its_page_cache_does_not_lead() {
+    let _shared = MOUNTS.read().await;
+    let mut disks = Vec::new();
+    let mut scene = on_images("replicated", &mut disks).await;
+    for round in 0..rounds() as usize {
+        let [victim, complete, stopped] = [1, 2, 0].map(|broker| (broker + round) % 3);
+        let doubts = |scene: &Scene| scene.cluster.log(victim).matches("mounted again").count();
+        let before = doubts(&scene);
+        scene.fault("stopped", stopped);
+        block_in_place(|| scene.cluster.terminate(stopped));
+        scene.progress(50).await;
+
+        scene.pause(complete);
+        scene.cluster.kill(victim);
+        block_in_place(|| {
+            disks[victim].lose_power();
+            scene.cluster.restart_all();
+        });
+        assert_eq!(doubts(&scene), before + 1);
+        scene
+            .until_seen_without(complete, "nobody leads", |topic| {
+                let mut partitions = topic.partitions.iter();
+                partitions.all(|partition| partition.leader.is_none())
+            })
+            .await;
+        scene.resume(complete);
+        scene.lifted("stopped", stopped);
+        scene.health.whole(TOPIC).await;
+    }
+    let _cluster = scene.wind_up().await;
+    drop(disks);
+}
+
+/// An overlay whose changes are stored in a directory. It is unmounted when dropped.
+struct Overlay(PathBuf);
+
+impl Overlay {
+    fn on(dir: &Path) -> Self {
+        let mut options = Vec::new();
+        for name in ["lowerdir", "upperdir", "workdir"] {
+            std::fs::create_dir_all(dir.join(name)).unwrap();
+            options.push(format!("{name}={}", dir.join(name).display()));
+        }
+        let merged = dir.join("merged");
+        std::fs::create_dir_all(&merged).unwrap();
+        run(Command::new("mount")
+            .args(["-t", "overlay", "-o", &options.join(","), "overlay"])
+            .arg(&merged));
+        Self(merged)
+    }
+}
+
+impl Drop for Overlay {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+    }
+}
+
+#[test]
+fn a_remount_changes_the_number_of_a_mount_and_an_overlay_does_not() {
+    let _shared = MOUNTS.blocking_read();
+    for kind in ["ext4", "xfs", "btrfs"] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = DiskImage::mount(kind, dir.path());
+        let first = FsDisk.mount(dir.path()).expect(kind);
+        let overlay = Overlay::on(dir.path());
+        assert_eq!(FsDisk.mount(&overlay.0), Some(first), "{kind}");
+        drop(overlay);
+        disk.remount();
+        assert_ne!(FsDisk.mount(dir.path()).expect(kind), first, "{kind}");
+    }
+}
+
+#[test]
+fn a_kill_in_a_container_is_a_process_crash() {
+    let _alone = MOUNTS.blocking_write();
+    let mut disk = None;
+    let mut cluster = ClusterProcess::start_prepared(1, &NO_LIMITS, |_, dir| {
+        disk = Some(DiskImage::mount("xfs", dir));
+        vec!["unshare".to_owned(), "--mount".to_owned()]
+    });
+    cluster.kill(0);
+    cluster.restart(0);
+    let log = cluster.log(0);
+    assert!(log.contains("process crash"), "{log}");
+    drop(disk);
+}
+
+fn value(number: u64) -> Vec<u8> {
+    // Small and large ones take different ways into the file.
+    let bytes = if number % 8 == 7 { 40_000 } else { 1000 };
+    let mut value = format!("{number}:").into_bytes();
+    value.resize(bytes, b'x');
+    value
+}
+
+fn append(log: &Log) -> Result<(), AppendError> {
+    let batch = batch_of([value(log.end().get()).as_slice()]);
+    let appended = log.append(&batch, LeaderEpoch::new(1), Timestamp::from_millis(1));
+    appended.map(|_| ())
+}
+
+/// Writes a log in `data`, lets `share` make a snapshot of it, and fills the disk.
+fn appends_wait_for_space(disk: &DiskImage, data: &Path, share: impl Fn()) {
+    let engine = Engine::open(data, EngineOptions::default()).unwrap();
+    let meta = PartitionMeta {
+        topic_id: TopicId::from_bytes([7; 16]),
+        topic: TopicName::new(TOPIC).unwrap(),
+        partition: PartitionId::ZERO,
+    };
+    let log = engine.create_log(meta, LogOptions::default()).unwrap();
+    for _ in 0..rounds() {
+        for _ in 0..2 {
+            append(&log).unwrap();
+        }
+        log.flush().unwrap();
+        share();
+        disk.fill();
+        let began = Instant::now();
+        let refused = loop {
+            if let Err(error) = append(&log) {
+                break error;
+            }
+            // Only the checkpoint may lack space.
+            let failed = log.sync().err();
+            assert!(failed.is_none_or(|error| error.is_disk_full()));
+            assert!(began.elapsed() < DEADLINE, "no append is refused");
+        };
+        assert!(matches!(refused, AppendError::DiskFull { .. }), "{refused}");
+        disk.make_room();
+        while let Err(error) = append(&log) {
+            assert!(
+                error.is_retriable() && began.elapsed() < DEADLINE,
+                "{error}"
+            );
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+    // Not synced and not closed: the next start verifies these batches and what follows them.
+    for _ in 0..10 {
+        append(&log).unwrap();
+    }
+    let end = log.end();
+    drop((log, engine));
+    let began = Instant::now();
+    let engine = loop {
+        match Engine::open(data, EngineOptions::default()) {
+            // A tool that another test is starting holds the lock until its `exec`.
+            Err(OpenError::Locked { .. }) if began.elapsed() < DEADLINE => std::thread::yield_now(),
+            opened => break opened.unwrap(),
+        }
+    };
+    let opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
+    let (log, report) = opened[0].result.as_ref().unwrap();
+    assert_eq!((log.end(), report.cut_bytes), (end, 0));
+    for number in 0..end.get() {
+        let read = log.read(Offset::new(number), end, 1).unwrap();
+        let value = value(number);
+        // The record ends with the count of its headers.
+        assert!(read.records[..read.records.len() - 1].ends_with(&value));
+    }
+}
+
+#[test]
+fn a_full_disk_refuses_appends_to_blocks_that_a_copy_shares() {
+    let _shared = MOUNTS.blocking_read();
+    for kind in ["xfs", "btrfs"] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = DiskImage::mount(kind, dir.path());
+        let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
+        appends_wait_for_space(&disk, &data, || {
+            run(Command::new("cp")
+                .args(["-rT", "--reflink=always"])
+                .args([&data, &copy]));
+        });
+    }
+}
+
+#[test]
+fn a_full_btrfs_under_an_overlay_refuses_appends() {
+    let _shared = MOUNTS.blocking_read();
+    let dir = tempfile::tempdir().unwrap();
+    let disk = DiskImage::mount("btrfs", dir.path());
+    let overlay = Overlay::on(dir.path());
+    appends_wait_for_space(&disk, &overlay.0.join("data"), || {});
+}
+
+#[test]
+fn a_broker_lives_through_a_full_btrfs() {
+    let _shared = MOUNTS.blocking_read();
+    let dir = tempfile::tempdir().unwrap();
+    let disk = DiskImage::mount("btrfs", dir.path());
+    let broker = BrokerProcess::start(&dir.path().join("data"), &NO_LIMITS);
+    let mut client = RawClient::hello(broker.address());
+    let topic = client.create_topic(TOPIC, 1);
+    let mut count = 0;
+    // Returns whether the record was stored.
+    let mut produce = || {
+        let batch = batch_of([value(count).as_slice()]);
+        let answer = client.produce(topic, PartitionId::ZERO, Acks::All, batch);
+        match answer.unwrap() {
+            Ok(offset) => {
+                assert_eq!(offset, Offset::new(count));
+                count += 1;
+                true
+            }
+            Err(refused) => {
+                assert_eq!(refused.code, ErrorCode::DiskFull, "{}", refused.message);
+                false
+            }
+        }
+    };
+    assert!(produce());
+    let began = Instant::now();
+    disk.fill();
+    while produce() {
+        assert!(began.elapsed() < DEADLINE, "no record is refused");
+    }
+    disk.make_room();
+    while !produce() {
+        assert!(began.elapsed() < DEADLINE, "no record is accepted");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    client.create_topic("another", 1);
+    let read = client.read_all(topic, PartitionId::ZERO, Offset::ZERO);
+    assert_eq!(read.len() as u64, count);
+    broker.terminate();
+}
+
+/// Only a running broker can delete records, and only by changing the metadata.
+#[test]
+fn a_broker_starts_and_deletes_a_topic_on_a_full_disk() {
+    let _shared = MOUNTS.blocking_read();
+    for kind in ["ext4", "xfs", "btrfs"] {
+        for is_restarted in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let disk = DiskImage::mount(kind, dir.path());
+            let data = dir.path().join("data");
+            let mut broker = BrokerProcess::start(&data, &NO_LIMITS);
+            let mut client = RawClient::hello(broker.address());
+            let topic = client.create_topic(TOPIC, 1);
+            let batch = batch_of([value(0).as_slice()]);
+            client.append(topic, PartitionId::ZERO, Acks::All, batch);
+            if is_restarted {
+                broker.kill();
+                disk.fill();
+                broker = BrokerProcess::start(&data, &NO_LIMITS);
+                client = RawClient::hello(broker.address());
+            } else {
+                disk.fill();
+            }
+            let read = client.read_all(topic, PartitionId::ZERO, Offset::ZERO);
+            assert_eq!(read, [(Offset::ZERO, value(0))], "{kind}");
+            let deleted = client.call(&delete_request(TOPIC)).unwrap();
+            assert_eq!(deleted.topics[0].error, ErrorCode::None, "{kind}");
+            broker.kill();
+        }
+    }
+}

@@ -1,0 +1,380 @@
+//! Malicious or faulty clients cause no panic and only limited memory use, and other clients are served.
+
+use std::io::Write;
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use highwater_client::moment;
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::codec::{ApiVersion, Decoder};
+use highwater_protocol::compression::Compression;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::frame::{decode_error_message, decode_response_header, encode_request};
+use highwater_protocol::ids::{
+    CorrelationId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence,
+};
+use highwater_protocol::messages::{Acks, InitProducerIdRequest, MetadataRequest};
+use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, ProducerStamp, set_producer};
+use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::bystander::Bystander;
+use highwater_tests::http::get_blocking;
+use highwater_tests::raw::{RawClient, batch_of, hello};
+use highwater_tests::requests::produce_request;
+
+fn error_of(said: &[u8]) -> (ErrorCode, String) {
+    let mut input = Decoder::new(Bytes::copy_from_slice(&said[4..]));
+    let header = decode_response_header(&mut input).unwrap();
+    (header.error, decode_error_message(input).unwrap())
+}
+
+/// Sends raw bytes on a new connection, and returns the response bytes until the broker closes the connection.
+fn say(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
+    let mut client = RawClient::connect(address).unwrap();
+    // The broker may close the connection during the write, which is also a valid response.
+    let _ = client.write_all(bytes);
+    let _ = client.stream().shutdown(std::net::Shutdown::Write);
+    client.until_closed()
+}
+
+#[test]
+fn garbage_is_closed_with_one_error_and_others_are_served() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let address = broker.address();
+    let mut other = RawClient::hello(address);
+
+    let said = say(address, b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let (code, message) = error_of(&said);
+    assert_eq!(code, ErrorCode::FrameTooLarge, "{message}");
+    other.assert_served();
+
+    let said = say(address, &u32::MAX.to_be_bytes());
+    assert_eq!(error_of(&said).0, ErrorCode::FrameTooLarge);
+
+    // TLS ClientHello.
+    say(
+        address,
+        &[
+            0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00, 0x01, 0xfc, 0x03, 0x03,
+        ],
+    );
+    // A frame too short for a request header.
+    let said = say(address, &[0, 0, 0, 3, 1, 2, 3]);
+    assert_eq!(error_of(&said).0, ErrorCode::MalformedRequest);
+    // An empty frame.
+    let said = say(address, &[0, 0, 0, 0]);
+    assert_eq!(error_of(&said).0, ErrorCode::MalformedRequest);
+
+    let mut seed = 0x9e37_79b9_7f4a_7c15u64;
+    for _ in 0..300 {
+        let mut bytes = Vec::with_capacity(200);
+        for _ in 0..25 {
+            seed ^= seed << 13;
+            seed ^= seed >> 7;
+            seed ^= seed << 17;
+            bytes.extend_from_slice(&seed.to_be_bytes());
+        }
+        // Half of them have a plausible length, so that the bytes pass the framing.
+        if seed & 1 == 0 {
+            bytes[..4].copy_from_slice(&196u32.to_be_bytes());
+        }
+        say(address, &bytes);
+    }
+    other.assert_served();
+    broker.terminate();
+}
+
+#[test]
+fn every_request_with_garbage_for_a_body_gets_an_error_and_the_connection_lives() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let mut client = RawClient::hello(broker.address());
+    for api in 1u16..=20 {
+        for body in [&b""[..], &[0xff; 64], &[0x7f, 0xff, 0xff, 0xff], &[0; 300]] {
+            let mut frame = Vec::new();
+            frame.extend_from_slice(&(8 + body.len() as u32).to_be_bytes());
+            frame.extend_from_slice(&api.to_be_bytes());
+            frame.extend_from_slice(&1u16.to_be_bytes());
+            frame.extend_from_slice(&77u32.to_be_bytes());
+            frame.extend_from_slice(body);
+            client.write_all(&frame).unwrap();
+            let ((correlation, _), _) = client.receive().unwrap();
+            assert_eq!(correlation.get(), 77, "api {api}");
+        }
+    }
+    client.assert_served();
+    broker.terminate();
+}
+
+#[test]
+fn a_request_before_hello_and_a_second_hello_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let mut client = RawClient::connect(broker.address()).unwrap();
+    client.send(&MetadataRequest { topics: None });
+    let said = client.until_closed();
+    assert_eq!(error_of(&said).0, ErrorCode::HelloExpected);
+    broker.terminate();
+}
+
+/// Thirty clients each announce a frame of the maximum size and send almost none of it. The broker must not allocate
+/// memory for bytes that were only announced.
+#[test]
+fn announced_frames_cost_nothing_until_they_arrive() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let before = broker.anonymous_bytes();
+    let mut slow: Vec<RawClient> = (0..30)
+        .map(|_| {
+            let mut client = RawClient::hello(broker.address());
+            client.write_all(&(64u32 << 20).to_be_bytes()).unwrap();
+            client.write_all(&[0; 1000]).unwrap();
+            client
+        })
+        .collect();
+    let mut other = RawClient::hello(broker.address());
+    // One byte at a time, like a slowloris attack.
+    for _ in 0..50 {
+        for client in &mut slow {
+            client.write_all(&[0]).unwrap();
+        }
+        other.assert_served();
+    }
+    let grown = broker.anonymous_bytes().saturating_sub(before);
+    assert!(
+        grown < 32 << 20,
+        "30 announced frames of 64 MiB cost {grown} bytes"
+    );
+    drop(slow);
+    other.assert_served();
+    broker.terminate();
+}
+
+#[test]
+fn a_client_that_never_says_hello_is_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &["network.handshake.timeout=1s"]);
+    let mut silent = RawClient::connect(broker.address()).unwrap();
+    let mut other = RawClient::hello(broker.address());
+    assert!(silent.until_closed().is_empty());
+    other.assert_served();
+    broker.terminate();
+}
+
+/// The broker stops reading from a client that sends requests and never reads a response.
+#[test]
+fn a_client_that_does_not_read_costs_bounded_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let mut deaf = RawClient::hello(broker.address());
+    deaf.create_topic("many", 2000);
+    let before = broker.anonymous_bytes();
+    deaf.stream()
+        .set_write_timeout(Some(Duration::from_millis(500)))
+        .unwrap();
+    let request = MetadataRequest { topics: None };
+    let frame = encode_request(&request, ApiVersion(1), CorrelationId::new(9)).concat();
+    // Each response has about 60 KB. The broker must stop reading long before all of them are requested.
+    let deadline = Instant::now() + Duration::from_secs(20);
+    let mut sent = 0u64;
+    while deaf.write_all(&frame).is_ok() && Instant::now() < deadline {
+        sent += 1;
+    }
+    assert!(sent > 10);
+    let mut other = RawClient::hello(broker.address());
+    other.assert_served();
+    let grown = broker.anonymous_bytes().saturating_sub(before);
+    assert!(grown < 160 << 20, "unread answers cost {grown} bytes");
+    // The shutdown would wait for it to read.
+    drop(deaf);
+    broker.terminate();
+}
+
+#[test]
+fn damaged_and_oversized_batches_are_refused_by_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let mut client = RawClient::hello(broker.address());
+    let topic_id = client.create_topic("t", 1);
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    let now = moment::now();
+    builder.push(now, None, Some(b"hello"), &[]);
+    let good = builder.build();
+    let produce = |client: &mut RawClient, records: Bytes| {
+        let request = produce_request(topic_id, PartitionId::ZERO, Acks::All, records);
+        client.call(&request).unwrap().topics[0].partitions[0].error
+    };
+    assert_eq!(produce(&mut client, good.clone()), ErrorCode::None);
+    for at in 0..good.len() {
+        let mut bad = good.to_vec();
+        bad[at] ^= 0x40;
+        let error = produce(&mut client, bad.into());
+        // The broker writes the base offset and the leader epoch. The checksum does not cover them.
+        let free = at < 8 || (12..16).contains(&at);
+        if !free {
+            assert_ne!(error, ErrorCode::None, "a flipped bit at {at}");
+        }
+    }
+    assert_eq!(
+        produce(&mut client, good.slice(..good.len() - 1)),
+        ErrorCode::CorruptBatch
+    );
+    assert_eq!(produce(&mut client, Bytes::new()), ErrorCode::InvalidBatch);
+    let large = vec![0u8; 3 << 20];
+    builder.push(now, None, Some(&large), &[]);
+    assert_eq!(
+        produce(&mut client, builder.build()),
+        ErrorCode::BatchTooLarge
+    );
+    broker.terminate();
+}
+
+/// A malformed batch with a correct checksum must not stop the broker, damage its partition, or stop its consumers.
+#[test]
+fn batches_that_nobody_could_read_are_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let bystander = Bystander::start(&broker, "bystander", 100);
+    let mut client = RawClient::hello(broker.address());
+    let plain = client.create_topic("plain", 1);
+    let verified = client.create_topic_with("verified", 1, &[("verify.compressed.batches", "on")]);
+    // A modified header of a batch with one record, with the correct checksum.
+    let batch = |codec: u8, records: i32, content: &[u8]| {
+        let mut bad = batch_of([&b"x"[..]])[..BATCH_HEADER_BYTES].to_vec();
+        bad.extend_from_slice(content);
+        let length = i32::try_from(bad.len() - 12).unwrap();
+        bad[8..12].copy_from_slice(&length.to_be_bytes());
+        bad[22] = codec;
+        bad[23..27].copy_from_slice(&(records - 1).to_be_bytes());
+        bad[57..61].copy_from_slice(&records.to_be_bytes());
+        set_producer(&mut bad, None);
+        bad
+    };
+    let mut produce = |topic, batches: Vec<u8>| {
+        let answer = client.produce(topic, PartitionId::ZERO, Acks::All, batches.into());
+        answer.unwrap().map_err(|refused| refused.code)
+    };
+    let refused = Err(ErrorCode::CorruptBatch);
+    for codec in 0..5 {
+        let wide = batch(codec, i32::MAX, b"x").repeat(4);
+        assert_eq!(produce(plain, wide), refused, "codec {codec}");
+    }
+    let garbage = [0xa5; 40];
+    assert_eq!(produce(plain, batch(0, 1, &garbage)), refused);
+    assert_eq!(produce(plain, batch(0, 1, b"")), refused);
+    // Compressed records are validated if the topic requires it.
+    for codec in 1..5 {
+        assert_eq!(
+            produce(verified, batch(codec, 1, &garbage)),
+            refused,
+            "codec {codec}"
+        );
+    }
+    let good = batch_of([&b"good"[..]]).to_vec();
+    for topic in [plain, verified] {
+        assert_eq!(produce(topic, good.clone()), Ok(Offset::ZERO));
+    }
+    assert_eq!(produce(plain, batch(3, 1, &garbage)), Ok(Offset::new(1)));
+    let served = bystander.end();
+    served.assert_within(Duration::from_secs(3), Duration::from_secs(3));
+    served.assert_survives_restarts(broker, dir.path(), &[]);
+}
+
+/// Producer ids are not secret. If a client uses the id of another producer, or thousands of invented ids, the broker
+/// neither drops nor duplicates that producer's records.
+#[test]
+fn producer_ids_of_others_cost_no_record() {
+    const INVENTED: u64 = 10_001;
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let bystander = Bystander::start(&broker, "bystander", 100);
+    let mut client = RawClient::hello(broker.address());
+    let topic = client.create_topic("t", 1);
+    let request = InitProducerIdRequest { reserved: false };
+    let own = client.call(&request).unwrap().producer_id;
+    let now = moment::now();
+    let batch = |id: ProducerId, sequence: u32, value: &[u8]| {
+        let mut builder = BatchBuilder::new(Compression::None, None);
+        builder.set_producer(Some(ProducerStamp {
+            id,
+            epoch: ProducerEpoch::new(0),
+            base_sequence: Some(Sequence::new(sequence)),
+        }));
+        builder.push(now, None, Some(value), &[]);
+        builder.build()
+    };
+    let mut produce = |records: Bytes| {
+        let answer = client.produce(topic, PartitionId::ZERO, Acks::All, records);
+        answer.unwrap().map_err(|refused| refused.code)
+    };
+    assert_eq!(produce(batch(own, 0, b"own")), Ok(Offset::ZERO));
+    assert_eq!(produce(batch(own, 1, b"foreign")), Ok(Offset::new(1)));
+    // It must not be acknowledged, because the record would be missing.
+    let refused = Err(ErrorCode::OutOfOrderSequence);
+    assert_eq!(produce(batch(own, 1, b"own")), refused);
+    let invented = (0..INVENTED).map(|n| batch(ProducerId::new((1 << 40) + n), 0, b"x"));
+    let invented: Vec<u8> = invented.flat_map(|batch| batch.to_vec()).collect();
+    assert_eq!(produce(invented.into()), Ok(Offset::new(2)));
+    // A retry is still recognized.
+    assert_eq!(produce(batch(own, 0, b"own")), Ok(Offset::ZERO));
+    let served = bystander.end();
+    served.assert_within(Duration::from_secs(3), Duration::from_secs(3));
+    served.assert_survives_restarts(broker, dir.path(), &[]);
+}
+
+/// The admin endpoint rejects requests that a web page makes a browser send, which carry the page's own host name.
+#[test]
+fn web_pages_cannot_read_the_admin_endpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &[]);
+    let status = |host| {
+        get_blocking(broker.admin_address(), "/v1/topics", host)
+            .unwrap()
+            .0
+    };
+    assert_eq!(status("evil.example"), 421);
+    assert_eq!(status("localhost"), 200);
+    broker.terminate();
+}
+
+/// Opens ten thousand connections. Another client must be served while they are open and after they are closed.
+#[test]
+fn ten_thousand_connections() {
+    const CONNECTIONS: usize = 10_000;
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    let raised = rustix::process::Rlimit {
+        current: limit.maximum,
+        maximum: limit.maximum,
+    };
+    rustix::process::setrlimit(rustix::process::Resource::Nofile, raised).unwrap();
+    let may = limit.maximum.unwrap_or(u64::MAX);
+    assert!(
+        may >= CONNECTIONS as u64 + 200,
+        "this test needs {CONNECTIONS} descriptors, the hard limit is {may}: raise it (ulimit -Hn)"
+    );
+    let dir = tempfile::tempdir().unwrap();
+    // The connections say nothing until the last one is open, which takes long on a busy machine.
+    let broker = BrokerProcess::start(dir.path(), &["network.handshake.timeout=5m"]);
+    let before = broker.anonymous_bytes();
+    // A single address may not have that many connections.
+    let sources = [IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2])];
+    let mut clients: Vec<RawClient> = (0..CONNECTIONS)
+        .map(|number| RawClient::connect_from(sources[number % 2], broker.address()).unwrap())
+        .collect();
+    let mut other = RawClient::hello(broker.address());
+    other.assert_served();
+    let grown = broker.anonymous_bytes().saturating_sub(before);
+    assert!(
+        grown < 100 << 20,
+        "{CONNECTIONS} connections cost {grown} bytes"
+    );
+    // Some of the idle connections send a request.
+    for client in clients.iter_mut().step_by(500) {
+        client.call(&hello(None, None)).unwrap();
+        client.assert_served();
+    }
+    drop(clients);
+    other.assert_served();
+    broker.terminate();
+}

@@ -1,0 +1,87 @@
+//! A leader that is killed and started again at once is replaced before it has recovered its partitions, and long before
+//! its session ends.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+
+use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, quick_but};
+use highwater_tests::scene::{Plan, Scene};
+
+/// A broker whose recovery never ends: a file of one of its partitions is a pipe without a writer.
+struct Recovering {
+    process: Child,
+    file: PathBuf,
+    content: Vec<u8>,
+}
+
+impl Recovering {
+    fn start(scene: &Scene, broker: usize) -> Self {
+        let file = file_of_a_partition(scene.cluster.data_dir(broker), &scene.topic_id.to_string());
+        let content = std::fs::read(&file).unwrap();
+        std::fs::remove_file(&file).unwrap();
+        let made = Command::new("mkfifo").arg(&file).status();
+        assert!(made.unwrap().success());
+        Self {
+            process: scene.cluster.spawn(broker),
+            file,
+            content,
+        }
+    }
+}
+
+impl Drop for Recovering {
+    fn drop(&mut self) {
+        // If the repair fails, so does the next start.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        let _ = std::fs::remove_file(&self.file);
+        let _ = std::fs::write(&self.file, &self.content);
+    }
+}
+
+fn file_of_a_partition(data_dir: &Path, topic_id: &str) -> PathBuf {
+    let entries = std::fs::read_dir(data_dir).unwrap();
+    let mut files = entries.map(|entry| entry.unwrap().path().join("partition.toml"));
+    let is_of_topic =
+        |file: &PathBuf| std::fs::read_to_string(file).is_ok_and(|text| text.contains(topic_id));
+    files.find(is_of_topic).unwrap()
+}
+
+fn registrations(scene: &Scene) -> usize {
+    let logs = (0..3).map(|broker| scene.cluster.log(broker));
+    logs.map(|log| log.matches("broker registered").count())
+        .sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_leader_is_replaced_before_it_has_recovered() {
+    let settings = quick_but(&["cluster.session.timeout=10m", PATIENT_QUORUM]);
+    let plan = Plan {
+        partitions: 3,
+        configs: &[("durability", "replicated")],
+        value_bytes: 100,
+    };
+    let mut scene = Scene::set_up(ClusterProcess::start(3, &settings), plan).await;
+    scene.health.voters(3).await;
+    for is_controller in [false, true] {
+        let controller = scene.health.controller().await;
+        let mut brokers = (0..3).filter(|broker| (*broker == controller) == is_controller);
+        let victim = brokers.next().unwrap();
+        scene.give_lead(0, victim).await;
+        scene.progress(50).await;
+        let before = registrations(&scene);
+
+        scene.kill(victim);
+        let mut recovering = Recovering::start(&scene, victim);
+        scene.others_lead(victim).await;
+        // The producers have to leave a broker that accepts their connections and is busy.
+        scene.progress(50).await;
+        assert_eq!(recovering.process.try_wait().unwrap(), None);
+        assert_eq!(registrations(&scene), before);
+
+        drop(recovering);
+        scene.restart(victim);
+        scene.health.whole(highwater_tests::scene::TOPIC).await;
+    }
+    scene.wind_up().await;
+}

@@ -1,0 +1,300 @@
+//! Clients that are slow on purpose, to hold memory or disk space that others need.
+
+use std::io::{ErrorKind, Write};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{Offset, PartitionId};
+use highwater_protocol::messages::{Acks, MetadataRequest};
+use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::bystander::Bystander;
+use highwater_tests::raw::{RawClient, batch_of, frame_of};
+use highwater_tests::requests::{fetch_all_request, produce_request, trim_request};
+
+/// A broker on which the clients together can reserve 32 MiB, and one address 16 MiB.
+const LITTLE_MEMORY: [&str; 3] = [
+    "network.frame.bytes.max=8MiB",
+    "network.connection.in.flight.bytes.max=8MiB",
+    "network.in.flight.bytes.max=32MiB",
+];
+
+/// The address of an attacker. Every address has its own limits.
+fn attacker(number: u8) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(127, 0, 0, 1 + number))
+}
+
+fn connect_attacker(number: u8, broker: SocketAddr) -> RawClient {
+    let client = RawClient::connect_from(attacker(number), broker);
+    client.unwrap().greeted()
+}
+
+/// Whether the broker has closed a connection, determined without reading from it.
+fn is_closed(client: &mut RawClient) -> bool {
+    client.stream().set_nonblocking(true).unwrap();
+    // Send another byte of an endless frame. It does not matter whether the broker reads it.
+    let written = client.write(&[0]);
+    client.stream().set_nonblocking(false).unwrap();
+    written.is_err_and(|error| error.kind() != ErrorKind::WouldBlock)
+}
+
+/// A request of twenty bytes has a response of a hundred thousand. Dozens of clients request
+/// gigabytes and read nothing. The broker holds about a megabyte for each of them, and together no
+/// more than the budget. While other connections need the memory, those that hold it without
+/// reading are closed.
+#[test]
+fn unread_responses_use_no_more_than_the_memory_budget() {
+    const UNREAD: usize = 64;
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &LITTLE_MEMORY);
+    RawClient::hello(broker.address()).create_topic("wide", 2000);
+    let bystander = Bystander::start(&broker, "bystander", 100);
+    let before = broker.anonymous_bytes();
+    let frame = frame_of(&MetadataRequest {
+        topics: Some(vec!["wide".to_owned()]),
+    });
+    let mut unread: Vec<_> = (0..UNREAD)
+        .map(|_| {
+            let client = RawClient::connect_with_small_buffers(attacker(1), broker.address());
+            client.unwrap().greeted()
+        })
+        .collect();
+    for client in &mut unread {
+        client.write_all(&frame.repeat(1000)).unwrap();
+    }
+    // A client that reads nothing is closed after a minute in any case. These must be closed earlier.
+    let began = Instant::now();
+    let deadline = began + Duration::from_secs(55);
+    let mut most = 0;
+    while unread.len() > UNREAD / 2 {
+        unread.retain_mut(|client| !is_closed(client));
+        most = most.max(broker.anonymous_bytes().saturating_sub(before));
+        assert!(most < 100 << 20, "unread responses use {most} bytes");
+        let left = unread.len();
+        assert!(
+            Instant::now() < deadline,
+            "{left} connections are still open"
+        );
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    println!(
+        "unread responses use at most {most} bytes; half of the clients are closed after {:?}",
+        began.elapsed()
+    );
+    // The shutdown would wait for them to read.
+    drop(unread);
+    let served = bystander.end();
+    // It needs no memory of which there is too little. It only waits while responses are encoded.
+    served.assert_within(Duration::from_secs(5), Duration::from_secs(5));
+    served.assert_survives_restarts(broker, dir.path(), &LITTLE_MEMORY);
+}
+
+/// An incomplete frame holds memory until the rest arrives. Forty clients at one address could hold
+/// the whole budget, and some of them send a byte from time to time. A producer whose batches need
+/// memory, too, must be served all the time, and a producer on a slow link must get its batch through.
+#[test]
+fn incomplete_frames_do_not_starve_other_clients() {
+    const FRAME: usize = 8 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &LITTLE_MEMORY);
+    let mut half = vec![0; FRAME / 4];
+    half[..4].copy_from_slice(&(FRAME as u32).to_be_bytes());
+    let mut slow: Vec<_> = (0..40)
+        .map(|_| {
+            let mut client = connect_attacker(1, broker.address());
+            let stream = client.stream();
+            stream
+                .set_write_timeout(Some(Duration::from_millis(50)))
+                .unwrap();
+            // When the budget is used up, the broker does not read the rest.
+            let _ = client.write_all(&half);
+            client
+        })
+        .collect();
+    let bystander = Bystander::start(&broker, "bystander", 300 << 10);
+    let mut producer = RawClient::hello(broker.address());
+    let value = vec![b'.'; 800 << 10];
+    let (topic, records) = (
+        producer.create_topic("slow", 1),
+        batch_of([value.as_slice()]),
+    );
+    let batch = frame_of(&produce_request(
+        topic,
+        PartitionId::ZERO,
+        Acks::All,
+        records,
+    ));
+    // 100 KiB/s.
+    for part in batch.chunks(50 << 10) {
+        for client in slow.iter_mut().take(4) {
+            let _ = client.write(&[0]);
+        }
+        producer.write_all(part).unwrap();
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    let ((_, error), _) = producer.receive().unwrap();
+    assert_eq!(error, ErrorCode::None);
+    // The shutdown would wait for the rest.
+    drop(slow);
+    let served = bystander.end();
+    assert!(served.rounds > 10, "{} rounds", served.rounds);
+    served.assert_within(Duration::from_secs(3), Duration::from_secs(3));
+    served.assert_survives_restarts(broker, dir.path(), &LITTLE_MEMORY);
+}
+
+/// Clients at several addresses send their requests byte by byte. They hold the whole budget, and the overdraft as well.
+/// As soon as a producer has waited for their memory for some seconds, they are closed.
+#[test]
+fn producers_that_send_byte_by_byte_do_not_hold_the_memory_of_others() {
+    const FRAME: usize = 8 << 20;
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &LITTLE_MEMORY);
+    let before = broker.anonymous_bytes();
+    let mut half = vec![0; FRAME / 4];
+    half[..4].copy_from_slice(&(FRAME as u32).to_be_bytes());
+    let mut slow: Vec<_> = (0..32)
+        .map(|number| {
+            let mut client = connect_attacker(1 + number % 4, broker.address());
+            let stream = client.stream();
+            let patience = Some(Duration::from_millis(50));
+            stream.set_write_timeout(patience).unwrap();
+            // When the budget is used up, the broker does not read the rest.
+            let _ = client.write_all(&half);
+            client
+        })
+        .collect();
+    let bystander = Bystander::start(&broker, "bystander", 300 << 10);
+    let until = Instant::now() + Duration::from_secs(20);
+    while Instant::now() < until {
+        slow.retain_mut(|client| !is_closed(client));
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    let used = broker.anonymous_bytes().saturating_sub(before);
+    assert!(used < 100 << 20, "incomplete requests use {used} bytes");
+    // The shutdown would wait for the rest.
+    drop(slow);
+    let served = bystander.end();
+    // The minimum rate for clients whose memory no one needs would free it only after half a minute.
+    served.assert_within(Duration::from_secs(15), Duration::from_secs(3));
+    served.assert_survives_restarts(broker, dir.path(), &LITTLE_MEMORY);
+}
+
+/// Long polls of thousands of partitions hold the whole budget, and wait for records that never arrive. As soon as
+/// another client has waited for memory for some seconds, they are answered without records.
+#[test]
+fn long_polls_are_answered_early_when_others_need_their_memory() {
+    /// A poll of so many partitions holds 1 MiB, so 16 polls are the share of an address, and 32 the whole budget.
+    const PARTITIONS: u32 = 2048;
+    const PATIENCE: Duration = Duration::from_secs(30);
+    let dir = tempfile::tempdir().unwrap();
+    let broker = BrokerProcess::start(dir.path(), &LITTLE_MEMORY);
+    let mut client = RawClient::hello(broker.address());
+    let idle = client.create_topic("idle", PARTITIONS);
+    let poll = fetch_all_request(idle, PARTITIONS, 300_000);
+    let mut pollers: Vec<_> = (0..32)
+        .map(|number| {
+            let mut poller = connect_attacker(1 + number % 2, broker.address());
+            poller.send(&poll);
+            poller
+        })
+        .collect();
+    let topics = Some(vec!["idle".to_owned()]);
+    let large = MetadataRequest { topics };
+    // First the polls fill the memory, then they release it.
+    for is_served in [false, true] {
+        let began = Instant::now();
+        loop {
+            let response = client.call(&large);
+            if response.is_ok() == is_served {
+                break;
+            }
+            if let Err(refused) = response {
+                assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
+            }
+            assert!(
+                began.elapsed() < PATIENCE,
+                "not in time: served {is_served}"
+            );
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+    let mut answered = 0;
+    for poller in &mut pollers {
+        let stream = poller.stream();
+        stream.set_nonblocking(true).unwrap();
+        match stream.peek(&mut [0]) {
+            Ok(bytes) => {
+                assert_ne!(bytes, 0, "a long poll is answered, not closed");
+                stream.set_nonblocking(false).unwrap();
+                let ((_, error), _) = poller.receive().unwrap();
+                assert_eq!(error, ErrorCode::None);
+                answered += 1;
+            }
+            Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock, "{error}"),
+        }
+    }
+    assert!(answered > 0, "no long poll was answered");
+    // The shutdown would wait for them to read their responses.
+    drop(pollers);
+    broker.terminate();
+}
+
+/// Deleted segments that the broker still maps, because a response with their records is being sent.
+fn deleted_segments(broker: &BrokerProcess) -> usize {
+    let maps = std::fs::read_to_string(format!("/proc/{}/maps", broker.pid())).unwrap();
+    let deleted = maps.lines().filter(|line| line.ends_with(".log (deleted)"));
+    deleted.count()
+}
+
+/// While the disk is nearly full, a client that reads nothing is closed before the minimum rate requires it: its
+/// response keeps segments on the disk that were deleted to free space.
+#[test]
+fn unread_responses_do_not_keep_deleted_segments_on_a_full_disk() {
+    const SEGMENTS: u64 = 8;
+    let dir = tempfile::tempdir().unwrap();
+    let settings = [
+        "max.message.bytes=1MiB",
+        "segment.bytes=1MiB",
+        "network.handshake.timeout=5s",
+        "network.idle.timeout=5s",
+    ];
+    let broker = BrokerProcess::start(dir.path(), &settings);
+    let mut client = RawClient::hello(broker.address());
+    let topic_id = client.create_topic("t", 1);
+    let value = vec![b'.'; 900 << 10];
+    for _ in 0..SEGMENTS {
+        let batch = batch_of([value.as_slice()]);
+        client.append(topic_id, PartitionId::ZERO, Acks::All, batch);
+    }
+    broker.terminate();
+
+    // No disk has so much free space.
+    let settings = [&settings[..], &["storage.min.free.bytes=1000TiB"]].concat();
+    let broker = BrokerProcess::start(dir.path(), &settings);
+    let mut unread = RawClient::connect_with_small_buffers(attacker(1), broker.address())
+        .unwrap()
+        .greeted();
+    unread.send(&fetch_all_request(topic_id, 1, 0));
+    // The response is being sent.
+    unread.stream().peek(&mut [0]).unwrap();
+    let trim = trim_request(topic_id, SEGMENTS - 1);
+    let trimmed = RawClient::hello(broker.address()).call(&trim).unwrap();
+    assert_eq!(trimmed.topics[0].partitions[0].error, ErrorCode::None);
+    let until = |deadline: Duration, what: &str, is_so: &dyn Fn(usize) -> bool| {
+        let began = Instant::now();
+        while !is_so(deleted_segments(&broker)) {
+            assert!(began.elapsed() < deadline, "not in time: {what}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    };
+    until(
+        Duration::from_secs(4),
+        "the response keeps a segment",
+        &|n| n > 0,
+    );
+    until(Duration::from_secs(40), "the segment is gone", &|n| n == 0);
+    let mut client = RawClient::hello(broker.address());
+    let left = client.read_all(topic_id, PartitionId::ZERO, Offset::new(SEGMENTS - 1));
+    assert_eq!(left.len(), 1, "the last record was not deleted");
+    broker.terminate();
+}

@@ -1,0 +1,148 @@
+//! Mutation tests: the tests must fail when a rule is broken.
+//!
+//! Each mutant deliberately breaks one rule of the product (`mutant.rs` of its crate), and has a list of unit tests that
+//! must detect it. Without a mutant they must pass, and with it they must fail. Each run is a new process of the
+//! executable that `cargo test --workspace` builds.
+//!
+//! ```text
+//! cargo test --workspace --test mutants -- --nocapture
+//! ```
+#![allow(clippy::unwrap_used)] // In a test, a panic is the report.
+
+mod tables;
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::sync::{LazyLock, Mutex, PoisonError};
+
+use highwater_broker::mutant::Mutant as BrokerMutant;
+use highwater_coordination::groups::mutant::Mutant as GroupMutant;
+use highwater_coordination::transactions::mutant::Mutant as TransactionMutant;
+use highwater_quorum::mutant::Mutant as QuorumMutant;
+use highwater_replica::mutant::Mutant as ReplicaMutant;
+use highwater_storage::mutant::Mutant as StorageMutant;
+use highwater_tests::cargo;
+use serde_json::Value;
+
+/// Some of the tests have deadlines, and would miss them on a crowded machine.
+const AT_ONCE: usize = 2;
+
+/// The executable with the unit tests of a library.
+fn unit_tests(library: &str) -> &'static str {
+    static ARTIFACTS: LazyLock<Vec<Value>> = LazyLock::new(|| {
+        // Any narrower selection could resolve other features, and compile the crates again.
+        let output = cargo()
+            .args(["test", "--workspace", "--locked", "--no-run"])
+            .arg("--message-format=json-render-diagnostics")
+            .output()
+            .unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{errors}");
+        let messages = serde_json::Deserializer::from_slice(&output.stdout);
+        messages.into_iter().map(Result::unwrap).collect()
+    });
+    ARTIFACTS
+        .iter()
+        .filter(|artifact| artifact["target"]["name"] == library)
+        .filter(|artifact| artifact["profile"]["test"] == true)
+        .find_map(|artifact| artifact["executable"].as_str())
+        .expect("cargo says where the tests are")
+}
+
+/// Runs a test, which must pass without a mutant and fail with one.
+fn check(executable: &str, test: &str, mutant: Option<&str>) -> Result<(), String> {
+    let output = Command::new(executable)
+        .args(["--exact", test])
+        .env_remove("HIGHWATER_MUTANT")
+        .envs(mutant.map(|mutant| ("HIGHWATER_MUTANT", mutant)))
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    // If the test does not exist or the process died, it has neither passed nor failed.
+    let passed = said.contains("test result: ok. 1 passed; 0 failed;");
+    let failed = said.contains("test result: FAILED. 0 passed; 1 failed;");
+    match mutant {
+        None if passed => Ok(()),
+        None => Err(format!("{test} does not pass without a mutant:{said}")),
+        Some(mutant) if failed => {
+            let mut panic = said
+                .lines()
+                .skip_while(|line| !line.contains("panicked at"));
+            let why = panic.nth(1).unwrap_or_default();
+            println!("{mutant} caught by {test}\n    {why:.160}");
+            Ok(())
+        }
+        Some(mutant) => Err(format!("{test} does not notice {mutant}:{said}")),
+    }
+}
+
+fn hunt<M>(library: &str, mutants: &[M], tests_of: fn(M) -> &'static [&'static str])
+where
+    M: Copy + std::fmt::Debug,
+{
+    static ONE_HUNT: Mutex<()> = Mutex::new(());
+    let _turn = ONE_HUNT.lock().unwrap_or_else(PoisonError::into_inner);
+
+    // As a set, it has each test only once without a mutant.
+    let mut runs = BTreeSet::new();
+    for &mutant in mutants {
+        let tests = tests_of(mutant);
+        assert!(!tests.is_empty(), "{mutant:?}: some test must notice");
+        for &test in tests {
+            runs.extend([(None, test), (Some(format!("{mutant:?}")), test)]);
+        }
+    }
+    let executable = unit_tests(library);
+    let (runs, failures) = (Mutex::new(runs), Mutex::new(Vec::new()));
+    let next = || runs.lock().unwrap().pop_first();
+    std::thread::scope(|scope| {
+        for _ in 0..AT_ONCE {
+            scope.spawn(|| {
+                while let Some((mutant, test)) = next() {
+                    let failure = check(executable, test, mutant.as_deref()).err();
+                    failures.lock().unwrap().extend(failure);
+                }
+            });
+        }
+    });
+    let failures = failures.into_inner().unwrap();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn each_broken_rule_of_the_storage_is_noticed() {
+    hunt("highwater_storage", &StorageMutant::ALL, tables::of_storage);
+}
+
+#[test]
+fn each_broken_rule_of_transactions_is_noticed() {
+    hunt(
+        "highwater_coordination",
+        &TransactionMutant::ALL,
+        tables::of_transactions,
+    );
+}
+
+#[test]
+fn each_broken_rule_of_groups_is_noticed() {
+    hunt(
+        "highwater_coordination",
+        &GroupMutant::ALL,
+        tables::of_groups,
+    );
+}
+
+#[test]
+fn each_broken_rule_of_replicas_is_noticed() {
+    hunt("highwater_replica", &ReplicaMutant::ALL, tables::of_replica);
+}
+
+#[test]
+fn each_broken_rule_of_the_broker_is_noticed() {
+    hunt("highwater_broker", &BrokerMutant::ALL, tables::of_broker);
+}
+
+#[test]
+fn each_broken_rule_of_the_quorum_is_noticed() {
+    hunt("highwater_quorum", &QuorumMutant::ALL, tables::of_quorum);
+}

@@ -1,0 +1,51 @@
+//! The Dockerfile agrees with the rest of the repository. Tests that need a Docker Engine are in
+//! `tests/external/containers`.
+
+use std::path::Path;
+
+use highwater_repository::{is_in_docker_context, read};
+
+use crate::tree::{metadata, our_packages};
+
+/// The quoted strings in the first line that starts with `start`.
+fn quoted(text: &str, start: &str) -> Vec<String> {
+    let line = text.lines().find(|line| line.starts_with(start)).unwrap();
+    line.split('"')
+        .skip(1)
+        .step_by(2)
+        .map(str::to_owned)
+        .collect()
+}
+
+#[test]
+fn the_image_is_built_by_the_compiler_that_the_workspace_asks_for() {
+    let version = quoted(&read("Cargo.toml"), "rust-version = ").remove(0);
+    let dockerfile = read("Dockerfile");
+    assert!(
+        dockerfile.contains(&format!("FROM rust:{version}-bookworm ")),
+        "the Dockerfile does not start from Rust {version}"
+    );
+}
+
+/// Cargo wants every member of the workspace with all its targets, also those that the image does not build.
+#[test]
+fn the_image_gets_every_crate_that_it_is_built_from() {
+    for package in our_packages(&metadata()) {
+        let targets = package["targets"].as_array().unwrap().iter();
+        let sources = targets.map(|target| &target["src_path"]);
+        for file in sources.chain([&package["manifest_path"]]) {
+            let file = Path::new(file.as_str().unwrap());
+            assert!(is_in_docker_context(file), "{}", file.display());
+        }
+    }
+}
+
+#[test]
+fn images_have_no_host_names() {
+    for line in read("Dockerfile").lines() {
+        if let Some(image) = line.strip_prefix("FROM ") {
+            let image = image.split(' ').next().unwrap();
+            assert!(!image.contains('/'), "{image}");
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! The README and the manual are short, and what they name exists.
+
+use std::path::{Path, PathBuf};
+
+use highwater_repository::{read, workspace_root};
+
+use crate::tree::{files, has_extension, source_files};
+
+const README_BYTES_MAX: usize = 7_000;
+const MANUAL_BYTES_MAX: usize = 170_000;
+
+/// The pages that a user reads through. The others are for look-up, or for those who change the code.
+const MANUAL: [&str; 13] = [
+    "README.md",
+    "CHANGELOG.md",
+    "docs/CLIENT.md",
+    "docs/ADMIN.md",
+    "docs/OPERATIONS.md",
+    "docs/SECURITY.md",
+    "docs/CLI.md",
+    "docs/KAFKA.md",
+    "docs/CONSOLE.md",
+    "docs/INSTALL.md",
+    "docs/BACKUP.md",
+    "docs/MONITORING.md",
+    "docs/BENCHMARKS.md",
+];
+
+/// The README, the changelog and every page in `docs`, with their texts.
+fn documents() -> Vec<(String, String)> {
+    let is_document = |path: &PathBuf| {
+        has_extension(path, "md") && (path.starts_with("docs") || path.iter().count() == 1)
+    };
+    let paths = files().into_iter().filter(is_document);
+    let documents = paths.map(|path| (path.display().to_string(), read(path)));
+    documents.collect()
+}
+
+/// A text without its fenced examples.
+fn prose(text: &str) -> String {
+    text.split("```").step_by(2).collect()
+}
+
+/// The parts of a text in backquotes.
+fn quoted(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+/// Whether a page exists, and has the heading of this anchor unless that is empty.
+fn leads_somewhere(page: &Path, anchor: &str) -> bool {
+    let anchor_of = |heading: &str| {
+        let mut words = heading.trim_start_matches('#').trim().to_lowercase();
+        words.retain(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
+        words.replace(' ', "-")
+    };
+    let is_meant = |line: &str| line.starts_with('#') && anchor_of(line) == anchor;
+    workspace_root().join(page).exists()
+        && (anchor.is_empty() || prose(&read(page)).lines().any(is_meant))
+}
+
+/// The links of a document that lead nowhere.
+fn broken_links(document: &str, text: &str) -> Vec<String> {
+    let links = text.split("](").skip(1);
+    let targets = links.map(|link| link.split(')').next().unwrap());
+    let is_broken = |target: &&str| {
+        let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
+        let page = match file {
+            "" => PathBuf::from(document),
+            file => Path::new(document).with_file_name(file),
+        };
+        !target.starts_with("http") && !leads_somewhere(&page, anchor)
+    };
+    let broken = targets.filter(is_broken);
+    broken
+        .map(|target| format!("{document}: {target}"))
+        .collect()
+}
+
+#[test]
+fn the_manual_is_short() {
+    let readme = read("README.md").len();
+    assert!(readme <= README_BYTES_MAX, "the README has {readme} bytes");
+    let pages = MANUAL.map(|page| (page, read(page).len()));
+    let all: usize = pages.iter().map(|(_, bytes)| bytes).sum();
+    assert!(all <= MANUAL_BYTES_MAX, "{all} bytes: {pages:#?}");
+}
+
+#[test]
+fn the_client_example_is_the_one_that_compiles() {
+    let page = read("docs/CLIENT.md");
+    let example = read("client/examples/first_steps.rs");
+    let (_, code) = example.split_once("\n\n").unwrap();
+    let (_, shown) = page.split_once("```rust\n").unwrap();
+    let (shown, _) = shown.split_once("\n```").unwrap();
+    assert_eq!(shown.trim(), code.trim());
+}
+
+/// The README and the map are where readers begin, so their paths start at the root or at the sources of a main crate.
+#[test]
+fn its_links_lead_somewhere() {
+    let folders = [
+        "",
+        "broker/src",
+        "broker/coordination/src",
+        "protocol/src",
+        "storage/src",
+    ];
+    for document in ["README.md", "docs/MAP.md"] {
+        let text = read(document);
+        assert_eq!(broken_links(document, &text), [""; 0]);
+        for path in quoted(&text).filter(|part| part.ends_with(".rs") && part.contains('/')) {
+            let is_in = |folder| workspace_root().join(folder).join(path).exists();
+            assert!(folders.iter().any(is_in), "{document} names {path}");
+        }
+    }
+}
+
+#[test]
+fn links_between_documents_lead_somewhere() {
+    let mut broken = Vec::new();
+    for (document, text) in documents() {
+        broken.extend(broken_links(&document, &text));
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+/// Error messages, alerts and packages send their readers to a page, often to one of its headings.
+#[test]
+fn pages_that_other_files_name_exist() {
+    let is_in_a_link = |c: char| c.is_ascii_alphanumeric() || "/_-.#{".contains(c);
+    let (mut checked, mut broken) = (0, Vec::new());
+    for path in files() {
+        let is_frozen = ["tests/releases", "client/tests/client/releases"]
+            .iter()
+            .any(|copy| path.starts_with(copy));
+        let text = std::fs::read_to_string(workspace_root().join(&path));
+        // Some files are not text.
+        let (Ok(text), false) = (text, is_frozen) else {
+            continue;
+        };
+        for word in text.split(|c| !is_in_a_link(c)) {
+            // The checks of `doctor` leave out the folder.
+            let is_short =
+                has_extension(&path, "rs") && word.contains(".md#") && !word.starts_with('.');
+            let link = word.split_once("docs/").map(|(_, link)| link);
+            let link = link.or(is_short.then_some(word)).unwrap_or_default();
+            let Some((name, rest)) = link.split_once(".md") else {
+                continue;
+            };
+            // An anchor with a brace is completed when the program runs.
+            let anchor = rest
+                .strip_prefix('#')
+                .filter(|anchor| !anchor.contains('{'));
+            let anchor = anchor.unwrap_or_default().trim_end_matches('.');
+            if !leads_somewhere(&Path::new("docs").join(format!("{name}.md")), anchor) {
+                broken.push(format!("{}: {link}", path.display()));
+            }
+            checked += 1;
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+    assert!(checked > 20, "only {checked} links are found");
+}
+
+/// A document may leave out the first folders of a path.
+#[test]
+fn documents_name_sources_that_exist() {
+    let is_in_a_path = |c: char| c.is_ascii_alphanumeric() || "/_-.".contains(c);
+    let is_source = |word: &&str| {
+        let folders = [
+            ".ci/",
+            "benches/",
+            "broker/",
+            "docs/",
+            "packaging/",
+            "tests/",
+            "tools/",
+        ];
+        word.chars().all(is_in_a_path)
+            && (has_extension(Path::new(word), "rs")
+                || word.contains("/src/")
+                || folders.iter().any(|folder| word.starts_with(folder)))
+    };
+    // Capital letters stand for a variable part, except in the names of pages and Java files.
+    let is_pattern = |word: &str| {
+        word.split('/').any(|part| {
+            !part.is_empty()
+                && part
+                    .trim_end_matches(".rs")
+                    .chars()
+                    .all(|c| c.is_ascii_uppercase())
+        })
+    };
+    let (files, mut missing) = (files(), Vec::new());
+    for (document, text) in documents() {
+        let text = prose(&text);
+        let words = quoted(&text).flat_map(|part| part.split([' ', ':']));
+        for path in words.filter(is_source).filter(|word| !is_pattern(word)) {
+            let mut known = files.iter().flat_map(|file| file.ancestors());
+            if !known.any(|known| known.ends_with(path)) {
+                missing.push(format!("{document}: {path}"));
+            }
+        }
+    }
+    assert!(missing.is_empty(), "{missing:#?}");
+}
+
+/// Every test that a document names exists. A name of four or more words is that of a test, a field or a metric.
+#[test]
+fn documents_name_tests_that_exist() {
+    let sources: String = source_files().into_iter().map(|(_, text)| text).collect();
+    let is_in_a_name = |c: char| c.is_ascii_lowercase() || c == '_' || c.is_numeric();
+    let mut checked = 0;
+    for (document, text) in documents() {
+        let names = quoted(&text)
+            .filter(|name| name.matches('_').count() >= 3 && name.chars().all(is_in_a_name));
+        for name in names.filter(|name| !name.starts_with("highwater_")) {
+            let forms = [
+                format!("fn {name}("),
+                format!("pub {name}:"),
+                format!("\"{name}\""),
+            ];
+            assert!(
+                forms.iter().any(|form| sources.contains(form)),
+                "{document} names {name}"
+            );
+            checked += 1;
+        }
+    }
+    assert!(checked > 500, "only {checked} names are found");
+}
+
+/// The documents describe the present. Only the changelog and its upgrade notes name commits, and only those of releases.
+#[test]
+fn documents_have_no_commits_and_no_dates() {
+    let is_release = |word: &str| {
+        let dir = workspace_root().join("tests/releases").join(word);
+        dir.join("surface.json").exists()
+    };
+    let is_commit = |word: &str| {
+        let digits = word.matches(|c: char| c.is_ascii_digit()).count();
+        let is_duration = word.ends_with('d') && digits == word.len() - 1;
+        matches!(word.len(), 7..=12 | 40)
+            && !is_duration
+            && word.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f'))
+            && ((1..word.len()).contains(&digits) || is_release(word))
+    };
+    let is_date = |word: &str| {
+        let shape = word.replace(|c: char| c.is_ascii_digit(), "0");
+        // Timestamps count from this day.
+        shape.starts_with("0000-00-00") && !word.starts_with("1970-01-01")
+    };
+    let mut found = Vec::new();
+    for (document, text) in documents() {
+        let text = prose(&text);
+        let words = text.split(|c: char| !c.is_alphanumeric() && c != '/');
+        let is_about_releases =
+            ["CHANGELOG.md", "docs/reference/UPGRADING.md"].contains(&document.as_str());
+        let may = |word: &str| is_about_releases && is_release(word);
+        let commits = words.filter(|word| is_commit(word) && !may(word));
+        // A date in backquotes is an example of a value.
+        let unquoted = text.split('`').step_by(2);
+        let words =
+            unquoted.flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && c != '-'));
+        let dates = words.filter(|word| is_date(word));
+        found.extend(
+            commits
+                .chain(dates)
+                .map(|word| format!("{document}: {word}")),
+        );
+    }
+    assert!(found.is_empty(), "{found:#?}");
+}

@@ -1,0 +1,82 @@
+//! The tests of each crate get the features that those of the workspace get, and the binary gets none that are for tests.
+
+use std::collections::BTreeMap;
+
+use highwater_repository::cargo;
+
+use crate::tree::{metadata, our_packages};
+
+/// A package with its version, and whether it is compiled for the host: for a build script or a procedural macro.
+type Unit = (String, bool);
+
+/// The features of everything that Cargo compiles for a selection.
+fn features(selection: &[&str]) -> BTreeMap<Unit, String> {
+    // Without a target, the tree does not keep the two sides apart.
+    let output = cargo()
+        .args(["tree", "--locked", "--target=host-tuple"])
+        .args(["--charset=ascii", "--color=never", "--format={p}|{f}"])
+        .args(selection)
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+
+    let mut units = BTreeMap::new();
+    // The depth from which the present branch is for the host.
+    let mut host: Option<usize> = None;
+    for line in String::from_utf8(output.stdout).unwrap().lines() {
+        let text = line.trim_start_matches(['|', '`', '-', ' ']);
+        let depth = (line.len() - text.len()) / 4;
+        host = host.filter(|from| *from <= depth);
+        if text == "[build-dependencies]" || text.contains("(proc-macro)") {
+            host = host.or(Some(depth + 1));
+        }
+        if let Some((package, features)) = text.trim_end_matches(" (*)").rsplit_once('|') {
+            let package = package.split(" (").next().unwrap();
+            units.insert((package.to_owned(), host.is_some()), features.to_owned());
+        }
+    }
+    units
+}
+
+#[test]
+fn the_tests_of_one_crate_compile_nothing_again() {
+    let of_workspace = features(&["--workspace"]);
+    assert!(of_workspace.len() > 100, "{of_workspace:?}");
+    let mut missing = Vec::new();
+    for package in our_packages(&metadata()) {
+        let name = package["name"].as_str().unwrap();
+        // It has no tests.
+        if name == "highwater-features" {
+            continue;
+        }
+        for (unit, has) in features(&["--package", name]) {
+            let place = match &unit {
+                (package, _) if package.starts_with("highwater") => "its [dev-dependencies]",
+                (_, true) => "[build-dependencies] of tests/features",
+                (_, false) => "[dependencies] of tests/features",
+            };
+            let (package, needs) = (&unit.0, &of_workspace[&unit]);
+            if has != *needs {
+                missing.push(format!("{name}: add {package} with {needs} to {place}"));
+            }
+        }
+    }
+    assert!(
+        missing.is_empty(),
+        "each crate needs the dev-dependency highwater-features, and:\n{}",
+        missing.join("\n")
+    );
+}
+
+#[test]
+fn builds_without_tests_have_no_features_for_tests() {
+    for ((package, _), features) in features(&["--workspace", "--edges=normal,build"]) {
+        for feature in features.split(',') {
+            assert!(
+                !matches!(feature, "mutants" | "test-util"),
+                "{package} has {feature}"
+            );
+        }
+    }
+}

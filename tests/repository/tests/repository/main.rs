@@ -1,0 +1,9 @@
+//! Rules for the sources, the documents and the container files. They need no broker.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod container_files;
+mod docs;
+mod features;
+mod rooms;
+mod tidy;
+mod tree;

@@ -1,0 +1,384 @@
+//! Rules of the repository that a machine can check: the crate graph, file sizes, where unsafe code and clocks may be
+//! used, and which licences and dependencies are allowed.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use highwater_repository::{cargo, read, workspace_root};
+
+use crate::tree::{files, has_extension, metadata, our_packages, source_files};
+
+const LINES_MAX: usize = 800;
+const TOP_FOLDERS_MAX: usize = 13;
+const TEST_EXECUTABLES_MAX: usize = 35;
+
+/// Each crate, and those of ours that it may depend on, without `highwater-`.
+const MAY_DEPEND_ON: &[(&str, &str)] = &[
+    ("protocol", ""),
+    ("storage", "protocol"),
+    ("coordination", "protocol"),
+    ("config", "protocol"),
+    ("replica", "protocol storage coordination config"),
+    ("quorum", "protocol storage coordination replica transport"),
+    ("kafka", "protocol"),
+    ("security", "protocol"),
+    ("transport", "protocol security"),
+    ("client", "protocol security transport"),
+    ("diagnosis", "client protocol"),
+    ("console", "client diagnosis protocol security transport"),
+    ("verify", "client"),
+    ("rig", "client"),
+    ("conformance", "protocol storage"),
+    ("terminal", "client config diagnosis protocol security"),
+    (
+        "bench",
+        "client config kafka protocol rig security storage terminal transport",
+    ),
+    (
+        "broker",
+        "protocol storage coordination config replica quorum kafka transport security",
+    ),
+    (
+        "cli",
+        "broker client config console coordination diagnosis kafka storage protocol verify rig security bench conformance terminal",
+    ),
+    ("highwater", "cli"),
+    ("simulation", "replica storage coordination config protocol"),
+    ("repository", ""),
+    ("features", "protocol"),
+];
+
+/// These crates may depend on all others.
+const MAY_DEPEND_ON_ALL: &[&str] = &["tests", "benches"];
+
+#[test]
+fn the_top_level_has_few_folders() {
+    // A source archive does not tell our folders from those that its user has added.
+    if !workspace_root().join(".git").exists() {
+        return;
+    }
+    let mut git = Command::new("git");
+    git.args(["ls-files", "-z"]).current_dir(workspace_root());
+    let output = git.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let files = String::from_utf8(output.stdout).unwrap();
+    let paths = files.split('\0').filter_map(|file| file.split_once('/'));
+    let folders: BTreeSet<_> = paths.map(|(folder, _)| folder).collect();
+    assert!(folders.len() <= TOP_FOLDERS_MAX, "{folders:?}");
+}
+
+/// Each executable is linked on its own, compiles the generic code of its dependencies again, and runs after the other.
+#[test]
+fn there_are_few_test_executables() {
+    let mut executables = Vec::new();
+    for package in our_packages(&metadata()) {
+        for target in package["targets"].as_array().unwrap() {
+            if target["test"] == true || target["kind"][0] == "test" {
+                executables.push(format!("{} {}", target["kind"][0], target["name"]));
+            }
+        }
+    }
+    let count = executables.len();
+    assert!(count <= TEST_EXECUTABLES_MAX, "{count}: {executables:#?}");
+}
+
+/// Cargo does not say that it skips the tests of a library with `test = false` or `doctest = false`.
+#[test]
+fn no_library_has_tests_that_do_not_run() {
+    let (metadata, sources) = (metadata(), source_files());
+    let targets = our_packages(&metadata).flat_map(|one| one["targets"].as_array().unwrap());
+    for library in targets.filter(|target| target["kind"][0] == "lib") {
+        let folder = Path::new(library["src_path"].as_str().unwrap()).with_file_name("");
+        for (path, text) in &sources {
+            if !workspace_root().join(path).starts_with(&folder) {
+                continue;
+            }
+            let path = path.display();
+            let has_tests = text.contains("#[test]") || text.contains("#[tokio::test");
+            assert!(library["test"] == true || !has_tests, "{path} has tests");
+            let lines = text.lines().map(str::trim);
+            let docs =
+                lines.filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
+            let fences = docs.filter_map(|line| line.trim().strip_prefix("```"));
+            let is_rust = |kind| {
+                matches!(
+                    kind,
+                    "" | "rust" | "no_run" | "should_panic" | "compile_fail"
+                )
+            };
+            let has_examples = fences.step_by(2).any(is_rust);
+            assert!(
+                library["doctest"] == true || !has_examples,
+                "{path} has doc tests"
+            );
+        }
+    }
+}
+
+/// The modules that a file declares and that have a file of their own.
+fn modules_of(path: &Path) -> Vec<String> {
+    let text = read(path);
+    let lines = text.lines().filter(|line| !line.starts_with("//"));
+    let names = lines.filter_map(|line| line.split_once("mod ")?.1.strip_suffix(';'));
+    names.map(str::to_owned).collect()
+}
+
+/// Cargo ignores a file without a `mod` line, and runs a suite with `test = false` only by name.
+#[test]
+fn no_suite_has_tests_that_do_not_run() {
+    let (metadata, files) = (metadata(), files());
+    let scripts = files.iter().filter(|path| path.starts_with(".ci"));
+    let scripts: Vec<String> = scripts.map(read).collect();
+    let ci_calls = |function: &str, name: &str| {
+        let lines = scripts.iter().flat_map(|script| script.lines());
+        let mut code = lines.filter(|line| !line.trim_start().starts_with('#'));
+        code.any(|line| {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            words.windows(2).any(|pair| pair == [function, name])
+        })
+    };
+    for module in modules_of(Path::new("tests/external/main.rs")) {
+        assert!(ci_calls("external", &module), ".ci does not run {module}");
+    }
+
+    let root = our_packages(&metadata).find(|package| package["name"] == "highwater");
+    let targets = root.unwrap()["targets"].as_array().unwrap();
+    let mut checked = 0;
+    for suite in targets.iter().filter(|target| target["kind"][0] == "test") {
+        let name = suite["name"].as_str().unwrap();
+        let is_run = suite["test"] == true || ci_calls("suite", name);
+        assert!(is_run, ".ci does not run {name}");
+        let folder = Path::new("tests").join(name);
+        let main = folder.join("main.rs");
+        for path in files.iter().filter(|path| path.starts_with(&folder)) {
+            if *path == main || !has_extension(path, "rs") {
+                continue;
+            }
+            let parent = if path.parent() == Some(folder.as_path()) {
+                main.clone()
+            } else {
+                path.parent().unwrap().with_extension("rs")
+            };
+            let module = path.file_stem().unwrap().to_string_lossy().into_owned();
+            let is_declared = modules_of(&parent).contains(&module);
+            assert!(is_declared, "{} lacks `mod {module};`", parent.display());
+            checked += 1;
+        }
+    }
+    assert!(checked > 50, "the files of the suites were found");
+}
+
+#[test]
+fn files_have_one_purpose_and_fit_on_a_few_screens() {
+    let long: Vec<_> = source_files()
+        .into_iter()
+        .filter(|(_, text)| text.lines().count() > LINES_MAX)
+        .map(|(path, text)| (path, text.lines().count()))
+        .collect();
+    assert!(
+        long.is_empty(),
+        "files of more than {LINES_MAX} lines: {long:?}"
+    );
+}
+
+#[test]
+fn no_file_is_named_for_everything_and_nothing() {
+    for (path, _) in source_files() {
+        let stem = path.file_stem().unwrap().to_string_lossy().into_owned();
+        assert!(
+            ![
+                "utils", "util", "common", "helpers", "helper", "manager", "misc"
+            ]
+            .contains(&stem.as_str()),
+            "{}",
+            path.display()
+        );
+    }
+}
+
+#[test]
+fn unsafe_code_is_in_the_mapping_module_alone() {
+    // Concatenated, so that this file does not match itself.
+    let mark = ["allow(", "unsafe_code)"].concat();
+    for (path, text) in source_files() {
+        let opens = text.contains(&mark);
+        let may = path == Path::new("storage/src/map.rs") || path.ends_with("storage/src/lib.rs");
+        assert!(!opens || may, "{} allows unsafe code", path.display());
+        if path.ends_with("src/lib.rs") && !may {
+            let forbids = text.contains("#![forbid(unsafe_code)]");
+            assert!(forbids, "{} must forbid unsafe code", path.display());
+        }
+    }
+}
+
+#[test]
+fn the_broker_reads_the_wall_clock_in_one_place() {
+    let mut reading = Vec::new();
+    for (path, text) in source_files() {
+        let is_in = |name| path.starts_with(name) && path.iter().any(|part| part == "src");
+        let decides = ["broker", "storage", "protocol"].into_iter().any(is_in);
+        if decides && text.contains("SystemTime::now") {
+            reading.push(path);
+        }
+    }
+    let is_clock = |path: &Path| path.starts_with("broker/src") && path.ends_with("clock.rs");
+    assert!(
+        matches!(&reading[..], [one] if is_clock(one)),
+        "{reading:?} read the clock"
+    );
+}
+
+#[test]
+fn crates_depend_only_as_the_map_says() {
+    let metadata = metadata();
+    let mut checked = 0;
+    for package in our_packages(&metadata) {
+        let name = package["name"].as_str().unwrap();
+        let name = name.trim_start_matches("highwater-");
+        if MAY_DEPEND_ON_ALL.contains(&name) {
+            continue;
+        }
+        let rule = MAY_DEPEND_ON.iter().find(|(of, _)| *of == name);
+        let (_, allowed) = rule.unwrap_or_else(|| panic!("{name} has no rule"));
+        let is_pure = ["protocol", "storage", "coordination"].contains(&name);
+        let dependencies = package["dependencies"].as_array().unwrap().iter();
+        for dependency in dependencies.filter(|dependency| dependency["kind"].is_null()) {
+            let other = dependency["name"].as_str().unwrap();
+            let may = if other.starts_with("highwater") {
+                let other = other.trim_start_matches("highwater-");
+                allowed.split(' ').any(|one| one == other)
+            } else {
+                !(is_pure && ["tokio", "rand", "hyper", "axum"].contains(&other))
+            };
+            assert!(may, "{name} must not depend on {other}");
+        }
+        checked += 1;
+    }
+    assert_eq!(checked, MAY_DEPEND_ON.len(), "a rule has no crate");
+}
+
+/// Only the crate `transport` opens connections to brokers, so that encryption and authentication are implemented once.
+#[test]
+fn connections_to_brokers_are_opened_in_one_place() {
+    let mut opening = Vec::new();
+    for (path, text) in source_files() {
+        let is_library = [
+            "transport",
+            "client",
+            "broker",
+            "broker/quorum",
+            "tools/verify",
+            "tools/rig",
+        ]
+        .iter()
+        .any(|name| path.starts_with(format!("{name}/src")));
+        let is_test = path.to_string_lossy().contains("tests");
+        // It connects to the identity provider.
+        let is_other = path.starts_with("broker/src") && path.ends_with("auth/https.rs");
+        if is_library && !is_test && !is_other && text.contains("TcpStream::connect") {
+            opening.push(path);
+        }
+    }
+    assert_eq!(opening, [Path::new("transport/src/stream.rs")]);
+}
+
+/// A Cargo that inherits the variables of a test compiles the workspace again.
+#[test]
+fn tests_start_cargo_in_one_place() {
+    // Concatenated, so that this file does not match itself.
+    let mark = ["env!(\"CARGO", "\")"].concat();
+    for (path, text) in source_files() {
+        let may = path == Path::new("tests/repository/src/lib.rs");
+        assert!(may || !text.contains(&mark), "{}", path.display());
+    }
+    let cargo = cargo();
+    for name in ["CARGO_MANIFEST_DIR", "CARGO_PKG_NAME"] {
+        assert!(cargo.get_envs().any(|set| set == (name.as_ref(), None)));
+    }
+}
+
+/// No build of the binary has mutants. They exist in the unit tests of their crate, and with the feature `mutants`, which
+/// only the simulation passes on, and only when it is asked to.
+#[test]
+fn no_build_that_is_shipped_or_tested_has_mutants() {
+    let metadata = metadata();
+    let named = |features: &serde_json::Value| {
+        let mut features = features.as_array().into_iter().flatten();
+        features.any(|feature| feature.as_str().unwrap().contains("mutants"))
+    };
+    let mut having = 0;
+    for package in metadata["packages"].as_array().unwrap() {
+        let features = package["features"].as_object().unwrap();
+        having += usize::from(features.contains_key("mutants"));
+        for (name, implied) in features {
+            let may = package["name"] == "highwater-simulation" && name == "mutants";
+            assert!(
+                may || !named(implied),
+                "{}/{name} asks for mutants",
+                package["name"]
+            );
+        }
+        for dependency in package["dependencies"].as_array().unwrap() {
+            let name = &dependency["name"];
+            assert!(
+                !named(&dependency["features"]),
+                "{name} is asked for mutants"
+            );
+        }
+    }
+    assert!(having > 1, "there are mutants");
+}
+
+#[test]
+fn the_dependency_tree_has_only_allowed_licences_and_crates() {
+    let deny = read("deny.toml");
+    let quoted = |line: &str| line.split('"').nth(1).map(str::to_owned);
+    let allowed: BTreeSet<String> = deny
+        .lines()
+        .skip_while(|line| !line.starts_with("allow = ["))
+        .take_while(|line| !line.starts_with(']'))
+        .filter_map(quoted)
+        .collect();
+    let banned: BTreeSet<String> = deny
+        .lines()
+        .filter(|line| line.contains("{ crate = "))
+        .filter_map(quoted)
+        .collect();
+    assert!(
+        allowed.contains("MIT") && banned.contains("bincode"),
+        "deny.toml could be read"
+    );
+    let metadata = metadata();
+    for package in metadata["packages"].as_array().unwrap() {
+        let name = package["name"].as_str().unwrap();
+        assert!(!banned.contains(name), "{name} is banned by deny.toml");
+        let licence = package["license"].as_str().unwrap_or("none");
+        // An expression is fine when each "AND" part offers at least one allowed choice.
+        let normal = licence.replace('/', " OR ").replace(['(', ')'], "");
+        let fine = normal.split(" AND ").all(|part| {
+            part.split(" OR ")
+                .any(|choice| allowed.contains(choice.trim()))
+        });
+        assert!(fine, "{name} has licence {licence}");
+    }
+}
+
+#[test]
+fn nothing_unfinished_is_left() {
+    // Concatenated, so that this file does not match itself.
+    let marks = [
+        ["todo", "!("].concat(),
+        ["unimplemented", "!("].concat(),
+        ["FIX", "ME"].concat(),
+    ];
+    for (path, text) in source_files() {
+        for mark in &marks {
+            assert!(
+                !text.contains(mark.as_str()),
+                "{} contains {mark}",
+                path.display()
+            );
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! A cluster of three broker processes whose brokers the benchmark kills and stops.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use highwater_client::{Admin, Client, NewTopic, NodeId, Producer, TopicDescription};
+use highwater_rig::{BrokerProcess, Cleanup, Observer, number_of};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::own_brokers;
+use crate::scratch::Scratch;
+
+/// Equal to the number of replicas, so that every broker has all partitions.
+const BROKERS: u16 = 3;
+/// Longest wait for any state of the cluster.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Pause between two looks for files that are being removed.
+const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
+
+/// Options of the benchmarks that start a cluster.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ClusterArgs {
+    /// Directory for the files of the brokers (a new directory inside it is used and removed)
+    /// [default: the current directory]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Setting for all brokers, as in `highwater broker --set`
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    pub(crate) settings: Vec<String>,
+}
+
+/// Three brokers and a client for observation.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    brokers: highwater_rig::Cluster,
+    runtime: Runtime,
+    client: Client,
+    admin: Admin,
+    observer: Observer,
+    scratch: Scratch,
+}
+
+impl Cluster {
+    /// Starts the brokers and waits until all of them vote in the metadata quorum.
+    pub(crate) fn start(args: &ClusterArgs, cleanup: &Cleanup) -> Result<Cluster> {
+        let scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
+        let brokers = own_brokers::start(BROKERS, &args.settings, &scratch, cleanup)?;
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()?;
+        let client = runtime.block_on(
+            Client::builder()
+                .seeds(brokers.seeds())
+                .client_name("highwater-bench")
+                .connect(),
+        )?;
+        let observer = Observer::new(client.admin(), PATIENCE);
+        runtime.block_on(observer.voters(BROKERS.into()))?;
+        Ok(Cluster {
+            admin: client.admin(),
+            observer,
+            brokers,
+            runtime,
+            client,
+            scratch,
+        })
+    }
+
+    /// The runtime of its clients.
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
+    /// The administration client.
+    pub(crate) fn admin(&self) -> &Admin {
+        &self.admin
+    }
+
+    /// The benchmark's directory.
+    pub(crate) fn scratch(&self) -> &Scratch {
+        &self.scratch
+    }
+
+    /// A producer with the settings that applications use: idempotent, acks=all.
+    pub(crate) fn producer(&self) -> Producer {
+        let _inside = self.runtime.enter();
+        self.client.producer().build()
+    }
+
+    /// The process of a broker, if it runs.
+    pub(crate) fn process(&self, node: NodeId) -> Option<u32> {
+        let process = self.brokers.process(number_of(node));
+        process.map(BrokerProcess::pid)
+    }
+
+    /// All node ids.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        (1..=u32::from(BROKERS)).map(NodeId::new)
+    }
+
+    /// Creates a topic with a replica of each partition on every broker. Returns the time until it
+    /// was created, and until all replicas were in sync.
+    pub(crate) fn create(
+        &self,
+        topic: &str,
+        partitions: u32,
+        configs: &[(&str, &str)],
+    ) -> Result<(Duration, Duration)> {
+        let mut new = NewTopic::new(topic)
+            .partitions(partitions)
+            .replicas(BROKERS);
+        for (key, value) in configs {
+            new = new.config(*key, *value);
+        }
+        let began = Instant::now();
+        self.runtime.block_on(self.admin.create_topic(new))?;
+        let created = began.elapsed();
+        self.until_whole(topic)?;
+        Ok((created, began.elapsed()))
+    }
+
+    /// Deletes a topic. Returns the time until it was deleted, and until no broker had its files.
+    pub(crate) fn delete(&self, topic: &str) -> Result<(Duration, Duration)> {
+        let id = self.until_whole(topic)?.topic_id.to_string();
+        let began = Instant::now();
+        self.runtime.block_on(self.admin.delete_topic(topic))?;
+        let deleted = began.elapsed();
+        for node in self.nodes() {
+            let data_dir = self.brokers.launch(number_of(node)).data_dir();
+            while std::fs::read_dir(data_dir)?
+                .flatten()
+                .any(|entry| entry.file_name().to_string_lossy().starts_with(&id))
+            {
+                ensure!(
+                    began.elapsed() < PATIENCE,
+                    "broker {node} keeps files of the deleted topic"
+                );
+                std::thread::sleep(REMOVAL_PAUSE);
+            }
+        }
+        Ok((deleted, began.elapsed()))
+    }
+
+    /// Waits until all replicas are in sync.
+    pub(crate) fn until_whole(&self, topic: &str) -> Result<TopicDescription> {
+        let whole = self.observer.whole(topic, BROKERS.into());
+        Ok(self.runtime.block_on(whole)?)
+    }
+
+    /// Waits until a topic is in a state.
+    pub(crate) fn until(
+        &self,
+        topic: &str,
+        what: &str,
+        is_so: impl Fn(&TopicDescription) -> bool,
+    ) -> Result<TopicDescription> {
+        let reached = self.observer.topic(topic, what, is_so);
+        Ok(self.runtime.block_on(reached)?)
+    }
+
+    /// The active controller.
+    pub(crate) fn controller(&self) -> Result<NodeId> {
+        Ok(self.runtime.block_on(self.observer.controller())?)
+    }
+
+    /// Kills a broker's process.
+    pub(crate) fn kill(&mut self, node: NodeId) -> Result<()> {
+        Ok(self.brokers.kill(number_of(node))?)
+    }
+
+    /// Stops a broker and waits for its end.
+    pub(crate) fn stop_one(&mut self, node: NodeId) -> Result<()> {
+        Ok(self.brokers.stop(number_of(node))?)
+    }
+
+    /// Restarts a broker and waits until it is ready.
+    pub(crate) fn restart(&mut self, node: NodeId) -> Result<()> {
+        Ok(self.brokers.restart(number_of(node))?)
+    }
+
+    /// Stops all brokers.
+    pub(crate) fn close(mut self) -> Result<()> {
+        drop(self.observer);
+        drop(self.admin);
+        drop(self.client);
+        Ok(self.brokers.stop_all()?)
+    }
+}

@@ -1,0 +1,173 @@
+//! `bench compaction --latency`: how much a pass at `compaction.rate` delays the producer of another topic.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use highwater_client::{Client, NewTopic, ProducerRecord};
+use highwater_rig::Cleanup;
+use highwater_terminal::http;
+use highwater_terminal::output::{Column, Rows, count, print, print_json};
+use serde::Serialize;
+use tokio::runtime::Builder;
+
+use crate::compaction::{CompactionArgs, keys};
+use crate::latency::{Latencies, Percentiles};
+use crate::median::median;
+use crate::one_at_a_time::connect;
+use crate::own_brokers;
+use crate::payload::Payload;
+use crate::scratch::Scratch;
+
+const TABLE: &str = "highwater-bench-table";
+const EVENTS: &str = "highwater-bench";
+const RECORD_BYTES: usize = 1024;
+/// The active segment is not compacted, so a log needs several.
+const SEGMENTS: u64 = 4;
+const SEGMENT_BYTES_MIN: u64 = 2 << 20;
+const SEGMENT_BYTES_MAX: u64 = 256 << 20;
+/// Interval of the looks at the broker's metrics.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const PASS_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// One JSON object of `bench compaction --latency`. Every figure is the median of the runs.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct LatencyReport {
+    runs: u32,
+    /// During a pass.
+    latency_us: Percentiles,
+    /// For the same time after the pass.
+    limit_latency_us: Percentiles,
+    p99_ratio: f64,
+}
+
+/// Measures a producer during a pass, and after it.
+pub(crate) fn measure_latency(args: &CompactionArgs, cleanup: &Cleanup) -> Result<LatencyReport> {
+    ensure!(
+        args.size >= SEGMENTS * SEGMENT_BYTES_MIN,
+        "--latency needs a --size of at least 8MiB"
+    );
+    let scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
+    let mut broker = own_brokers::start(1, &[], &scratch, cleanup)?;
+    let metrics = broker
+        .process(0)
+        .context("the broker runs")?
+        .admin_address();
+    let (mut during, mut after) = (Vec::new(), Vec::new());
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let client = connect(broker.seeds()).await?;
+        let admin = client.admin();
+        admin
+            .create_topic(NewTopic::new(EVENTS).partitions(1))
+            .await?;
+        for _ in 0..args.repeat {
+            fill(&client, args.size).await?;
+            let before = passes(metrics).await?;
+            admin
+                .alter_configs(TABLE, [("cleanup.policy", Some("compact"))])
+                .await?;
+            let began = Instant::now();
+            during.push(produce_until(&client, metrics, |passes| passes > before).await?);
+            let until = Instant::now() + began.elapsed();
+            after.push(produce_until(&client, metrics, |_| Instant::now() >= until).await?);
+            admin.delete_topic(TABLE).await?;
+        }
+        anyhow::Ok(())
+    })?;
+    broker.stop_all()?;
+    let ratios = during
+        .iter()
+        .zip(&after)
+        .map(|(during, after)| during.p99 / after.p99);
+    Ok(LatencyReport {
+        runs: args.repeat,
+        latency_us: Percentiles::median_of(&during).context("no run gave a figure")?,
+        limit_latency_us: Percentiles::median_of(&after).context("no run gave a figure")?,
+        p99_ratio: median(ratios).context("no run gave a figure")?,
+    })
+}
+
+/// Creates and fills a topic that is not compacted yet.
+async fn fill(client: &Client, size: u64) -> Result<()> {
+    let segment_bytes = (size / SEGMENTS).min(SEGMENT_BYTES_MAX).to_string();
+    let topic = NewTopic::new(TABLE)
+        .partitions(1)
+        .config("segment.bytes", segment_bytes);
+    client.admin().create_topic(topic).await?;
+    let producer = client.producer().build();
+    let mut payload = Payload::new(RECORD_BYTES);
+    let mut last = None;
+    for key in keys(size / RECORD_BYTES as u64) {
+        let record = ProducerRecord::new(TABLE, payload.next()).key(key.to_vec());
+        last = Some(producer.enqueue(record).await?);
+    }
+    last.context("there is no record")?.await?;
+    Ok(())
+}
+
+/// Sends one record at a time until `is_done` holds for the number of completed passes.
+async fn produce_until(
+    client: &Client,
+    metrics: SocketAddr,
+    is_done: impl Fn(u64) -> bool,
+) -> Result<Percentiles> {
+    let producer = client.producer().linger(Duration::ZERO).build();
+    let mut payload = Payload::new(RECORD_BYTES);
+    let mut latencies = Latencies::new();
+    let began = Instant::now();
+    loop {
+        let looked = Instant::now();
+        while looked.elapsed() < LOOK_INTERVAL {
+            let sent = Instant::now();
+            producer
+                .send(ProducerRecord::new(EVENTS, payload.next()))
+                .await?;
+            latencies.record(sent.elapsed());
+        }
+        if is_done(passes(metrics).await?) {
+            return Ok(latencies.percentiles());
+        }
+        ensure!(
+            began.elapsed() < PASS_TIMEOUT,
+            "no pass has ended within {PASS_TIMEOUT:?}"
+        );
+    }
+}
+
+async fn passes(metrics: SocketAddr) -> Result<u64> {
+    let (_, text) = http::get(&metrics.to_string(), "/metrics", usize::MAX).await?;
+    let mut lines = text.lines();
+    let passes = lines.find_map(|line| line.strip_prefix("highwater_compaction_passes_total "));
+    Ok(passes
+        .context("the broker does not count passes")?
+        .parse()?)
+}
+
+/// Prints the latencies.
+pub(crate) fn print_latency(report: &LatencyReport, json: bool) -> Result<()> {
+    if json {
+        return Ok(print_json(report)?);
+    }
+    let mut rows = Rows::new(&[
+        Column::Text("PRODUCER"),
+        Column::Number("p50 µs"),
+        Column::Number("p99 µs"),
+        Column::Number("p99.9 µs"),
+    ]);
+    for (name, latency) in [
+        ("during a pass", report.latency_us),
+        ("without one", report.limit_latency_us),
+    ] {
+        rows.push([
+            name.to_owned(),
+            format!("{:.0}", latency.p50),
+            format!("{:.0}", latency.p99),
+            format!("{:.0}", latency.p999),
+        ]);
+    }
+    let (ratio, runs) = (report.p99_ratio, count(report.runs.into(), "run"));
+    Ok(print(format_args!(
+        "{rows}\nOne synced record at a time. Ratio of p99: {ratio:.2}. Median of {runs}.\n"
+    ))?)
+}

@@ -1,0 +1,195 @@
+//! `bench compare`: one workload with two programs, or with two sets of options.
+//!
+//! The speed of a machine changes within seconds. So the two sides run in turn (old, new, new, old, ...), and the result is the
+//! median of the ratios of the pairs.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use highwater_terminal::output::{Column, Rows, count, note, print, print_json};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::median::median;
+use crate::warm::warm_memory;
+
+/// The name of each figure, its place in the JSON of a workload, its unit there, and the digits that are shown.
+const FIGURES: [(&str, &str, f64, usize); 9] = [
+    ("records/s", "/records_per_s", 1.0, 0),
+    ("MB/s", "/bytes_per_s", 1e6, 0),
+    ("p50 µs", "/latency_us/p50", 1.0, 1),
+    ("p99 µs", "/latency_us/p99", 1.0, 1),
+    ("brokers CPU s/GB", "/broker_cpu_s_per_gb", 1.0, 2),
+    ("brokers faults/MB", "/broker_faults_per_mb", 1.0, 1),
+    ("client CPU s/GB", "/client_cpu_s_per_gb", 1.0, 2),
+    ("limit MB/s", "/limit_bytes_per_s", 1e6, 0),
+    ("of the limit", "/ratio", 1.0, 2),
+];
+
+/// Arguments of `bench compare`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  highwater bench compare ./highwater-0.1 ./highwater -- produce --records 1000000
+  highwater bench compare --new-with=--tls -- consume --records 1000000")]
+pub(crate) struct CompareArgs {
+    /// The first program [default: this one]
+    old: Option<PathBuf>,
+    /// The second program [default: this one]
+    new: Option<PathBuf>,
+    /// An option of the workload that only the first program gets
+    #[arg(long, value_name = "OPTION", allow_hyphen_values = true)]
+    old_with: Vec<String>,
+    /// An option of the workload that only the second program gets
+    #[arg(long, value_name = "OPTION", allow_hyphen_values = true)]
+    new_with: Vec<String>,
+    /// Pairs of runs
+    #[arg(long, default_value_t = 15, value_name = "N",
+          value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pairs: u32,
+    /// Hold memory warm during all runs
+    #[arg(long, default_value_t = true, value_name = "BOOL", action = clap::ArgAction::Set)]
+    warm: bool,
+    /// `produce`, `consume` or `e2e`, with its options
+    #[arg(last = true, required = true)]
+    workload: Vec<String>,
+}
+
+/// The JSON object of `bench compare`.
+#[derive(Debug, Serialize)]
+pub(crate) struct Comparison {
+    pairs: u32,
+    figures: Vec<Figure>,
+}
+
+/// The medians of both sides, and the ratios new / old of the pairs.
+#[derive(Debug, PartialEq, Serialize)]
+struct Figure {
+    name: &'static str,
+    old: f64,
+    new: f64,
+    ratio: f64,
+    ratio_lowest: f64,
+    ratio_highest: f64,
+    #[serde(skip)]
+    digits: usize,
+}
+
+/// Runs the pairs.
+pub(crate) fn measure_comparison(args: &CompareArgs) -> Result<Comparison> {
+    if args.warm {
+        warm_memory();
+    }
+    let old = || run(args.old.as_ref(), &args.workload, &args.old_with);
+    let new = || run(args.new.as_ref(), &args.workload, &args.new_with);
+    let mut pairs = Vec::new();
+    for number in 1..=args.pairs {
+        note(format!("pair {number} of {}", args.pairs));
+        pairs.push(if number % 2 == 1 {
+            (old()?, new()?)
+        } else {
+            let first = new()?;
+            (old()?, first)
+        });
+    }
+    let figures = figures(&pairs);
+    ensure!(
+        !figures.is_empty(),
+        "the workload has no figures to compare: use produce, consume or e2e"
+    );
+    Ok(Comparison {
+        pairs: args.pairs,
+        figures,
+    })
+}
+
+fn run(program: Option<&PathBuf>, workload: &[String], options: &[String]) -> Result<Value> {
+    let program = match program {
+        Some(program) => program.clone(),
+        None => std::env::current_exe().context("finding this executable")?,
+    };
+    let name = program.display();
+    let output = Command::new(&program)
+        .arg("bench")
+        .args(workload)
+        .args(options)
+        .args(["--repeat", "1", "--warm=false", "-o", "json"])
+        .output()
+        .with_context(|| format!("running {name}"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{name} failed: {}", errors.trim());
+    serde_json::from_slice(&output.stdout).with_context(|| format!("reading the result of {name}"))
+}
+
+/// Leaves out the figures that a run lacks.
+fn figures(pairs: &[(Value, Value)]) -> Vec<Figure> {
+    let figure = |(name, pointer, unit, digits): (&'static str, &str, f64, usize)| {
+        let value = |run: &Value| Some(run.pointer(pointer)?.as_f64()? / unit);
+        let values = pairs.iter().map(|(old, new)| value(old).zip(value(new)));
+        let values: Vec<_> = values.collect::<Option<_>>()?;
+        let ratios = || values.iter().map(|(old, new)| new / old);
+        Some(Figure {
+            name,
+            old: median(values.iter().map(|pair| pair.0))?,
+            new: median(values.iter().map(|pair| pair.1))?,
+            ratio: median(ratios())?,
+            ratio_lowest: ratios().reduce(f64::min)?,
+            ratio_highest: ratios().reduce(f64::max)?,
+            digits,
+        })
+    };
+    FIGURES.into_iter().filter_map(figure).collect()
+}
+
+/// Prints the result.
+pub(crate) fn print_comparison(comparison: &Comparison, json: bool) -> Result<()> {
+    if json {
+        return Ok(print_json(comparison)?);
+    }
+    let mut rows = Rows::new(&[
+        Column::Text("FIGURE"),
+        Column::Number("OLD"),
+        Column::Number("NEW"),
+        Column::Number("NEW/OLD"),
+        Column::Number("LOWEST"),
+        Column::Number("HIGHEST"),
+    ]);
+    for figure in &comparison.figures {
+        let digits = figure.digits;
+        rows.push([
+            figure.name.to_owned(),
+            format!("{:.digits$}", figure.old),
+            format!("{:.digits$}", figure.new),
+            format!("{:.2}", figure.ratio),
+            format!("{:.2}", figure.ratio_lowest),
+            format!("{:.2}", figure.ratio_highest),
+        ]);
+    }
+    let pairs = count(comparison.pairs.into(), "pair");
+    Ok(print(format_args!("{rows}\nMedians of {pairs}.\n"))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_ratio_is_the_median_of_the_pairs_and_not_the_ratio_of_the_medians() {
+        let run = |rate: u32| json!({ "records_per_s": rate });
+        let pairs = [(10, 20), (100, 200), (40, 10)].map(|(old, new)| (run(old), run(new)));
+        let expected = Figure {
+            name: "records/s",
+            old: 40.0,
+            new: 20.0,
+            ratio: 2.0,
+            ratio_lowest: 0.25,
+            ratio_highest: 2.0,
+            digits: 0,
+        };
+        assert_eq!(figures(&pairs), [expected]);
+    }
+}

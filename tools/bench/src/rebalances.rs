@@ -1,0 +1,199 @@
+//! Rebalances of a large consumer group: the time until all partitions are assigned after all members have joined, and
+//! after one has left.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use highwater_client::{Client, NewTopic, Rebalance, Start};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::runtime::Builder;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::median::median;
+use crate::one_at_a_time::connect;
+
+const TOPIC: &str = "highwater-bench";
+/// Members that share a connection. Each could be a process of its own, but this one may only have so many files open.
+const MEMBERS_OF_CLIENT: u32 = 10;
+/// Time limit of a rebalance.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The times of rebalances: the medians of the runs.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub(crate) struct RebalanceReport {
+    pub(crate) runs: u32,
+    pub(crate) members: u32,
+    pub(crate) partitions: u32,
+    /// From the first join until every member has its share.
+    pub(crate) joined_s: f64,
+    /// From the moment in which one member begins to leave until the others have its partitions.
+    pub(crate) left_s: f64,
+}
+
+/// The number of partitions of each member, according to its last assignment.
+#[derive(Debug, Default)]
+struct Shares {
+    owned: Mutex<BTreeMap<u32, usize>>,
+    changed: Notify,
+}
+
+impl Shares {
+    fn on_rebalance(&self, member: u32, change: &Rebalance) {
+        let mut owned = self.owned.lock();
+        let share = owned.entry(member).or_default();
+        match change {
+            Rebalance::Assigned(new) => *share += new.partitions().len(),
+            Rebalance::Revoking(old) => *share -= old.partitions().len(),
+            Rebalance::Lost(old) => *share -= old.len(),
+            _ => {}
+        }
+        drop(owned);
+        self.changed.notify_waiters();
+    }
+
+    /// Waits until so many members have all partitions, and none has more than its share.
+    async fn are_even(&self, members: u32, partitions: u32) {
+        let most = partitions.div_ceil(members) as usize;
+        loop {
+            let changed = self.changed.notified();
+            let shares: Vec<_> = {
+                let owned = self.owned.lock();
+                owned.values().copied().filter(|share| *share > 0).collect()
+            };
+            let is_even = shares.len() == members as usize
+                && shares.iter().sum::<usize>() == partitions as usize
+                && shares.iter().all(|share| *share <= most);
+            if is_even {
+                return;
+            }
+            changed.await;
+        }
+    }
+}
+
+/// Lets all members join at once, and then one leave, several times.
+pub(super) fn measure_rebalances(
+    seeds: &[String],
+    members: u32,
+    partitions: u32,
+    repeat: u32,
+) -> Result<RebalanceReport> {
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?;
+    let mut times = Vec::new();
+    runtime.block_on(async {
+        let mut clients = Vec::new();
+        for _ in 0..members.div_ceil(MEMBERS_OF_CLIENT) {
+            clients.push(connect(seeds).await?);
+        }
+        let topic = NewTopic::new(TOPIC).partitions(partitions);
+        clients[0].admin().create_topic(topic).await?;
+        for number in 0..repeat {
+            let group = format!("highwater-bench-{number}");
+            times.push(run(&clients, &group, members, partitions).await?);
+        }
+        anyhow::Ok(())
+    })?;
+    let middle = |time: fn(&(Duration, Duration)) -> Duration| {
+        let seconds = times.iter().map(|times| time(times).as_secs_f64());
+        median(seconds).context("no run gave a figure")
+    };
+    Ok(RebalanceReport {
+        runs: repeat,
+        members,
+        partitions,
+        joined_s: middle(|(joined, _)| *joined)?,
+        left_s: middle(|(_, left)| *left)?,
+    })
+}
+
+async fn run(
+    clients: &[Client],
+    group: &str,
+    members: u32,
+    partitions: u32,
+) -> Result<(Duration, Duration)> {
+    let shares = Arc::new(Shares::default());
+    let leave = Arc::new(Notify::new());
+    let mut running = JoinSet::new();
+    let began = Instant::now();
+    for number in 0..members {
+        let client = clients[(number / MEMBERS_OF_CLIENT) as usize].clone();
+        let leave = if number == 0 {
+            Arc::clone(&leave)
+        } else {
+            Arc::default()
+        };
+        running.spawn(member(
+            client,
+            group.to_owned(),
+            number,
+            Arc::clone(&shares),
+            leave,
+        ));
+    }
+    until_even(&mut running, &shares, members, partitions).await?;
+    let joined = began.elapsed();
+    let began = Instant::now();
+    leave.notify_one();
+    until_even(&mut running, &shares, members - 1, partitions).await?;
+    let left = began.elapsed();
+    // The others leave when they are dropped.
+    running.shutdown().await;
+    Ok((joined, left))
+}
+
+/// A consumer that reads until the benchmark stops it.
+async fn member(
+    client: Client,
+    group: String,
+    number: u32,
+    shares: Arc<Shares>,
+    leave: Arc<Notify>,
+) -> Result<()> {
+    let consumer = client
+        .consumer(&group)
+        .topics([TOPIC])
+        .start(Start::Beginning);
+    let consumer = consumer.on_rebalance(move |change| {
+        shares.on_rebalance(number, &change);
+        std::future::ready(())
+    });
+    let mut consumer = consumer.build().await?;
+    loop {
+        tokio::select! {
+            batch = consumer.next_batch() => {
+                batch?;
+            }
+            () = leave.notified() => return Ok(consumer.close(PATIENCE).await?),
+        }
+    }
+}
+
+async fn until_even(
+    running: &mut JoinSet<Result<()>>,
+    shares: &Shares,
+    members: u32,
+    partitions: u32,
+) -> Result<()> {
+    let even = timeout(PATIENCE, shares.are_even(members, partitions));
+    tokio::pin!(even);
+    loop {
+        tokio::select! {
+            even = &mut even => return even.context("the partitions were not assigned in time"),
+            ended = running.join_next() => match ended {
+                // The one that leaves.
+                Some(Ok(Ok(()))) => {}
+                Some(Ok(Err(error))) => return Err(error.context("a member failed")),
+                Some(Err(_)) | None => bail!("a member panicked"),
+            },
+        }
+    }
+}

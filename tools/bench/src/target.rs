@@ -1,0 +1,174 @@
+//! The brokers and the topic of a workload: started by the benchmark, or given by the user.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use highwater_client::{Admin, Client, NewTopic, Offset, OffsetSpec};
+use highwater_protocol::error_code::ErrorCode;
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, Observer};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::args::WorkloadArgs;
+use crate::own_brokers;
+use crate::restricted::restrict;
+use crate::scratch::Scratch;
+
+/// Time limit for the arrival of unacknowledged records.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time limit for the replicas of the topic to be in sync.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A broker or a cluster to measure.
+#[derive(Debug)]
+pub(crate) struct Target {
+    own: Option<Cluster>,
+    seeds: Vec<String>,
+    runtime: Runtime,
+    admin: Admin,
+}
+
+impl Target {
+    /// Starts as many brokers as there are replicas, or connects to the given ones.
+    pub(crate) fn open(args: &WorkloadArgs, scratch: &Scratch, cleanup: &Cleanup) -> Result<Self> {
+        let own = if args.bootstrap.is_empty() {
+            Some(own_brokers::start(
+                args.replicas,
+                &args.settings,
+                scratch,
+                cleanup,
+            )?)
+        } else {
+            None
+        };
+        let seeds = match &own {
+            Some(brokers) => brokers.seeds().to_vec(),
+            None => args.bootstrap.clone(),
+        };
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        if let Some((acls, certificates)) = args.acls.zip(scratch.tls()) {
+            runtime.block_on(restrict(&seeds, certificates, &args.topic, acls))?;
+        }
+        let client = runtime.block_on(
+            Client::builder()
+                .seeds(seeds.iter().cloned())
+                .client_name("highwater-bench")
+                .connect(),
+        )?;
+        Ok(Target {
+            own,
+            seeds,
+            runtime,
+            admin: client.admin(),
+        })
+    }
+
+    /// Addresses for clients.
+    pub(crate) fn seeds(&self) -> &[String] {
+        &self.seeds
+    }
+
+    /// Process ids of the started brokers.
+    pub(crate) fn processes(&self) -> Vec<u32> {
+        let own = self.own.iter().flat_map(Cluster::processes);
+        own.map(BrokerProcess::pid).collect()
+    }
+
+    /// Creates the topic if it does not exist, and waits until its replicas are in sync.
+    pub(crate) fn open_topic(&self, args: &WorkloadArgs) -> Result<Topic<'_>> {
+        let topic = NewTopic::new(args.topic.as_str())
+            .partitions(args.partitions)
+            .replicas(args.replicas)
+            .config("durability", args.durability.name());
+        let created = match self.runtime.block_on(self.admin.create_topic(topic)) {
+            Ok(_) => true,
+            Err(error) if error.broker_code() == Some(ErrorCode::TopicAlreadyExists) => false,
+            Err(error) => return Err(error).context("creating the topic"),
+        };
+        let observer = Observer::new(self.admin.clone(), SETTLE_TIMEOUT);
+        let in_sync = observer.topic(&args.topic, "all replicas are in sync", |topic| {
+            let mut partitions = topic.partitions.iter();
+            partitions.all(|partition| partition.isr.len() == partition.replicas.len())
+        });
+        let partitions = self.runtime.block_on(in_sync)?.partitions.len();
+        let mut topic = Topic {
+            target: self,
+            name: args.topic.clone(),
+            partitions: u32::try_from(partitions)?,
+            created,
+            records_before: 0,
+        };
+        if !created {
+            topic.records_before = topic.records()?;
+        }
+        Ok(topic)
+    }
+
+    /// Stops the started brokers.
+    pub(crate) fn close(self) -> Result<()> {
+        drop(self.admin);
+        if let Some(mut brokers) = self.own {
+            brokers.stop_all()?;
+        }
+        Ok(())
+    }
+}
+
+/// A topic to measure; deleted at the end if the benchmark created it.
+#[derive(Debug)]
+pub(crate) struct Topic<'a> {
+    target: &'a Target,
+    name: String,
+    /// A topic that existed before may have another number than the options say.
+    pub(crate) partitions: u32,
+    created: bool,
+    /// Records of an existing topic when it was opened.
+    records_before: u64,
+}
+
+impl Topic<'_> {
+    /// Records that were written to all partitions, counted by their offsets. Retention may have
+    /// deleted some of them since.
+    fn records(&self) -> Result<u64> {
+        let ends = self
+            .target
+            .admin
+            .list_offsets(&self.name, OffsetSpec::Latest);
+        let ends = self.target.runtime.block_on(ends)?;
+        Ok(ends.iter().filter_map(|p| p.offset).map(Offset::get).sum())
+    }
+
+    /// Waits until all records that were sent without acknowledgements can be read.
+    pub(crate) fn wait_for_records(&self, records: u64) -> Result<()> {
+        let deadline = Instant::now() + ARRIVAL_TIMEOUT;
+        while self.records()? < self.records_before + records {
+            if Instant::now() > deadline {
+                bail!("not all of {records} records arrived within {ARRIVAL_TIMEOUT:?}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the topic has exactly the acknowledged records. An existing topic is not
+    /// checked, because other clients may write to it.
+    pub(crate) fn check_records(&self, acknowledged: u64) -> Result<()> {
+        if self.created {
+            let found = self.records()?;
+            ensure!(
+                found == acknowledged,
+                "{acknowledged} records were acknowledged, but the topic has {found}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Deletes the topic if the benchmark created it, and with it its pages in the page cache.
+    pub(crate) fn close(self) -> Result<()> {
+        if self.created {
+            self.target
+                .runtime
+                .block_on(self.target.admin.delete_topic(&self.name))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! Makes the hypervisor back the memory that a measured run is about to use.
+//!
+//! On a virtual machine, memory that was freed goes back to the host within a second or so, and
+//! its first touch afterwards costs two to three times as much as everything a broker does with
+//! it. A run that starts on memory that went back measures the hypervisor.
+//!
+//! The kernel returns only whole free blocks of 2 MiB. So the benchmark fills memory once, and releases all of it but one page
+//! in every such block. The rest is free for the page cache, and stays with this machine until the process ends.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::sync::OnceLock;
+
+use highwater_terminal::output::note;
+use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
+
+/// Most memory that is warmed: more than one run writes.
+const WARM_BYTES_MAX: u64 = 4 << 30;
+const PAGE: u64 = 4096;
+/// One page in this many is kept: fewer than the 512 of a block.
+const STRIDE_PAGES: u64 = 509;
+
+/// Holds up to 4 GiB warm from now on, and never more than half of what is available. Only the first call takes time.
+pub(crate) fn warm_memory() {
+    static HELD: OnceLock<Option<File>> = OnceLock::new();
+    HELD.get_or_init(|| {
+        let bytes = (available_memory()? / 2).min(WARM_BYTES_MAX);
+        let failed = |error: &io::Error| note(format!("Memory cannot be held warm: {error}"));
+        hold(bytes).inspect_err(failed).ok()
+    });
+}
+
+fn hold(bytes: u64) -> io::Result<File> {
+    let mut file = File::from(memfd_create("highwater-warm", MemfdFlags::CLOEXEC)?);
+    let stride = vec![1; (STRIDE_PAGES * PAGE) as usize];
+    let strides = bytes / (STRIDE_PAGES * PAGE);
+    for _ in 0..strides {
+        file.write_all(&stride)?;
+    }
+    let release = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+    for number in 0..strides {
+        let start = (number * STRIDE_PAGES + 1) * PAGE;
+        fallocate(&file, release, start, (STRIDE_PAGES - 1) * PAGE)?;
+    }
+    Ok(file)
+}
+
+/// Memory that is available without swapping, according to the kernel.
+fn available_memory() -> Option<u64> {
+    let text = fs::read_to_string("/proc/meminfo").ok()?;
+    parse_available(&text)
+}
+
+fn parse_available(meminfo: &str) -> Option<u64> {
+    crate::cpu::parse_memory(meminfo, "MemAvailable:")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use super::*;
+
+    #[test]
+    fn one_page_of_each_stride_is_kept() {
+        let held = hold(10 * STRIDE_PAGES * PAGE).unwrap();
+        assert_eq!(held.metadata().unwrap().blocks() * 512, 10 * PAGE);
+    }
+
+    #[test]
+    fn available_memory_is_read_from_meminfo() {
+        let text = "MemTotal:       24000 kB\nMemFree:  1 kB\nMemAvailable:   23000 kB\n";
+        assert_eq!(parse_available(text), Some(23_000 * 1024));
+        assert_eq!(parse_available("MemTotal: 1 kB\n"), None);
+    }
+}

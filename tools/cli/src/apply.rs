@@ -1,0 +1,201 @@
+//! `highwater apply`: makes the topics, users, ACLs and quotas of a cluster match a file.
+//!
+//! [`file`] reads the declared [`state`], and [`cluster`] the present one. [`plan`] compares them without I/O, and [`change`]
+//! describes, validates and makes each change. [`export`] writes a state as a file.
+
+mod caller;
+mod change;
+mod cluster;
+mod export;
+mod fields;
+mod file;
+mod plan;
+mod state;
+
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use highwater_client::Admin;
+use serde_json::json;
+
+use self::caller::Caller;
+use self::change::Change;
+use self::plan::Plan;
+use crate::connect::{confirm, connect};
+use crate::exit::{Exit, Failure, Failures, Outcome};
+use crate::options::{ConnectArgs, OutputArgs};
+use crate::output;
+use crate::topic::set_replicas;
+
+/// Arguments of `highwater apply`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The file:
+  [[topic]]
+  name = \"orders\"
+  partitions = 12
+  replicas = 3
+  settings.retention.ms = \"3d\"
+
+  [[user]]
+  name = \"shop\"
+  password.file = \"shop.password\"
+
+  [[acl]]
+  principal = \"shop\"
+  allow = [\"write\"]
+  topics = [\"orders\"]
+
+  [[quota]]
+  user = \"shop\"
+  produce-bytes = \"10MiB\"
+
+Examples:
+  highwater apply --export > cluster.toml      start from a running cluster
+  highwater apply cluster.toml --dry-run       exit status 2 if the cluster differs
+  highwater apply cluster.toml
+  highwater apply cluster.toml --prune         also remove what the file does not declare")]
+pub(crate) struct ApplyArgs {
+    /// A TOML file with topics, users, ACLs and quotas
+    #[arg(required_unless_present = "export")]
+    file: Option<PathBuf>,
+    /// Print the plan and change nothing; exit with status 2 if the cluster differs from the file
+    #[arg(long)]
+    dry_run: bool,
+    /// Remove undeclared entries of the kinds that occur in the file, and reset undeclared settings of its topics
+    #[arg(long)]
+    prune: bool,
+    /// Let --prune delete topics with their records, without a question
+    #[arg(long, requires = "prune")]
+    delete_topics: bool,
+    /// Print the present state of the cluster as such a file
+    #[arg(long, conflicts_with_all = ["file", "dry_run", "prune", "output"])]
+    export: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &ApplyArgs) -> Outcome {
+    match &args.file {
+        Some(path) => apply(args, path).await,
+        None => {
+            let admin = connect(&args.connect).await?.admin();
+            let state = cluster::everything(&admin).await?;
+            output::print(export::to_toml(&state))?;
+            match state.users {
+                Some(_) => Ok(Exit::Ok),
+                None => Ok(Exit::Findings),
+            }
+        }
+    }
+}
+
+async fn apply(args: &ApplyArgs, path: &Path) -> Outcome {
+    let json = args.output.json();
+    let declared = match file::read(path) {
+        Ok(declared) => declared,
+        Err(faults) => return Err(refuse(faults, json)),
+    };
+    let admin = connect(&args.connect).await?.admin();
+    let caller = Caller::of(&args.connect.settings()?);
+    let present = cluster::compare(&admin, &args.connect, &declared).await?;
+    let mut plan = Plan::new(&declared, &present, &caller, args.prune);
+    let mut problems = std::mem::take(&mut plan.problems);
+    for (place, change) in plan.changes.iter().enumerate() {
+        problems.extend(change.validate(&admin, &plan.changes[..place]).await.err());
+    }
+    if !json {
+        output::print(&plan)?;
+    }
+    if !problems.is_empty() {
+        return Err(refuse(problems, json));
+    }
+    let applies = !args.dry_run && !plan.changes.is_empty();
+    if applies {
+        confirm_deletions(&plan, args.delete_topics)?;
+        execute(&admin, &plan.changes, args).await?;
+    }
+    let changes = output::count(plan.changes.len() as u64, "change");
+    if json {
+        let changes: Vec<_> = plan.changes.iter().map(Change::describe).collect();
+        output::print_json(&json!({
+            "changes": changes, "kept": plan.kept, "undeclared": plan.undeclared, "applied": applies,
+        }))?;
+    } else if plan.changes.is_empty() {
+        output::print(format_args!(
+            "no changes: the cluster matches {}\n",
+            path.display()
+        ))?;
+    } else if applies {
+        output::print(format_args!("{changes} made\n"))?;
+    } else {
+        output::print(format_args!("{changes} planned, none made\n"))?;
+    }
+    match args.dry_run && !plan.changes.is_empty() {
+        true => Ok(Exit::Findings),
+        false => Ok(Exit::Ok),
+    }
+}
+
+/// Reports every problem, and returns the failure that ends the run.
+fn refuse(problems: Vec<Failure>, json: bool) -> Failure {
+    let count = output::count(problems.len() as u64, "problem");
+    let mut failures = Failures::new(json);
+    problems.into_iter().for_each(|one| failures.add(one));
+    let exit = failures.exit().unwrap_or(Exit::Error);
+    Failure::new(exit, "NotApplied", format!("{count}; nothing was changed"))
+}
+
+/// Unlike other confirmations, this one is not implied in a script: a file can lose a topic by a bad merge.
+fn confirm_deletions(plan: &Plan, is_confirmed: bool) -> Result<(), Failure> {
+    let names = plan.changes.iter().filter_map(|change| match change {
+        Change::DeleteTopic(name) => Some(name.as_str()),
+        _ => None,
+    });
+    let names = names.collect::<Vec<_>>().join(", ");
+    if names.is_empty() || is_confirmed {
+        return Ok(());
+    }
+    let hint = "declare the topics in the file, or confirm with --delete-topics";
+    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        let message = format!("--prune would delete {names} with all records; nothing was changed");
+        return Err(Failure::new(Exit::Error, "not_confirmed", message).hint(hint));
+    }
+    let question = format!("Delete {names} and all records permanently?");
+    confirm(&question, false).map_err(|failure| failure.hint(hint))
+}
+
+/// Stops at the first failure, because later changes may rely on earlier ones.
+async fn execute(admin: &Admin, changes: &[Change], args: &ApplyArgs) -> Result<(), Failure> {
+    let mut made = 0;
+    while made < changes.len() {
+        made += complete_first(admin, &changes[made..], args)
+            .await
+            .map_err(|failure| {
+                let message = format!(
+                    "{}; {made} of {} changes were made, and the same command plans the rest",
+                    failure.message,
+                    changes.len()
+                );
+                Failure { message, ..failure }
+            })?;
+    }
+    Ok(())
+}
+
+/// As [`change::make_first`], and waits until the replicas are added or removed.
+async fn complete_first(
+    admin: &Admin,
+    changes: &[Change],
+    args: &ApplyArgs,
+) -> Result<usize, Failure> {
+    let made = change::make_first(admin, changes).await?;
+    if let Some(Change::SetReplicas { topic, to, .. }) = changes.first() {
+        set_replicas::wait(admin, topic, *to, args.connect.timeout, args.output.json()).await?;
+    }
+    Ok(made)
+}

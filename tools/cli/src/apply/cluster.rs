@@ -1,0 +1,157 @@
+//! Reads the present state from a cluster.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use highwater_client::{
+    AclFilter, Admin, AdminError, Client, ConfigSource, ConnectError, Credentials, ErrorCode,
+    ScramHash, Secret, TopicDescription,
+};
+use highwater_config::RESTORE_ID;
+
+use super::state::{State, Topic, User};
+use crate::client_failure::if_allowed;
+use crate::exit::Failure;
+use crate::options::ConnectArgs;
+use crate::output;
+
+/// Requests for settings that are in flight at the same time.
+const AT_ONCE: usize = 16;
+
+/// All that the caller may describe.
+pub(super) async fn everything(admin: &Admin) -> Result<State, Failure> {
+    let topics = Some(topics(admin, |_| true, TopicDescription::replication_factor).await?);
+    let Some(users) = if_allowed(admin.list_users().await)? else {
+        output::note("users, ACLs and quotas are left out: they need Describe on the cluster");
+        return Ok(State {
+            topics,
+            ..State::default()
+        });
+    };
+    let users = users.into_iter().map(|user| {
+        let administrator = user.administrator;
+        let password = None;
+        (
+            user.name,
+            User {
+                administrator,
+                password,
+            },
+        )
+    });
+    Ok(State {
+        topics,
+        users: Some(users.collect()),
+        acls: Some(admin.describe_acls(AclFilter::ALL).await?),
+        quotas: Some(admin.describe_quotas().await?.quotas),
+    })
+}
+
+/// All that a plan for `declared` needs.
+pub(super) async fn compare(
+    admin: &Admin,
+    connect: &ConnectArgs,
+    declared: &State,
+) -> Result<State, Failure> {
+    let mut present = State::default();
+    if let Some(declared) = &declared.topics {
+        let is_declared = |name: &str| declared.contains_key(name);
+        present.topics = Some(topics(admin, is_declared, replicas_reached).await?);
+    }
+    // A plan for ACLs has to know whether the caller is an administrator.
+    if declared.users.is_some() || declared.acls.is_some() {
+        let mut users = BTreeMap::new();
+        for user in admin.list_users().await? {
+            let wanted = declared.users.as_ref().and_then(|all| all.get(&user.name));
+            let mut password = None;
+            if let Some(wanted) = wanted.and_then(|wanted| wanted.password.as_ref())
+                && let Some(stored) = user.passwords.first()
+                && logs_in(connect, &user.name, stored.hash, wanted).await?
+            {
+                password = Some(wanted.clone());
+            }
+            let administrator = user.administrator;
+            users.insert(
+                user.name,
+                User {
+                    administrator,
+                    password,
+                },
+            );
+        }
+        present.users = Some(users);
+    }
+    if declared.acls.is_some() {
+        present.acls = Some(admin.describe_acls(AclFilter::ALL).await?);
+    }
+    if declared.quotas.is_some() {
+        present.quotas = Some(admin.describe_quotas().await?.quotas);
+    }
+    Ok(present)
+}
+
+/// The replication factor; while a partition is being moved to that number, the number that it comes from. So a run
+/// after an interrupted one waits for the rest.
+fn replicas_reached(topic: &TopicDescription) -> u16 {
+    let factor = topic.replication_factor();
+    let partitions = topic.partitions.iter();
+    let mut before = partitions
+        .filter(|one| one.replicas_after_move() == usize::from(factor))
+        .filter_map(|one| u16::try_from(one.replicas_before_move()).ok());
+    before.find(|count| *count != factor).unwrap_or(factor)
+}
+
+async fn topics(
+    admin: &Admin,
+    needs_settings: impl Fn(&str) -> bool,
+    replicas: fn(&TopicDescription) -> u16,
+) -> Result<BTreeMap<String, Topic>, AdminError> {
+    let read = async |topic: TopicDescription| {
+        let mut settings = BTreeMap::new();
+        if needs_settings(&topic.name) {
+            let all = admin.describe_configs(&topic.name, None).await?.into_iter();
+            let own = all.filter(|one| one.source == ConfigSource::Topic && one.key != RESTORE_ID);
+            settings.extend(own.map(|one| (one.key, one.value)));
+        }
+        let found = Topic {
+            partitions: u32::try_from(topic.partitions.len()).ok(),
+            replicas: Some(replicas(&topic)),
+            settings,
+        };
+        Ok((topic.name, found))
+    };
+    let topics = stream::iter(admin.list_topics().await?);
+    topics.map(read).buffered(AT_ONCE).try_collect().await
+}
+
+/// Whether a user has this password. Brokers never reveal their keys, so only a login can tell.
+async fn logs_in(
+    connect: &ConnectArgs,
+    user: &str,
+    hash: ScramHash,
+    password: &Secret,
+) -> Result<bool, Failure> {
+    let mut config = connect.config()?;
+    config.credentials = Some(Credentials::scram(hash, user, password.clone()));
+    let began = Instant::now();
+    loop {
+        let builder = Client::builder().config(config.clone());
+        match builder.client_name("highwater-cli").connect().await {
+            Ok(_) => return Ok(true),
+            Err(ConnectError::Refused {
+                code: ErrorCode::AuthenticationFailed,
+                ..
+            }) => return Ok(false),
+            // After ten failed logins, a broker judges only one a second.
+            Err(error) if error.is_retriable() && began.elapsed() < connect.timeout => {
+                tokio::time::sleep(Duration::from_millis(500)).await;
+            }
+            Err(error) => {
+                let failure = Failure::from(error);
+                let message = format!("cannot check the password of {user}: {failure}");
+                return Err(Failure { message, ..failure });
+            }
+        }
+    }
+}

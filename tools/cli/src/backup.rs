@@ -1,0 +1,114 @@
+//! `highwater backup`: copies topics to files, and restores them at the same offsets. `docs/STORAGE.md` has the format,
+//! `docs/BACKUP.md` the guarantees.
+//!
+//! [`create`] chooses the [`ends`] of partitions, and reads them through [`capture`] into a [`sink`]. [`restore`] opens an
+//! [`archive`], checks it with [`scan`], and sends each partition with [`refill`]. [`manifest`] is the table of contents, and
+//! [`cut`] has the rules for the end of a partition that both directions share.
+
+mod archive;
+mod capture;
+mod create;
+mod cut;
+mod ends;
+mod groups;
+mod manifest;
+mod refill;
+mod restore;
+mod scan;
+mod show;
+mod sink;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use highwater_client::{AdminError, Timestamp};
+
+use self::create::CreateArgs;
+use self::restore::RestoreArgs;
+use crate::exit::{Failure, Outcome};
+use crate::moment::{self, Moment};
+use crate::options::{ConnectArgs, OutputArgs};
+
+/// Partitions that are copied at the same time. Each needs memory for one file of the backup.
+const AT_ONCE: usize = 8;
+
+/// Arguments of `highwater backup`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A backup has the committed records of topics, their settings, and the offsets of consumer groups. A restore
+creates new topics in which every record has its old offset. `highwater apply --export` saves users, ACLs and quotas.
+
+Examples:
+  highwater backup create /backups/monday                      all topics, to a directory
+  highwater backup create orders.tar --topic orders
+  highwater backup create - | zstd > all.tar.zst
+  highwater backup verify /backups/monday
+  highwater backup restore /backups/monday
+  highwater backup restore orders.tar --as orders-before --until 2026-01-31T12:00Z")]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    verb: BackupVerb,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupVerb {
+    /// Copy topics to a directory or a tar file, while they are in use
+    Create(CreateArgs),
+    /// Create topics from a backup, or continue an interrupted restore
+    Restore(RestoreArgs),
+    /// Check every byte of a backup, without a cluster; exit status 2 if it is damaged or incomplete
+    Verify {
+        /// A directory, a tar file, or - for stdin
+        backup: PathBuf,
+    },
+    /// List the contents of a backup, without a cluster
+    Show {
+        /// A directory, a tar file, or - for stdin
+        backup: PathBuf,
+    },
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &BackupArgs) -> Outcome {
+    let json = args.output.json();
+    match &args.verb {
+        BackupVerb::Create(create) => create::run(create, &args.connect, json).await,
+        BackupVerb::Restore(restore) => restore::run(restore, &args.connect, json).await,
+        BackupVerb::Verify { backup } => show::verify(backup, json),
+        BackupVerb::Show { backup } => show::show(backup, json),
+    }
+}
+
+/// The time that `--until` names.
+fn point_in_time(until: Option<Moment>) -> Result<Option<Timestamp>, Failure> {
+    let now = moment::now();
+    match until.map(|until| until.at(now)) {
+        Some(until) if until > now => {
+            let time = moment::format_timestamp(until);
+            Err(Failure::usage(format!("--until {time} is in the future"))
+                .hint("times are UTC; -1h is an hour ago"))
+        }
+        until => Ok(until),
+    }
+}
+
+/// Repeats a request while brokers fail over, or have not applied the newest metadata yet.
+async fn patiently<T>(
+    patience: Duration,
+    request: impl AsyncFn() -> Result<T, AdminError>,
+) -> Result<T, AdminError> {
+    let began = Instant::now();
+    loop {
+        match request().await {
+            Err(error) if error.is_retriable() && began.elapsed() < patience => {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            result => return result,
+        }
+    }
+}

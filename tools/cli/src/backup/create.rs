@@ -1,0 +1,425 @@
+//! `highwater backup create`
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use highwater_client::{Admin, ConfigSource, ErrorCode, Timestamp, TopicDescription, TopicName};
+use highwater_config::RESTORE_ID;
+use highwater_config::units::parse_duration;
+use highwater_protocol::internal_topics::is_internal;
+
+use super::capture::{Capture, Next};
+use super::cut::{Ledger, torn};
+use super::ends::{self, Range};
+use super::manifest::{self, FORMAT, Manifest, Place, file_name, sha256};
+use super::sink::Sink;
+use super::{AT_ONCE, groups, point_in_time, show};
+use crate::connect::connect;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::interrupt::Interrupt;
+use crate::moment::{self, Moment};
+use crate::options::{self, ConnectArgs};
+use crate::output;
+use crate::progress::Progress;
+
+/// How often a partition begins again because retention has overtaken its reader.
+const RESTARTS_MAX: u32 = 10;
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Exit status 2: the backup is usable, but has warnings, for example because a transaction did not end in time.")]
+pub(super) struct CreateArgs {
+    /// A new or empty directory, a new file whose name ends with .tar, or - for a tar on stdout
+    backup: PathBuf,
+    /// Only these topics, with commas or repeated [default: all]
+    #[arg(long = "topic", value_name = "NAME", value_delimiter = ',')]
+    topics: Vec<TopicName>,
+    /// End each partition before its first record after this time, such as 2026-01-31T12:00Z or -1h
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = Moment::parse)]
+    until: Option<Moment>,
+    /// Leave out the offsets of consumer groups
+    #[arg(long)]
+    no_groups: bool,
+    /// Time to wait for open transactions; then the partition ends before them, with a warning
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = options::parse_duration)]
+    transaction_wait: Duration,
+}
+
+/// A topic that is backed up.
+struct Source {
+    description: TopicDescription,
+    entry: manifest::Topic,
+    /// `delete.retention.ms`
+    tombstone_retention: Duration,
+}
+
+/// The state that the readers of all partitions share.
+struct Readers<'a> {
+    admin: &'a Admin,
+    sink: RefCell<Sink>,
+    until: Option<Timestamp>,
+    /// The start of the present wait for open transactions.
+    waiting_since: Cell<Instant>,
+    transaction_wait: Duration,
+    progress: Progress,
+    records: Cell<u64>,
+    warnings: RefCell<Vec<String>>,
+}
+
+pub(super) async fn run(args: &CreateArgs, connect_args: &ConnectArgs, json: bool) -> Outcome {
+    let until = point_in_time(args.until)?;
+    let client = connect(connect_args).await?;
+    let mut interrupt = Interrupt::listen()?;
+    let admin = client.admin();
+    let readers = Readers {
+        admin: &admin,
+        sink: RefCell::new(Sink::create(&args.backup)?),
+        until,
+        waiting_since: Cell::new(Instant::now()),
+        transaction_wait: args.transaction_wait,
+        progress: Progress::bytes(None),
+        records: Cell::new(0),
+        warnings: RefCell::default(),
+    };
+    let created_at_ms = moment::now().millis();
+    let topics = tokio::select! {
+        topics = readers.read_all(args, connect_args.timeout) => topics?,
+        () = interrupt.wait() => {
+            return Err(Failure::new(Exit::Interrupted, "interrupted", "interrupted; no backup was made"));
+        }
+    };
+    readers.progress.finish();
+    let manifest = Manifest {
+        format: FORMAT,
+        cluster_id: client.cluster_id().to_string(),
+        created_at_ms,
+        until_ms: until.map(Timestamp::millis),
+        warnings: readers.warnings.into_inner(),
+        topics,
+    };
+    let sink = readers.sink.into_inner();
+    let is_stdout = sink.is_stdout();
+    let checksum = sink.finish(&manifest)?;
+    match is_stdout {
+        true => show::note(&manifest, &checksum, json),
+        false => show::print(&manifest, &checksum, json)?,
+    }
+    match manifest.warnings.is_empty() {
+        true => Ok(Exit::Ok),
+        false => Ok(Exit::Findings),
+    }
+}
+
+impl Readers<'_> {
+    async fn read_all(
+        &self,
+        args: &CreateArgs,
+        patience: Duration,
+    ) -> Result<Vec<manifest::Topic>, Failure> {
+        // What is open now was open at any point in time or began after it, and is left out then.
+        let have_ended = self.until.is_none() && self.await_transactions(args, patience).await?;
+        let mut sources = self.sources(&args.topics).await?;
+        // The offsets of groups are read before the ends, so that no group is ahead of the records in the backup.
+        if !args.no_groups {
+            let entries = sources.iter_mut().map(|source| &mut source.entry);
+            groups::back_up(self.admin, entries, patience).await?;
+        }
+        let topics: Vec<_> = sources.iter().map(|one| one.description.clone()).collect();
+        let mut ranges = ends::of_topics(self.admin, &topics).await?;
+        if have_ended {
+            ranges = self.between_transactions(&topics, ranges).await?;
+        }
+        let places = ranges.iter().enumerate().flat_map(|(topic, ranges)| {
+            let ranges = ranges.iter().enumerate();
+            ranges.map(move |(partition, range)| ((topic, partition), *range))
+        });
+        let read = async |(place, range): (Place, Range)| {
+            let partition = self.read(&sources[place.0], place, range).await?;
+            Ok::<_, Failure>((place, partition))
+        };
+        let reads = stream::iter(places).map(read).buffer_unordered(AT_ONCE);
+        let partitions: BTreeMap<Place, (manifest::Partition, Ledger)> =
+            reads.try_collect().await?;
+        let ledgers = partitions.iter().map(|((topic, at), (partition, ledger))| {
+            let name = format!("{}/{at}", sources[*topic].entry.name);
+            (name, ledger, partition.committed_below)
+        });
+        self.warnings
+            .borrow_mut()
+            .extend(torn(&ledgers.collect::<Vec<_>>()));
+        for ((topic, _), (partition, _)) in partitions {
+            sources[topic].entry.partitions.push(partition);
+        }
+        let mut topics: Vec<_> = sources.into_iter().map(|source| source.entry).collect();
+        for topic in &mut topics {
+            // Partitions that were added during the backup are not in it.
+            let count = topic.partitions.len();
+            for positions in topic.groups.values_mut() {
+                positions.retain(|one| (one.partition as usize) < count);
+            }
+        }
+        Ok(topics)
+    }
+
+    fn has_waited_enough(&self) -> bool {
+        self.waiting_since.get().elapsed() > self.transaction_wait
+    }
+
+    /// Waits for the transactions that are open now. They may still write to any partition, and commit offsets, so no end or
+    /// offset counts before they have ended. Returns whether they have.
+    async fn await_transactions(
+        &self,
+        args: &CreateArgs,
+        patience: Duration,
+    ) -> Result<bool, Failure> {
+        let topics = self.describe(&args.topics).await?;
+        let seen = ends::of_topics(self.admin, &topics).await?;
+        if seen.iter().flatten().any(Range::has_open_transaction) {
+            self.progress.note("waiting for open transactions");
+        }
+        let is_over = || self.has_waited_enough();
+        let mut open = ends::await_transactions(self.admin, &topics, &seen, is_over).await?;
+        if open.is_none() && !args.no_groups {
+            self.waiting_since.set(Instant::now());
+            let pending = groups::pending(self.admin, &topics, patience).await?;
+            if !pending.is_empty() {
+                self.progress
+                    .note("waiting for transactions with offsets of groups");
+            }
+            open = groups::await_transactions(self.admin, pending, is_over).await?;
+        }
+        if let Some(place) = &open {
+            self.warn_of_open(place);
+        }
+        Ok(open.is_none())
+    }
+
+    /// Ends that divide no transaction. One that is open at `seen` may not have begun in its other partitions yet, so it is
+    /// awaited. One that is open at the later ends has no marker before them, and is left out of all its partitions.
+    async fn between_transactions(
+        &self,
+        topics: &[TopicDescription],
+        seen: Vec<Vec<Range>>,
+    ) -> Result<Vec<Vec<Range>>, Failure> {
+        self.waiting_since.set(Instant::now());
+        if !seen.iter().flatten().any(Range::has_open_transaction) {
+            return Ok(seen);
+        }
+        let is_over = || self.has_waited_enough();
+        match ends::await_transactions(self.admin, topics, &seen, is_over).await? {
+            Some(place) => self.warn_of_open(&place),
+            None => self.waiting_since.set(Instant::now()),
+        }
+        let mut ranges = ends::of_topics(self.admin, topics).await?;
+        for (range, seen) in ranges.iter_mut().flatten().zip(seen.iter().flatten()) {
+            range.committed_below = seen.end;
+        }
+        Ok(ranges)
+    }
+
+    fn warn_of_open(&self, place: &str) {
+        self.warn(format!(
+            "a transaction in {place} did not end in time, and may be in the backup in part; see `highwater txn list`"
+        ));
+    }
+
+    async fn describe(&self, names: &[TopicName]) -> Result<Vec<TopicDescription>, Failure> {
+        let mut topics = BTreeMap::new();
+        for name in names {
+            if is_internal(name.as_str()) {
+                return Err(Failure::usage(format!("{name} is an internal topic"))
+                    .hint("the offsets of groups are backed up with the topics that they read"));
+            }
+            topics.insert(
+                name.to_string(),
+                self.admin.describe_topic(name.as_str()).await?,
+            );
+        }
+        if names.is_empty() {
+            let all = self.admin.list_topics().await?.into_iter();
+            topics.extend(all.map(|topic| (topic.name.clone(), topic)));
+        }
+        if topics.is_empty() {
+            let message = "the cluster has no topics that you may describe";
+            return Err(Failure::new(Exit::NotFound, "NoTopics", message));
+        }
+        Ok(topics.into_values().collect())
+    }
+
+    async fn sources(&self, names: &[TopicName]) -> Result<Vec<Source>, Failure> {
+        let sources = stream::iter(self.describe(names).await?).map(|topic| self.source(topic));
+        let sources: Vec<_> = sources.buffered(AT_ONCE).try_collect().await?;
+        Ok(sources.into_iter().flatten().collect())
+    }
+
+    /// `None` for a topic that is being restored.
+    async fn source(&self, description: TopicDescription) -> Result<Option<Source>, Failure> {
+        let name = description.name.clone();
+        let settings = self.admin.describe_configs(&name, None).await?;
+        let value = |key| {
+            settings
+                .iter()
+                .find(|one| one.key == key)
+                .map(|one| &one.value)
+        };
+        if value(RESTORE_ID).is_some() {
+            self.warn(format!("topic {name} is left out: it is being restored"));
+            return Ok(None);
+        }
+        let tombstone_retention =
+            value("delete.retention.ms").and_then(|text| parse_duration(text).ok());
+        let settings = settings
+            .iter()
+            .filter(|one| one.source != ConfigSource::Default);
+        let entry = manifest::Topic {
+            name,
+            replicas: description.replication_factor(),
+            settings: settings
+                .map(|one| (one.key.clone(), one.value.clone()))
+                .collect(),
+            groups: BTreeMap::new(),
+            partitions: Vec::new(),
+        };
+        Ok(Some(Source {
+            description,
+            entry,
+            tombstone_retention: tombstone_retention.unwrap_or_default(),
+        }))
+    }
+
+    async fn read(
+        &self,
+        source: &Source,
+        place: Place,
+        Range {
+            start,
+            end,
+            committed_below,
+            ..
+        }: Range,
+    ) -> Result<(manifest::Partition, Ledger), Failure> {
+        let partition = source.description.partitions[place.1].partition;
+        let name = format!("{}/{partition}", source.entry.name);
+        let range = async || {
+            let partitions = std::iter::once(partition);
+            let ranges = ends::of_partitions(self.admin, &source.entry.name, partitions).await?;
+            Ok::<_, Failure>(ranges[0])
+        };
+        let mut capture = Capture::new(start, end, self.until);
+        capture.leave_out_from(committed_below);
+        let (mut files, mut restarts) = (Vec::<manifest::File>::new(), 0);
+        let (began, mut advanced) = (Instant::now(), Instant::now());
+        loop {
+            let offset = match capture.next() {
+                Next::Fetch(offset) => offset,
+                Next::Extend => {
+                    capture.extend(range().await?.end);
+                    continue;
+                }
+                Next::Done => break,
+            };
+            let fetched = match self
+                .admin
+                .read_batches(&source.description, partition, offset)
+                .await
+            {
+                Err(error) if error.broker_code() == Some(ErrorCode::OffsetOutOfRange) => {
+                    let Range { start, end, .. } = range().await?;
+                    restarts += 1;
+                    if start <= offset.get() || restarts > RESTARTS_MAX {
+                        return Err(Failure::from(error).hint(
+                            "retention deletes records faster than they are read, or an unclean election has truncated the log",
+                        ));
+                    }
+                    // A hole would be a state that the log has never had.
+                    self.progress.note(&format!(
+                        "{name}: the records before offset {start} were deleted during the backup"
+                    ));
+                    for file in files.drain(..) {
+                        self.sink.borrow().discard(&file_name(place, file.base))?;
+                    }
+                    capture = Capture::new(start, end, self.until);
+                    continue;
+                }
+                fetched => fetched?,
+            };
+            let (bytes, records) = (fetched.records.len() as u64, capture.summary().records);
+            // Otherwise an empty response is that of a new leader, whose high watermark is about to catch up.
+            let is_held = fetched.last_stable < fetched.high_watermark;
+            capture.take(fetched).map_err(|problem| {
+                let message =
+                    format!("{name}: cannot read the records after offset {offset}: {problem}");
+                Failure::new(Exit::Error, "UnreadableBatch", message)
+            })?;
+            self.records
+                .update(|sum| sum + capture.summary().records.saturating_sub(records));
+            self.progress.advance(bytes, self.records.get());
+            self.write(place, capture.take_files(false), &mut files)?;
+            // Transactions that were open at the ends share one wait, however many partitions they have.
+            let waiting = if is_held && offset.get() < end {
+                self.waiting_since.get()
+            } else {
+                advanced
+            };
+            if bytes > 0 {
+                advanced = Instant::now();
+            } else if waiting.elapsed() > self.transaction_wait {
+                let rest = match capture.partial_transactions() as u64 {
+                    0 => String::new(),
+                    count => {
+                        let count = output::count(count, "committed transaction");
+                        format!(", and may lack the rest of {count}")
+                    }
+                };
+                self.warn(format!(
+                    "{name} ends at offset {}, where a transaction is still open{rest}; see `highwater txn list`",
+                    capture.position()
+                ));
+                break;
+            }
+        }
+        self.write(place, capture.take_files(true), &mut files)?;
+        if capture.has_gaps && source.entry.is_compacted() {
+            if capture.is_cut {
+                self.warn(format!("{name} {}", show::COMPACTED_BEFORE_CUT));
+            }
+            if began.elapsed() > source.tombstone_retention {
+                self.warn(format!(
+                    "{name} took longer to read than delete.retention.ms: it may have deleted keys"
+                ));
+            }
+        }
+        let partition = manifest::Partition {
+            files,
+            ..capture.summary()
+        };
+        Ok((partition, capture.ledger))
+    }
+
+    fn write(
+        &self,
+        place: Place,
+        ready: Vec<(u64, Vec<u8>)>,
+        files: &mut Vec<manifest::File>,
+    ) -> Result<(), Failure> {
+        for (base, bytes) in ready {
+            self.sink
+                .borrow_mut()
+                .add(&file_name(place, base), &bytes)?;
+            files.push(manifest::File {
+                base,
+                bytes: bytes.len() as u64,
+                sha256: sha256(&bytes),
+            });
+        }
+        Ok(())
+    }
+
+    fn warn(&self, warning: String) {
+        self.warnings.borrow_mut().push(warning);
+    }
+}

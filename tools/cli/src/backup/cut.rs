@@ -1,0 +1,197 @@
+//! The end of a partition in a backup: the point in time, and the transactions that are open there.
+
+use std::collections::HashMap;
+
+use highwater_client::{ProducerEpoch, ProducerId, RecordRef, Timestamp};
+use highwater_protocol::compacted_batch::{Remains, thin};
+use highwater_protocol::record::{RecordLimits, UnpackedBatch};
+use highwater_protocol::record_batch::BatchHeader;
+
+/// The records of a batch that precede the first one after `until`. Unless that is everything, the partition ends with them.
+pub(super) fn up_to(until: Option<Timestamp>, header: &BatchHeader, batch: &[u8]) -> Remains {
+    let Some(until) = until.filter(|until| header.newest_timestamp() > Some(*until)) else {
+        return Remains::Everything;
+    };
+    let mut is_before = !header.is_control;
+    let remains = retain(batch, |record| {
+        is_before &= record.timestamp <= until;
+        is_before
+    });
+    remains.unwrap_or(Remains::Nothing)
+}
+
+/// The batch with only the records that `keep` accepts; `None` if its records cannot be read.
+pub(super) fn retain(batch: &[u8], keep: impl FnMut(&RecordRef<'_>) -> bool) -> Option<Remains> {
+    let unpacked = UnpackedBatch::open(batch, RecordLimits::default()).ok()?;
+    thin(batch, &unpacked, keep).ok()
+}
+
+/// Follows the batches of a partition from which aborted ones were removed.
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    /// The transactions without a marker so far.
+    open: HashMap<ProducerId, Open>,
+    /// The last committed transaction of each producer.
+    committed: HashMap<ProducerId, Committed>,
+    /// Those of open transactions included.
+    records: u64,
+}
+
+#[derive(Debug)]
+struct Open {
+    first: u64,
+    records: u64,
+    epoch: ProducerEpoch,
+    newest: Timestamp,
+}
+
+#[derive(Debug)]
+struct Committed {
+    /// The epoch of its records.
+    epoch: ProducerEpoch,
+    /// The time of its marker, if later transactions can have the same epoch, as in Kafka's first protocol.
+    shared_until: Option<Timestamp>,
+}
+
+/// The markers of one transaction are taken to be at most this far apart, and those of the next one further.
+const MARKER_SPREAD_MS: i64 = 3;
+
+impl Committed {
+    /// Whether a transaction of the same producer that is open in another partition can be this one. `previous` is the one
+    /// before it there.
+    fn may_be(&self, open: &Open, previous: Option<&Self>) -> bool {
+        let previous = previous.and_then(|previous| previous.shared_until);
+        let is_later = |marker: Timestamp| {
+            previous.is_none_or(|previous| {
+                marker.millis().saturating_sub(previous.millis()) > MARKER_SPREAD_MS
+            })
+        };
+        self.epoch == open.epoch
+            && self
+                .shared_until
+                .is_none_or(|marker| open.newest <= marker && is_later(marker))
+    }
+}
+
+/// Warnings for the partitions that end before the marker of a transaction which another partition has with its marker. Each
+/// partition has its name, its ledger, and the offset below which open transactions count.
+pub(super) fn torn(partitions: &[(String, &Ledger, u64)]) -> Vec<String> {
+    let mut committed = HashMap::<ProducerId, Vec<(&String, &Committed)>>::new();
+    for (name, ledger, _) in partitions {
+        for (producer, one) in &ledger.committed {
+            committed.entry(*producer).or_default().push((name, one));
+        }
+    }
+    let warnings = partitions
+        .iter()
+        .filter_map(|(name, ledger, committed_below)| {
+            let mut dropped = ledger
+                .open
+                .iter()
+                .filter(|(_, open)| open.first >= *committed_below);
+            let (other, _) = dropped.find_map(|(producer, open)| {
+                let mut others = committed.get(producer)?.iter();
+                others.find(|(other, one)| {
+                    *other != name && one.may_be(open, ledger.committed.get(producer))
+                })
+            })?;
+            Some(format!(
+                "{name} may lack its part of a transaction that {other} has"
+            ))
+        });
+    warnings.collect()
+}
+
+impl Ledger {
+    /// Takes the next batch into account.
+    pub(super) fn add(&mut self, header: &BatchHeader) {
+        let producer = header.producer.filter(|_| header.is_transactional);
+        let records = u64::from(header.record_count);
+        if header.is_control {
+            if let Some(producer) = producer
+                && let Some(Open { epoch, .. }) = self.open.remove(&producer.id)
+            {
+                let shared_until = (producer.epoch == epoch).then_some(header.max_timestamp);
+                self.committed.insert(
+                    producer.id,
+                    Committed {
+                        epoch,
+                        shared_until,
+                    },
+                );
+            }
+            return;
+        }
+        self.records += records;
+        if let Some(producer) = producer.filter(|_| records > 0) {
+            let open = self.open.entry(producer.id).or_insert(Open {
+                first: header.base_offset.get(),
+                records: 0,
+                epoch: producer.epoch,
+                newest: header.max_timestamp,
+            });
+            open.records += records;
+            open.newest = open.newest.max(header.max_timestamp);
+        }
+    }
+
+    pub(super) fn open_count(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Whether a transaction that began below this offset has no marker yet.
+    pub(super) fn is_open_below(&self, offset: u64) -> bool {
+        self.open.values().any(|open| open.first < offset)
+    }
+
+    /// The records that count if the partition ends here: open transactions do only if they began below `committed_below`.
+    pub(super) fn records(&self, committed_below: u64) -> u64 {
+        let dropped = self
+            .open
+            .values()
+            .filter(|one| one.first >= committed_below);
+        self.records - dropped.map(|open| open.records).sum::<u64>()
+    }
+
+    /// Whether the records of a batch count if the partition ends here, by the same rule.
+    pub(super) fn counts(&self, header: &BatchHeader, committed_below: u64) -> bool {
+        let producer = header.producer.filter(|_| header.is_transactional);
+        let open = producer.and_then(|producer| self.open.get(&producer.id));
+        let is_dropped =
+            |open: &Open| (committed_below..=header.base_offset.get()).contains(&open.first);
+        !header.is_control && header.record_count > 0 && !open.is_some_and(is_dropped)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_a_shared_epoch_only_records_before_a_marker_can_belong_to_it() {
+        let (epoch, time) = (ProducerEpoch::ZERO, Timestamp::from_millis);
+        let open = |epoch, newest| Open {
+            first: 0,
+            records: 1,
+            epoch,
+            newest: time(newest),
+        };
+        let shared = Committed {
+            epoch,
+            shared_until: Some(time(5)),
+        };
+        assert!(shared.may_be(&open(epoch, 5), None) && !shared.may_be(&open(epoch, 6), None));
+        let previous = |at| Committed {
+            epoch,
+            shared_until: Some(time(at)),
+        };
+        assert!(shared.may_be(&open(epoch, 5), Some(&previous(0))));
+        assert!(!shared.may_be(&open(epoch, 5), Some(&previous(4))));
+        let own = Committed {
+            epoch,
+            shared_until: None,
+        };
+        assert!(own.may_be(&open(epoch, 6), None));
+        assert!(!own.may_be(&open(ProducerEpoch::new(1), 5), None));
+    }
+}

@@ -1,0 +1,96 @@
+//! Looks up the ends of partitions, and waits for the transactions that are open there.
+
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use highwater_client::{Admin, OffsetSpec, PartitionId, TopicDescription};
+
+use super::AT_ONCE;
+use crate::exit::Failure;
+
+/// Interval at which an open transaction is checked.
+pub(super) const POLL: Duration = Duration::from_millis(50);
+
+/// The offsets of a partition at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Range {
+    pub(super) start: u64,
+    /// The high watermark. A fetch cannot tell it: a new leader reports it too low.
+    pub(super) end: u64,
+    /// The last stable offset.
+    stable: u64,
+    /// Transactions that began from here on are left out, unless their markers are before the end.
+    pub(super) committed_below: u64,
+}
+
+impl Range {
+    pub(super) fn has_open_transaction(&self) -> bool {
+        self.stable < self.end
+    }
+}
+
+/// The ranges of some partitions of a topic.
+pub(super) async fn of_partitions(
+    admin: &Admin,
+    topic: &str,
+    partitions: impl Iterator<Item = PartitionId>,
+) -> Result<Vec<Range>, Failure> {
+    let specs = [
+        OffsetSpec::Earliest,
+        OffsetSpec::Latest,
+        OffsetSpec::LastStable,
+    ];
+    let wanted = partitions.flat_map(|partition| specs.map(|spec| (partition, spec)));
+    let wanted: Vec<_> = wanted.collect();
+    let found = admin.list_partition_offsets(topic, &wanted).await?;
+    let offsets: Option<Vec<_>> = found.iter().map(|one| Some(one.offset?.get())).collect();
+    let offsets = offsets.ok_or_else(|| Failure::error(format!("{topic}: no offsets")))?;
+    let ranges = offsets.as_chunks::<3>().0.iter();
+    Ok(ranges
+        .map(|&[start, end, stable]| Range {
+            start,
+            end,
+            stable,
+            committed_below: end,
+        })
+        .collect())
+}
+
+/// The ranges of all partitions, by topic. They are close in time.
+pub(super) async fn of_topics(
+    admin: &Admin,
+    topics: &[TopicDescription],
+) -> Result<Vec<Vec<Range>>, Failure> {
+    let ranges = stream::iter(topics).map(|topic| {
+        let partitions = topic.partitions.iter().map(|one| one.partition);
+        of_partitions(admin, &topic.name, partitions)
+    });
+    ranges.buffered(AT_ONCE).try_collect().await
+}
+
+/// Waits for the transactions that were open when `seen` was looked up. Returns a partition that still has one when the time
+/// is over.
+pub(super) async fn await_transactions(
+    admin: &Admin,
+    topics: &[TopicDescription],
+    seen: &[Vec<Range>],
+    is_over: impl Fn() -> bool,
+) -> Result<Option<String>, Failure> {
+    for (topic, ranges) in topics.iter().zip(seen) {
+        let open = topic.partitions.iter().zip(ranges);
+        let open = open.filter(|(_, range)| range.has_open_transaction());
+        let mut open: Vec<_> = open
+            .map(|(one, range)| (one.partition, range.end))
+            .collect();
+        while !open.is_empty() {
+            tokio::time::sleep(POLL).await;
+            let now = of_partitions(admin, &topic.name, open.iter().map(|one| one.0)).await?;
+            let mut now = now.iter();
+            open.retain(|(_, end)| now.next().is_some_and(|range| range.stable < *end));
+            if let Some((partition, _)) = open.first().filter(|_| is_over()) {
+                return Ok(Some(format!("{}/{partition}", topic.name)));
+            }
+        }
+    }
+    Ok(None)
+}

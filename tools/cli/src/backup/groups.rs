@@ -1,0 +1,171 @@
+//! The offsets of consumer groups, in both directions.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use highwater_client::{
+    Admin, AdminError, ErrorCode, Offset, PartitionId, PartitionName, TopicDescription,
+};
+
+use super::ends::POLL;
+use super::manifest::{self, Position};
+use super::{AT_ONCE, patiently};
+use crate::exit::{Exit, Failure};
+
+/// The offsets of one group, each with its metadata.
+pub(super) type Offsets = BTreeMap<PartitionName, (Offset, Option<String>)>;
+
+fn without(error: AdminError) -> Failure {
+    Failure::from(error).hint("--no-groups makes a backup without offsets")
+}
+
+/// The offsets in these topics that open transactions are about to change, by group.
+pub(super) async fn pending(
+    admin: &Admin,
+    topics: &[TopicDescription],
+    patience: Duration,
+) -> Result<Vec<(String, Vec<PartitionName>)>, Failure> {
+    let names = patiently(patience, async || list(admin).await).await;
+    let asked = stream::iter(names.map_err(without)?).map(async |name| {
+        let mut partitions = admin.pending_group_offsets(&name).await?;
+        partitions.retain(|at| topics.iter().any(|topic| topic.name == at.topic));
+        Ok::<_, AdminError>((name, partitions))
+    });
+    let mut groups: Vec<_> = asked
+        .buffered(AT_ONCE)
+        .try_collect()
+        .await
+        .map_err(without)?;
+    groups.retain(|(_, partitions)| !partitions.is_empty());
+    Ok(groups)
+}
+
+/// Waits until each of those offsets was seen outside of a transaction. Returns a group for which the time was over before.
+pub(super) async fn await_transactions(
+    admin: &Admin,
+    pending: Vec<(String, Vec<PartitionName>)>,
+    is_over: impl Fn() -> bool,
+) -> Result<Option<String>, Failure> {
+    for (name, mut partitions) in pending {
+        while !partitions.is_empty() {
+            tokio::time::sleep(POLL).await;
+            let now = admin.pending_group_offsets(&name).await.map_err(without)?;
+            partitions.retain(|at| now.contains(at));
+            if !partitions.is_empty() && is_over() {
+                return Ok(Some(format!("the offsets of group {name:?}")));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Adds the offsets of all groups that the caller may describe to their topics.
+pub(super) async fn back_up(
+    admin: &Admin,
+    topics: impl Iterator<Item = &mut manifest::Topic>,
+    patience: Duration,
+) -> Result<(), Failure> {
+    let names = patiently(patience, async || list(admin).await).await;
+    let offsets = stream::iter(names.map_err(without)?).map(async |name| {
+        let offsets = admin.group_offsets(&name).await?;
+        Ok((name, offsets))
+    });
+    let groups: Vec<_> = offsets
+        .buffered(AT_ONCE)
+        .try_collect()
+        .await
+        .map_err(without)?;
+    let mut topics: HashMap<_, _> = topics.map(|topic| (topic.name.clone(), topic)).collect();
+    for (group, offsets) in groups {
+        for (at, committed) in offsets {
+            if let Some(topic) = topics.get_mut(&at.topic) {
+                topic
+                    .groups
+                    .entry(group.clone())
+                    .or_default()
+                    .push(Position {
+                        partition: at.partition.get(),
+                        offset: committed.offset.get(),
+                        metadata: committed.metadata,
+                    });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The names of the groups. Fails if a coordinator is missing, because its groups would be left out in silence.
+async fn list(admin: &Admin) -> Result<Vec<String>, AdminError> {
+    let listed = admin.list_groups(&[]).await?;
+    if listed.loading > 0 {
+        return Err(AdminError::Refused {
+            subject: "consumer groups".to_owned(),
+            code: ErrorCode::CoordinatorUnavailable,
+            message: "a coordinator is offline or loading".to_owned(),
+        });
+    }
+    Ok(listed.groups.into_iter().map(|one| one.group_id).collect())
+}
+
+/// Adds the positions in a topic to those of each group. `ends` are those of the restored partitions.
+pub(super) fn collect(
+    all: &mut BTreeMap<String, Offsets>,
+    topic: &manifest::Topic,
+    name: &str,
+    ends: &[u64],
+) {
+    for (group, positions) in &topic.groups {
+        all.entry(group.clone())
+            .or_default()
+            .extend(positions.iter().map(|one| {
+                let offset = Offset::new(one.offset.min(ends[one.partition as usize]));
+                (
+                    PartitionName::new(name, PartitionId::new(one.partition)),
+                    (offset, one.metadata.clone()),
+                )
+            }));
+    }
+}
+
+/// Removes the offsets that an earlier run has committed, because consumers may be waiting at them by now. Any other offset in
+/// a locked topic is a reset, not progress, and is replaced. Fails if a group that needs offsets has members.
+pub(super) async fn missing(
+    admin: &Admin,
+    all: BTreeMap<String, Offsets>,
+) -> Result<Vec<(String, Offsets)>, Failure> {
+    let check = async |(group, mut offsets): (String, Offsets)| {
+        let committed = admin.group_offsets(&group).await?;
+        offsets.retain(|at, (offset, _)| committed.get(at).is_none_or(|one| one.offset != *offset));
+        let has_members = match admin.describe_group(&group).await {
+            Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => false,
+            described => !described?.members.is_empty(),
+        };
+        if has_members && !offsets.is_empty() {
+            let message = format!("group {group:?} has members, so its offsets cannot be restored");
+            return Err(Failure::new(Exit::Error, "GroupNotEmpty", message)
+                .hint("stop its consumers and run the command again, or add --no-groups"));
+        }
+        Ok((!offsets.is_empty()).then_some((group, offsets)))
+    };
+    let checked: Vec<_> = stream::iter(all)
+        .map(check)
+        .buffered(AT_ONCE)
+        .try_collect()
+        .await?;
+    Ok(checked.into_iter().flatten().collect())
+}
+
+/// Commits offsets without leader epochs: those of the old cluster would look like a truncation to consumers.
+pub(super) async fn commit(
+    admin: &Admin,
+    groups: &[(String, Offsets)],
+    patience: Duration,
+) -> Result<(), Failure> {
+    let commits = stream::iter(groups).map(|(group, offsets)| {
+        patiently(patience, async move || {
+            admin.set_group_offsets_with_metadata(group, offsets).await
+        })
+    });
+    Ok(commits.buffer_unordered(AT_ONCE).try_collect().await?)
+}

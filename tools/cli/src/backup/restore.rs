@@ -1,0 +1,569 @@
+//! `highwater backup restore`
+//!
+//! Every step can be repeated, so the same command continues an interrupted restore. Topics stay locked for producers and
+//! consumers until all of them are verified.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Args;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use highwater_client::{
+    Admin, ErrorCode, NewTopic, PartitionId, Timestamp, TopicDescription, TopicName,
+};
+use highwater_config::units::{parse_duration, parse_size};
+use highwater_config::{RESTORE_ID, TopicOverrides};
+use ring::digest::{SHA256, digest};
+use serde_json::json;
+
+use super::archive::Archive;
+use super::refill::{Destination, Refill};
+use super::scan::{Scanned, scan};
+use super::{AT_ONCE, cut, groups, manifest, patiently, point_in_time, show};
+use crate::connect::connect;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::interrupt::Interrupt;
+use crate::moment::{self, Moment};
+use crate::options::{ConnectArgs, parse_assignment};
+use crate::output::{self, Column, Rows, printable};
+use crate::progress::Progress;
+
+/// The most bytes of batches in one request.
+const REQUEST_BYTES_MAX: u64 = 4 << 20;
+
+const RETENTION: &str = "retention.ms";
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The topics must not exist. Producers and consumers wait until the restore is complete and verified. After an
+interruption, the same command continues; `highwater topic delete` gives the restore up.")]
+pub(super) struct RestoreArgs {
+    /// A directory, a tar file, or - for a tar on stdin, which is copied to TMPDIR
+    backup: PathBuf,
+    /// Only these topics of the backup, with commas or repeated [default: all]
+    #[arg(long = "topic", value_name = "NAME", value_delimiter = ',')]
+    topics: Vec<TopicName>,
+    /// Restore a single topic under this name
+    #[arg(long = "as", value_name = "NAME")]
+    name: Option<TopicName>,
+    /// End each partition before its first record after this time, such as 2026-01-31T12:00Z or -1h
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = Moment::parse)]
+    until: Option<Moment>,
+    /// Replicas of each partition [default: as in the backup]
+    #[arg(short = 'r', long, value_parser = clap::value_parser!(u16).range(1..))]
+    replicas: Option<u16>,
+    /// A setting that replaces the one in the backup; can be repeated
+    #[arg(short = 'c', long = "config", value_name = "KEY=VALUE", value_parser = parse_assignment)]
+    configs: Vec<(String, String)>,
+    /// Do not restore the offsets of consumer groups
+    #[arg(long)]
+    no_groups: bool,
+    /// Restore the offsets of groups also to a point in time, although they are those of the time of the backup
+    #[arg(long, conflicts_with = "no_groups")]
+    with_groups: bool,
+}
+
+/// A verified topic of the backup.
+struct Target<'a> {
+    index: usize,
+    entry: &'a manifest::Topic,
+    /// Its name in the cluster.
+    name: String,
+    /// Equal ids stand for equal batches.
+    restore_id: u64,
+    partitions: Vec<Scanned>,
+    /// An earlier run has created it.
+    exists: bool,
+}
+
+struct Restore<'a> {
+    args: &'a RestoreArgs,
+    admin: Admin,
+    patience: Duration,
+    archive: &'a Archive,
+    until: Option<Timestamp>,
+    /// The settings of the command line, with canonical names.
+    overrides: BTreeMap<String, String>,
+    has_groups: bool,
+}
+
+pub(super) async fn run(args: &RestoreArgs, connect_args: &ConnectArgs, json: bool) -> Outcome {
+    let until = point_in_time(args.until)?;
+    let overrides =
+        TopicOverrides::parse(args.configs.clone()).map_err(|e| Failure::usage(e.to_string()))?;
+    let archive = Archive::open(&args.backup)?;
+    let is_in_time = until.is_some() || archive.manifest.until_ms.is_some();
+    let restore = Restore {
+        args,
+        admin: connect(connect_args).await?.admin(),
+        patience: connect_args.timeout,
+        archive: &archive,
+        until,
+        overrides: overrides
+            .iter()
+            .map(|(key, value)| (key.to_owned(), value))
+            .collect(),
+        // A group has processed records before the point in time after it, and the results are not restored.
+        has_groups: args.with_groups || !args.no_groups && !is_in_time,
+    };
+    let mut warnings = archive.manifest.warnings.clone();
+    let mut targets = restore.sort_out(restore.select()?, &mut warnings).await?;
+    restore.verify(&mut targets, &mut warnings)?;
+    if is_in_time
+        && !restore.has_groups
+        && !args.no_groups
+        && targets.iter().any(|one| !one.entry.groups.is_empty())
+    {
+        output::note(
+            "the offsets of groups are left out, because they are later than the point in time; set them with `highwater group reset`",
+        );
+    }
+    let mut offsets = BTreeMap::new();
+    for target in targets.iter().filter(|_| restore.has_groups) {
+        let ends: Vec<_> = target.partitions.iter().map(|one| one.end).collect();
+        groups::collect(&mut offsets, target.entry, &target.name, &ends);
+    }
+    let offsets = groups::missing(&restore.admin, offsets).await?;
+    if let Some(name) = args.name.as_ref().filter(|_| !offsets.is_empty()) {
+        output::note(format_args!(
+            "committing offsets in {name} for {} of the original topic; --no-groups leaves them out",
+            output::count(offsets.len() as u64, "group")
+        ));
+    }
+
+    let mut interrupt = Interrupt::listen()?;
+    let written = tokio::select! {
+        written = restore.write(&targets, &offsets) => written,
+        () = interrupt.wait() => Err(Failure::new(Exit::Interrupted, "interrupted", "interrupted")),
+    };
+    written.map_err(|failure| restore.unfinished(failure))?;
+    restore.report(&targets, &warnings, json)?;
+    match warnings.is_empty() {
+        true => Ok(Exit::Ok),
+        false => Ok(Exit::Findings),
+    }
+}
+
+impl<'a> Restore<'a> {
+    fn select(&self) -> Result<Vec<Target<'a>>, Failure> {
+        let (topics, wanted) = (&self.archive.manifest.topics, &self.args.topics);
+        let is_missing = |name: &&TopicName| topics.iter().all(|one| one.name != name.as_str());
+        if let Some(name) = wanted.iter().find(is_missing) {
+            let message = format!("the backup has no topic {name}");
+            return Err(
+                Failure::new(Exit::NotFound, "UnknownTopicOrPartition", message)
+                    .hint("`highwater backup show` lists its topics"),
+            );
+        }
+        let is_wanted =
+            |name: &str| wanted.is_empty() || wanted.iter().any(|one| one.as_str() == name);
+        let selected = topics
+            .iter()
+            .enumerate()
+            .filter(|(_, one)| is_wanted(&one.name));
+        let targets = selected.map(|(index, entry)| {
+            let until = self
+                .until
+                .map(|until| until.to_string())
+                .unwrap_or_default();
+            let identity = format!("{} {index} {until}", self.archive.checksum);
+            let hash = digest(&SHA256, identity.as_bytes());
+            Target {
+                index,
+                entry,
+                name: self
+                    .args
+                    .name
+                    .as_ref()
+                    .map_or_else(|| entry.name.clone(), ToString::to_string),
+                restore_id: hash
+                    .as_ref()
+                    .first_chunk()
+                    .copied()
+                    .map_or(0, u64::from_be_bytes),
+                partitions: Vec::new(),
+                exists: false,
+            }
+        });
+        let targets: Vec<_> = targets.collect();
+        if self.args.name.is_some() && targets.len() != 1 {
+            return Err(Failure::usage("--as needs a single topic").hint("choose one with --topic"));
+        }
+        Ok(targets)
+    }
+
+    /// Finds the topics that an earlier run has created, and checks that the others can be created.
+    async fn sort_out(
+        &self,
+        targets: Vec<Target<'a>>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Target<'a>>, Failure> {
+        let (mut open, mut live) = (Vec::new(), Vec::new());
+        for mut target in targets {
+            match self
+                .admin
+                .describe_configs(&target.name, Some(&[RESTORE_ID]))
+                .await
+            {
+                Err(error) if error.broker_code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                    self.create(&target, self.new_topic(&target).validate_only())
+                        .await?;
+                }
+                found => match found?.first() {
+                    Some(id) if id.value == target.restore_id.to_string() => target.exists = true,
+                    Some(_) => {
+                        let name = &target.name;
+                        let message = format!(
+                            "topic {name} is being restored from another backup, or to another time"
+                        );
+                        return Err(Failure::new(Exit::Error, "TopicAlreadyExists", message)
+                            .hint(format!("continue that restore, or give it up with `highwater topic delete {name}`")));
+                    }
+                    None => {
+                        live.push(target.name);
+                        continue;
+                    }
+                },
+            }
+            open.push(target);
+        }
+        // A run that was interrupted while it unlocked its topics has created all of them.
+        if let Some(name) = live
+            .first()
+            .filter(|_| open.is_empty() || open.iter().any(|one| !one.exists))
+        {
+            let message = format!("topic {name} exists, and a restore never changes a live topic");
+            return Err(Failure::new(Exit::Error, "TopicAlreadyExists", message)
+                .hint("choose other topics with --topic or another name with --as, or delete the topic first"));
+        }
+        warnings.extend(
+            live.iter()
+                .map(|name| format!("topic {name} is live already, and was left as it is")),
+        );
+        Ok(open)
+    }
+
+    fn new_topic(&self, target: &Target<'_>) -> NewTopic {
+        let mut settings = target.entry.settings.clone();
+        settings.extend(self.overrides.clone());
+        let topic = NewTopic::new(&target.name)
+            .partitions(target.entry.partitions.len() as u32)
+            .replicas(self.args.replicas.unwrap_or(target.entry.replicas))
+            .config(RESTORE_ID, target.restore_id.to_string());
+        settings
+            .into_iter()
+            .fold(topic, |topic, (key, value)| topic.config(key, value))
+    }
+
+    async fn create(&self, target: &Target<'_>, topic: NewTopic) -> Result<(), Failure> {
+        let Err(error) = self.admin.create_topic(topic).await else {
+            return Ok(());
+        };
+        Err(match error.broker_code() {
+            Some(ErrorCode::InvalidReplicationFactor) => Failure::from(error).hint(format!(
+                "{} had {} replicas; -r chooses another number",
+                target.entry.name, target.entry.replicas
+            )),
+            Some(ErrorCode::InvalidConfig) => {
+                Failure::from(error).hint("-c KEY=VALUE replaces a setting of the backup")
+            }
+            _ => error.into(),
+        })
+    }
+
+    fn verify(
+        &self,
+        targets: &mut [Target<'_>],
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        let progress = Progress::bytes(Some(targets.iter().map(|one| one.entry.bytes()).sum()));
+        progress.say("verifying the backup".to_owned());
+        for target in &mut *targets {
+            for partition in 0..target.entry.partitions.len() {
+                let scanned = scan(
+                    self.archive,
+                    (target.index, partition),
+                    self.until,
+                    &progress,
+                )?;
+                let name = format!("{}/{partition}", target.name);
+                if scanned.is_cut && scanned.has_gaps && target.entry.is_compacted() {
+                    warnings.push(format!("{name} {}", show::COMPACTED_BEFORE_CUT));
+                }
+                if scanned.stragglers > 0 {
+                    progress.note(&format!(
+                        "{name} ends at offset {}; timestamps are out of order, so {} from before the point in time are after that offset",
+                        scanned.end,
+                        output::count(scanned.stragglers, "record")
+                    ));
+                }
+                if scanned.cut_commits > 0 {
+                    warnings.push(format!(
+                        "{name} lacks its part of {} from before the point in time, because a record with a later timestamp ends it early",
+                        output::count(scanned.cut_commits, "committed transaction")
+                    ));
+                }
+                target.partitions.push(scanned);
+            }
+            let is_cut = target.partitions.iter().any(|one| one.is_cut);
+            if is_cut && target.partitions.iter().all(|one| one.records() == 0) {
+                warnings.push(format!(
+                    "topic {} is empty: the point in time is before its first record",
+                    target.name
+                ));
+            }
+        }
+        if self.until.is_some() {
+            let ledgers = targets.iter().flat_map(|target| {
+                let partitions = target.partitions.iter().enumerate();
+                partitions.map(move |(at, one)| {
+                    (
+                        format!("{}/{at}", target.name),
+                        &one.ledger,
+                        one.committed_below,
+                    )
+                })
+            });
+            warnings.extend(cut::torn(&ledgers.collect::<Vec<_>>()));
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &self,
+        targets: &[Target<'_>],
+        offsets: &[(String, groups::Offsets)],
+    ) -> Result<(), Failure> {
+        let mut topics = Vec::new();
+        for target in targets {
+            topics.push(self.prepare(target).await?);
+        }
+        // Before the records: consumers that join from now on find their offsets, and wait there.
+        groups::commit(&self.admin, offsets, self.patience).await?;
+        let mut destinations = Vec::new();
+        for (target, topic) in targets.iter().zip(topics) {
+            destinations.push(self.destination(target, topic).await?);
+        }
+
+        let progress = Progress::bytes(Some(targets.iter().map(|one| one.entry.bytes()).sum()));
+        progress.say("restoring".to_owned());
+        let partitions = targets.iter().zip(&destinations).flat_map(|(target, to)| {
+            let partitions = target
+                .partitions
+                .iter()
+                .zip(&to.topic.partitions)
+                .enumerate();
+            partitions.map(move |(at, (scanned, partition))| {
+                let refill = Refill::new(&self.admin, to, partition.partition, scanned);
+                (refill, (target.index, at))
+            })
+        });
+        let refills = stream::iter(partitions)
+            .map(|(refill, place)| refill.run(self.archive, place, self.until, &progress));
+        refills
+            .buffer_unordered(AT_ONCE)
+            .try_collect::<()>()
+            .await?;
+
+        for Destination {
+            topic, restore_id, ..
+        } in &destinations
+        {
+            // Settings are changed by name, and hours may have passed.
+            self.check_locked(topic, *restore_id).await?;
+            let name = &topic.name;
+            let unlock = async || {
+                self.admin
+                    .alter_configs(name, [(RESTORE_ID, None::<&str>)])
+                    .await
+            };
+            patiently(self.patience, unlock).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates a locked topic, or takes over that of an earlier run.
+    async fn prepare(&self, target: &Target<'_>) -> Result<TopicDescription, Failure> {
+        let name = &target.name;
+        if !target.exists {
+            self.create(target, self.new_topic(target)).await?;
+        }
+        // Also without changes: the right to unlock the topic is needed at the end.
+        let changes = || self.overrides.iter().map(|(key, value)| (key, Some(value)));
+        patiently(self.patience, async || {
+            self.admin.alter_configs(name, changes()).await
+        })
+        .await?;
+        let topic = patiently(self.patience, async || {
+            self.admin.describe_topic(name).await
+        })
+        .await?;
+        if topic.partitions.len() < target.partitions.len() {
+            return Err(Failure::error(format!(
+                "topic {name} has too few partitions"
+            )));
+        }
+        self.check_locked(&topic, target.restore_id).await?;
+        Ok(topic)
+    }
+
+    /// Checks that this very topic still exists, and that no other run has unlocked it.
+    async fn check_locked(&self, topic: &TopicDescription, restore_id: u64) -> Result<(), Failure> {
+        let nothing =
+            self.admin
+                .restore_batches(topic, PartitionId::ZERO, restore_id, Bytes::new(), None);
+        Ok(nothing.await.map(drop)?)
+    }
+
+    /// Checks that the settings in force will keep the records.
+    async fn destination(
+        &self,
+        target: &Target<'_>,
+        topic: TopicDescription,
+    ) -> Result<Destination, Failure> {
+        let name = &target.name;
+        let settings = patiently(self.patience, async || {
+            self.admin.describe_configs(name, None).await
+        })
+        .await?;
+        let value = |key| {
+            settings
+                .iter()
+                .find(|one| one.key == key)
+                .map_or("", |one| &one.value)
+        };
+        if let Ok(retention) = parse_duration(value(RETENTION))
+            && value("cleanup.policy").contains("delete")
+            && !self.overrides.contains_key(RETENTION)
+        {
+            self.check_retention(target, retention)?;
+        }
+        let is_inherited =
+            |key| !target.entry.settings.contains_key(key) && !self.overrides.contains_key(key);
+        let mut sizes = target
+            .entry
+            .partitions
+            .iter()
+            .map(manifest::Partition::bytes);
+        if let Ok(limit) = parse_size(value("retention.bytes"))
+            && value("cleanup.policy").contains("delete")
+            && is_inherited("retention.bytes")
+            && sizes.any(|bytes| bytes > limit)
+        {
+            let limit = output::bytes(limit);
+            let message = format!(
+                "a partition of topic {name} is larger than this cluster's retention.bytes of {limit}"
+            );
+            return Err(Failure::new(Exit::Error, "RecordsExpired", message)
+                .hint("add -c retention.bytes=unlimited to keep all records, or any other value to accept their deletion"));
+        }
+        let request_bytes = parse_size(value("max.message.bytes")).unwrap_or(REQUEST_BYTES_MAX);
+        Ok(Destination {
+            topic,
+            restore_id: target.restore_id,
+            request_bytes: request_bytes.min(REQUEST_BYTES_MAX) as usize,
+        })
+    }
+
+    /// Retention counts from the timestamps of the records, so it may delete those of an old backup once the topic is unlocked.
+    fn check_retention(&self, target: &Target<'_>, retention: Duration) -> Result<(), Failure> {
+        let millis = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
+        let limit = Timestamp::from_millis(moment::now().millis().saturating_sub(millis));
+        let expired_ends: Vec<_> = target
+            .partitions
+            .iter()
+            .map(|one| one.older_than(limit))
+            .collect();
+        let ranges = || target.partitions.iter().zip(&expired_ends);
+        let expired: u64 = ranges().map(|(one, end)| end - one.start).sum();
+        let all: u64 = ranges().map(|(one, _)| one.end - one.start).sum();
+        let is_unread = target.entry.groups.values().flatten().any(|position| {
+            let at = position.partition as usize;
+            self.has_groups && position.offset.max(target.partitions[at].start) < expired_ends[at]
+        });
+        let message = format!(
+            "{expired} of the {all} offsets of topic {} are older than its retention of {}{}",
+            target.name,
+            output::short_duration(retention),
+            if is_unread {
+                ", and a group has not read all of them"
+            } else {
+                ""
+            }
+        );
+        if is_unread || expired > all / 2 {
+            return Err(Failure::new(Exit::Error, "RecordsExpired", message)
+                .hint("add -c retention.ms=unlimited to keep them, or any other value to accept their deletion"));
+        }
+        if expired > 0 {
+            output::note(format_args!(
+                "{message}; -c retention.ms=unlimited keeps them"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Adds the state in which a failure leaves the topics.
+    fn unfinished(&self, failure: Failure) -> Failure {
+        let until = self
+            .until
+            .map(|until| format!(" with --until {}", moment::format_timestamp(until)));
+        let message = format!(
+            "{}; the restore is not complete, and the same command{} continues it",
+            printable(&failure.message),
+            until.unwrap_or_default()
+        );
+        match failure.code == "RestoreDiffers" {
+            true => failure,
+            false => Failure { message, ..failure },
+        }
+    }
+
+    fn report(
+        &self,
+        targets: &[Target<'_>],
+        warnings: &[String],
+        json: bool,
+    ) -> Result<(), Failure> {
+        let records =
+            |target: &Target<'_>| target.partitions.iter().map(Scanned::records).sum::<u64>();
+        let groups = |target: &Target<'_>| {
+            if self.has_groups {
+                target.entry.groups.len()
+            } else {
+                0
+            }
+        };
+        if json {
+            let topics = targets.iter().map(|target| {
+                let partitions = target.partitions.iter().enumerate().map(|(partition, one)| {
+                    json!({ "partition": partition, "start": one.start, "end": one.end, "records": one.records() })
+                });
+                json!({
+                    "name": target.name, "from": target.entry.name, "records": records(target), "groups": groups(target),
+                    "continued": target.exists, "partitions": partitions.collect::<Vec<_>>(),
+                })
+            });
+            return output::print_json(
+                &json!({ "topics": topics.collect::<Vec<_>>(), "warnings": warnings }),
+            );
+        }
+        let numbers = ["PARTITIONS", "RECORDS", "GROUPS"].map(Column::Number);
+        let mut rows = Rows::new(&[&[Column::Text("TOPIC")], &numbers[..]].concat());
+        for target in targets {
+            rows.push([
+                target.name.clone(),
+                target.partitions.len().to_string(),
+                records(target).to_string(),
+                groups(target).to_string(),
+            ]);
+        }
+        let topics = output::count(targets.len() as u64, "topic");
+        output::print(format_args!(
+            "{rows}\n{topics} restored and verified\n{}",
+            show::warnings(warnings)
+        ))
+    }
+}

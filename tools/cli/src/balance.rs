@@ -1,0 +1,332 @@
+//! `highwater balance`: spreads replicas evenly over the brokers.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use highwater_client::{AdminError, BalanceStatus, MoveProgress, MoveReason, PlannedMove};
+use tokio::time::sleep;
+
+use crate::connect::Session;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::options::{ConnectArgs, OutputArgs};
+use crate::output::{self, Column, Rows};
+use crate::replicas;
+
+/// Interval at which the progress of moves is checked.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Interval at which it is printed while the same moves are under way.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+
+/// Arguments of `highwater balance`.
+#[derive(Debug, Args)]
+pub(crate) struct BalanceArgs {
+    #[command(subcommand)]
+    verb: BalanceVerb,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum BalanceVerb {
+    /// Show the moves that would give every broker its share
+    #[command(after_help = "\
+Examples:
+  highwater balance plan
+  highwater balance plan -o json | jq '.moves | length'")]
+    Plan,
+    /// Make those moves
+    #[command(after_help = "\
+Examples:
+  highwater balance run -w")]
+    Run(WatchArgs),
+    /// Show the moves under way with their progress, and the brokers that are unavailable
+    #[command(after_help = "\
+Examples:
+  highwater balance status
+  highwater balance status -w")]
+    Status(WatchArgs),
+    /// Cancel all moves that balancing has started
+    #[command(after_help = "\
+Examples:
+  highwater balance cancel")]
+    Cancel,
+}
+
+#[derive(Debug, Args)]
+struct WatchArgs {
+    /// Continue until no moves are left
+    #[arg(short = 'w', long)]
+    watch: bool,
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
+    let session = Session::open(&args.connect, &args.output).await?;
+    let admin = session.admin();
+    match &args.verb {
+        BalanceVerb::Plan => print(&admin.plan_balance().await?, "to make", session.json)?,
+        BalanceVerb::Run(args) => {
+            let begun = admin.run_balance().await?;
+            if args.watch {
+                watch(&session).await?;
+                // A plan ends early if it is cancelled, if a broker leaves, and with the controller that has made it.
+                expect_balanced(&admin.plan_balance().await?)?;
+            } else {
+                print(&begun, "begun", session.json)?;
+                if begun.moves.is_empty() {
+                    expect_balanced(&begun)?;
+                }
+            }
+        }
+        BalanceVerb::Status(args) if args.watch => watch(&session).await?,
+        BalanceVerb::Status(_) => print(&admin.balance_status().await?, UNDER_WAY, session.json)?,
+        BalanceVerb::Cancel => return cancel(&session).await,
+    }
+    Ok(Exit::Ok)
+}
+
+const UNDER_WAY: &str = "under way";
+
+/// The moves that wait in a plan are those for which no disk has room.
+fn expect_balanced(plan: &BalanceStatus) -> Result<(), Failure> {
+    let left = plan.moves.len() as u64 + u64::from(plan.waiting);
+    if left == 0 {
+        return Ok(());
+    }
+    let moves = output::count(left, "move");
+    let message = format!("the balancing has ended with {moves} left to make");
+    let hint = plan
+        .paused
+        .as_deref()
+        .unwrap_or("`highwater balance plan` shows them; the same command makes them");
+    Err(Failure::new(Exit::Error, "NotBalanced", message).hint(hint.to_owned()))
+}
+
+/// A move cannot be cancelled if the partition depends on its new replicas.
+async fn cancel(session: &Session) -> Outcome {
+    let admin = session.admin();
+    let mut begun = admin.balance_status().await?.moves;
+    begun.retain(|one| one.reason == MoveReason::Balance);
+    let status = admin.cancel_balance().await?;
+    print(&status, UNDER_WAY, session.json)?;
+    let goes_on = |now: &&PlannedMove| {
+        begun
+            .iter()
+            .any(|one| one.name() == now.name() && one.to == now.to)
+    };
+    match status.moves.iter().filter(goes_on).count() {
+        0 => Ok(Exit::Ok),
+        left => {
+            let moves = output::count(left as u64, "move");
+            let message = format!("{moves} of the balancing could not be cancelled");
+            Err(Failure::new(Exit::Error, "NotCancelled", message)
+                .hint("`highwater partition move --cancel TOPIC/N` gives the reason"))
+        }
+    }
+}
+
+/// Prints the moves whenever they change, and their progress at intervals, until there are none.
+async fn watch(session: &Session) -> Result<(), Failure> {
+    let mut printed = Instant::now();
+    let mut before: Option<BalanceStatus> = None;
+    loop {
+        let status = match session.admin().balance_status().await {
+            Ok(status) => status,
+            Err(error) if may_pass(&error) && before.is_some() => {
+                sleep(PERIOD).await;
+                continue;
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let news = before.as_ref().is_none_or(|before| {
+            let names =
+                |status: &BalanceStatus| Vec::from_iter(status.moves.iter().map(PlannedMove::name));
+            (names(before), before.waiting, &before.paused)
+                != (names(&status), status.waiting, &status.paused)
+        });
+        if news || !status.moves.is_empty() && printed.elapsed() >= PROGRESS_EVERY {
+            printed = Instant::now();
+            print(&status, UNDER_WAY, session.json)?;
+        }
+        if status.moves.is_empty() && status.waiting == 0 {
+            return Ok(());
+        }
+        before = Some(status);
+        sleep(PERIOD).await;
+    }
+}
+
+/// The controller may change while this runs.
+fn may_pass(error: &AdminError) -> bool {
+    error.is_retriable()
+}
+
+fn print(status: &BalanceStatus, what: &str, json: bool) -> Result<(), Failure> {
+    if json {
+        output::print_json(status)
+    } else {
+        output::print(to_text(status, what))
+    }
+}
+
+fn to_text(status: &BalanceStatus, what: &str) -> String {
+    let moves = u64::try_from(status.moves.len()).unwrap_or(u64::MAX);
+    let mut text = format!("{} {what}", output::count(moves, "move"));
+    if status.waiting > 0 {
+        text.push_str(&format!(", {} waiting", status.waiting));
+    }
+    text.push('\n');
+    if let Some(paused) = &status.paused {
+        text.push_str(&format!("paused: {paused}\n"));
+    }
+    for node in &status.absent {
+        let replicas = output::count(node.replicas.into(), "replica");
+        let then = node.heals_in_ms.map_or_else(
+            || "are not rebuilt".to_owned(),
+            |left| {
+                let left = Duration::from_secs(left / 1000);
+                format!(
+                    "will be rebuilt in {}",
+                    highwater_config::units::format_duration(left)
+                )
+            },
+        );
+        text.push_str(&format!(
+            "node {} is gone: {replicas} {then}\n",
+            node.node_id
+        ));
+    }
+    if !status.moves.is_empty() {
+        text.push_str(&format!("\n{}", table(&status.moves)));
+    }
+    text
+}
+
+/// One row for each move, with its progress if any move has one.
+pub(crate) fn table(moves: &[PlannedMove]) -> Rows {
+    let columns = [
+        Column::Text("PARTITION"),
+        Column::Text("FROM"),
+        Column::Text("TO"),
+        Column::Text("REASON"),
+        Column::Number("DONE"),
+        Column::Number("OF"),
+        Column::Number("RATE"),
+        Column::Number("LEFT"),
+    ];
+    let has_progress = moves.iter().any(|planned| planned.progress.is_some());
+    let columns = &columns[..if has_progress { columns.len() } else { 4 }];
+    let mut rows = Rows::new(columns);
+    for planned in moves {
+        let cells = [
+            planned.name().to_string(),
+            replicas::join(&planned.from),
+            replicas::join(&planned.to),
+            planned.reason.name().to_owned(),
+        ];
+        let unknown = || ["-"; 4].map(str::to_owned);
+        let progress = planned.progress.as_ref().map_or_else(unknown, progress);
+        rows.push(cells.into_iter().chain(progress).take(columns.len()));
+    }
+    rows
+}
+
+fn progress(progress: &MoveProgress) -> [String; 4] {
+    let percent = progress
+        .done_bytes
+        .saturating_mul(100)
+        .checked_div(progress.total_bytes);
+    let left = progress
+        .left_ms
+        .map(|ms| Duration::from_secs(ms.div_ceil(1000)));
+    [
+        format!("{}%", percent.unwrap_or(100)),
+        output::bytes(progress.total_bytes),
+        format!("{}/s", output::bytes(progress.bytes_per_second)),
+        left.map_or_else(|| "-".to_owned(), output::short_duration),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_client::MoveReason;
+    use highwater_protocol::ids::{NodeId, PartitionId};
+    use highwater_protocol::messages::{AbsentNode, BalanceResponse};
+
+    use super::*;
+
+    fn sample() -> BalanceStatus {
+        BalanceResponse {
+            moves: vec![PlannedMove {
+                topic: "orders".to_owned(),
+                partition: PartitionId::new(3),
+                from: [1, 2, 3].map(NodeId::new).to_vec(),
+                to: [1, 2, 4].map(NodeId::new).to_vec(),
+                reason: MoveReason::Heal,
+                progress: Some(MoveProgress {
+                    done_bytes: 412 << 20,
+                    total_bytes: 580 << 20,
+                    bytes_per_second: 2 << 20,
+                    left_ms: Some(83_500),
+                }),
+            }],
+            waiting: 5,
+            paused: Some("too many brokers are gone".to_owned()),
+            absent: vec![
+                AbsentNode {
+                    node_id: NodeId::new(3),
+                    replicas: 1,
+                    heals_in_ms: Some(90_400),
+                },
+                AbsentNode {
+                    node_id: NodeId::new(5),
+                    replicas: 2,
+                    heals_in_ms: None,
+                },
+            ],
+        }
+        .into()
+    }
+
+    #[test]
+    fn moves_and_what_keeps_them_are_shown() {
+        assert_eq!(
+            to_text(&sample(), UNDER_WAY),
+            "\
+1 move under way, 5 waiting
+paused: too many brokers are gone
+node 3 is gone: 1 replica will be rebuilt in 1m30s
+node 5 is gone: 2 replicas are not rebuilt
+
+PARTITION  FROM   TO     REASON  DONE         OF       RATE   LEFT
+orders/3   1,2,3  1,2,4  heal     71%  580.0 MiB  2.0 MiB/s  1m24s
+"
+        );
+        let json = serde_json::json!(sample());
+        assert_eq!(json["moves"][0]["reason"], "heal");
+        assert_eq!(json["absent"][0]["heals_in_ms"], 90_400);
+    }
+
+    #[test]
+    fn moves_without_room_are_left_to_make() {
+        let mut plan = sample();
+        plan.moves.clear();
+        assert!(expect_balanced(&plan).is_err());
+        plan.waiting = 0;
+        assert!(expect_balanced(&plan).is_ok());
+    }
+
+    #[test]
+    fn nothing_to_do_is_one_line() {
+        let nothing = BalanceResponse {
+            moves: Vec::new(),
+            waiting: 0,
+            paused: None,
+            absent: Vec::new(),
+        };
+        assert_eq!(to_text(&nothing.into(), "to make"), "0 moves to make\n");
+    }
+}

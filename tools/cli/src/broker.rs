@@ -1,0 +1,353 @@
+//! `highwater broker`: runs a broker until a signal stops it.
+
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
+
+use clap::Args;
+use highwater_broker::{Broker, RecentLog, StartProgress};
+use highwater_config::{BrokerConfig, Flag, LoadOptions, Loaded, LogFormat, SecurityMode, load};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt as _;
+
+use crate::config::fault_lines;
+use crate::console;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::options;
+use crate::output;
+use crate::security::{Secured, check_stays_closed, secure};
+use crate::systemd::Systemd;
+
+/// Arguments of `highwater broker`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Settings come from the file, then HIGHWATER_… variables, then --set, then the flags above; what
+comes later wins. `highwater config explain` lists them all.
+
+On SIGTERM or Ctrl-C the broker stops in order and leaves a clean marker; a second signal ends it at
+once, and the next start recovers the logs. SIGHUP reads the certificates again, if there are any.
+Log lines go to stderr; when the broker serves, stdout
+gets one line: `highwater broker ID ready: client HOST:PORT admin HOST:PORT console URL data DIR`.
+
+Examples:
+  highwater broker
+  highwater broker --data-dir /var/lib/highwater --listen 0.0.0.0:7171 --secure
+  highwater broker --config highwater.toml --set retention.ms=3d --set log.format=json
+  highwater broker --listen 127.0.0.1:0 --admin off --console 127.0.0.1:0      any free ports")]
+pub(crate) struct BrokerArgs {
+    /// The configuration file
+    #[arg(short = 'c', long, value_name = "FILE", env = "HIGHWATER_CONFIG")]
+    config: Option<PathBuf>,
+    /// The data directory [default: ./highwater-data]
+    #[arg(short = 'd', long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Address for clients [default: 127.0.0.1:7171]
+    #[arg(short = 'l', long, value_name = "HOST:PORT")]
+    listen: Option<String>,
+    /// Address of the admin HTTP endpoint, or `off` [default: 127.0.0.1:7180]
+    #[arg(long, value_name = "HOST:PORT")]
+    admin: Option<String>,
+    /// Address of the web console, or `off` [default: 127.0.0.1:7170]
+    #[arg(long, value_name = "HOST:PORT")]
+    console: Option<String>,
+    /// Node id of this broker [default: the one in the data directory, or assigned by the cluster]
+    #[arg(long, value_name = "N")]
+    node_id: Option<u32>,
+    /// A broker of the cluster to join; can be repeated
+    #[arg(long, value_name = "HOST:PORT")]
+    seed: Vec<String>,
+    /// Close a single broker: make certificates in the data directory, and set security.mode to on
+    #[arg(long)]
+    secure: bool,
+    /// Any setting; can be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+}
+
+impl BrokerArgs {
+    fn load_options(&self) -> Result<LoadOptions, Failure> {
+        let data_dir = match &self.data_dir {
+            None => None,
+            Some(dir) => Some(
+                dir.to_str()
+                    .ok_or_else(|| Failure::usage("--data-dir must be valid UTF-8"))?
+                    .to_owned(),
+            ),
+        };
+        let mut options = LoadOptions::from_process(self.config.clone())
+            .flag("--data-dir", "data.dir", data_dir)
+            .flag("--listen", "listen", self.listen.clone())
+            .flag("--admin", "admin.listen", self.admin.clone())
+            .flag("--console", "console.listen", self.console.clone())
+            .flag(
+                "--node-id",
+                "node.id",
+                self.node_id.map(|id| id.to_string()),
+            );
+        options.sets.clone_from(&self.set);
+        if !self.seed.is_empty() {
+            let values = self.seed.clone();
+            options.flags.push(Flag {
+                flag: "--seed",
+                key: "cluster.seeds",
+                values,
+            });
+        }
+        Ok(options)
+    }
+}
+
+/// Runs the broker, which has its own threads and runtimes. The runtime here only waits for
+/// signals.
+pub(crate) fn run(args: &BrokerArgs) -> Outcome {
+    console::abort_on_panic_outside();
+    let mut options = args.load_options()?;
+    let (mut secured, mut overridden) = (None, Vec::new());
+    if args.secure {
+        // The certificates depend on the directory and the addresses, which are only known after a first look.
+        let mut first = options.clone();
+        first.sets.push("security.mode=off".to_owned());
+        let first = checked(&first)?;
+        let made = secured.insert(secure(&first.config)?);
+        overridden = made.overridden(&first.origins);
+        options.sets.extend(made.settings());
+    }
+    let loaded = checked(&options)?;
+    check_stays_closed(&loaded.config)?;
+    start_logging(&loaded.config)?;
+    for warning in loaded.warnings.iter().chain(&overridden) {
+        tracing::warn!("{warning}");
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
+    runtime.block_on(serve(loaded, secured))
+}
+
+fn checked(options: &LoadOptions) -> Result<Loaded, Failure> {
+    load(options).map_err(|errors| {
+        let faults = fault_lines(&errors);
+        for fault in &faults {
+            output::note(format_args!("fault: {fault}"));
+        }
+        let number = output::count(faults.len() as u64, "fault");
+        Failure::new(
+            Exit::Error,
+            "invalid_config",
+            format!("the configuration has {number}"),
+        )
+        .hint("`highwater config explain KEY` describes a setting")
+    })
+}
+
+async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
+    let mut config = loaded.config;
+    // Before the start, so that a signal during a long recovery does not kill the process.
+    let mut signals = StopSignals::new()?;
+    let systemd = Systemd::from_env();
+    // Without certificates, a broker ends with its terminal like other programs. `systemctl reload` must not end it.
+    let has_certificates = config.security_mode() != SecurityMode::Off;
+    let mut hangups = (has_certificates || systemd.supervises())
+        .then(|| listen(SignalKind::hangup()))
+        .transpose()?;
+    let data_dir = config.data_dir.clone();
+    tracing::info!(
+        version = env!("CARGO_PKG_VERSION"),
+        pid = std::process::id(),
+        data_dir = %data_dir.display(),
+        "highwater broker is starting"
+    );
+    // Before the broker, so that it shows a long recovery.
+    let progress = StartProgress::default();
+    let console = console::open(&mut config, &progress)?;
+    let broker = tokio::select! {
+        started = Broker::start_with(config.clone(), loaded.origins, progress) => started.map_err(|error| {
+            Failure::new(Exit::Error, "start_failed", format!("the broker did not start: {}", chain(&error)))
+        })?,
+        never = systemd.keep_starting() => match never {},
+        name = signals.next() => {
+            tracing::info!("{name} during the start: stopping");
+            return Ok(Exit::Ok);
+        }
+    };
+    if let Some(secured) = secured {
+        let file = secured.announce(&config, broker.address())?;
+        tracing::info!(
+            "for the administrator: export HIGHWATER_CLIENT_CONFIG={}",
+            file.display()
+        );
+    }
+    let admin = match broker.admin_address() {
+        Some(address) => address.to_string(),
+        None => "off".to_owned(),
+    };
+    let mut url = "off".to_owned();
+    if let Some(console) = &console {
+        console.connect_to(console::own_cluster(&config, broker.address())?);
+        url = console.url();
+    }
+    output::print(format_args!(
+        "highwater broker {} ready: client {} admin {admin} console {url} data {}\n",
+        broker.node_id(),
+        broker.address(),
+        data_dir.display(),
+    ))?;
+    let status = format!("Broker {} serves on {}", broker.node_id(), broker.address());
+    systemd.ready(&status);
+    let name = loop {
+        tokio::select! {
+            name = signals.next() => break name,
+            Some(()) = async { hangups.as_mut()?.recv().await } => {
+                systemd.reloading();
+                // The broker logs what has changed or failed.
+                if !has_certificates {
+                    tracing::info!("SIGHUP: there are no certificates to reload; settings need a restart");
+                } else if matches!(broker.reload_certificates(), Ok(false)) {
+                    tracing::info!("SIGHUP: the certificates have not changed");
+                }
+                systemd.ready(&status);
+            }
+        }
+    };
+    tracing::info!("{name}: shutting down cleanly; a second signal ends the broker at once");
+    // The broker waits for the connections of its clients.
+    drop(console);
+    systemd.stopping(config.shutdown_timeout);
+    let shutdown = tokio::select! {
+        result = broker.shutdown() => result,
+        name = signals.next() => {
+            tracing::warn!("{name} again: stopped at once; the next start will recover the logs");
+            std::process::exit(130);
+        }
+    };
+    match shutdown {
+        Ok(()) => {
+            tracing::info!("stopped");
+            Ok(Exit::Ok)
+        }
+        Err(error) => Err(Failure::new(
+            Exit::Error,
+            "shutdown_failed",
+            format!("the shutdown was not clean: {}", chain(&error)),
+        )
+        .hint("the next start will recover the logs")),
+    }
+}
+
+fn listen(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|error| Failure::error(format!("cannot handle signals: {error}")))
+}
+
+/// SIGTERM and SIGINT.
+pub(crate) struct StopSignals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl StopSignals {
+    pub(crate) fn new() -> Result<Self, Failure> {
+        Ok(Self {
+            terminate: listen(SignalKind::terminate())?,
+            interrupt: listen(SignalKind::interrupt())?,
+        })
+    }
+
+    /// Waits for the next signal. Cancel safe.
+    pub(crate) async fn next(&mut self) -> &'static str {
+        tokio::select! {
+            _ = self.terminate.recv() => "SIGTERM",
+            _ = self.interrupt.recv() => "SIGINT",
+        }
+    }
+}
+
+/// The directives for a value of `log.level`. A level for the broker is also that of its quorum, unless another one follows.
+fn log_filter(level: &str) -> String {
+    // The Raft library repeatedly reports every unavailable node as an error. The broker itself
+    // logs the relevant events.
+    let mut filter = "openraft=off,".to_owned();
+    for target in ["highwater_broker=", "highwater_broker::quorum="] {
+        let directives = level.split(',');
+        for level in directives.filter_map(|one| one.trim().strip_prefix(target)) {
+            filter.push_str(&format!("highwater_quorum={level},"));
+        }
+    }
+    filter + level
+}
+
+fn start_logging(config: &BrokerConfig) -> Result<(), Failure> {
+    let filter = EnvFilter::try_new(log_filter(&config.log.level))
+        .map_err(|error| Failure::error(format!("log.level: {error}")))?;
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_ansi(std::io::stderr().is_terminal() && options::may_color())
+        .with_writer(std::io::stderr.and(RecentLog::default));
+    let installed = match config.log.format {
+        LogFormat::Text => builder.try_init(),
+        LogFormat::Json => builder.json().try_init(),
+    };
+    installed.map_err(|error| Failure::error(format!("cannot start logging: {error}")))
+}
+
+/// An error with its causes in one line.
+fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut source = error.source();
+    while let Some(cause) = source {
+        let cause_text = cause.to_string();
+        if !text.contains(&cause_text) {
+            text.push_str(": ");
+            text.push_str(&cause_text);
+        }
+        source = cause.source();
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt as _;
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_log_level_for_the_broker_covers_its_quorum() {
+        assert_eq!(log_filter("info"), "openraft=off,info");
+        assert_eq!(
+            log_filter("warn,highwater_broker=debug"),
+            "openraft=off,highwater_quorum=debug,warn,highwater_broker=debug"
+        );
+    }
+
+    /// Set in the process that panics.
+    const PANICS: &str = "HIGHWATER_TEST_PANICS";
+
+    /// A broker without one of its threads or tasks would go on, and serve wrong data or nothing.
+    #[test]
+    fn a_panic_ends_the_process() {
+        if std::env::var_os(PANICS).is_none() {
+            let mut test = Command::new(std::env::current_exe().unwrap());
+            let name = "broker::tests::a_panic_ends_the_process";
+            let test = test.args(["--exact", name]).env(PANICS, "1");
+            let abort = rustix::process::Signal::ABORT.as_raw();
+            assert_eq!(test.output().unwrap().status.signal(), Some(abort));
+            return;
+        }
+        let args = BrokerArgs {
+            config: Some(PathBuf::from("/there/is/none")),
+            data_dir: None,
+            listen: None,
+            admin: None,
+            console: None,
+            node_id: None,
+            seed: Vec::new(),
+            secure: false,
+            set: Vec::new(),
+        };
+        assert!(run(&args).is_err());
+        // Without the hook, nobody would notice.
+        let _ = std::thread::spawn(|| panic!("the test wants it")).join();
+    }
+}

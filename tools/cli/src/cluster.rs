@@ -1,0 +1,64 @@
+//! `highwater cluster`: the cluster as a whole. One file per verb.
+
+mod health;
+mod info;
+mod quorum;
+pub(crate) mod settings;
+mod upgrade;
+mod voters;
+
+use clap::{Args, Subcommand};
+
+use crate::connect::Session;
+use crate::exit::Outcome;
+use crate::options::{ConnectArgs, OutputArgs};
+
+/// Arguments of `highwater cluster`.
+#[derive(Debug, Args)]
+pub(crate) struct ClusterArgs {
+    #[command(subcommand)]
+    verb: ClusterVerb,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum ClusterVerb {
+    /// Show the cluster and its brokers
+    #[command(after_help = "\
+Examples:
+  highwater cluster info
+  highwater cluster info -b broker1:7171 -o json | jq '.brokers[].log_bytes'")]
+    Info,
+    /// Check whether the cluster is healthy
+    Health(health::HealthArgs),
+    /// Show the metadata quorum: its leader, its members and their progress
+    #[command(after_help = "\
+Examples:
+  highwater cluster quorum
+  highwater cluster quorum -o json | jq '.members[] | select(.voter) | .node_id'")]
+    Quorum,
+    /// Show the settings of all brokers, and where they differ
+    Settings(settings::SettingsArgs),
+    /// Change the voters of the metadata quorum
+    Voters(voters::VotersArgs),
+    /// Allow the cluster to use the formats of a new build, which excludes older builds
+    Upgrade(upgrade::UpgradeArgs),
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &ClusterArgs) -> Outcome {
+    if let ClusterVerb::Health(health) = &args.verb {
+        return health::run(health, &args.connect, &args.output).await;
+    }
+    let session = Session::open(&args.connect, &args.output).await?;
+    match &args.verb {
+        ClusterVerb::Info | ClusterVerb::Health(_) => info::run(&session).await,
+        ClusterVerb::Quorum => quorum::run(&session).await,
+        ClusterVerb::Settings(which) => settings::run(which, &session, args.connect.timeout).await,
+        ClusterVerb::Voters(args) => voters::run(args, &session).await,
+        ClusterVerb::Upgrade(args) => upgrade::run(args, &session).await,
+    }
+}

@@ -1,0 +1,194 @@
+//! `highwater cluster health`
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use highwater_diagnosis::{
+    Counts, Finding, Gap, LoadScope, Scope, State, Verdict, findings, verdict,
+};
+use highwater_protocol::ids::NodeId;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::connect::Session;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::options::{ConnectArgs, OutputArgs};
+use crate::{doctor, output, replicas};
+
+/// Interval at which the cluster is checked during a wait.
+const PERIOD: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The exit status is 0 if the cluster is healthy, 2 if something is missing, and with --wait 3 if it was
+still missing when --timeout was over. `highwater doctor` checks much more.
+
+Examples:
+  highwater cluster health
+  highwater cluster health --wait healthy --timeout 5m")]
+pub(super) struct HealthArgs {
+    /// Wait until the cluster is in this state, for at most --timeout
+    #[arg(long, value_name = "STATE")]
+    wait: Option<Wanted>,
+}
+
+/// What can be waited for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Wanted {
+    // Every broker is there and every replica in sync.
+    Healthy,
+    // Every partition has a leader and enough replicas for acks=all.
+    Writable,
+}
+
+/// The state of the cluster, and what it follows from.
+struct Health {
+    controller: Option<NodeId>,
+    counts: Counts,
+    findings: Vec<Finding>,
+    verdict: Verdict,
+}
+
+impl Health {
+    fn is(&self, wanted: Wanted) -> bool {
+        match wanted {
+            Wanted::Healthy => self.verdict.state == State::Healthy,
+            Wanted::Writable => self.verdict.state <= State::Degraded,
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let mut object = json!(self.counts);
+        object["state"] = json!(self.verdict.state);
+        object["sentence"] = json!(self.verdict.sentence);
+        object["controller_id"] = json!(self.controller);
+        // Its deprecated name.
+        object["controller"] = json!(self.controller);
+        object["findings"] = json!(self.findings);
+        object
+    }
+
+    fn to_text(&self) -> String {
+        let (controller, counts) = (self.controller, &self.counts);
+        let fenced = if counts.fenced.is_empty() {
+            String::new()
+        } else {
+            format!(", missing {}", replicas::join(&counts.fenced))
+        };
+        let mut text = format!(
+            "\
+state             {}
+controller        {}
+brokers           {}{fenced}
+partitions        {}
+offline           {}
+below min isr     {}
+at min isr        {}
+under-replicated  {}
+moving            {}
+",
+            self.verdict.state.name(),
+            controller.map_or_else(|| "none".to_owned(), |node| node.to_string()),
+            counts.brokers,
+            counts.partitions,
+            counts.offline,
+            counts.below_min_isr,
+            counts.at_min_isr,
+            counts.under_replicated,
+            counts.moving,
+        );
+        for finding in &self.findings {
+            text.push('\n');
+            text += &doctor::describe(finding);
+        }
+        text
+    }
+}
+
+/// Does it.
+pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &OutputArgs) -> Outcome {
+    let Some(wanted) = args.wait else {
+        let mut health = look(&Session::open(connect, output).await?, connect.timeout).await?;
+        print(&mut health, connect, output.json())?;
+        return Ok(if health.is(Wanted::Healthy) {
+            Exit::Ok
+        } else {
+            Exit::Findings
+        });
+    };
+    let deadline = Instant::now() + connect.timeout;
+    loop {
+        // Nobody may be there yet: that is what is waited for.
+        let last = match Session::open(connect, output).await {
+            Ok(session) => wait(&session, wanted, connect.timeout, deadline).await,
+            Err(failure) => Err(failure),
+        };
+        match last {
+            Ok(mut health) => {
+                print(&mut health, connect, output.json())?;
+                return Ok(if health.is(wanted) {
+                    Exit::Ok
+                } else {
+                    Exit::Timeout
+                });
+            }
+            Err(failure) if Instant::now() + PERIOD >= deadline => return Err(failure),
+            Err(_) => sleep(PERIOD).await,
+        }
+    }
+}
+
+/// Looks until it is as wanted or the time is over; returns what was last seen.
+async fn wait(
+    session: &Session,
+    wanted: Wanted,
+    timeout: Duration,
+    deadline: Instant,
+) -> Result<Health, Failure> {
+    loop {
+        let health = look(session, timeout).await?;
+        if health.is(wanted) || Instant::now() + PERIOD >= deadline {
+            return Ok(health);
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+/// Keeps the findings that make a cluster less than healthy. `doctor` shows the others.
+async fn look(session: &Session, timeout: Duration) -> Result<Health, Failure> {
+    let scope = Scope {
+        controller: true,
+        load: LoadScope::Brokers,
+        ..Scope::BASIC
+    };
+    let survey = doctor::survey(session, scope, timeout).await;
+    let cluster = survey.cluster.as_ref().map_err(failure)?;
+    survey.topics.as_ref().map_err(failure)?;
+    let mut findings = findings(&survey);
+    findings.retain(|finding| finding.check.effect != State::Healthy);
+    Ok(Health {
+        controller: cluster.controller_id,
+        counts: survey.counts(),
+        verdict: verdict(&survey, &findings),
+        findings,
+    })
+}
+
+fn failure(gap: &Gap) -> Failure {
+    let message = format!("cannot describe the cluster: {gap}");
+    match gap {
+        Gap::TimedOut(_) => Failure::new(Exit::Timeout, "TimedOut", message),
+        Gap::Refused(_) => Failure::new(Exit::Denied, "NotAuthorized", message),
+        Gap::Unreachable(_) => Failure::new(Exit::Error, "ConnectFailed", message),
+        Gap::Failed(_) | Gap::NotAsked => Failure::error(message),
+    }
+}
+
+fn print(health: &mut Health, connect: &ConnectArgs, json: bool) -> Result<(), Failure> {
+    doctor::add_address(&mut health.findings, connect);
+    if json {
+        output::print_json(&health.to_json())
+    } else {
+        output::print(health.to_text())
+    }
+}

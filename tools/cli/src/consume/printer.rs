@@ -1,0 +1,136 @@
+//! Prints records to stdout, many in one write.
+
+use std::io::{self, Write};
+
+use highwater_client::RecordView;
+
+use super::format::Format;
+
+/// Size of the buffer.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Format of the output.
+#[derive(Debug)]
+pub(crate) enum Style {
+    /// The value and a line feed, like `-f '%v\n'`.
+    Value,
+    /// The format of `-f`.
+    Format(Format),
+    /// One JSON object per line.
+    Json,
+}
+
+impl Style {
+    /// Whether headers are printed. Otherwise they need not be decoded.
+    pub(crate) fn wants_headers(&self) -> bool {
+        match self {
+            Self::Value => false,
+            Self::Format(format) => format.wants_headers(),
+            Self::Json => true,
+        }
+    }
+}
+
+/// Prints records.
+#[derive(Debug)]
+pub(crate) struct Printer<W> {
+    style: Style,
+    buffer: Vec<u8>,
+    output: W,
+    /// A write has failed, and its records are gone. No later flush may pass for theirs, which a group would then commit.
+    failed: Option<io::ErrorKind>,
+}
+
+impl<W: Write> Printer<W> {
+    /// Prints to `output`.
+    pub(crate) fn new(style: Style, output: W) -> Self {
+        Self {
+            style,
+            buffer: Vec::with_capacity(BUFFER_BYTES + (BUFFER_BYTES >> 2)),
+            output,
+            failed: None,
+        }
+    }
+
+    /// The format of the output.
+    pub(crate) fn style(&self) -> &Style {
+        &self.style
+    }
+
+    /// Appends a record; writes when the buffer is full.
+    pub(crate) fn print(&mut self, record: &RecordView<'_>) -> io::Result<()> {
+        match &self.style {
+            Style::Value => {
+                self.buffer
+                    .extend_from_slice(record.value.unwrap_or_default());
+                self.buffer.push(b'\n');
+            }
+            Style::Format(format) => format.render(record, &mut self.buffer),
+            Style::Json => {
+                serde_json::to_writer(&mut self.buffer, record)?;
+                self.buffer.push(b'\n');
+            }
+        }
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.flush()
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Writes the buffer.
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        if let Some(kind) = self.failed {
+            return Err(kind.into());
+        }
+        let result = self
+            .output
+            .write_all(&self.buffer)
+            .and_then(|()| self.output.flush());
+        self.failed = result.as_ref().err().map(io::Error::kind);
+        // Also after an error, so that nothing is written twice.
+        self.buffer.clear();
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
+
+    use super::*;
+
+    fn print(style: Style, value: Option<&[u8]>) -> Vec<u8> {
+        let mut out = Vec::new();
+        let mut printer = Printer::new(style, &mut out);
+        let record = RecordView {
+            topic: "t",
+            partition: PartitionId::ZERO,
+            offset: Offset::new(7),
+            timestamp: Timestamp::from_millis(0),
+            key: None,
+            value,
+            headers: &[],
+        };
+        printer.print(&record).unwrap();
+        printer.flush().unwrap();
+        out
+    }
+
+    #[test]
+    fn each_style_ends_its_records() {
+        assert_eq!(print(Style::Value, Some(b"x")), b"x\n");
+        assert_eq!(print(Style::Value, None), b"\n");
+        assert_eq!(
+            print(Style::Format(Format::parse("%o;").unwrap()), Some(b"x")),
+            b"7;"
+        );
+        assert!(print(Style::Json, Some(b"x")).ends_with(b"}\n"));
+    }
+
+    #[test]
+    fn large_records_are_written_at_once() {
+        let large = vec![b'x'; 2 * BUFFER_BYTES];
+        assert_eq!(print(Style::Value, Some(&large)).len(), large.len() + 1);
+    }
+}

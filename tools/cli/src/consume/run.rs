@@ -1,0 +1,380 @@
+//! Reads, filters and prints records until the end of the range.
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _, Write};
+use std::time::Duration;
+
+use highwater_client::range::{PartitionFacts, Span};
+use highwater_client::{
+    Admin, Client, PartitionName, ReadBatch, ReadError, Reader, RecordView, Start,
+};
+use highwater_protocol::ids::{Offset, PartitionId};
+use highwater_protocol::messages::OffsetSpec;
+use tokio::time::sleep;
+
+use super::printer::{Printer, Style};
+use super::{ConsumeArgs, Place, as_member};
+use crate::connect::connect;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::interrupt::Interrupt;
+use crate::options::OutputFormat;
+use crate::output;
+use crate::progress::Progress;
+use crate::topic::bounds::{bounds_to, offsets};
+use crate::topic::meant_topic;
+use crate::topic::partitions_of;
+
+/// Time between two looks whether the end is reached, while no records come.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Prints the records.
+pub(crate) async fn run(args: &ConsumeArgs) -> Outcome {
+    let mut interrupt = Interrupt::listen()?;
+    let client = connect(&args.connect).await?;
+    match print_records(args, &client, &mut interrupt).await {
+        Err(failure) if failure.exit == Exit::NotFound => {
+            Err(match meant_topic(&client, args.topic.as_str()).await {
+                Some(topic) => failure.hint(format!("did you mean `{topic}`?")),
+                None => failure,
+            })
+        }
+        outcome => outcome,
+    }
+}
+
+async fn print_records(args: &ConsumeArgs, client: &Client, interrupt: &mut Interrupt) -> Outcome {
+    if let Some(group) = &args.group {
+        return as_member::run(args, group, client, interrupt).await;
+    }
+    let spans = plan(args, client).await?;
+    for span in spans.values().filter(|span| span.missing > 0) {
+        output::note(format_args!(
+            "note: {}/{}: {} before offset {} are gone",
+            args.topic,
+            span.partition,
+            output::count(span.missing, "record"),
+            span.position,
+        ));
+    }
+    let mut consumption = Consumption::new(args, spans, io::stdout());
+    if consumption.is_done() {
+        return Ok(Exit::Ok);
+    }
+    let mut reader = open_reader(args, client, &consumption.spans).await?;
+    let exit = consumption.run(&mut reader, interrupt).await?;
+    let is_cut_short = interrupt.is_set() && !consumption.is_done();
+    Ok(if is_cut_short {
+        args.interrupted()
+    } else {
+        exit
+    })
+}
+
+fn style(args: &ConsumeArgs) -> Style {
+    match (&args.format, args.output) {
+        (_, Some(OutputFormat::Json)) => Style::Json,
+        (Some(format), _) => Style::Format(format.clone()),
+        (None, _) => Style::Value,
+    }
+}
+
+/// The offsets to read in each partition; partitions without any are omitted.
+async fn plan(args: &ConsumeArgs, client: &Client) -> Result<BTreeMap<PartitionId, Span>, Failure> {
+    let admin = client.admin();
+    let topic = args.topic.as_str();
+    let there = admin.describe_topic(topic).await?.partitions.len();
+    let partitions = partitions_of(topic, there, &args.partitions)?;
+    let bounds = bounds_to(&admin, topic, &partitions, args.end()).await?;
+    note_open_transactions(args, &admin, &partitions).await?;
+    let mut times = Vec::new();
+    for time in args.range.times() {
+        times.push(offsets(&admin, topic, &partitions, OffsetSpec::At(time)).await?);
+    }
+    let at = |number: usize, partition: &PartitionId| {
+        times
+            .get(number)
+            .and_then(|offsets: &BTreeMap<_, _>| offsets.get(partition))
+            .copied()
+    };
+    let spans = bounds.iter().map(|(partition, bounds)| {
+        let facts = PartitionFacts {
+            partition: *partition,
+            bounds: *bounds,
+            from_time: at(0, partition),
+            until_time: at(1, partition),
+        };
+        (*partition, Span::new(&args.range, args.exit_at_end, &facts))
+    });
+    let spans: BTreeMap<_, _> = spans.collect();
+    Ok(spans
+        .into_iter()
+        .filter(|(_, span)| !span.is_empty())
+        .collect())
+}
+
+/// Says so if the command ends at an open transaction, and not at the high watermark.
+pub(super) async fn note_open_transactions(
+    args: &ConsumeArgs,
+    admin: &Admin,
+    partitions: &[PartitionId],
+) -> Result<(), Failure> {
+    let stops_at_end = args.exit_at_end || matches!(args.range.until, Some(Place::End));
+    if !stops_at_end || args.end() != OffsetSpec::LastStable {
+        return Ok(());
+    }
+    let topic = args.topic.as_str();
+    let ends = offsets(admin, topic, partitions, OffsetSpec::Latest).await?;
+    // Asked again: records that were appended between two look-ups are no sign of a transaction.
+    let stable = offsets(admin, topic, partitions, OffsetSpec::LastStable).await?;
+    if stable
+        .iter()
+        .any(|(partition, stable)| ends.get(partition) > Some(stable))
+    {
+        output::note("an open transaction holds back later records: `highwater txn list` shows it");
+    }
+    Ok(())
+}
+
+async fn open_reader(
+    args: &ConsumeArgs,
+    client: &Client,
+    spans: &BTreeMap<PartitionId, Span>,
+) -> Result<Reader, Failure> {
+    let mut builder = client
+        .reader(args.topic.as_str())
+        .partitions(spans.keys().copied())
+        .retry_timeout(args.connect.timeout)
+        .skip_damaged(args.skip_damaged)
+        .isolation(args.isolation());
+    for span in spans.values() {
+        let partition = PartitionName::new(args.topic.as_str(), span.partition);
+        builder = builder.start_at(partition, Start::Offset(span.position));
+    }
+    Ok(builder.build().await?)
+}
+
+/// State of the command: the rest of the ranges, and the output.
+pub(super) struct Consumption<W> {
+    spans: BTreeMap<PartitionId, Span>,
+    /// Number of records that may still be printed.
+    pub(super) left: u64,
+    pub(super) printer: Printer<W>,
+    pub(super) progress: Progress,
+    printed: u64,
+    /// The offset behind the last printed record.
+    pub(super) reached: Offset,
+    skip_damaged: bool,
+}
+
+/// Reason why the command stops.
+pub(super) enum Trouble {
+    /// The reader of the output has closed the pipe.
+    PipeClosed,
+    /// Anything else.
+    Failed(Failure),
+}
+
+impl Trouble {
+    /// The outcome of the command.
+    pub(super) fn outcome(self) -> Outcome {
+        match self {
+            Self::PipeClosed => Ok(Exit::Ok),
+            Self::Failed(failure) => Err(failure),
+        }
+    }
+}
+
+impl From<io::Error> for Trouble {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::BrokenPipe {
+            Self::PipeClosed
+        } else {
+            Self::Failed(Failure::error(format!("cannot write to stdout: {error}")))
+        }
+    }
+}
+
+impl<W: Write> Consumption<W> {
+    pub(super) fn new(args: &ConsumeArgs, spans: BTreeMap<PartitionId, Span>, output: W) -> Self {
+        Self {
+            spans,
+            left: args.limit.unwrap_or(u64::MAX),
+            printer: Printer::new(style(args), output),
+            progress: if io::stdout().is_terminal() {
+                Progress::hidden()
+            } else {
+                Progress::bytes(None)
+            },
+            printed: 0,
+            reached: Offset::ZERO,
+            skip_damaged: args.skip_damaged,
+        }
+    }
+
+    /// Prints every record of a partition.
+    pub(super) fn read_all_of(&mut self, partition: PartitionId) {
+        let everything = Span {
+            partition,
+            position: Offset::ZERO,
+            from: Offset::ZERO,
+            until: None,
+            missing: 0,
+        };
+        self.spans.entry(partition).or_insert(everything);
+    }
+
+    pub(super) const fn skips_damaged(&self) -> bool {
+        self.skip_damaged
+    }
+
+    async fn run(&mut self, reader: &mut Reader, interrupt: &mut Interrupt) -> Outcome {
+        let result = self.print_all(reader, interrupt).await;
+        self.progress.finish();
+        // Also after an error: the records before it are valid.
+        let flushed = self.printer.flush().map_err(Trouble::from);
+        result
+            .and(flushed)
+            .map_or_else(Trouble::outcome, |()| Ok(Exit::Ok))
+    }
+
+    async fn print_all(
+        &mut self,
+        reader: &mut Reader,
+        interrupt: &mut Interrupt,
+    ) -> Result<(), Trouble> {
+        while !self.is_done() && !interrupt.is_set() {
+            let batch = {
+                let mut next = std::pin::pin!(reader.next_batch());
+                match poll_once(next.as_mut()).await {
+                    Some(batch) => Some(batch),
+                    None => {
+                        // No record is available: print the buffer before waiting for more.
+                        self.printer.flush()?;
+                        let has_end = self.spans.values().any(|span| span.until.is_some());
+                        tokio::select! {
+                            biased;
+                            () = interrupt.wait() => return Ok(()),
+                            batch = next => Some(batch),
+                            () = sleep(LOOK_EVERY), if has_end => None,
+                        }
+                    }
+                }
+            };
+            let Some(batch) = batch else {
+                self.end_where_read(reader);
+                continue;
+            };
+            let (partition, is_done) = match batch {
+                Ok(Some(batch)) => {
+                    let partition = PartitionName::new(batch.topic().as_str(), batch.partition());
+                    (partition, self.print_batch(&batch)?)
+                }
+                Ok(None) => break,
+                Err(error) => self.skip(reader, error)?,
+            };
+            if is_done {
+                self.spans.remove(&partition.partition);
+                reader.pause([&partition]);
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the partitions in which the reader has passed the end without another record: the last batch before it may be
+    /// the marker of a transaction, or was aborted.
+    fn end_where_read(&mut self, reader: &mut Reader) {
+        let is_read = |(partition, next): &(PartitionName, Offset)| {
+            let span = self.spans.get(&partition.partition);
+            span.is_some_and(|span| span.is_done_at(*next))
+        };
+        let read: Vec<_> = reader.positions().into_iter().filter(is_read).collect();
+        for (partition, _) in &read {
+            self.spans.remove(&partition.partition);
+        }
+        reader.pause(read.iter().map(|(partition, _)| partition));
+    }
+
+    /// Continues behind a damaged batch if the user requested that; returns its partition, and
+    /// whether it is done.
+    fn skip(&self, reader: &Reader, error: ReadError) -> Result<(PartitionName, bool), Trouble> {
+        let (ReadError::CorruptBatch {
+            topic,
+            partition,
+            offset,
+            ..
+        }
+        | ReadError::UnreadableBatch {
+            topic,
+            partition,
+            offset,
+            ..
+        }) = &error
+        else {
+            return Err(Trouble::Failed(error.into()));
+        };
+        let span = self.spans.get(partition);
+        let partition = PartitionName::new(topic.as_str(), *partition);
+        let next = reader.positions().get(&partition).copied();
+        match next.filter(|next| self.skip_damaged && next > offset) {
+            Some(next) => {
+                output::note(format_args!("skipped up to offset {next}: {error}"));
+                Ok((partition, span.is_some_and(|span| span.is_done_at(next))))
+            }
+            None => Err(Trouble::Failed(error.into())),
+        }
+    }
+
+    /// Prints the requested records of a batch; returns whether its partition is done.
+    pub(super) fn print_batch(&mut self, batch: &ReadBatch) -> Result<bool, Trouble> {
+        // A batch that was fetched ahead may follow after the partition is done.
+        let Some(span) = self.spans.get(&batch.partition()).copied() else {
+            return Ok(false);
+        };
+        let topic = batch.topic().as_str();
+        let wants_headers = self.printer.style().wants_headers();
+        let mut headers = Vec::new();
+        for record in batch.records() {
+            let record = record.map_err(|error| Trouble::Failed(error.into()))?;
+            if !span.contains(record.offset) {
+                continue;
+            }
+            if self.left == 0 {
+                break;
+            }
+            headers.clear();
+            if wants_headers {
+                headers.extend(record.headers);
+            }
+            self.printer.print(&RecordView {
+                topic,
+                partition: batch.partition(),
+                offset: record.offset,
+                timestamp: record.timestamp,
+                key: record.key,
+                value: record.value,
+                headers: &headers,
+            })?;
+            self.left -= 1;
+            self.printed += 1;
+            self.reached = record.offset.next();
+        }
+        self.progress
+            .advance(batch.raw().len() as u64, self.printed);
+        Ok(span.is_done_at(batch.next_offset()))
+    }
+
+    fn is_done(&self) -> bool {
+        self.left == 0 || self.spans.is_empty()
+    }
+}
+
+/// The result of a future if it is ready.
+pub(super) async fn poll_once<F: Future>(mut future: std::pin::Pin<&mut F>) -> Option<F::Output> {
+    std::future::poll_fn(|cx| {
+        std::task::Poll::Ready(match future.as_mut().poll(cx) {
+            std::task::Poll::Ready(output) => Some(output),
+            std::task::Poll::Pending => None,
+        })
+    })
+    .await
+}

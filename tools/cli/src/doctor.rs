@@ -1,0 +1,194 @@
+//! `highwater doctor`: applies every check to a cluster.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use clap::Args;
+use highwater_diagnosis::text::with_broker;
+use highwater_diagnosis::{Finding, Report, Scope, Survey, Surveyor, checks};
+use serde_json::json;
+
+use crate::connect::Session;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::options::{ConnectArgs, OutputArgs};
+use crate::output::{self, Column, Rows, count, printable, short_duration};
+
+/// Time limit for each request, unless --timeout is shorter. A broker that needs longer is a finding.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Width of wrapped lines.
+const WIDTH: usize = 100;
+
+/// Arguments of `highwater doctor`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Run it on a machine of your clients: clocks and addresses are judged from there. It changes nothing.
+
+The exit status is 0 if there are at most notes, 2 if there is a warning or a critical finding, and 6 if
+nothing was found but some checks could not be made.
+
+Examples:
+  highwater doctor
+  highwater doctor -b broker1:7171 --skip cluster-open,single-replica
+  highwater doctor -o json | jq -r '.findings[].code'
+  highwater doctor --list")]
+pub(crate) struct DoctorArgs {
+    /// Leave out the checks with these codes; can be repeated, or separated by commas
+    #[arg(long, value_name = "CODE", value_delimiter = ',', value_parser = parse_code)]
+    skip: Vec<String>,
+    /// List the checks; needs no cluster
+    #[arg(long, conflicts_with = "skip")]
+    list: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+/// Parses the code of a check.
+pub(crate) fn parse_code(code: &str) -> Result<String, String> {
+    match checks().any(|check| check.code == code) {
+        true => Ok(code.to_owned()),
+        false => Err("no check has this code; `highwater doctor --list` shows them".to_owned()),
+    }
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
+    if args.list {
+        list(args.output.json())?;
+        return Ok(Exit::Ok);
+    }
+    let session = Session::open(&args.connect, &args.output).await?;
+    let survey = survey(&session, Scope::EVERYTHING, args.connect.timeout).await;
+    let mut report = Report::without(&survey, &args.skip);
+    add_address(&mut report.findings, &args.connect);
+    if session.json {
+        output::print_json(&report)?;
+    } else {
+        output::print(to_text(&report))?;
+    }
+    Ok(if report.needs_attention() {
+        Exit::Findings
+    } else if report.unchecked.is_empty() {
+        Exit::Ok
+    } else {
+        Exit::Insufficient
+    })
+}
+
+/// Makes the commands of findings go to the same cluster.
+pub(crate) fn add_address(findings: &mut [Finding], connect: &ConnectArgs) {
+    if !connect.bootstrap.is_empty() {
+        for command in findings.iter_mut().flat_map(|one| &mut one.command) {
+            *command = with_broker(command, &connect.bootstrap.join(","));
+        }
+    }
+}
+
+/// Takes one survey, with more patience than a page that refreshes itself.
+pub(crate) async fn survey(session: &Session, mut scope: Scope, timeout: Duration) -> Survey {
+    scope.deadline = timeout.min(DEADLINE);
+    Surveyor::new(session.admin()).survey(&scope).await
+}
+
+fn list(json: bool) -> Result<(), Failure> {
+    if json {
+        let all = checks().map(|check| {
+            json!({
+                "code": check.code,
+                "severity": check.severity,
+                "title": check.title,
+                "meaning": check.meaning,
+                "remedy": check.remedy,
+                "command": check.command,
+                "doctor": check.is_surveyed(),
+                "alert": check.alert.map(|alert| alert.expression),
+            })
+        });
+        return output::print_json(&all.collect::<Vec<_>>());
+    }
+    let mut rows = Rows::new(&["CODE", "SEVERITY", "FOUND BY", "CONDITION"].map(Column::Text));
+    for check in checks() {
+        let by = match (check.is_surveyed(), check.alert.is_some()) {
+            (true, true) => "doctor, alert",
+            (true, false) => "doctor",
+            (false, _) => "alert",
+        };
+        rows.push([check.code, check.severity.name(), by, check.title].map(str::to_owned));
+    }
+    output::print(rows)
+}
+
+fn to_text(report: &Report) -> String {
+    let verdict = &report.verdict;
+    let mut text = wrap(
+        "",
+        &format!("{}: {}", verdict.state.name(), verdict.sentence),
+    );
+    for finding in &report.findings {
+        let _ = write!(text, "\n{}", describe(finding));
+    }
+    let mut unchecked: Vec<_> = report.unchecked.iter().collect();
+    unchecked.sort_by_key(|one| &one.reason);
+    for same in unchecked.chunk_by(|a, b| a.reason == b.reason) {
+        let codes: Vec<&str> = same.iter().map(|one| one.code).collect();
+        text.push('\n');
+        text += &wrap("", &format!("not checked: {}", same[0].reason));
+        text += &wrap("  ", &codes.join(" "));
+    }
+    let passed = count(report.passed.len() as u64, "check");
+    let _ = writeln!(text, "\n{passed} found nothing");
+    text + &wrap("  ", &report.passed.join(" "))
+}
+
+/// A finding in a few lines.
+pub(crate) fn describe(finding: &Finding) -> String {
+    let (severity, check) = (finding.severity.name(), finding.check);
+    let since = finding
+        .since
+        .map(|since| format!(", for {}", short_duration(since)));
+    let mut text = format!(
+        "{severity} {}: {}{}\n",
+        check.code,
+        check.title,
+        since.unwrap_or_default()
+    );
+    text += &wrap("  ", &finding.evidence);
+    text += &wrap("  ", &finding.remedy);
+    if let Some(command) = &finding.command {
+        let _ = writeln!(text, "  $ {}", printable(command));
+    }
+    if let Some(see) = check.see {
+        let _ = writeln!(text, "  see docs/{see}");
+    }
+    text
+}
+
+fn wrap(indent: &str, text: &str) -> String {
+    output::wrap(indent, text, WIDTH)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn every_command_that_a_check_recommends_is_understood() {
+        for command in checks().filter_map(|check| check.command) {
+            let command = with_broker(command, "h:1");
+            let parsed = crate::args::Cli::try_parse_from(command.split(' '));
+            assert!(parsed.is_ok(), "{command}");
+        }
+    }
+
+    #[test]
+    fn lines_are_wrapped_and_cannot_move_the_cursor() {
+        let text = wrap("  ", &format!("\x1b[2J {}", "word ".repeat(30)));
+        assert!(text.starts_with("  \u{fffd}[2J word"), "{text}");
+        assert_eq!(text.lines().count(), 2);
+        assert!(text.lines().all(|line| line.len() <= WIDTH));
+    }
+}

@@ -1,0 +1,266 @@
+//! `highwater group describe`
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::Args;
+use highwater_client::{Admin, GroupDescription, GroupPosition, OffsetSpec, PartitionName};
+use highwater_diagnosis::Lag;
+use highwater_protocol::views::GroupView;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::state_name;
+use crate::connect::Session;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::interrupt::Interrupt;
+use crate::moment::format_timestamp;
+use crate::output::{self, Column, Rows, short_duration};
+
+/// Time between two looks at the group with --watch.
+const PERIOD: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+LAG is the number of offsets that the group has not handled. WAITING is the age of the first of these
+records, by the clock of the partition's leader: it tells how far the group is behind in time.
+
+Examples:
+  highwater group describe billing
+  highwater group describe billing --members
+  highwater group describe billing --watch
+  highwater group describe billing -o json | jq .lag_records")]
+pub(super) struct DescribeArgs {
+    /// Name of the group
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Show the members with their partitions instead of offsets
+    #[arg(long)]
+    members: bool,
+    /// Show it again every second, until Ctrl-C
+    #[arg(short = 'w', long)]
+    watch: bool,
+}
+
+pub(super) async fn run(args: &DescribeArgs, session: &Session) -> Outcome {
+    let mut interrupt = Interrupt::listen()?;
+    let clears = args.watch && !session.json && std::io::stdout().is_terminal();
+    loop {
+        let view = tokio::select! {
+            view = look(args, session) => view?,
+            () = interrupt.wait() => return Ok(if args.watch { Exit::Ok } else { Exit::Interrupted }),
+        };
+        if session.json {
+            output::print_json(&json!(GroupView::new(&view.group, &view.positions)))?;
+        } else {
+            // Clears the screen and begins at its top.
+            let start = if clears { "\x1b[H\x1b[2J" } else { "" };
+            output::print(format_args!("{start}{}", view.to_text(args.members)))?;
+        }
+        if !args.watch {
+            return Ok(view.status());
+        }
+        tokio::select! {
+            () = sleep(PERIOD) => {}
+            () = interrupt.wait() => return Ok(Exit::Ok),
+        }
+    }
+}
+
+struct View {
+    group: GroupDescription,
+    positions: Vec<GroupPosition>,
+}
+
+async fn look(args: &DescribeArgs, session: &Session) -> Result<View, Failure> {
+    let admin = session.admin();
+    let group = admin.describe_group(&args.name).await?;
+    let mut positions = admin.group_positions(&args.name).await?;
+    // The JSON is that of the admin endpoint.
+    if !session.json {
+        add_other_partitions(&admin, &mut positions).await;
+    }
+    Ok(View { group, positions })
+}
+
+/// Adds the partitions of the group's topics that have neither a committed offset nor an owner.
+async fn add_other_partitions(admin: &Admin, positions: &mut Vec<GroupPosition>) {
+    let mut others = Vec::new();
+    for known in positions.chunk_by(|a, b| a.partition.topic == b.partition.topic) {
+        let Ok(topic) = admin.describe_topic(&known[0].partition.topic).await else {
+            continue;
+        };
+        let all = topic.partitions.iter().map(|one| one.partition);
+        let missing = all.filter(|id| {
+            known
+                .binary_search_by_key(id, |p| p.partition.partition)
+                .is_err()
+        });
+        let wanted: Vec<_> = missing.map(|id| (id, OffsetSpec::Latest)).collect();
+        if wanted.is_empty() {
+            continue;
+        }
+        let ends = admin.list_partition_offsets(&topic.name, &wanted).await;
+        let ends = ends.unwrap_or_default();
+        others.extend(wanted.iter().enumerate().map(|(at, (id, _))| {
+            let mut position = GroupPosition::new(PartitionName::new(&topic.name, *id), None);
+            position.end = ends.get(at).and_then(|end| end.offset);
+            position
+        }));
+    }
+    positions.extend(others);
+    positions.sort_by(|a, b| a.partition.cmp(&b.partition));
+}
+
+impl View {
+    /// Without the end of a partition, the lag that was printed is too small.
+    fn status(&self) -> Exit {
+        let is_unknown = |one: &&GroupPosition| one.committed.is_some() && one.end.is_none();
+        let Some(position) = self.positions.iter().find(is_unknown) else {
+            return Exit::Ok;
+        };
+        output::note(format_args!(
+            "the lag is not complete: a leader of topic {} does not respond",
+            position.partition.topic
+        ));
+        Exit::Findings
+    }
+
+    fn to_text(&self, shows_members: bool) -> String {
+        let group = &self.group;
+        let coordinator = group.coordinator;
+        let coordinator = coordinator.map_or_else(|| "unknown".to_owned(), |node| node.to_string());
+        let mut text = format!(
+            "\
+group        {}
+state        {}
+members      {}
+coordinator  {coordinator}
+lag          {}
+",
+            group.name,
+            state_name(group.state),
+            group.members.len(),
+            self.lag(),
+        );
+        if let Some(note) = &group.note {
+            text.push_str(&format!("note         {note}\n"));
+        }
+        text.push('\n');
+        if shows_members {
+            text.push_str(&self.member_rows().to_string());
+        } else if self.positions.is_empty() {
+            text.push_str("no offsets yet\n");
+        } else {
+            text.push_str(&self.position_rows().to_string());
+        }
+        text
+    }
+
+    fn lag(&self) -> String {
+        let all = self.positions.len();
+        let lag = Lag::of(&self.positions, all);
+        let at_least = if lag.is_complete { "" } else { "≥ " };
+        let (records, time) = (
+            output::count(lag.records, "record"),
+            short_duration(lag.time),
+        );
+        let text = format!("{at_least}{records}, {time}");
+        match self
+            .positions
+            .iter()
+            .filter(|p| p.committed.is_none())
+            .count()
+        {
+            uncommitted if uncommitted == all => "-".to_owned(),
+            0 => text,
+            uncommitted => format!(
+                "{text}; no committed offset in {}",
+                output::count(uncommitted as u64, "partition")
+            ),
+        }
+    }
+
+    fn position_rows(&self) -> Rows {
+        let owners = self.group.owners();
+        let mut rows = Rows::new(&[
+            Column::Text("PARTITION"),
+            Column::Number("COMMITTED"),
+            Column::Number("END"),
+            Column::Number("LAG"),
+            Column::Number("WAITING"),
+            Column::Text("LAST COMMIT"),
+            Column::Text("MEMBER"),
+        ]);
+        for position in &self.positions {
+            rows.push([
+                position.partition.to_string(),
+                or_dash(position.committed),
+                or_dash(position.end),
+                or_dash(position.lag()),
+                or_dash(position.waiting.map(short_duration)),
+                or_dash(position.committed_at.map(format_timestamp)),
+                or_dash(owners.get(&position.partition)),
+            ]);
+        }
+        rows
+    }
+
+    fn member_rows(&self) -> Rows {
+        let mut rows = Rows::new(&[
+            Column::Text("MEMBER"),
+            Column::Text("CLIENT"),
+            Column::Text("HOST"),
+            Column::Number("EPOCH"),
+            Column::Text("PARTITIONS"),
+            Column::Text("WAITS FOR"),
+        ]);
+        for member in &self.group.members {
+            let waits = member.target.iter();
+            let waits = waits.filter(|at| !member.partitions.contains(at));
+            rows.push([
+                member.instance.clone().unwrap_or_else(|| member.id.clone()),
+                member.client_name.clone(),
+                member.client_host.clone(),
+                member.epoch.to_string(),
+                by_topic(member.partitions.iter()),
+                by_topic(waits),
+            ]);
+        }
+        rows
+    }
+}
+
+/// `orders/0,1,2 payments/1`
+fn by_topic<'a>(partitions: impl Iterator<Item = &'a PartitionName>) -> String {
+    let mut topics = BTreeMap::<&str, Vec<String>>::new();
+    for at in partitions {
+        let numbers = topics.entry(&at.topic).or_default();
+        numbers.push(at.partition.to_string());
+    }
+    let topics = topics.into_iter();
+    let topics: Vec<_> = topics
+        .map(|(topic, numbers)| format!("{topic}/{}", numbers.join(",")))
+        .collect();
+    match topics.is_empty() {
+        true => "-".to_owned(),
+        false => topics.join(" "),
+    }
+}
+
+fn or_dash(value: Option<impl std::fmt::Display>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_are_grouped_by_topic() {
+        let names = ["a/0", "a/2", "b/1"].map(|name| name.parse().unwrap());
+        assert_eq!(by_topic(names.iter()), "a/0,2 b/1");
+        assert_eq!(by_topic([].iter()), "-");
+    }
+}

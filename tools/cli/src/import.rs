@@ -1,0 +1,230 @@
+//! `highwater import`: copies a topic from a Kafka cluster, with keys, headers, timestamps and partitions.
+
+mod connection;
+mod partition;
+mod security;
+mod source;
+mod stall;
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use highwater_client::Client;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{Offset, TopicName};
+use serde_json::json;
+
+use self::partition::{Copied, PartitionCopy, partition_of};
+use self::security::SourceSecurityArgs;
+use self::source::Source;
+use crate::client_failure::if_allowed;
+use crate::connect::connect;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::interrupt::Interrupt;
+use crate::options::{self, ConnectArgs, OutputArgs};
+use crate::output;
+use crate::progress::Progress;
+
+/// Partitions that are copied at the same time. Each needs memory for a few responses.
+const AT_ONCE: usize = 16;
+
+/// Interval at which the topic of the source is checked for changes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Arguments of `highwater import`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The topic must exist here, with at least as many partitions. Records keep their partition, key,
+headers and timestamp; their offsets can differ. Aborted transactions are left out.
+
+A copy can be interrupted. The same command continues where it stopped: no record is missing, and none
+is there twice for consumers that read committed records (isolation.level=read_committed). How far it
+got is stored as the offsets of a group whose name begins with `import.TOPIC`.
+
+Exit status 2: the source deleted records before they were copied. 3: a transaction there stayed open,
+or it did not send all of its records in time.
+
+Examples:
+  highwater topic create orders -p 12
+  highwater import orders --from kafka-1:9092,kafka-2:9092
+  highwater import orders --from kafka-1:9092 --follow       until Ctrl-C, also new records
+  highwater import orders --from kafka-1:9092 --as orders-old
+  highwater import orders --from kafka-1:9093 --from-tls --from-user ann --from-password-file ann.txt")]
+pub(crate) struct ImportArgs {
+    /// The topic in the Kafka cluster
+    topic: String,
+    /// A broker of the Kafka cluster, 2.4 or later; with several, they are tried in turn
+    #[arg(long, value_name = "HOST:PORT", required = true, value_delimiter = ',')]
+    from: Vec<String>,
+    /// The topic to copy to. Default: the same name
+    #[arg(long = "as", value_name = "NAME")]
+    to: Option<TopicName>,
+    /// Go on with new records until Ctrl-C
+    #[arg(long)]
+    follow: bool,
+    /// Time to wait for an open transaction of the source, which holds back all records after it
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = options::parse_duration)]
+    transaction_wait: Duration,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+    #[command(flatten)]
+    security: SourceSecurityArgs,
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &ImportArgs) -> Outcome {
+    let to = match &args.to {
+        Some(to) => to.to_string(),
+        None => args.topic.clone(),
+    };
+    let source = Source {
+        brokers: args.from.clone(),
+        topic: args.topic.clone(),
+        patience: args.connect.timeout,
+        security: args.security.load()?,
+    };
+    let client = connect(&args.connect).await?;
+    let topic = source.find().await?;
+    let partitions = topic.partitions;
+    let group = format!("import.{to}.{:08x}", topic.fingerprint);
+    check_target(&client, &to, partitions, &group).await?;
+
+    let interrupt = Interrupt::listen()?;
+    let progress = Progress::bytes(None);
+    let total = Cell::new(Copied {
+        behind: partitions,
+        ..Copied::default()
+    });
+    let began = Instant::now();
+    let at_once = match args.follow {
+        true => partitions.unsigned_abs() as usize,
+        false => AT_ONCE,
+    };
+    let copies = (0..partitions).map(|number| {
+        let copy = PartitionCopy {
+            client: &client,
+            source: &source,
+            to: partition_of(&to, number),
+            group: &group,
+            follows: args.follow,
+            transaction_wait: args.transaction_wait,
+            progress: &progress,
+            total: &total,
+            interrupt: interrupt.clone(),
+        };
+        copy.run()
+    });
+    let copies = stream::iter(copies).buffer_unordered(at_once.max(1));
+    let changes = async {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            if let Err(changed) = source.check(topic).await {
+                return changed;
+            }
+        }
+    };
+    tokio::select! {
+        copied = copies.try_collect::<()>() => copied?,
+        changed = changes => return Err(changed),
+    }
+    if !interrupt.is_set() {
+        source.check(topic).await?;
+    }
+    progress.finish();
+
+    let total = total.get();
+    let Copied { records, bytes, .. } = total;
+    let is_whole = total.held == 0 && total.missed == 0;
+    if args.output.json() {
+        output::print_json(&json!({
+            "topic": to,
+            "partitions": partitions,
+            "records": records,
+            "bytes": bytes,
+            "is_complete": is_whole && !interrupt.is_set() && !args.follow,
+            "missed_offsets": total.missed,
+        }))?;
+    } else {
+        output::note(format_args!(
+            "{} with {} copied to {to} in {:.3} s",
+            output::count(records, "record"),
+            output::bytes(bytes),
+            began.elapsed().as_secs_f64()
+        ));
+    }
+    if interrupt.is_set() && (!args.follow || total.behind > 0) {
+        output::note("interrupted: the same command continues from here");
+        return Ok(Exit::Interrupted);
+    }
+    if total.held > 0 {
+        let message = format!(
+            "the copy is not complete: open transactions of the source hold back records in {}",
+            output::count(total.held, "partition")
+        );
+        return Err(
+            Failure::new(Exit::Timeout, "OpenTransaction", message).hint(
+                "the same command continues when they have ended; --transaction-wait waits longer",
+            ),
+        );
+    }
+    Ok(if is_whole { Exit::Ok } else { Exit::Findings })
+}
+
+/// Checks that the topic has enough partitions, and is empty unless a copy has begun.
+async fn check_target(
+    client: &Client,
+    topic: &str,
+    partitions: i32,
+    group: &str,
+) -> Result<(), Failure> {
+    let admin = client.admin();
+    let create = || format!("create it with `highwater topic create {topic} -p {partitions}`");
+    let described = match admin.describe_topic(topic).await {
+        Err(error) if error.broker_code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            return Err(Failure::from(error).hint(create()));
+        }
+        described => described?,
+    };
+    if described.partitions.len() < partitions.unsigned_abs() as usize {
+        let message = format!(
+            "topic {topic} has {}, and the one of the Kafka cluster {partitions}",
+            output::count(described.partitions.len() as u64, "partition")
+        );
+        return Err(
+            Failure::new(Exit::Error, "TooFewPartitions", message).hint(format!(
+                "`highwater topic add-partitions {topic} --to {partitions}` adds the others"
+            )),
+        );
+    }
+    if admin.group_positions(group).await?.is_empty() {
+        let ends = admin
+            .list_offsets(topic, highwater_protocol::messages::OffsetSpec::Latest)
+            .await?;
+        if ends.iter().any(|end| end.offset > Some(Offset::ZERO)) {
+            let message =
+                format!("topic {topic} has records that were not copied from this source");
+            return Err(Failure::new(Exit::Error, "TopicNotEmpty", message)
+                .hint("--as names another topic for the copy"));
+        }
+        let settings = admin.describe_configs(topic, Some(&["cleanup.policy", "retention.ms"]));
+        if let Some(settings) = if_allowed(settings.await)? {
+            let settings = settings
+                .iter()
+                .map(|setting| format!("{}={}", setting.key, setting.value));
+            output::note(format_args!(
+                "settings are not copied: topic {topic} has {}",
+                settings.collect::<Vec<_>>().join(" and ")
+            ));
+        }
+        if described.partitions.len() > partitions.unsigned_abs() as usize {
+            output::note(
+                "it has more partitions than its source, so new records of a key may go to another partition",
+            );
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,105 @@
+//! A connection to a broker of the Kafka cluster, with or without TLS.
+
+use std::fmt::Debug;
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_kafka::api::{Request, encode_request};
+use highwater_kafka::client::{frame_length, response_to};
+use highwater_security::tls::{ClientTls, explain};
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::source::Problem;
+use crate::exit::{Exit, Failure};
+
+trait Stream: AsyncRead + AsyncWrite + Debug + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Debug + Unpin + Send> Stream for T {}
+
+async fn dial(address: &str, tls: Option<&ClientTls>) -> io::Result<Box<dyn Stream>> {
+    let stream = TcpStream::connect(address).await?;
+    // Without it, the only effect is a delay.
+    let _ = stream.set_nodelay(true);
+    let Some(tls) = tls else {
+        return Ok(Box::new(stream));
+    };
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+    let connecting =
+        TlsConnector::from(tls.config()).connect(host.map_err(io::Error::other)?, stream);
+    Ok(Box::new(connecting.await?))
+}
+
+/// A connection to a Kafka broker, with one request at a time.
+#[derive(Debug)]
+pub(super) struct Connection {
+    pub(super) address: String,
+    stream: Box<dyn Stream>,
+    patience: Duration,
+    requests: i32,
+}
+
+impl Connection {
+    pub(super) async fn open(
+        address: &str,
+        tls: Option<&ClientTls>,
+        patience: Duration,
+    ) -> Result<Self, Problem> {
+        let opened = timeout(patience, dial(address, tls)).await;
+        let opened = opened.unwrap_or_else(|_| Err(io::Error::other("no response")));
+        let stream = opened.map_err(|error| {
+            let of_tls = error.get_ref().and_then(|inner| inner.downcast_ref());
+            match of_tls {
+                Some(refused @ rustls::Error::InvalidCertificate(_)) => {
+                    let message = format!("cannot connect to {address}: {}", explain(refused));
+                    let failure = Failure::new(Exit::Denied, "SourceNotTrusted", message);
+                    Problem::Final(
+                        failure.hint("--from-trust names the authorities of the Kafka cluster"),
+                    )
+                }
+                _ => Problem::Passing(format!("cannot connect to {address}: {error}")),
+            }
+        })?;
+        Ok(Self {
+            address: address.to_owned(),
+            stream,
+            patience,
+            requests: 0,
+        })
+    }
+
+    pub(super) async fn ask<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, Problem> {
+        self.requests += 1;
+        let frame = encode_request(request, version, self.requests, "highwater-import").concat();
+        let answer = timeout(self.patience, self.exchange(&frame)).await;
+        let failed = |reason: String| Problem::Passing(format!("{}: {reason}", self.address));
+        let answer = answer
+            .map_err(|_| failed("no response".to_owned()))?
+            .map_err(|error| failed(error.to_string()))?;
+        response_to::<R>(self.requests, answer, version).map_err(|error| failed(error.to_string()))
+    }
+
+    async fn exchange(&mut self, frame: &[u8]) -> io::Result<Bytes> {
+        self.stream.write_all(frame).await?;
+        self.stream.flush().await?;
+        let length = frame_length(self.stream.read_u32().await?)?;
+        // Grows with what arrives, not with what is announced.
+        let mut answer = Vec::new();
+        let read = (&mut self.stream).take(length as u64);
+        let mut read = std::pin::pin!(read);
+        read.read_to_end(&mut answer).await?;
+        if answer.len() < length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(answer.into())
+    }
+}

@@ -1,0 +1,385 @@
+//! Copies one partition. Each response of the source becomes a transaction, which also stores how far the copy got. So a
+//! copy that was interrupted continues where it stopped, and no record is missing or there twice.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use highwater_client::{
+    Client, PartitionName, TransactionError, TransactionResult, TransactionalProducer,
+};
+use highwater_kafka::messages::fetch::PartitionData;
+use highwater_protocol::aborted::Aborted;
+use highwater_protocol::batch_builder::HeaderPair;
+use highwater_protocol::ids::{Offset, PartitionId, ProducerId};
+use highwater_protocol::messages::AbortedBatches;
+use highwater_protocol::record::{BatchRecords, RecordLimits, RecordRef};
+use highwater_protocol::record_batch::{Batches, verify_batch};
+use tokio::time::{Instant, sleep_until};
+
+use super::source::{End, FETCH_WAIT, Fetched, Source};
+use super::stall::{Ends, Obstacle, Stall};
+use crate::exit::{Exit, Failure};
+use crate::interrupt::Interrupt;
+use crate::output;
+use crate::progress::Progress;
+
+/// Delay before the notice that an open transaction blocks the copy.
+const NOTE_AFTER: Duration = Duration::from_secs(1);
+
+/// What a copy has done.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Copied {
+    pub(super) records: u64,
+    pub(super) bytes: u64,
+    /// Partitions that have not reached the end of their source yet.
+    pub(super) behind: i32,
+    /// Partitions that were given up at an open transaction.
+    pub(super) held: u64,
+    /// Offsets that the source deleted before they were copied.
+    pub(super) missed: u64,
+    /// Whether a quota of the source has slowed the copy down.
+    pub(super) is_throttled: bool,
+}
+
+/// The copy of one partition.
+pub(super) struct PartitionCopy<'a> {
+    pub(super) client: &'a Client,
+    pub(super) source: &'a Source,
+    pub(super) to: PartitionName,
+    /// The group whose offsets are the positions in the source.
+    pub(super) group: &'a str,
+    /// Whether the copy goes on with new records.
+    pub(super) follows: bool,
+    /// Time limit for an open transaction of the source, unless the copy follows it.
+    pub(super) transaction_wait: Duration,
+    pub(super) progress: &'a Progress,
+    /// The sums over all partitions.
+    pub(super) total: &'a Cell<Copied>,
+    pub(super) interrupt: Interrupt,
+}
+
+impl PartitionCopy<'_> {
+    pub(super) async fn run(mut self) -> Result<(), Failure> {
+        let partition = i32::try_from(self.to.partition.get())
+            .map_err(|_| Failure::error("the partition has no number of Kafka's"))?;
+        // An earlier copy may still run. Its position is final only when it is fenced.
+        let id = format!("import.{}", self.to);
+        let mut producer = self.client.transactional(id).build().await?;
+        let from = self
+            .client
+            .admin()
+            .stable_group_offset(self.group, &self.to)
+            .await?;
+        let mut reader = self.source.partition(partition);
+        let first = reader.end(End::First).await?;
+        let last = reader.end(End::Last).await?;
+        let mut position = match from {
+            Some(from) => {
+                let from = i64::try_from(from.get()).unwrap_or(i64::MAX);
+                self.resume(&mut producer, from, first, last).await?
+            }
+            None => {
+                // Without a position, the next copy would take the records of an interrupted transaction for foreign ones.
+                self.write(&mut producer, &[], first, first).await?;
+                first
+            }
+        };
+        // Ahead of the position if compaction has removed the records between them.
+        let mut reached = position;
+        let (mut is_behind, mut stall) = (true, Stall::default());
+        while (self.follows || reached < last) && !self.interrupt.is_set() {
+            let (asked, before) = (Instant::now(), position);
+            let fetched = tokio::select! {
+                fetched = reader.fetch(position) => fetched?,
+                () = self.interrupt.wait() => break,
+            };
+            let ends = match fetched {
+                Fetched::Records(fetched) => {
+                    let ends = Ends {
+                        stable: fetched.last_stable_offset,
+                        high_watermark: fetched.high_watermark,
+                    };
+                    position = self.copy(&mut producer, fetched, position).await?;
+                    ends
+                }
+                Fetched::OutOfRange => {
+                    let first = reader.end(End::First).await?;
+                    let last = reader.end(End::Last).await?;
+                    position = self.resume(&mut producer, position, first, last).await?;
+                    Ends {
+                        stable: position,
+                        high_watermark: position,
+                    }
+                }
+                Fetched::Throttled => {
+                    self.on_throttled();
+                    continue;
+                }
+            };
+            reached = reached.max(position);
+            if self.follows && is_behind && reached >= last.max(ends.stable) {
+                is_behind = false;
+                self.on_caught_up();
+            }
+            if position > before {
+                stall = Stall::default();
+                continue;
+            }
+            let obstacle = ends.obstacle(reached, last);
+            let waited = stall.add(obstacle, FETCH_WAIT);
+            match obstacle {
+                Some(Obstacle::NoRecords) if waited >= self.source.patience => {
+                    if reached >= ends.stable || !reader.is_compacted().await {
+                        return Err(self.no_records(position, last.max(ends.stable)));
+                    }
+                    reached = ends.stable;
+                }
+                Some(Obstacle::OpenTransaction) => {
+                    // One transaction can hold many partitions, which need not all wait for it in turn.
+                    let is_late = waited >= self.transaction_wait || self.total.get().held > 0;
+                    if is_late && !self.follows {
+                        self.on_held(ends.stable, last);
+                        break;
+                    }
+                    if !stall.is_noted && (is_late || is_behind && waited >= NOTE_AFTER) {
+                        stall.is_noted = true;
+                        self.progress.note(&format!(
+                            "{}: waiting for a transaction that is open at offset {} of the source",
+                            self.to, ends.stable
+                        ));
+                    }
+                }
+                Some(Obstacle::NoRecords) | None => {}
+            }
+            sleep_until(asked + FETCH_WAIT).await;
+        }
+        Ok(())
+    }
+
+    /// Writes the committed records of a response, and returns the position after them.
+    async fn copy(
+        &self,
+        producer: &mut TransactionalProducer,
+        fetched: PartitionData,
+        position: i64,
+    ) -> Result<i64, Failure> {
+        let (batches, next) =
+            committed(fetched, position).map_err(|reason| self.unreadable(position, &reason))?;
+        if next > position {
+            let written = self.write(producer, &batches, position, next).await?;
+            self.total.update(|total| Copied {
+                records: total.records + written.records,
+                bytes: total.bytes + written.bytes,
+                ..total
+            });
+            self.progress
+                .advance(written.bytes, self.total.get().records);
+        }
+        Ok(next)
+    }
+
+    fn on_caught_up(&self) {
+        self.total.update(|total| Copied {
+            behind: total.behind - 1,
+            ..total
+        });
+        if self.total.get().behind == 0 {
+            self.progress
+                .note("caught up: new records are copied until Ctrl-C");
+        }
+    }
+
+    fn on_throttled(&self) {
+        if !self.total.get().is_throttled {
+            self.progress
+                .note("a quota of the Kafka cluster slows the copy down");
+        }
+        self.total.update(|total| Copied {
+            is_throttled: true,
+            ..total
+        });
+    }
+
+    fn on_held(&self, stable: i64, last: i64) {
+        self.total.update(|total| Copied {
+            held: total.held + 1,
+            ..total
+        });
+        self.progress.note(&format!(
+            "{}: the offsets from {stable} to {last} are not copied, because a transaction is still open there",
+            self.to
+        ));
+    }
+
+    /// Where the copy goes on, if the source has the offsets from `first` to `last`.
+    async fn resume(
+        &self,
+        producer: &mut TransactionalProducer,
+        from: i64,
+        first: i64,
+        last: i64,
+    ) -> Result<i64, Failure> {
+        if from > last {
+            let message = format!(
+                "{}: {from} offsets were copied, and the source has only {last}: its topic was created again",
+                self.to
+            );
+            return Err(Failure::new(Exit::Error, "SourceIsShorter", message)
+                .hint("--as names another topic for its copy"));
+        }
+        if from < first {
+            output::note(format_args!(
+                "{}: the source has deleted the records from offset {from} to {first} before they were copied",
+                self.to
+            ));
+            self.total.update(|total| Copied {
+                missed: total.missed.saturating_add(first.abs_diff(from)),
+                ..total
+            });
+            // So that only this run reports them.
+            self.write(producer, &[], first, first).await?;
+        }
+        Ok(from.max(first))
+    }
+
+    fn no_records(&self, position: i64, end: i64) -> Failure {
+        let message = format!(
+            "{}: the source has offsets up to {end}, but has sent no records from offset {position} on for {}",
+            self.to,
+            output::short_duration(self.source.patience)
+        );
+        Failure::new(Exit::Timeout, "SourceStalled", message).hint(
+            "the same command continues from here; slow tiered storage needs a larger --timeout, \
+             and a compacted topic the right DescribeConfigs there",
+        )
+    }
+
+    fn unreadable(&self, position: i64, reason: &str) -> Failure {
+        let message = format!(
+            "{}: the records from offset {position} on cannot be read: {reason}",
+            self.to
+        );
+        Failure::new(Exit::Error, "UnreadableBatch", message)
+    }
+
+    /// Writes records, and the position behind them. Repeats the transaction until it is committed.
+    async fn write(
+        &self,
+        producer: &mut TransactionalProducer,
+        batches: &[BatchRecords],
+        position: i64,
+        next: i64,
+    ) -> Result<Copied, Failure> {
+        loop {
+            let error = match self.try_write(producer, batches, position, next).await {
+                Ok(written) => return Ok(written),
+                Err(Stopped::Unreadable(reason)) => return Err(self.unreadable(position, &reason)),
+                Err(Stopped::Transaction(error)) => error,
+            };
+            if error.may_have_committed()
+                && producer.settle().await? == Some(TransactionResult::Commit)
+            {
+                return Ok(Copied::default());
+            }
+            if !error.is_retriable() {
+                return Err(error.into());
+            }
+        }
+    }
+
+    async fn try_write(
+        &self,
+        producer: &mut TransactionalProducer,
+        batches: &[BatchRecords],
+        position: i64,
+        next: i64,
+    ) -> Result<Copied, Stopped> {
+        let mut written = Copied::default();
+        let transaction = producer.begin().await?;
+        for batch in batches {
+            let records: Vec<RecordRef<'_>> = batch
+                .iter()
+                .collect::<Result<_, _>>()
+                .map_err(|error| Stopped::Unreadable(error.to_string()))?;
+            let is_wanted =
+                |record: &&RecordRef<'_>| record.offset.get() >= position.unsigned_abs();
+            let records: Vec<_> = records.iter().filter(is_wanted).collect();
+            let headers: Vec<Vec<HeaderPair<'_>>> = records
+                .iter()
+                .map(|record| record.headers.iter().collect())
+                .collect();
+            let slices = records.iter().zip(&headers).map(|(record, headers)| {
+                highwater_client::RecordSlices {
+                    key: record.key,
+                    value: record.value,
+                    headers,
+                    timestamp: Some(record.timestamp),
+                }
+            });
+            // The end of the transaction waits for the records.
+            let _pending = transaction
+                .enqueue_many(&self.to.topic, Some(self.to.partition), slices)
+                .await?;
+            written.records += records.len() as u64;
+            written.bytes += batch.data().len() as u64;
+        }
+        let reached = BTreeMap::from([(self.to.clone(), Offset::new(next.unsigned_abs()))]);
+        transaction.commit_positions(self.group, &reached).await?;
+        transaction.commit().await?;
+        Ok(written)
+    }
+}
+
+enum Stopped {
+    Transaction(TransactionError),
+    Unreadable(String),
+}
+
+impl From<TransactionError> for Stopped {
+    fn from(error: TransactionError) -> Self {
+        Self::Transaction(error)
+    }
+}
+
+/// The batches of a response that readers of committed records get, and the offset behind them.
+fn committed(fetched: PartitionData, position: i64) -> Result<(Vec<BatchRecords>, i64), String> {
+    let records: Bytes = fetched.records.unwrap_or_default();
+    let aborted = fetched.aborted_transactions.unwrap_or_default().into_iter();
+    let mut aborted = Aborted::new(
+        aborted
+            .map(|one| AbortedBatches {
+                producer_id: ProducerId::new(one.producer_id.unsigned_abs()),
+                first_offset: Offset::new(one.first_offset.unsigned_abs()),
+            })
+            .collect(),
+    );
+    let mut batches = Vec::new();
+    let mut next = position;
+    let mut walk = Batches::new(&records);
+    loop {
+        let at = walk.position();
+        let (header, batch) = match walk.next() {
+            Some(Ok(found)) => found,
+            // The last batch of a response is often cut off. The next request begins with it.
+            Some(Err(_)) if next > position => break,
+            Some(Err(error)) => return Err(error.to_string()),
+            None => break,
+        };
+        verify_batch(batch).map_err(|error| error.to_string())?;
+        let is_aborted = aborted.contains(&header, batch);
+        next = next.max(i64::try_from(header.next_offset().get()).unwrap_or(i64::MAX));
+        if !is_aborted && !header.is_control && header.record_count > 0 {
+            let batch = records.slice(at..at + batch.len());
+            let opened = BatchRecords::open(batch, RecordLimits::default());
+            batches.push(opened.map_err(|error| error.to_string())?);
+        }
+    }
+    Ok((batches, next))
+}
+
+/// The partition with this number of a topic.
+pub(super) fn partition_of(topic: &str, number: i32) -> PartitionName {
+    PartitionName::new(topic, PartitionId::new(number.unsigned_abs()))
+}

@@ -1,0 +1,90 @@
+//! Decides what a response without new records means. It never means the end: only the offsets tell that. No I/O.
+
+use std::time::Duration;
+
+/// The ends of a partition, as a response reports them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ends {
+    /// The first offset of the oldest open transaction, or the high watermark.
+    pub(super) stable: i64,
+    pub(super) high_watermark: i64,
+}
+
+/// Why a copy does not advance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// The source has later records, but holds them back until a transaction has ended.
+    OpenTransaction,
+    /// The source sends no records although it has later offsets. Kafka does that when a read from tiered storage is slow,
+    /// and when compaction has removed the last records.
+    NoRecords,
+}
+
+impl Ends {
+    /// The obstacle of a copy that is at `reached` and must get to `end`; `None` if it only waits for new records.
+    pub(super) fn obstacle(self, reached: i64, end: i64) -> Option<Obstacle> {
+        if reached < self.stable {
+            Some(Obstacle::NoRecords)
+        } else if self.stable < self.high_watermark {
+            Some(Obstacle::OpenTransaction)
+        } else {
+            (reached < end).then_some(Obstacle::NoRecords)
+        }
+    }
+}
+
+/// Responses in a row with the same obstacle. They are counted and not timed, because pauses for a quota are no stall.
+#[derive(Debug, Default)]
+pub(super) struct Stall {
+    obstacle: Option<Obstacle>,
+    waited: Duration,
+    /// The notice has been printed.
+    pub(super) is_noted: bool,
+}
+
+impl Stall {
+    /// Adds a response that took `pause`. Returns for how long its obstacle has lasted.
+    pub(super) fn add(&mut self, obstacle: Option<Obstacle>, pause: Duration) -> Duration {
+        if self.obstacle != obstacle {
+            *self = Self {
+                obstacle,
+                ..Self::default()
+            };
+        }
+        self.waited += pause;
+        self.waited
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_copy_at_the_high_watermark_has_no_obstacle() {
+        let obstacle = |reached, stable, high_watermark| {
+            let ends = Ends {
+                stable,
+                high_watermark,
+            };
+            ends.obstacle(reached, 9)
+        };
+        assert_eq!(obstacle(9, 9, 9), None);
+        assert_eq!(obstacle(3, 9, 9), Some(Obstacle::NoRecords));
+        assert_eq!(obstacle(3, 5, 9), Some(Obstacle::NoRecords));
+        assert_eq!(obstacle(5, 5, 9), Some(Obstacle::OpenTransaction));
+        // A new leader, whose high watermark is too low.
+        assert_eq!(obstacle(5, 5, 5), Some(Obstacle::NoRecords));
+    }
+
+    #[test]
+    fn another_obstacle_begins_another_stall() {
+        let (mut stall, second) = (Stall::default(), Duration::from_secs(1));
+        stall.add(Some(Obstacle::OpenTransaction), second);
+        assert_eq!(
+            stall.add(Some(Obstacle::OpenTransaction), second),
+            2 * second
+        );
+        assert_eq!(stall.add(Some(Obstacle::NoRecords), second), second);
+    }
+}

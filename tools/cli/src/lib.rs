@@ -1,0 +1,142 @@
+//! `highwater`: the broker, its tools, its benchmark and its demo in one binary.
+//!
+//! [`args`] declares the command line, one module per verb implements it, and [`exit`] defines its
+//! results. A verb returns an [`exit::Outcome`]; only this file converts it to an error message and
+//! an exit status.
+//!
+//! [`topic`], [`produce`], [`consume`], [`cluster`], [`node`], [`partition`], [`balance`] and
+//! [`verify`] are clients of running brokers. [`broker`] runs one, and [`conformance`] simulates
+//! several for other clients. [`log`] and [`config`] only read files. [`output`] prints results,
+//! [`progress`] the progress of a command.
+#![forbid(unsafe_code)]
+
+mod acl;
+mod apply;
+mod args;
+mod backup;
+mod balance;
+mod broker;
+mod cluster;
+mod completion;
+mod config;
+mod conformance;
+mod console;
+mod consume;
+mod coordinators;
+mod demo;
+mod doctor;
+mod escape;
+mod group;
+mod health;
+mod import;
+mod log;
+mod manual;
+mod monitoring;
+mod node;
+mod own_brokers;
+mod partition;
+mod produce;
+mod progress;
+mod quorum;
+mod quota;
+mod replicas;
+mod security;
+mod support;
+mod systemd;
+mod token;
+mod top;
+mod topic;
+mod txn;
+mod user;
+mod verify;
+
+use std::pin::Pin;
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, FromArgMatches as _};
+use highwater_client::moment;
+use highwater_terminal::{acks, client_failure, connect, exit, interrupt, options, output};
+
+use crate::args::{Cli, Verb};
+use crate::exit::{Exit, Failure, Outcome};
+
+/// Runs the command that the arguments of the process name.
+#[must_use]
+pub fn main() -> ExitCode {
+    let color = options::color_choice(std::env::args_os(), std::env::var_os("NO_COLOR"));
+    let parsed = Cli::command()
+        .color(color)
+        .try_get_matches()
+        .and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches));
+    let cli = match parsed {
+        Ok(cli) => cli,
+        Err(error) if error.use_stderr() => {
+            // If stderr is closed, the message cannot be printed.
+            let _ = error.print();
+            return Exit::Usage.into();
+        }
+        Err(help) => return status(output::finish(help.print()).map(|()| Exit::Ok), false),
+    };
+    let json = cli.verb.reports_json();
+    status(run(cli.verb), json)
+}
+
+fn status(outcome: Outcome, json: bool) -> ExitCode {
+    match outcome {
+        Ok(exit) => exit.into(),
+        Err(failure) => {
+            failure.report(json);
+            failure.exit.into()
+        }
+    }
+}
+
+fn run(verb: Verb) -> Outcome {
+    match verb {
+        Verb::Broker(args) => broker::run(&args),
+        Verb::Console(args) => block_on(Box::pin(console::run(&args))),
+        Verb::Topic(args) => block_on(Box::pin(topic::run(&args))),
+        Verb::Produce(args) => block_on(Box::pin(produce::run(&args))),
+        Verb::Consume(args) => block_on(Box::pin(consume::run(&args))),
+        Verb::Import(args) => block_on(Box::pin(import::run(&args))),
+        Verb::Backup(args) => block_on(Box::pin(backup::run(&args))),
+        Verb::Apply(args) => block_on(Box::pin(apply::run(&args))),
+        Verb::Group(args) => block_on(Box::pin(group::run(&args))),
+        Verb::Txn(args) => block_on(Box::pin(txn::run(&args))),
+        Verb::User(args) => block_on(Box::pin(user::run(&args))),
+        Verb::Token(args) => block_on(Box::pin(token::run(&args))),
+        Verb::Acl(args) => block_on(Box::pin(acl::run(&args))),
+        Verb::Quota(args) => block_on(Box::pin(quota::run(&args))),
+        Verb::Cluster(args) => block_on(Box::pin(cluster::run(&args))),
+        Verb::Node(args) => block_on(Box::pin(node::run(&args))),
+        Verb::Partition(args) => block_on(Box::pin(partition::run(&args))),
+        Verb::Balance(args) => block_on(Box::pin(balance::run(&args))),
+        Verb::Top(args) => block_on(Box::pin(top::run(&args))),
+        Verb::Support(args) => block_on(Box::pin(support::run(&args))),
+        Verb::Security(args) => block_on(Box::pin(security::run(&args))),
+        Verb::Doctor(args) => block_on(Box::pin(doctor::run(&args))),
+        Verb::Monitoring(args) => monitoring::run(&args),
+        Verb::Health(args) => block_on(Box::pin(health::run(&args))),
+        Verb::Quorum(args) => block_on(Box::pin(quorum::run(&args))),
+        Verb::Verify(args) => block_on(Box::pin(verify::run(&args))),
+        Verb::Conformance(args) => block_on(Box::pin(conformance::run(&args))),
+        Verb::Log(args) => log::run(&args),
+        Verb::Config(args) => config::run(&args),
+        Verb::Bench(args) => block_on(Box::pin(highwater_bench::run(args))),
+        Verb::Demo(args) => block_on(Box::pin(async { Ok(demo::run(args).await?.into()) })),
+        Verb::Completion(args) => completion::run(&args),
+        Verb::Manual(args) => manual::run(&args),
+    }
+}
+
+/// Runs a verb that needs the runtime. Tasks that are still running when it returns are aborted:
+/// the verb has waited for everything that it needs. The box keeps the runtime from being compiled for each verb.
+fn block_on(verb: Pin<Box<dyn Future<Output = Outcome> + '_>>) -> Outcome {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
+    let outcome = runtime.block_on(verb);
+    runtime.shutdown_background();
+    outcome
+}

@@ -1,0 +1,39 @@
+//! `highwater log`: reads the files of a stopped broker, or of a copy.
+
+mod coordinator_record;
+mod dump;
+mod findings;
+mod metadata_entry;
+mod segment_files;
+mod segment_reader;
+mod verify;
+
+use clap::{Args, Subcommand};
+
+use crate::exit::Outcome;
+use crate::options::OutputArgs;
+
+/// Arguments of `highwater log`.
+#[derive(Debug, Args)]
+pub(crate) struct LogArgs {
+    #[command(subcommand)]
+    verb: LogVerb,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum LogVerb {
+    /// Print the batches or the records of segment files
+    Dump(dump::DumpArgs),
+    /// Find damage in segment files and indexes; exit status 2 if there is any
+    Verify(verify::VerifyArgs),
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &LogArgs) -> Outcome {
+    match &args.verb {
+        LogVerb::Dump(dump) => dump::run(dump, args.output.json()),
+        LogVerb::Verify(verify) => verify::run(verify, args.output.json()),
+    }
+}

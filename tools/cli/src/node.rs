@@ -1,0 +1,140 @@
+//! `highwater node`: one broker of the cluster. One file per verb.
+
+mod describe;
+mod drain;
+mod list;
+mod remove;
+
+use clap::{Args, Subcommand};
+use highwater_client::{Admin, BrokerDescription, ClusterDescription};
+use highwater_protocol::ids::NodeId;
+
+use crate::connect::Session;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::options::{ConnectArgs, OutputArgs};
+
+/// Arguments of `highwater node`.
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgs {
+    #[command(subcommand)]
+    verb: NodeVerb,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum NodeVerb {
+    /// List the brokers
+    #[command(after_help = "\
+Examples:
+  highwater node list
+  highwater node list -o json | jq '.[] | select(.fenced) | .node_id'")]
+    List,
+    /// Show a broker and its partitions
+    Describe(describe::DescribeArgs),
+    /// Move all replicas to other brokers, and place no new ones
+    Drain(drain::DrainArgs),
+    /// Allow new replicas on a broker again
+    Undrain(drain::UndrainArgs),
+    /// Remove a stopped broker from the cluster permanently
+    Remove(remove::RemoveArgs),
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &NodeArgs) -> Outcome {
+    if let NodeVerb::Remove(args) = &args.verb {
+        // Before a connection is opened, because the user may take long to answer.
+        remove::confirm(args)?;
+    }
+    let session = Session::open(&args.connect, &args.output).await?;
+    match &args.verb {
+        NodeVerb::List => list::run(&session).await,
+        NodeVerb::Describe(args) => describe::run(args, &session).await,
+        NodeVerb::Drain(args) => drain::run(args, &session).await,
+        NodeVerb::Undrain(args) => drain::end(args, &session).await,
+        NodeVerb::Remove(remove) => remove::run(remove, &session, args.connect.timeout).await,
+    }
+}
+
+/// The broker with this id.
+async fn find(admin: &Admin, node: NodeId) -> Result<(ClusterDescription, usize), Failure> {
+    let cluster = admin.describe_cluster().await?;
+    let place = cluster.brokers.iter().position(|b| b.node_id == node);
+    match place {
+        Some(place) => Ok((cluster, place)),
+        None => Err(Failure::new(
+            Exit::NotFound,
+            "UnknownNode",
+            format!("the cluster has no node {node}"),
+        )
+        .hint("`highwater node list` lists all nodes")),
+    }
+}
+
+/// The state of a broker in one word.
+pub(crate) fn state(broker: &BrokerDescription) -> &'static str {
+    if broker.shutting_down {
+        "stopping"
+    } else if broker.fenced {
+        "fenced"
+    } else if broker.draining {
+        "draining"
+    } else {
+        "online"
+    }
+}
+
+/// The time since the controller received its last heartbeat.
+fn last_seen(broker: &BrokerDescription) -> String {
+    let silent = broker.silent_ms.map(std::time::Duration::from_millis);
+    silent.map_or_else(|| "?".to_owned(), |silent| format!("{silent:.0?} ago"))
+}
+
+/// A broker for tests.
+#[cfg(test)]
+pub(crate) fn sample(node: u32) -> BrokerDescription {
+    sample_message(node).into()
+}
+
+#[cfg(test)]
+fn sample_message(node: u32) -> highwater_protocol::messages::BrokerDescription {
+    highwater_protocol::messages::BrokerDescription {
+        node_id: NodeId::new(node),
+        host: format!("b{node}"),
+        port: 7171,
+        listeners: Vec::new(),
+        rack: None,
+        version: "0.1.0".to_owned(),
+        metadata_versions: highwater_protocol::messages::MetadataVersions::KNOWN,
+        fenced: false,
+        draining: false,
+        shutting_down: false,
+        voter: node < 3,
+        broker_epoch: highwater_client::BrokerEpoch::new(40 + u64::from(node)),
+        silent_ms: Some(120),
+        replicas: 12,
+        leaders: 4,
+        log_bytes: 3 << 20,
+        disk_free_bytes: Some(50 << 30),
+        disk_total_bytes: Some(100 << 30),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_is_the_most_telling_word() {
+        let mut broker = sample(1);
+        assert_eq!(state(&broker), "online");
+        broker.draining = true;
+        assert_eq!(state(&broker), "draining");
+        broker.fenced = true;
+        assert_eq!(state(&broker), "fenced");
+        broker.shutting_down = true;
+        assert_eq!(state(&broker), "stopping");
+    }
+}

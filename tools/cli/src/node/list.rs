@@ -1,0 +1,100 @@
+//! `highwater node list`
+
+use highwater_client::ClusterDescription;
+
+use crate::connect::Session;
+use crate::exit::{Exit, Outcome};
+use crate::output::{self, Column, Rows};
+
+/// Does it.
+pub(super) async fn run(session: &Session) -> Outcome {
+    let cluster = session.admin().describe_cluster().await?;
+    if session.json {
+        output::print_json(&cluster.brokers)?;
+    } else {
+        output::print(to_text(&cluster))?;
+        if cluster.controller_id.is_none() {
+            output::note("there is no controller, so these states may be outdated");
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+fn to_text(cluster: &ClusterDescription) -> String {
+    let mut rows = Rows::new(&[
+        Column::Number("NODE"),
+        Column::Text("ADDRESS"),
+        Column::Text("STATE"),
+        Column::Text("QUORUM"),
+        Column::Text("RACK"),
+        Column::Number("REPLICAS"),
+        Column::Number("LEADERS"),
+        Column::Number("DATA"),
+        Column::Number("FREE"),
+        Column::Text("LAST SEEN"),
+    ]);
+    for broker in &cluster.brokers {
+        let role = match (cluster.controller_id == Some(broker.node_id), broker.voter) {
+            (true, _) => "controller",
+            (false, true) => "voter",
+            (false, false) => "learner",
+        };
+        rows.push([
+            broker.node_id.to_string(),
+            format!("{}:{}", broker.host, broker.port),
+            super::state(broker).to_owned(),
+            role.to_owned(),
+            broker.rack.clone().unwrap_or_else(|| "-".to_owned()),
+            broker.replicas.to_string(),
+            broker.leaders.to_string(),
+            // A broker reports both sizes with its heartbeats.
+            broker
+                .disk_free_bytes
+                .map_or_else(|| "-".to_owned(), |_| output::bytes(broker.log_bytes)),
+            broker
+                .disk_free_bytes
+                .map_or_else(|| "?".to_owned(), output::bytes),
+            super::last_seen(broker),
+        ]);
+    }
+    rows.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_client::{ClusterId, NodeId};
+    use highwater_protocol::messages::DescribeClusterResponse;
+
+    use super::super::sample_message as sample;
+    use super::*;
+
+    #[test]
+    fn every_broker_has_a_line() {
+        let mut gone = sample(3);
+        gone.fenced = true;
+        gone.silent_ms = None;
+        gone.disk_free_bytes = None;
+        let cluster = DescribeClusterResponse {
+            cluster_id: ClusterId::random(),
+            metadata_version: highwater_protocol::ids::MetadataVersion::FIRST,
+            controller_id: Some(NodeId::new(2)),
+            brokers: vec![sample(1), sample(2), gone],
+            topics: 1,
+            partitions: 12,
+        };
+        let text = to_text(&cluster.into());
+        let lines: Vec<Vec<&str>> = text
+            .lines()
+            .map(|l| l.split_whitespace().collect())
+            .collect();
+        assert_eq!(lines.len(), 4, "{text}");
+        assert_eq!(lines[1][..4], ["1", "b1:7171", "online", "voter"]);
+        assert_eq!(lines[2][..4], ["2", "b2:7171", "online", "controller"]);
+        assert_eq!(lines[3][..4], ["3", "b3:7171", "fenced", "learner"]);
+        assert_eq!(lines[3][7..], ["-", "?", "?"]);
+        assert!(
+            text.contains("120ms ago") && text.contains("50.0 GiB"),
+            "{text}"
+        );
+    }
+}

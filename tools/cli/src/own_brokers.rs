@@ -1,0 +1,123 @@
+//! Brokers for `verify` and `demo` to break: processes of this binary in a temporary directory.
+
+use std::path::{Path, PathBuf};
+
+use highwater_broker::free_loopback_addresses;
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, Launch};
+use tempfile::TempDir;
+use tokio::task::block_in_place;
+
+use crate::exit::{Exit, Failure};
+
+/// Short time-outs, so that a short run sees complete failovers. `--set` overrides them.
+pub(crate) const SETTINGS: [&str; 5] = [
+    "cluster.heartbeat.interval=100ms",
+    "cluster.session.timeout=1500ms",
+    "cluster.election.timeout=500ms",
+    "replica.lag.time.max=2s",
+    "replica.fetch.wait.max=200ms",
+];
+
+/// A cluster of broker processes, which are killed when it is dropped. Its methods block the
+/// calling thread, and the runtime moves other tasks to another thread.
+#[derive(Debug)]
+pub(crate) struct Brokers {
+    cluster: Cluster,
+    dir: TempDir,
+}
+
+impl Brokers {
+    /// Starts `count` brokers, and waits until all of them serve clients. The name of their
+    /// directory begins with `highwater-` and the verb.
+    pub(crate) fn start(
+        verb: &str,
+        count: u16,
+        settings: &[String],
+        cleanup: &Cleanup,
+    ) -> Result<Self, Failure> {
+        let failed = |what: &str, error: std::io::Error| Failure::error(format!("{what}: {error}"));
+        let dir = tempfile::Builder::new()
+            .prefix(&format!("highwater-{verb}-"))
+            .tempdir()
+            .map_err(|error| failed("no temporary directory", error))?;
+        cleanup.add_directory(dir.path().to_owned());
+        let program = std::env::current_exe();
+        let program = program.map_err(|error| failed("cannot find this executable", error))?;
+        let listen = free_loopback_addresses(count.into());
+        let listen = listen.map_err(|error| failed("no free port", error))?;
+        let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
+        let settings: Vec<String> = SETTINGS
+            .into_iter()
+            .map(str::to_owned)
+            .chain(settings.iter().cloned())
+            .collect();
+        // After Ctrl-C the run ends cleanly, which needs the brokers.
+        let plan = ClusterPlan {
+            program: &program,
+            dir: dir.path(),
+            seeds: &listen,
+            settings: &settings,
+        };
+        let launches = plan.launches().into_iter();
+        let launches = launches.map(Launch::in_own_process_group);
+        let cluster = block_in_place(|| Cluster::start(launches.collect(), cleanup));
+        let cluster = cluster.map_err(broker_failed)?;
+        Ok(Self { cluster, dir })
+    }
+
+    /// The addresses for clients.
+    pub(crate) fn seeds(&self) -> Vec<String> {
+        self.cluster.seeds().to_vec()
+    }
+
+    /// The data directory of a broker.
+    pub(crate) fn data_dir(&self, at: usize) -> &Path {
+        self.cluster.launch(at).data_dir()
+    }
+
+    /// Number of brokers.
+    pub(crate) fn count(&self) -> usize {
+        self.cluster.count()
+    }
+
+    /// Kills the brokers, and returns their directory, which is kept.
+    pub(crate) fn keep(self) -> PathBuf {
+        drop(self.cluster);
+        self.dir.keep()
+    }
+
+    /// See [`Cluster::kill`].
+    pub(crate) fn kill(&mut self, at: usize) -> Result<(), Failure> {
+        block_in_place(|| self.cluster.kill(at)).map_err(broker_failed)
+    }
+
+    /// See [`Cluster::stop`].
+    pub(crate) fn stop(&mut self, at: usize) -> Result<(), Failure> {
+        block_in_place(|| self.cluster.stop(at)).map_err(broker_failed)
+    }
+
+    /// See [`Cluster::restart`].
+    pub(crate) fn restart(&mut self, at: usize) -> Result<(), Failure> {
+        block_in_place(|| self.cluster.restart(at)).map_err(broker_failed)
+    }
+
+    /// See [`BrokerProcess::pause`].
+    pub(crate) fn pause(&self, at: usize) -> Result<(), Failure> {
+        let running = self.cluster.process(at);
+        running
+            .map_or(Ok(()), |broker| block_in_place(|| broker.pause()))
+            .map_err(broker_failed)
+    }
+
+    /// See [`BrokerProcess::resume`].
+    pub(crate) fn resume(&self, at: usize) -> Result<(), Failure> {
+        let running = self.cluster.process(at);
+        running
+            .map_or(Ok(()), BrokerProcess::resume)
+            .map_err(broker_failed)
+    }
+}
+
+fn broker_failed(error: impl std::error::Error) -> Failure {
+    Failure::new(Exit::Error, "broker_failed", error.to_string())
+}

@@ -1,0 +1,295 @@
+//! `--from-json`: records in the format of `consume --output json`, or of `kcat -J`.
+//!
+//! A missing value is never taken for a null: in a compacted topic that would delete the key.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+/// A record as a JSON object. Its position (topic, partition, offset) and unknown fields are
+/// ignored.
+#[derive(Debug, Deserialize)]
+struct Envelope<'a> {
+    #[serde(borrow, default)]
+    key: Option<&'a RawValue>,
+    #[serde(default)]
+    key_base64: Option<String>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    value: Option<&'a RawValue>,
+    #[serde(default)]
+    value_base64: Option<String>,
+    #[serde(default)]
+    timestamp: Option<i64>,
+    #[serde(default)]
+    headers: Value,
+    /// The value in kcat's form. The fields below count only together with it.
+    #[serde(borrow, default, deserialize_with = "present")]
+    payload: Option<&'a RawValue>,
+    #[serde(default)]
+    ts: Value,
+    /// If kcat cannot decode a key or value, it prints a null and the reason.
+    #[serde(default)]
+    key_error: Value,
+    #[serde(default)]
+    payload_error: Value,
+}
+
+/// Distinguishes a null from a missing field.
+fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    field: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(field).map(Some)
+}
+
+type Header = (String, Option<Vec<u8>>);
+
+/// A record that was read from JSON.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct JsonRecord {
+    /// The key.
+    pub(crate) key: Option<Vec<u8>>,
+    /// The value.
+    pub(crate) value: Option<Vec<u8>>,
+    /// Milliseconds since 1970, if the object has it.
+    pub(crate) timestamp: Option<i64>,
+    /// The headers in order.
+    pub(crate) headers: Vec<Header>,
+}
+
+/// Reason why a line is not a record.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EnvelopeError {
+    /// Not a JSON object of this form.
+    #[error("not a record in JSON: {0}")]
+    Json(#[from] serde_json::Error),
+    /// An array, a scalar or an empty line.
+    #[error("it is not a JSON object")]
+    NotAnObject,
+    /// No field has the value.
+    #[error(
+        r#"it has no field "value", "value_base64" or "payload"; a tombstone is "value": null"#
+    )]
+    NoValue,
+    /// A number or a boolean, whose bytes could be meant in several ways.
+    #[error("{field} must be a string, an object, an array or null")]
+    Scalar {
+        /// The field.
+        field: &'static str,
+    },
+    /// The headers have none of the known forms.
+    #[error(r#"headers must look like [{{"name": "a", "value": "1"}}], or as kcat prints them"#)]
+    Headers,
+    /// kcat has printed an error instead of the data.
+    #[error("kcat could not decode it: {0}")]
+    Undecoded(String),
+    /// A `_base64` field is not valid base64.
+    #[error("{field} is not valid base64")]
+    Base64 {
+        /// The field.
+        field: &'static str,
+    },
+    /// A field is given as text and in base64.
+    #[error("{field} is given twice, as text and in base64")]
+    Twice {
+        /// The field.
+        field: &'static str,
+    },
+}
+
+/// Parses one line.
+pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, EnvelopeError> {
+    // A byte-order mark, with which editors on Windows begin a file.
+    let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
+    // Serde would fill the fields from the elements of an array.
+    if !line.trim_ascii_start().starts_with(b"{") {
+        return Err(EnvelopeError::NotAnObject);
+    }
+    let envelope: Envelope<'_> = serde_json::from_slice(line)?;
+    let (value, timestamp) = if envelope.value.is_some() || envelope.value_base64.is_some() {
+        let value = content("value", envelope.value)?;
+        let value = either("value", value, envelope.value_base64.as_deref())?;
+        (value, envelope.timestamp)
+    } else if envelope.payload.is_some() {
+        let errors = [&envelope.key_error, &envelope.payload_error];
+        if let Some(error) = errors.into_iter().find(|error| !error.is_null()) {
+            return Err(EnvelopeError::Undecoded(error.to_string()));
+        }
+        let timestamp = envelope.timestamp.or(envelope.ts.as_i64());
+        (content("payload", envelope.payload)?, timestamp)
+    } else {
+        return Err(EnvelopeError::NoValue);
+    };
+    let key = content("key", envelope.key)?;
+    Ok(JsonRecord {
+        key: either("key", key, envelope.key_base64.as_deref())?,
+        value,
+        timestamp,
+        headers: headers(&envelope.headers)?,
+    })
+}
+
+/// The text of a string; an object or array exactly as it is written.
+fn content(field: &'static str, raw: Option<&RawValue>) -> Result<Option<Vec<u8>>, EnvelopeError> {
+    let json = raw.map_or("null", RawValue::get);
+    match json.bytes().next() {
+        Some(b'n') => Ok(None),
+        Some(b'"') => Ok(Some(serde_json::from_str::<String>(json)?.into_bytes())),
+        Some(b'{' | b'[') => Ok(Some(json.as_bytes().to_vec())),
+        _ => Err(EnvelopeError::Scalar { field }),
+    }
+}
+
+fn either(
+    field: &'static str,
+    plain: Option<Vec<u8>>,
+    encoded: Option<&str>,
+) -> Result<Option<Vec<u8>>, EnvelopeError> {
+    match (plain, encoded) {
+        (Some(_), Some(_)) => Err(EnvelopeError::Twice { field }),
+        (None, Some(encoded)) => BASE64_STANDARD
+            .decode(encoded)
+            .map(Some)
+            .map_err(|_| EnvelopeError::Base64 { field }),
+        (plain, None) => Ok(plain),
+    }
+}
+
+/// Our list of objects; or kcat's forms: names and values in turn, or an object with the values of each name.
+fn headers(all: &Value) -> Result<Vec<Header>, EnvelopeError> {
+    match all {
+        Value::Null => Ok(Vec::new()),
+        Value::Array(list) if list.iter().all(Value::is_object) => {
+            list.iter().map(own_header).collect()
+        }
+        Value::Array(list) => list
+            .chunks(2)
+            .map(|pair| match pair {
+                [Value::String(name), value] => header(name, value),
+                _ => Err(EnvelopeError::Headers),
+            })
+            .collect(),
+        Value::Object(names) => names
+            .iter()
+            .flat_map(|(name, values)| {
+                let values = values
+                    .as_array()
+                    .map_or(std::slice::from_ref(values), Vec::as_slice);
+                values.iter().map(move |value| header(name, value))
+            })
+            .collect(),
+        _ => Err(EnvelopeError::Headers),
+    }
+}
+
+fn own_header(object: &Value) -> Result<Header, EnvelopeError> {
+    let name = text(&object["name"])?.ok_or(EnvelopeError::Headers)?;
+    let has_value = object.get("value").or(object.get("value_base64")).is_some();
+    // Another field in place of the value is probably a misspelt one.
+    if !has_value && object.as_object().is_some_and(|fields| fields.len() > 1) {
+        return Err(EnvelopeError::Headers);
+    }
+    let (name, value) = header(name, &object["value"])?;
+    Ok((
+        name,
+        either("header", value, text(&object["value_base64"])?)?,
+    ))
+}
+
+fn header(name: &str, value: &Value) -> Result<Header, EnvelopeError> {
+    Ok((name.to_owned(), text(value)?.map(Vec::from)))
+}
+
+fn text(value: &Value) -> Result<Option<&str>, EnvelopeError> {
+    match value {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text)),
+        _ => Err(EnvelopeError::Headers),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_become_records() {
+        let line = br#"{"topic":"t","partition":1,"offset":2,"timestamp":3,"key":"k\n","value_base64":"/wA=",
+            "headers":[{"name":"a","value":"1"},{"name":"a","value":null},{"name":"b","value_base64":"/w=="}],"more":{}}"#;
+        let record = parse(line).unwrap();
+        assert_eq!(record.key.as_deref(), Some(&b"k\n"[..]));
+        assert_eq!(record.value.as_deref(), Some(&b"\xff\x00"[..]));
+        assert_eq!(record.timestamp, Some(3));
+        let headers = [
+            ("a".to_owned(), Some(b"1".to_vec())),
+            ("a".to_owned(), None),
+            ("b".to_owned(), Some(b"\xff".to_vec())),
+        ];
+        assert_eq!(record.headers, headers);
+        let empty = JsonRecord {
+            key: None,
+            value: None,
+            timestamp: None,
+            headers: Vec::new(),
+        };
+        assert_eq!(parse(br#"{"value": null}"#).unwrap(), empty);
+        assert_eq!(parse(br#"{"key":null,"payload":null}"#).unwrap(), empty);
+    }
+
+    #[test]
+    fn objects_and_arrays_are_stored_as_they_are_written() {
+        let record = parse(br#"{"key": [1, 2], "value": {"b":1.10, "a":null}}"#).unwrap();
+        assert_eq!(record.key.unwrap(), b"[1, 2]");
+        assert_eq!(record.value.unwrap(), br#"{"b":1.10, "a":null}"#);
+    }
+
+    #[test]
+    fn the_forms_of_kcat_are_read() {
+        for headers in [r#"["a","1","a",null]"#, r#"{"a":["1",null]}"#] {
+            let line = format!(
+                r#"{{"tstype":"create","ts":3,"headers":{headers},"key":"k","payload":"v"}}"#
+            );
+            let expected = JsonRecord {
+                key: Some(b"k".to_vec()),
+                value: Some(b"v".to_vec()),
+                timestamp: Some(3),
+                headers: vec![
+                    ("a".to_owned(), Some(b"1".to_vec())),
+                    ("a".to_owned(), None),
+                ],
+            };
+            assert_eq!(parse(line.as_bytes()).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn nonsense_is_refused() {
+        for (line, reason) in [
+            ("hello", "not a JSON object"),
+            ("[]", "not a JSON object"),
+            ("{", "not a record in JSON"),
+            ("{}", "no field"),
+            (r#"{"key":"k","Value":"v"}"#, "no field"),
+            (r#"{"key":"k","value_base64":null}"#, "no field"),
+            (
+                r#"{"payload":null,"payload_error":"no schema"}"#,
+                "no schema",
+            ),
+            (r#"{"key":5,"value":"v"}"#, "key must be a string"),
+            (r#"{"value":true}"#, "value must be a string"),
+            (r#"{"key_base64":"?","value":"v"}"#, "not valid base64"),
+            (
+                r#"{"value":"a","value_base64":"YQ=="}"#,
+                "value is given twice",
+            ),
+            (r#"{"value":"v","headers":["a"]}"#, "headers must"),
+            (
+                r#"{"value":"v","headers":[{"name":"a","Value":"1"}]}"#,
+                "headers must",
+            ),
+        ] {
+            let error = parse(line.as_bytes()).unwrap_err().to_string();
+            assert!(error.contains(reason), "{line}: {error}");
+        }
+    }
+}

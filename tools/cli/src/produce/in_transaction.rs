@@ -1,0 +1,52 @@
+//! `highwater produce --transaction`: readers see all records, or none.
+
+use std::time::{Duration, Instant};
+
+use highwater_client::{ProducerBuilder, TransactionError};
+
+use super::ProduceArgs;
+use super::input::Input;
+use super::run::{Stopped, finish, report, send};
+use crate::exit::Outcome;
+use crate::output;
+
+/// The coordinator aborts the transaction after this time. If this process is killed, the transaction holds readers back for
+/// so long.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Sends the input in one transaction.
+pub(super) async fn run(
+    args: &ProduceArgs,
+    id: &str,
+    input: Input,
+    producer: ProducerBuilder,
+) -> Outcome {
+    let mut producer = producer.transactional(id).timeout(TIMEOUT).build().await?;
+    let started = Instant::now();
+    let transaction = producer.begin().await?;
+    let (stopped, feed) = match send(args, input, transaction.producer()).await {
+        Ok(sent) => sent,
+        Err(failure) => {
+            // The failure says what to do, whatever becomes of the transaction.
+            let _ = transaction.abort().await;
+            return Err(failure);
+        }
+    };
+    let sent = feed.sent();
+    let ended = match stopped {
+        Stopped::Done => transaction.commit().await,
+        Stopped::Interrupted | Stopped::Failed(_) => transaction.abort().await,
+    };
+    let tally = feed.into_acknowledgements().finish().await;
+    report(args, &tally, sent, started.elapsed())?;
+    if ended
+        .as_ref()
+        .is_err_and(TransactionError::may_have_committed)
+    {
+        output::note("the transaction may be committed: `highwater txn describe` tells");
+    } else if !matches!(stopped, Stopped::Done) || ended.is_err() {
+        output::note("the transaction is not committed: no record counts");
+    }
+    ended?;
+    finish(&tally, sent, None, stopped)
+}

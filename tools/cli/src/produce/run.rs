@@ -1,0 +1,268 @@
+//! Sends the input, waits for the acknowledgements and reports the result.
+
+use std::time::{Duration, Instant};
+
+use highwater_client::{Acks, Client, Producer, ProducerBuilder, TopicDescription};
+use highwater_protocol::limits::BATCH_BYTES_MAX_LIMIT;
+use serde_json::json;
+
+use super::acknowledgements::Tally;
+use super::feed::{Feed, FeedOptions, Flow, Origin, RecordFormat};
+use super::input::Input;
+use super::line::LineFormat;
+use super::{ProduceArgs, in_transaction};
+use crate::client_failure::if_allowed;
+use crate::connect::connect;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::interrupt::Interrupt;
+use crate::output;
+use crate::progress::Progress;
+use crate::topic::{meant_topic, partitions_of};
+
+/// Time by which the final wait exceeds the delivery timeout, so that the error of the record is
+/// reported and not that of closing.
+const CLOSE_GRACE: Duration = Duration::from_secs(5);
+
+/// Ctrl-C also ends the other commands of a pipeline, and the end of the input can arrive before the signal. A transaction
+/// waits this long for it, so that it does not commit half of its input.
+const SIGNAL_GRACE: Duration = Duration::from_millis(50);
+
+/// Runs `highwater produce`.
+pub(crate) async fn run(args: &ProduceArgs) -> Outcome {
+    let input = Input::open(&args.files)?;
+    let client = connect(&args.connect).await?;
+    check_topic(args, &client).await?;
+    let producer = producer(args, &client).await?;
+    if let Some(id) = &args.transaction {
+        return in_transaction::run(args, id, input, producer).await;
+    }
+    let producer = producer.build();
+    let started = Instant::now();
+    let (stopped, feed) = send(args, input, &producer).await?;
+    let sent = feed.sent();
+    let closed = producer.close(args.connect.timeout + CLOSE_GRACE).await;
+    let tally = feed.into_acknowledgements().finish().await;
+    let undelivered = closed.err().map(|error| error.to_string());
+    report(args, &tally, sent, started.elapsed())?;
+    finish(&tally, sent, undelivered, stopped)
+}
+
+/// Reason why the command stopped reading.
+pub(super) enum Stopped {
+    /// The input is at its end, or the limit is reached.
+    Done,
+    /// The user interrupted.
+    Interrupted,
+    /// The input is invalid, or a record failed.
+    Failed(Failure),
+}
+
+async fn check_topic(args: &ProduceArgs, client: &Client) -> Result<TopicDescription, Failure> {
+    let name = args.topic.as_str();
+    let topic = match client
+        .admin()
+        .describe_topic(name)
+        .await
+        .map_err(Failure::from)
+    {
+        Err(failure) if failure.exit == Exit::NotFound => {
+            return Err(failure.hint(match meant_topic(client, name).await {
+                Some(topic) => format!("did you mean `{topic}`?"),
+                None => format!("create it with `highwater topic create {name}`"),
+            }));
+        }
+        found => found?,
+    };
+    if let Some(partition) = args.partition {
+        partitions_of(args.topic.as_str(), topic.partitions.len(), &[partition])?;
+    }
+    Ok(topic)
+}
+
+async fn producer(args: &ProduceArgs, client: &Client) -> Result<ProducerBuilder, Failure> {
+    Ok(client
+        .producer()
+        .acks(args.acks)
+        .compression(args.compression)
+        .linger(args.linger)
+        .batch_bytes(args.batch.min(message_bytes_max(args, client).await?))
+        .delivery_timeout(args.connect.timeout))
+}
+
+/// The largest batch that the topic accepts, if the user may know that.
+async fn message_bytes_max(args: &ProduceArgs, client: &Client) -> Result<usize, Failure> {
+    let keys = ["max.message.bytes"];
+    let configs = client
+        .admin()
+        .describe_configs(args.topic.as_str(), Some(&keys))
+        .await;
+    let configs = if_allowed(configs)?.unwrap_or_default();
+    let value = configs.iter().find(|config| config.key == keys[0]);
+    let bytes = value.and_then(|config| highwater_config::units::parse_size(&config.value).ok());
+    Ok(bytes
+        .and_then(|bytes| usize::try_from(bytes).ok())
+        .unwrap_or(usize::MAX))
+}
+
+fn feed_options(args: &ProduceArgs) -> FeedOptions {
+    let format = if args.from_json {
+        RecordFormat::Json
+    } else {
+        RecordFormat::Line(LineFormat {
+            key_separator: args.key_separator.as_deref().map(<[u8]>::to_vec),
+            fixed_key: args.key.as_ref().map(|key| key.clone().into_bytes()),
+            null: args.null.as_ref().map(|null| null.clone().into_bytes()),
+        })
+    };
+    FeedOptions {
+        topic: args.topic.clone(),
+        partition: args.partition,
+        delimiter: args.delimiter.to_vec(),
+        format,
+        headers: args
+            .headers
+            .iter()
+            .map(|header| (header.name.clone(), header.value.clone()))
+            .collect(),
+        rate: args.rate,
+        limit: args.limit,
+    }
+}
+
+pub(super) async fn send(
+    args: &ProduceArgs,
+    input: Input,
+    producer: &Producer,
+) -> Result<(Stopped, Feed), Failure> {
+    let mut interrupt = Interrupt::listen()?;
+    let progress = if input.is_terminal() || args.output.json() {
+        Progress::hidden()
+    } else {
+        Progress::bytes(input.bytes_total())
+    };
+    let names = input.names();
+    let mut feed = Feed::new(feed_options(args), producer.clone());
+    if args.limit == Some(0) {
+        return Ok((Stopped::Done, feed));
+    }
+    let mut blocks = input
+        .start(args.delimiter.to_vec(), BATCH_BYTES_MAX_LIMIT as usize)
+        .map_err(|error| Failure::error(format!("cannot start to read: {error}")))?;
+    let stopped = loop {
+        let block = tokio::select! {
+            biased;
+            () = interrupt.wait() => break Stopped::Interrupted,
+            block = blocks.recv() => block,
+        };
+        let block = match block {
+            None if args.transaction.is_some() => {
+                break match tokio::time::timeout(SIGNAL_GRACE, interrupt.wait()).await {
+                    Ok(()) => Stopped::Interrupted,
+                    Err(_) => Stopped::Done,
+                };
+            }
+            None => break Stopped::Done,
+            Some(Err(failure)) => break Stopped::Failed(failure),
+            Some(Ok(block)) => block,
+        };
+        let origin = Origin {
+            source: block.source,
+            name: &names[block.source],
+        };
+        match feed.send_block(origin, &block.bytes, &mut interrupt).await {
+            Ok(Flow::More) => {}
+            Ok(Flow::Enough) if interrupt.is_set() => break Stopped::Interrupted,
+            Ok(Flow::Enough) => break Stopped::Done,
+            Err(failure) => break Stopped::Failed(failure),
+        }
+        progress.advance(
+            block.bytes.len() as u64,
+            feed.acknowledgements().acknowledged(),
+        );
+    };
+    Ok((stopped, feed))
+}
+
+/// The final line on stderr.
+pub(super) fn report(
+    args: &ProduceArgs,
+    tally: &Tally,
+    sent: u64,
+    took: Duration,
+) -> Result<(), Failure> {
+    let seconds = took.as_secs_f64();
+    let rate = if seconds > 0.0 {
+        tally.acknowledged as f64 / seconds
+    } else {
+        0.0
+    };
+    if args.output.json() {
+        output::note(json!({
+            "records": sent,
+            "acknowledged": tally.acknowledged,
+            "failed": sent - tally.acknowledged,
+            "seconds": seconds,
+        }));
+        return Ok(());
+    }
+    let acknowledged = output::count(tally.acknowledged, "record");
+    let how = if args.acks == Acks::None {
+        "sent, unacknowledged (--acks 0)"
+    } else {
+        "acknowledged"
+    };
+    output::note(format_args!(
+        "{acknowledged} {how} in {seconds:.3} s ({rate:.0} records/s)"
+    ));
+    Ok(())
+}
+
+pub(super) fn finish(
+    tally: &Tally,
+    sent: u64,
+    undelivered: Option<String>,
+    stopped: Stopped,
+) -> Outcome {
+    let lost = sent - tally.acknowledged;
+    if lost > 0 {
+        // Invalid input aborts a transaction, and with it the records that were not sent yet.
+        let why_stopped = match &stopped {
+            Stopped::Failed(failure) => format!("{}; ", failure.message),
+            Stopped::Done | Stopped::Interrupted => String::new(),
+        };
+        let of = format!(
+            "{why_stopped}{lost} of {} not acknowledged",
+            output::count(sent, "record")
+        );
+        let cause = tally.first_error.clone().map(Failure::from);
+        return Err(match cause {
+            Some(cause) => Failure {
+                message: format!("{of}: {}", cause.message),
+                ..cause
+            },
+            None => Failure::error(format!("{of}: {}", undelivered.unwrap_or_default())),
+        });
+    }
+    match stopped {
+        Stopped::Done => Ok(Exit::Ok),
+        Stopped::Interrupted => Ok(Exit::Interrupted),
+        Stopped::Failed(failure) => Err(failure),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_records_do_not_hide_invalid_input() {
+        let tally = Tally {
+            acknowledged: 0,
+            first_error: None,
+        };
+        let stopped = Stopped::Failed(Failure::error("record 2 is invalid"));
+        let failure = finish(&tally, 1, Some("aborted".to_owned()), stopped).unwrap_err();
+        let expected = "record 2 is invalid; 1 of 1 record not acknowledged: aborted";
+        assert_eq!(failure.message, expected);
+    }
+}

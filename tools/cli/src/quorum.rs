@@ -1,0 +1,138 @@
+//! `highwater quorum`: recovery of the metadata quorum from the data directory of a stopped broker.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use highwater_broker::{LostQuorum, QuorumRecoveryError};
+use serde_json::json;
+
+use crate::exit::{Exit, Failure, Outcome};
+use crate::options::OutputArgs;
+use crate::{output, replicas};
+
+/// Arguments of `highwater quorum`.
+#[derive(Debug, Args)]
+pub(crate) struct QuorumArgs {
+    #[command(subcommand)]
+    verb: QuorumVerb,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum QuorumVerb {
+    /// Start a new metadata quorum after a majority of the voters was lost permanently
+    Recover(RecoverArgs),
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Without --accept-metadata-loss the command only reports. Compare the last entries of all remaining nodes, and
+recover the node with the highest term and, if terms are equal, the highest index. The broker must be stopped.
+ docs/OPERATIONS.md, \"Quorum lost permanently\", has every step.
+
+Examples:
+  highwater quorum recover --data-dir highwater-data
+  highwater quorum recover --data-dir highwater-data --accept-metadata-loss")]
+struct RecoverArgs {
+    /// The data directory of a stopped broker
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// The broker's configuration file, for the certificate with which the other nodes are asked
+    #[arg(short = 'c', long, value_name = "FILE", env = "HIGHWATER_CONFIG")]
+    config: Option<PathBuf>,
+    /// Start the new quorum. Metadata that this node had not received is lost, and committed records may be
+    #[arg(long)]
+    accept_metadata_loss: bool,
+    /// Start the new quorum even if a majority of the voters responds, or another node was recovered already
+    #[arg(long, requires = "accept_metadata_loss")]
+    force: bool,
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &QuorumArgs) -> Outcome {
+    match &args.verb {
+        QuorumVerb::Recover(recover) => run_recover(recover, args.output.json()).await,
+    }
+}
+
+async fn run_recover(args: &RecoverArgs, json: bool) -> Outcome {
+    let lost = LostQuorum::read(&args.data_dir).map_err(|error| failure(&error))?;
+    let (term, index) = lost.last_entry();
+    let (topics, partitions) = lost.topics_and_partitions();
+    let (node, cluster) = (lost.node_id(), lost.cluster_id());
+    let (voters, nodes) = (lost.voters().to_vec(), lost.nodes());
+    let damage = lost.damage().map(str::to_owned);
+    if args.accept_metadata_loss && !args.force {
+        let config = crate::config::of_broker(args.config.clone())?;
+        lost.check_lost(&config)
+            .await
+            .map_err(|error| failure(&error))?;
+    }
+    let generation = if args.accept_metadata_loss {
+        Some(lost.recover().map_err(|error| failure(&error))?)
+    } else {
+        None
+    };
+    if json {
+        output::print_json(&json!({
+            "recovered": generation.is_some(),
+            "cluster_id": cluster.to_string(),
+            "node": node.get(),
+            "voters": voters,
+            "last_term": term,
+            "last_index": index,
+            "nodes": nodes,
+            "topics": topics,
+            "partitions": partitions,
+            "damage": damage,
+        }))?;
+        return Ok(Exit::Ok);
+    }
+    output::print(format_args!(
+        "node {node} of cluster {cluster}\n\
+         voters       {}\n\
+         last entry   term {term}, index {index}\n\
+         metadata     nodes {}; {topics} topics with {partitions} partitions\n",
+        replicas::join(&voters),
+        replicas::join(&nodes),
+    ))?;
+    if let Some(damage) = damage {
+        output::note(format_args!(
+            "metadata after the last entry may exist, but cannot be read: {damage}"
+        ));
+    }
+    if generation.is_some() {
+        output::print(format_args!(
+            "\nNode {node} is now the only voter of a new metadata quorum. Start it first, and then the other\n\
+             remaining nodes with this one among their seeds. When every node that can come back has joined,\n\
+             check the topics' retention settings, then elect leaders:\n  \
+             highwater partition elect --unclean --offline --accept-data-loss\n"
+        ))?;
+    } else {
+        output::print(format_args!(
+            "\nNothing was changed. With --accept-metadata-loss node {node} starts a new metadata quorum, and the \
+             old one\nis given up for good. Only do this if a majority of the voters will never come back:\n\
+             - changes of topics, settings, replicas and members after the last entry above are lost;\n\
+             - committed records are lost if no remaining replica has them;\n\
+             - no partition is served until you have elected leaders.\n"
+        ))?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn failure(error: &QuorumRecoveryError) -> Failure {
+    let failure = |exit, code| Failure::new(exit, code, error.to_string());
+    match error {
+        QuorumRecoveryError::NoCluster(_) | QuorumRecoveryError::NoMetadata(_) => {
+            failure(Exit::NotFound, "no_metadata")
+        }
+        QuorumRecoveryError::Lock(_) => {
+            failure(Exit::Error, "locked").hint("stop the broker that uses this directory")
+        }
+        QuorumRecoveryError::NotLost { .. } | QuorumRecoveryError::RecoveredAlready { .. } => {
+            failure(Exit::Error, "not_lost").hint("to start a new quorum anyway, add --force")
+        }
+        _ => failure(Exit::Error, "not_recovered"),
+    }
+}

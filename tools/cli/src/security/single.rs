@@ -1,0 +1,123 @@
+//! `highwater broker --secure`: one broker that makes and renews its own certificates, in `security/` of its data directory.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use highwater_client::NodeId;
+use highwater_config::{BrokerConfig, Origin, Origins};
+use highwater_security::pki::{Holder, Pki, YEAR};
+use highwater_security::tls::{Facts, now};
+
+use super::directory::{self, Node};
+use crate::exit::Failure;
+
+/// The directory of the certificates, in the data directory.
+const DIR: &str = "security";
+
+const FIRST_PASSWORD: &str = "security.first.user.password.file";
+
+/// A start renews certificates that have less than this many seconds left.
+const RENEWED_WITHIN: i64 = 180 * 24 * 3600;
+
+/// The certificates of a single broker.
+#[derive(Debug)]
+pub(crate) struct Secured {
+    pki: Pki,
+    node: NodeId,
+}
+
+/// Refuses to open a closed broker because the flag was forgotten. Users that anybody creates meanwhile would stay valid.
+pub(crate) fn check_stays_closed(config: &BrokerConfig) -> Result<(), Failure> {
+    if config.security.mode.is_some() || !config.data_dir.join(DIR).exists() {
+        return Ok(());
+    }
+    let dir = config.data_dir.display();
+    Err(
+        Failure::usage(format!("the broker of {dir} has run with --secure"))
+            .hint("add --secure, or open it with --set security.mode=off"),
+    )
+}
+
+/// Makes what is missing for a broker with this configuration.
+pub(crate) fn secure(config: &BrokerConfig) -> Result<Secured, Failure> {
+    if !config.seeds.is_empty() {
+        return Err(
+            Failure::usage("--secure is for a broker without cluster.seeds")
+                .hint("`highwater security init` makes the certificates of a cluster"),
+        );
+    }
+    let mut hosts = config.hosts();
+    let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    hosts.extend(machine.split_whitespace().map(str::to_owned));
+    hosts.push("localhost".to_owned());
+    hosts.sort_unstable();
+    hosts.dedup();
+    let id = config.node_id.unwrap_or(NodeId::new(1));
+    let node = [Node { id, hosts }];
+    let dir = config.data_dir.join(DIR);
+    let own_lists = dir.join(Holder::Node(id).to_string()).join("revoked.pem");
+    if let Some(lists) = &config.tls.revocations
+        && std::path::absolute(lists).ok() != std::path::absolute(own_lists).ok()
+    {
+        let message = "--secure uses its own revocation lists, and would ignore tls.crl.file";
+        return Err(Failure::usage(message).hint(
+            "remove the setting and use `highwater security revoke`, or set security.mode=on with your own files",
+        ));
+    }
+    let pki = match Pki::open(&dir) {
+        Ok(pki) => pki,
+        Err(_) => directory::init(&dir, None, &node, YEAR)?,
+    };
+    let facts = |holder: &Holder| Facts::read(&pki.key_files(holder).certificate).ok();
+    let has_hosts = |facts: Facts| node[0].hosts.iter().all(|host| facts.hosts.contains(host));
+    if !facts(&Holder::Node(id)).is_some_and(has_hosts) {
+        directory::issue(&pki, &node, &[], YEAR)?;
+    }
+    let ends_soon =
+        |holder| facts(&holder).is_some_and(|facts| facts.not_after - now() < RENEWED_WITHIN);
+    if ends_soon(Holder::Node(id))
+        || ends_soon(directory::admin()) && !pki.is_revoked(&directory::admin())?
+    {
+        pki.renew(YEAR)?;
+    }
+    Ok(Secured { pki, node: id })
+}
+
+impl Secured {
+    /// The settings that close the broker, each `KEY=VALUE`.
+    pub(crate) fn settings(&self) -> Vec<String> {
+        let password = self
+            .pki
+            .dir_of(&directory::admin())
+            .join(directory::PASSWORD_FILE);
+        let files = self.pki.settings(self.node).into_iter();
+        let files = files.chain([(FIRST_PASSWORD, password)]);
+        let files = files.map(|(key, path)| format!("{key}={}", path.display()));
+        // The broker is the only one that connects there.
+        let others = ["security.mode=on", "broker.listen=127.0.0.1:0"];
+        files.chain(others.map(str::to_owned)).collect()
+    }
+
+    /// A warning for each file that the configuration names, and that [`Self::settings`] replaces.
+    pub(crate) fn overridden(&self, origins: &Origins) -> Vec<String> {
+        let keys = self.pki.settings(self.node).into_iter().map(|(key, _)| key);
+        keys.chain([FIRST_PASSWORD])
+            .filter(|key| *origins.of(key) != Origin::Default)
+            .map(|key| format!("`{key}` is ignored: --secure uses its own files"))
+            .collect()
+    }
+
+    /// Writes the `client.toml` of the administrator for the address at which the broker listens, and returns its path.
+    pub(crate) fn announce(
+        &self,
+        config: &BrokerConfig,
+        address: SocketAddr,
+    ) -> Result<PathBuf, Failure> {
+        let host = config.listen.rsplit_once(':').map(|(host, _)| host);
+        let host = host.filter(|_| !address.ip().is_unspecified());
+        let own = format!("{}:{}", host.unwrap_or("localhost"), address.port());
+        let bootstrap = [config.advertised_listen.clone().unwrap_or(own)];
+        directory::write_client_file(&self.pki, &directory::admin(), &bootstrap, true)?;
+        Ok(self.pki.dir_of(&directory::admin()).join("client.toml"))
+    }
+}

@@ -1,0 +1,219 @@
+//! `highwater topic trim`
+
+use clap::Args;
+use highwater_config::RESTORE_ID;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
+use highwater_protocol::messages::OffsetSpec;
+use serde_json::json;
+
+use super::bounds::{offsets, partition_bounds};
+use super::select_partitions;
+use crate::connect::{Session, confirm};
+use crate::exit::{Exit, Failure, Outcome};
+use crate::moment::{Moment, now};
+use crate::output::{self, Column, Rows};
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+On a terminal it asks first; -y skips that. The records are gone at once. Disk space is freed by
+whole segments, or within one if that frees at least half of the partition.
+
+Examples:
+  highwater topic trim orders --before 1000 -p 0
+  highwater topic trim orders --before @-7d
+  highwater topic trim orders --before end                everything there is
+  highwater topic trim orders --before @2026-01-01 --dry-run")]
+pub(super) struct TrimArgs {
+    /// Name of the topic
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// The first record to keep: an offset, @TIME, or end
+    #[arg(long, value_name = "WHERE", value_parser = parse_before)]
+    before: Before,
+    /// Only these partitions; can be repeated, or separated by commas
+    #[arg(
+        short = 'p',
+        long = "partition",
+        value_name = "N",
+        value_delimiter = ','
+    )]
+    partitions: Vec<PartitionId>,
+    /// Do not ask for confirmation
+    #[arg(short = 'y', long)]
+    yes: bool,
+    /// Show what would be deleted, without deleting it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The first record to keep.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Before {
+    Offset(Offset),
+    Time(Timestamp),
+    End,
+}
+
+fn parse_before(text: &str) -> Result<Before, String> {
+    const FORM: &str = "write an offset, @TIME or end";
+    if text == "end" {
+        return Ok(Before::End);
+    }
+    match text.strip_prefix('@') {
+        Some(time) => Moment::parse(time)
+            .map(|moment| Before::Time(moment.at(now())))
+            .map_err(|error| error.to_string()),
+        None => match text.parse::<u64>() {
+            Ok(offset) if offset <= Offset::MAX.get() && !text.starts_with('+') => {
+                Ok(Before::Offset(Offset::new(offset)))
+            }
+            _ => Err(FORM.to_owned()),
+        },
+    }
+}
+
+/// What is trimmed of a partition.
+struct Cut {
+    partition: PartitionId,
+    start: Offset,
+    to: Offset,
+}
+
+impl Cut {
+    fn records(&self) -> u64 {
+        self.to.records_since(self.start)
+    }
+}
+
+pub(super) async fn run(args: &TrimArgs, session: &Session) -> Outcome {
+    let cuts = plan(args, session).await?;
+    check_live(&args.name, session).await?;
+    let records: u64 = cuts.iter().map(Cut::records).sum();
+    if args.dry_run {
+        show(&cuts, false, session)?;
+        return Ok(Exit::Ok);
+    }
+    if records > 0 {
+        let counted = output::count(records, "record");
+        confirm(
+            &format!("Delete {counted} of {} permanently?", args.name),
+            args.yes,
+        )?;
+    }
+    // Also where the leader has nothing left to delete: an earlier attempt may not have reached its followers.
+    let wanted: Vec<_> = cuts
+        .iter()
+        .filter(|cut| cut.to > Offset::ZERO)
+        .map(|cut| (cut.partition, Some(cut.to)))
+        .collect();
+    session.admin().delete_records(&args.name, &wanted).await?;
+    show(&cuts, records > 0, session)?;
+    Ok(Exit::Ok)
+}
+
+/// Brokers let a restore set the log start of its locked topic, and cannot tell it from this command.
+async fn check_live(name: &str, session: &Session) -> Result<(), Failure> {
+    let admin = session.admin();
+    let lock = match admin.describe_configs(name, Some(&[RESTORE_ID])).await {
+        // Deleting records needs no right to read settings.
+        Err(error) if error.broker_code() == Some(ErrorCode::NotAuthorized) => return Ok(()),
+        found => found?,
+    };
+    if lock.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "topic {name} is being restored from a backup, which could not finish without these records"
+    );
+    Err(Failure::new(Exit::Error, "PreconditionFailed", message)
+        .hint("finish `highwater backup restore` first"))
+}
+
+async fn plan(args: &TrimArgs, session: &Session) -> Result<Vec<Cut>, Failure> {
+    let admin = session.admin();
+    let partitions = select_partitions(session, &args.name, &args.partitions).await?;
+    let bounds = partition_bounds(&admin, &args.name, &partitions).await?;
+    let at_time = match args.before {
+        Before::Time(time) => {
+            offsets(&admin, &args.name, &partitions, OffsetSpec::At(time)).await?
+        }
+        Before::Offset(_) | Before::End => Default::default(),
+    };
+    bounds
+        .iter()
+        .map(|(partition, bounds)| {
+            let to = match args.before {
+                Before::Offset(offset) => offset,
+                Before::End => bounds.end,
+                // No record that new: all are older.
+                Before::Time(_) => at_time.get(partition).copied().unwrap_or(bounds.end),
+            };
+            if to > bounds.end {
+                let message = format!(
+                    "{}/{partition} ends at offset {}: cannot trim before {to}",
+                    args.name, bounds.end
+                );
+                return Err(Failure::new(Exit::Error, "OffsetOutOfRange", message)
+                    .hint("-p selects partitions; --before end deletes all records"));
+            }
+            Ok(Cut {
+                partition: *partition,
+                start: bounds.start,
+                to: to.max(bounds.start),
+            })
+        })
+        .collect()
+}
+
+fn show(cuts: &[Cut], done: bool, session: &Session) -> Result<(), Failure> {
+    if session.json {
+        let list: Vec<_> = cuts
+            .iter()
+            .map(|cut| {
+                json!({
+                    "partition": cut.partition.get(),
+                    "start_offset_before": cut.start.get(),
+                    "start_offset": cut.to.get(),
+                    "records": cut.records(),
+                    "trimmed": done,
+                })
+            })
+            .collect();
+        return output::print_json(&list);
+    }
+    let mut rows = Rows::new(&[
+        Column::Number("PARTITION"),
+        Column::Number("START BEFORE"),
+        Column::Number("START"),
+        Column::Number(if done {
+            "RECORDS DELETED"
+        } else {
+            "RECORDS TO DELETE"
+        }),
+    ]);
+    for cut in cuts {
+        rows.push([
+            cut.partition.to_string(),
+            cut.start.to_string(),
+            cut.to.to_string(),
+            cut.records().to_string(),
+        ]);
+    }
+    output::print(rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_as_typed() {
+        assert_eq!(parse_before("end"), Ok(Before::End));
+        assert_eq!(parse_before("7"), Ok(Before::Offset(Offset::new(7))));
+        assert!(matches!(parse_before("@-7d"), Ok(Before::Time(_))));
+        for bad in ["", "start", "-1", "+1", "@", "9223372036854775808"] {
+            assert!(parse_before(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! `highwater txn`: transactions, and those that nobody ends. One file per verb.
+
+mod abort;
+mod describe;
+mod hanging;
+mod list;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use highwater_client::{Timestamp, TransactionState};
+
+use crate::connect::Session;
+use crate::exit::Outcome;
+use crate::moment::now;
+use crate::options::{ConnectArgs, OutputArgs};
+
+/// Arguments of `highwater txn`.
+#[derive(Debug, Args)]
+pub(crate) struct TxnArgs {
+    #[command(subcommand)]
+    verb: TxnVerb,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum TxnVerb {
+    /// List transactional ids and their transactions
+    List(list::ListArgs),
+    /// Show the transaction of a transactional id
+    Describe(describe::DescribeArgs),
+    /// Find open transactions that no coordinator will end
+    Hanging(hanging::HangingArgs),
+    /// Abort a transaction
+    Abort(abort::AbortArgs),
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &TxnArgs) -> Outcome {
+    let session = Session::open(&args.connect, &args.output).await?;
+    match &args.verb {
+        TxnVerb::List(args) => list::run(args, &session).await,
+        TxnVerb::Describe(args) => describe::run(args, &session).await,
+        TxnVerb::Hanging(args) => hanging::run(args, &session).await,
+        TxnVerb::Abort(args) => abort::run(args, &session).await,
+    }
+}
+
+const fn state_name(state: TransactionState) -> &'static str {
+    match state {
+        TransactionState::Empty => "empty",
+        TransactionState::Ongoing => "ongoing",
+        TransactionState::PrepareCommit => "prepare_commit",
+        TransactionState::PrepareAbort => "prepare_abort",
+        TransactionState::CompleteCommit => "complete_commit",
+        TransactionState::CompleteAbort => "complete_abort",
+    }
+}
+
+/// The time since a moment, by the clock of this machine.
+fn since(moment: Timestamp) -> Duration {
+    let millis = now().millis().saturating_sub(moment.millis());
+    Duration::from_millis(u64::try_from(millis).unwrap_or(0))
+}

@@ -1,0 +1,51 @@
+//! `highwater txn describe`
+
+use clap::Args;
+use highwater_protocol::views::TransactionView;
+use serde_json::json;
+
+use super::{since, state_name};
+use crate::connect::Session;
+use crate::exit::{Exit, Outcome};
+use crate::moment::now;
+use crate::output::{self, short_duration};
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  highwater txn describe billing-7")]
+pub(super) struct DescribeArgs {
+    /// The transactional id
+    #[arg(value_name = "ID")]
+    id: String,
+}
+
+pub(super) async fn run(args: &DescribeArgs, session: &Session) -> Outcome {
+    let found = session.admin().describe_transaction(&args.id).await?;
+    if session.json {
+        output::print_json(&json!(TransactionView::new(found, now())))?;
+        return Ok(Exit::Ok);
+    }
+    let partitions: Vec<_> = found.partitions.iter().map(ToString::to_string).collect();
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let open = found.begun.map(|begun| short_duration(since(begun)));
+    output::print(format_args!(
+        "\
+transactional id  {}
+state             {}
+open for          {} (aborted after {})
+producer          {}, epoch {}
+coordinator       {}
+partitions        {}
+",
+        found.transactional_id,
+        state_name(found.state),
+        or_dash(open),
+        short_duration(found.timeout),
+        found.producer_id,
+        found.producer_epoch,
+        or_dash(found.coordinator.map(|node| node.to_string())),
+        or_dash(Some(partitions.join(" ")).filter(|text| !text.is_empty())),
+    ))?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,160 @@
+//! `highwater user`: the users of the cluster.
+
+mod password;
+
+use clap::{Args, Subcommand};
+use highwater_client::{UserChange, UserDescription};
+use serde_json::json;
+
+use self::password::PasswordArgs;
+use crate::connect::{Session, confirm};
+use crate::exit::{Exit, Outcome};
+use crate::options::{ConnectArgs, OutputArgs};
+use crate::output::{self, Column, Rows};
+
+/// Arguments of `highwater user`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A password is never an argument, which process lists and histories would show. It is asked for on the terminal,
+read from stdin or a file, or made up and written to a file. It does not leave this machine.
+
+Examples:
+  highwater user create billing --generate billing.password
+  highwater user create alice --administrator
+  highwater user password billing --from new.password
+  highwater user list")]
+pub(crate) struct UserArgs {
+    #[command(subcommand)]
+    verb: UserVerb,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum UserVerb {
+    /// Create a user
+    Create {
+        /// The name, without User:
+        name: String,
+        /// The user may do everything
+        #[arg(long)]
+        administrator: bool,
+        #[command(flatten)]
+        password: PasswordArgs,
+    },
+    /// Change a password, and close the connections that have used the old one
+    Password {
+        /// The name, without User:
+        name: String,
+        #[command(flatten)]
+        password: PasswordArgs,
+    },
+    /// Make a user an administrator
+    Promote {
+        /// The name, without User:
+        name: String,
+    },
+    /// Make an administrator an ordinary user
+    Demote {
+        /// The name, without User:
+        name: String,
+    },
+    /// List the users
+    List,
+    /// Delete a user with its tokens
+    Delete {
+        /// The name, without User:
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(short = 'y', long)]
+        yes: bool,
+    },
+}
+
+/// Runs the command.
+pub(crate) async fn run(args: &UserArgs) -> Outcome {
+    let session = Session::open(&args.connect, &args.output).await?;
+    let admin = session.admin();
+    let (user, done) = match &args.verb {
+        UserVerb::Create {
+            name,
+            administrator,
+            password,
+        } => {
+            let user = UserChange::new(name).administrator(*administrator);
+            let created = admin.create_user(password.apply(user)?).await;
+            (password.settle(created)?, "is created")
+        }
+        UserVerb::Password { name, password } => {
+            let changed = admin.alter_user(password.apply(UserChange::new(name))?);
+            let user = password.settle(changed.await)?;
+            match user.passwords.is_empty() {
+                true => (user, "has no password"),
+                false => (user, "has a new password"),
+            }
+        }
+        UserVerb::Promote { name } => {
+            let change = UserChange::new(name).administrator(true);
+            (admin.alter_user(change).await?, "is an administrator")
+        }
+        UserVerb::Demote { name } => {
+            let change = UserChange::new(name).administrator(false);
+            (admin.alter_user(change).await?, "is no administrator")
+        }
+        UserVerb::List => return list(&session).await,
+        UserVerb::Delete { name, yes } => return delete(&session, name, *yes).await,
+    };
+    if session.json {
+        output::print_json(&user)?;
+    } else {
+        output::print(format_args!("user {} {done}\n", user.name))?;
+    }
+    Ok(Exit::Ok)
+}
+
+async fn list(session: &Session) -> Outcome {
+    let users = session.admin().list_users().await?;
+    if session.json {
+        output::print_json(&users)?;
+    } else if users.is_empty() {
+        output::note("no users yet");
+    } else {
+        output::print(to_rows(&users))?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn to_rows(users: &[UserDescription]) -> Rows {
+    let mut rows = Rows::new(&[
+        Column::Text("USER"),
+        Column::Text("ADMINISTRATOR"),
+        Column::Text("PASSWORD"),
+    ]);
+    for user in users {
+        let passwords = user.passwords.iter();
+        let mechanisms: Vec<_> = passwords.map(|one| one.hash.mechanism()).collect();
+        rows.push([
+            user.name.clone(),
+            if user.administrator { "yes" } else { "no" }.to_owned(),
+            match mechanisms.is_empty() {
+                true => "-".to_owned(),
+                false => mechanisms.join(", "),
+            },
+        ]);
+    }
+    rows
+}
+
+async fn delete(session: &Session, name: &str, yes: bool) -> Outcome {
+    confirm(&format!("Delete user {name} with its tokens?"), yes)?;
+    let tokens = session.admin().delete_user(name).await?;
+    if session.json {
+        output::print_json(&json!({ "name": name, "tokens": tokens }))?;
+    } else {
+        let tokens = output::count(tokens.into(), "token");
+        output::print(format_args!("user {name} is deleted, with {tokens}\n"))?;
+    }
+    Ok(Exit::Ok)
+}

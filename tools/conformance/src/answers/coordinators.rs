@@ -1,0 +1,209 @@
+//! Answers for the consumer group and for the transactional id.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::codec::Decoder;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::{NodeId, PartitionId};
+use highwater_protocol::messages as m;
+use tokio::time::Instant;
+
+use super::{Answer, when};
+use crate::connection::Theatre;
+use crate::group::GROUP;
+use crate::log::{NOW, Refused};
+use crate::responses::{self, Reply};
+use crate::script::{Act, Script};
+use crate::stage::Stage;
+use crate::transactions::TRANSACTIONAL_ID;
+
+/// Names the coordinator, which is the same for all ids.
+pub(super) fn find(
+    stage: &mut Stage,
+    node: NodeId,
+    request: m::FindCoordinatorRequest,
+) -> m::FindCoordinatorResponse {
+    let (leader, epoch) = stage.coordinator.told_by(node);
+    let broker = leader.map(|leader| stage.endpoint(leader));
+    responses::coordinators(request, broker.as_ref(), epoch)
+}
+
+/// Answers a request to the coordinator.
+pub(super) fn answer(
+    theatre: &Arc<Theatre>,
+    (stage, script): (&mut Stage, &mut dyn Script),
+    node: NodeId,
+    (api, frame): (ApiKey, Decoder),
+    reply: Reply,
+) -> Result<Answer, Refused> {
+    if stage.coordinator.leader != Some(node) {
+        let message = "another broker is the coordinator";
+        let refused = Refused::new(ErrorCode::NotCoordinator, message);
+        stage.journal.refused();
+        return Ok(Answer::Now(reply.error(&refused)));
+    }
+    Ok(match api {
+        ApiKey::GroupHeartbeat => heartbeat(theatre, stage, node, reply.request(frame)?, reply),
+        ApiKey::OffsetCommit => {
+            let committed = commit(stage, script, reply.request(frame)?);
+            Answer::Now(reply.encode(stage, &committed))
+        }
+        ApiKey::OffsetFetch => reply.ok(&fetch(stage, reply.request(frame)?)),
+        ApiKey::InitTransactions => {
+            let started = start(stage, &reply.request(frame)?);
+            Answer::Now(reply.encode(stage, &started))
+        }
+        ApiKey::EndTransaction => end(stage, script, &reply.request(frame)?, reply),
+        _ => return Err(Refused::new(ErrorCode::UnknownApi, "not offered")),
+    })
+}
+
+fn check_id(asked: &str, id: &str) -> Result<(), Refused> {
+    if asked == id {
+        return Ok(());
+    }
+    let message = format!("the task is about the id `{id}`, not about `{asked}`");
+    Err(Refused::new(ErrorCode::InvalidRequest, message))
+}
+
+/// Holds the response until there is news, or the time limit is reached.
+fn heartbeat(
+    theatre: &Arc<Theatre>,
+    stage: &mut Stage,
+    node: NodeId,
+    request: m::GroupHeartbeatRequest,
+    reply: Reply,
+) -> Answer {
+    let now = stage.journal.elapsed();
+    let heard = check_id(&request.group_id, GROUP).and_then(|()| stage.group.hear(&request, now));
+    if let Err(refused) = heard {
+        return Answer::Now(reply.encode::<m::GroupHeartbeatResponse>(stage, &Err(refused)));
+    }
+    let wait = request.wait_ms_max.min(request.session_timeout_ms / 3);
+    let deadline = Instant::now() + Duration::from_millis(wait.into());
+    when(theatre, node, move |stage| {
+        let numbers = stage.numbers.id;
+        let is_due = Instant::now() >= deadline;
+        let response = stage.group.respond(&request, numbers, is_due)?;
+        Some(reply.encode(stage, &response))
+    })
+}
+
+/// Stores the offset, unless the script or the group refuses it.
+fn commit(
+    stage: &mut Stage,
+    script: &mut dyn Script,
+    request: m::OffsetCommitRequest,
+) -> Result<m::OffsetCommitResponse, Refused> {
+    check_id(&request.group_id, GROUP)?;
+    if request.transaction.is_some() {
+        let message = "no scenario has offsets in transactions";
+        return Err(Refused::new(ErrorCode::Unsupported, message));
+    }
+    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    let Some(offset) = partitions.map(|partition| partition.offset).next() else {
+        return Err(Refused::new(ErrorCode::InvalidRequest, "no offsets"));
+    };
+    let checked = stage.group.check_commit(request.member.as_ref());
+    let checked = checked.and_then(|()| script.on_commit(stage, offset).map_or(Ok(()), Err));
+    let refused = match checked {
+        Ok(()) => {
+            stage.group.commit(offset);
+            None
+        }
+        Err(refused) if refused.code == ErrorCode::StaleMemberEpoch => Some(refused),
+        Err(refused) => return Err(refused),
+    };
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter();
+        let partitions = partitions.map(|partition| m::GroupPartitionResult {
+            partition: partition.partition,
+            error: refused
+                .as_ref()
+                .map_or(ErrorCode::None, |refused| refused.code),
+            message: refused.as_ref().map(|refused| refused.message.clone()),
+        });
+        m::GroupTopicResult {
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+        }
+    });
+    let topics = topics.collect();
+    Ok(m::OffsetCommitResponse { topics })
+}
+
+fn fetch(stage: &Stage, request: m::OffsetFetchRequest) -> m::OffsetFetchResponse {
+    let group = &stage.group;
+    let is_refused = request.stable_only && group.is_unstable;
+    let committed = group.committed.filter(|_| !is_refused);
+    let partition = m::OffsetFetchPartition {
+        partition: PartitionId::new(0),
+        error: match is_refused {
+            true => ErrorCode::UnstableOffset,
+            false => ErrorCode::None,
+        },
+        committed: committed.map(|offset| m::CommittedOffset {
+            offset,
+            leader_epoch: None,
+            metadata: None,
+            committed_at: NOW,
+        }),
+    };
+    let groups = request.groups.into_iter().map(|asked| {
+        let checked = check_id(&asked.group_id, GROUP).err();
+        m::OffsetFetchGroupResult {
+            group_id: asked.group_id,
+            error: checked
+                .as_ref()
+                .map_or(ErrorCode::None, |refused| refused.code),
+            message: checked.map(|refused| refused.message),
+            topics: vec![m::OffsetFetchTopic {
+                topic_id: stage.numbers.id,
+                partitions: vec![partition.clone()],
+            }],
+        }
+    });
+    let groups = groups.collect();
+    m::OffsetFetchResponse { groups }
+}
+
+fn start(
+    stage: &mut Stage,
+    request: &m::InitTransactionsRequest,
+) -> Result<m::InitTransactionsResponse, Refused> {
+    check_id(&request.transactional_id, TRANSACTIONAL_ID)?;
+    let fresh = stage.fresh_producer();
+    let identity = stage.transactions.start(request.present.as_ref(), fresh)?;
+    stage.write_marker();
+    Ok(m::InitTransactionsResponse { identity })
+}
+
+/// Ends the transaction, unless the script decides otherwise.
+fn end(
+    stage: &mut Stage,
+    script: &mut dyn Script,
+    request: &m::EndTransactionRequest,
+    reply: Reply,
+) -> Answer {
+    let act = script.on_end(stage, request);
+    let ended = match &act {
+        Act::Refuse(refused) => Err(refused.clone()),
+        Act::Ignore => return Answer::Never,
+        Act::Accept | Act::AcceptAndHangUp | Act::AcceptAndReport(_) => {
+            check_id(&request.transactional_id, TRANSACTIONAL_ID)
+                .and_then(|()| stage.transactions.end(&request.identity, request.result))
+        }
+    };
+    if !stage.transactions.are_markers_late {
+        stage.write_marker();
+    }
+    let reported = match act {
+        Act::AcceptAndHangUp => return Answer::HangUp,
+        Act::AcceptAndReport(refused) => ended.and(Err(refused)),
+        _ => ended,
+    };
+    let response = reported.map(|identity| m::EndTransactionResponse { identity });
+    Answer::Now(reply.encode(stage, &response))
+}

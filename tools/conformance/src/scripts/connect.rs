@@ -1,0 +1,34 @@
+//! Scripts for clients that connect.
+
+use highwater_protocol::api_key::ApiKey;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::NodeId;
+
+use crate::judge::Findings;
+use crate::log::Refused;
+use crate::script::Script;
+use crate::stage::Stage;
+
+/// Most attempts: a client with more ignores a permanent refusal by all three brokers.
+const ATTEMPTS_MAX: usize = 12;
+
+/// Every Hello is refused permanently.
+#[derive(Debug, Default)]
+pub(crate) struct WrongCluster;
+
+impl Script for WrongCluster {
+    fn refuse(&mut self, _: &mut Stage, _: NodeId, api: ApiKey) -> Option<Refused> {
+        let message = "this broker is of another cluster";
+        (api == ApiKey::Hello).then(|| Refused::new(ErrorCode::WrongCluster, message))
+    }
+
+    fn judge(&self, stage: &Stage, findings: &mut Findings) {
+        let attempts = stage.journal.connections.len();
+        if attempts > ATTEMPTS_MAX {
+            findings.fault(format!(
+                "it connected {attempts} times, though each answer was that the cluster is another one: that \
+                 is for the application to know"
+            ));
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! What the tabs of a topic share, and the tab with its groups.
+
+pub(super) mod actions;
+pub(super) mod partitions;
+pub(super) mod settings;
+
+use highwater_client::{GroupPosition, TopicDescription};
+use highwater_diagnosis::{Condition, Group, GroupScope, Lag, Scope, Survey};
+use maud::{Markup, html};
+
+use super::{groups, topics};
+use crate::look::{self, Page, Section, Tone};
+use crate::visit::{Answer, Problem, Visit, see_other};
+use crate::{Allow, address};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tab {
+    Records,
+    Partitions,
+    Groups,
+    Settings,
+}
+
+pub(super) async fn page(visit: Visit) -> Answer {
+    let tab = if visit.allows(Allow::Records) {
+        "/browse"
+    } else {
+        "/partitions"
+    };
+    let address = address::topic(visit.part("topic")) + tab;
+    Ok(see_other(&address::with(
+        &address,
+        &[("done", visit.fields.text("done"))],
+    )))
+}
+
+/// The name, the actions and the tabs.
+pub(crate) fn head(visit: &Visit, name: &str, current: Tab) -> Markup {
+    let at = |page: &str| format!("{}/{page}", address::topic(name));
+    let buttons = html! {
+        @if !topics::is_internal(name) {
+            (look::button(visit, &at("send"), "Send a record"))
+            (look::button(visit, &at("add-partitions"), "Add partitions"))
+            (look::button(visit, &at("set-replicas"), "Change replicas"))
+            (look::button(visit, &at("trim"), "Trim"))
+            (look::button(visit, &at("delete"), "Delete"))
+        }
+    };
+    let tabs = [
+        (at("browse"), "Records"),
+        (at("partitions"), "Partitions"),
+        (at("groups"), "Groups"),
+        (at("settings"), "Settings"),
+    ];
+    let shown = &tabs[usize::from(!visit.allows(Allow::Records))..];
+    html! { (look::heading(Section::Topics, name, buttons)) (look::tabs(shown, tabs[current as usize].1)) }
+}
+
+/// The topic of the path. If the survey lacks it, the brokers say whether it is new, missing or forbidden.
+async fn find(visit: &Visit, survey: &Survey) -> Result<TopicDescription, Problem> {
+    let name = visit.part("topic");
+    match survey
+        .topics
+        .iter()
+        .flatten()
+        .find(|topic| topic.name == name)
+    {
+        Some(topic) => Ok(topic.clone()),
+        None => Ok(visit.admin().describe_topic(name).await?),
+    }
+}
+
+pub(super) fn condition(condition: Condition) -> Markup {
+    match condition {
+        Condition::Offline => look::state(Tone::Bad, "offline"),
+        Condition::BelowMinIsr => look::state(Tone::Bad, "below min ISR"),
+        Condition::AtMinIsr => look::state(Tone::Warning, "at min ISR"),
+        Condition::UnderReplicated => look::state(Tone::Warning, "under-replicated"),
+        Condition::Healthy => look::state(Tone::Good, "healthy"),
+    }
+}
+
+/// The groups with committed offsets in a topic, each with its lag there.
+fn readers<'a>(survey: &'a Survey, topic: &TopicDescription) -> Vec<(&'a Group, Lag)> {
+    let all = survey.groups.iter().flat_map(|all| &all.groups);
+    let readers = all.filter_map(|group| {
+        let own = group
+            .positions
+            .iter()
+            .flatten()
+            .filter(|at| at.partition.topic == topic.name);
+        let own: Vec<GroupPosition> = own.cloned().collect();
+        (!own.is_empty()).then(|| (group, Lag::of(&own, topic.partitions.len())))
+    });
+    readers.collect()
+}
+
+pub(super) async fn groups(visit: Visit) -> Answer {
+    let survey = visit
+        .survey(Scope {
+            groups: GroupScope::Lag,
+            ..Scope::BASIC
+        })
+        .await;
+    let topic = find(&visit, &survey).await?;
+    let readers = readers(&survey, &topic);
+    let rows = html! {
+        @for (group, lag) in &readers {
+            tr data-key=(group.name) {
+                td.name { a href=(address::group(&group.name)) { (group.name) } }
+                td { (groups::state(group.state)) }
+                td.n { (group.members) }
+                (groups::lag_cells(Some(lag)))
+                (look::cell(lag.last_commit.map(|at| groups::ago(at, survey.at))))
+            }
+        }
+    };
+    let body = html! {
+        (head(&visit, &topic.name, Tab::Groups))
+        div { (groups::gaps(&survey)) }
+        @if readers.is_empty() {
+            section.empty {
+                p { "No group has committed an offset in this topic. This command reads it as a member of one:" }
+                (look::command(&visit.command(&["consume", &topic.name, "--group", "my-group"])))
+            }
+        } @else {
+            (look::table(&["Group", "State", "#Members", "#Records behind", "#Time behind", "#Last commit"], rows))
+        }
+    };
+    Ok(Page::new(Section::Topics, &topic.name).render(&visit, body))
+}

@@ -1,0 +1,270 @@
+//! Creating, growing, replicating, trimming and deleting a topic.
+
+use highwater_client::{LoadQuery, NewTopic, Offset, PartitionId, sum_topics};
+use highwater_diagnosis::{GroupScope, Scope};
+use maud::html;
+
+use super::readers;
+use crate::action::{self, Action, Plan};
+use crate::address;
+use crate::fields::parse;
+use crate::look::{self, Section, Tone};
+use crate::pages::{groups, load, places};
+use crate::visit::{Answer, Problem, Visit};
+
+pub(crate) async fn create(visit: Visit) -> Answer {
+    let inputs = html! {
+        (action::input(&visit, "name", "Name", "", "Letters, digits, dots, dashes and underscores."))
+        div.pair {
+            (action::input(&visit, "partitions", "Partitions", "", "Empty: the broker's default. More can be added later."))
+            (action::input(&visit, "replicas", "Replicas", "", "Empty: the broker's default."))
+        }
+        label {
+            span { "Settings" }
+            textarea name="settings" rows="3" spellcheck="false" placeholder="retention.ms=3d" { (visit.fields.text("settings")) }
+            small { "One KEY=VALUE on each line. They can be changed later." }
+        }
+    };
+    let action = Action::new(Section::Topics, "Create a topic", "Create topic", "/topics");
+    action
+        .inputs(inputs)
+        .run(&visit, creation(&visit).await)
+        .await
+}
+
+async fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
+    let fields = &visit.fields;
+    let name = fields.needed("name", "Enter a name.")?;
+    let (mut topic, mut words) = (NewTopic::new(name), vec!["topic", "create", name]);
+    if let Some(partitions) = fields.parsed("partitions")? {
+        topic = topic.partitions(partitions);
+        words.extend(["-p", fields.text("partitions").trim()]);
+    }
+    if let Some(replicas) = fields.parsed("replicas")? {
+        topic = topic.replicas(replicas);
+        words.extend(["-r", fields.text("replicas").trim()]);
+    }
+    let lines = fields.text("settings").lines().map(str::trim);
+    let mut settings = Vec::new();
+    for line in lines.filter(|line| !line.is_empty()).take(100) {
+        let pair = line.split_once('=');
+        let (key, value) =
+            pair.ok_or_else(|| Problem::bad(format!("\"{line}\" is not KEY=VALUE.")))?;
+        topic = topic.config(key.trim(), value.trim());
+        settings.push(format!("{}={}", key.trim(), value.trim()));
+    }
+    words.extend(settings.iter().flat_map(|setting| ["-c", setting]));
+    let checked = visit
+        .admin()
+        .create_topic(topic.clone().validate_only())
+        .await?;
+    let effect = html! {
+        p { b { (name) } " gets " (look::count(checked.partitions, "partition")) " with " (look::count(checked.replicas, "replica")) @if checked.partitions > 1 { " each" } "." }
+    };
+    Ok(Plan::new(effect, visit.command(&words), async move {
+        visit.admin().create_topic(topic).await?;
+        Ok(visit.done(&address::topic(name), format!("Topic {name} created.")))
+    }))
+}
+
+pub(crate) async fn delete(visit: Visit) -> Answer {
+    let name = visit.part("topic");
+    let topic = visit.admin().describe_topic(name).await?;
+    let survey = visit
+        .survey(Scope {
+            groups: GroupScope::Lag,
+            ..Scope::BASIC
+        })
+        .await;
+    let query = LoadQuery::new().replicas().only([name]);
+    let loads = load::ask(&visit, &survey, format!("replicas {name}"), query).await;
+    let readers = readers(&survey, &topic);
+    let totals = sum_topics(loads.iter());
+    let total = totals.get(name);
+    let effect = html! {
+        p {
+            "This deletes " b { (look::count(topic.partitions.len(), "partition")) }
+            @if let Some(total) = total { " with " b { (look::count(total.records, "record")) } " (" (look::bytes(total.led_bytes)) ")" }
+            "."
+        }
+        @if total.is_some_and(|total| total.produced_records_per_second > 0) {
+            (look::notice(Tone::Warning, "A producer is writing to this topic."))
+        }
+        @for (group, lag) in readers.iter().take(10) {
+            (look::notice(Tone::Warning, html! {
+                "Group " a href=(address::group(&group.name)) { (group.name) } " reads it"
+                @if let Some(at) = lag.last_commit { "; its last commit was " (groups::ago(at, survey.at)) } "."
+            }))
+        }
+    };
+    let plan = Plan::new(effect, visit.command(&["topic", "delete", name]), async {
+        visit.admin().delete_topic(name).await?;
+        Ok(visit.done("/topics", format!("Topic {name} is deleted.")))
+    });
+    let action = Action::new(
+        Section::Topics,
+        format!("Delete {name}?"),
+        "Delete topic",
+        address::topic(name),
+    );
+    action.typed(name).run(&visit, Ok(plan)).await
+}
+
+pub(crate) async fn add_partitions(visit: Visit) -> Answer {
+    let name = visit.part("topic");
+    let now = visit.admin().describe_topic(name).await?.partitions.len();
+    let back = address::topic(name) + "/partitions";
+    let plan = visit.fields.parsed::<u32>("to").and_then(|to| {
+        let to = to.filter(|to| *to as usize > now);
+        let to = to.ok_or_else(|| Problem::incomplete(&format!("Enter a number above {now}.")))?;
+        let effect = html! {
+            p { (name) " grows from " (now) " to " b { (look::count(to, "partition")) } ". Partitions cannot be removed." }
+            (look::notice(Tone::Warning, "Most keys get another partition, so readers may see their new records before older ones."))
+        };
+        let command = visit.command(&["topic", "add-partitions", name, "--to", &to.to_string()]);
+        let (visit, back) = (&visit, &back);
+        Ok(Plan::new(effect, command, async move {
+            visit.admin().add_partitions(name, to).await?;
+            Ok(visit.done(back, format!("{name} has {to} partitions.")))
+        }))
+    });
+    let inputs = action::input(&visit, "to", "New total", &now.to_string(), "");
+    let action = Action::new(
+        Section::Topics,
+        format!("Add partitions to {name}"),
+        "Add partitions",
+        &back,
+    );
+    action.inputs(inputs).run(&visit, plan).await
+}
+
+pub(crate) async fn set_replicas(visit: Visit) -> Answer {
+    let name = visit.part("topic");
+    let now = visit
+        .admin()
+        .describe_topic(name)
+        .await?
+        .replication_factor();
+    let help = "Every partition gets this number, each replica on another broker.";
+    let inputs = action::input(&visit, "to", "Replicas", &now.to_string(), help);
+    let action = Action::new(
+        Section::Topics,
+        format!("Change the replicas of {name}"),
+        "Change replicas",
+        address::topic(name) + "/partitions",
+    );
+    let plan = replicating(&visit, name).await;
+    action.inputs(inputs).run(&visit, plan).await
+}
+
+async fn replicating<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Problem> {
+    let to = visit.fields.parsed::<u16>("to")?;
+    let to = to.ok_or_else(|| Problem::incomplete("Enter the number of replicas."))?;
+    let checked = visit.admin().validate_replicas(name, to).await?;
+    let replicas = look::count(to, "replica");
+    if checked.before == to && checked.partitions == 0 {
+        return Err(Problem::incomplete(&format!(
+            "{name} has {replicas}. Enter another number."
+        )));
+    }
+    let effect = html! {
+        p {
+            (name) " goes from " (checked.before) " to " b { (replicas) } ", which changes "
+            (look::count(checked.partitions, "partition")) ". Clients can read and write all the time."
+        }
+        @if to < checked.before {
+            (look::notice(Tone::Warning, "Replicas are deleted, so the topic survives fewer failures."))
+        }
+    };
+    let command = visit.command(&["topic", "set-replicas", name, "--to", &to.to_string()]);
+    Ok(Plan::new(effect, command, async move {
+        visit.admin().set_replicas(name, to).await?;
+        Ok(visit.done("/changes", format!("{name} gets {replicas}.")))
+    }))
+}
+
+pub(crate) async fn trim(visit: Visit) -> Answer {
+    let name = visit.part("topic");
+    visit.admin().describe_topic(name).await?;
+    let help = "An offset, @-7d, @2026-01-31T12:00 (in UTC), or end for all records.";
+    let inputs = html! {
+        div.pair {
+            (action::input(&visit, "before", "Delete the records before", "", help))
+            (action::input(&visit, "partitions", "Partitions", "", "With commas. Empty: all."))
+        }
+    };
+    let action = Action::new(
+        Section::Topics,
+        format!("Trim {name}"),
+        "Delete records",
+        address::topic(name) + "/partitions",
+    );
+    action
+        .inputs(inputs)
+        .typed(name)
+        .run(&visit, trimming(&visit, name).await)
+        .await
+}
+
+async fn trimming<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Problem> {
+    let before = visit
+        .fields
+        .needed("before", "Enter the first record to keep.")?;
+    if before.starts_with(['-', '+']) || before == "start" {
+        return Err(Problem::bad("Enter an offset, @TIME or end."));
+    }
+    let partitions = visit.fields.list::<PartitionId>("partitions")?;
+    let mut cuts = places::resolve(visit, name, &partitions, before).await?;
+    if let Some(cut) = cuts.iter().find(|cut| cut.to > cut.bounds.end) {
+        let message = format!(
+            "{name}/{} ends at offset {}.",
+            cut.partition, cut.bounds.end
+        );
+        return Err(Problem::bad(message).hint("Choose the partitions."));
+    }
+    cuts.retain(|cut| cut.to > cut.bounds.start);
+    if cuts.is_empty() {
+        return Err(Problem::conflict("There are no records before that."));
+    }
+    let records = |cut: &places::Resolved| cut.to.records_since(cut.bounds.start);
+    let rows = html! {
+        @for cut in cuts.iter().take(places::SHOWN_MAX) {
+            tr {
+                td.n.narrow { (cut.partition) }
+                td.n { (look::number(cut.bounds.start.get())) }
+                td.n { (look::number(cut.to.get())) }
+                td.n { (look::number(records(cut))) }
+                td { (cut.first_record()) }
+            }
+        }
+    };
+    let effect = html! {
+        p { b { (look::count(cuts.iter().map(records).sum::<u64>(), "record")) } " will be deleted." }
+        (look::table(&["#Partition", "#Start", "#New start", "#Deleted", "First record then"], rows))
+        (places::more(cuts.len()))
+    };
+    let list = look::joined(&partitions, ",");
+    let mut words = vec!["topic", "trim", name, "--before", before];
+    words.extend(["-p", &list].into_iter().filter(|_| !list.is_empty()));
+    let work = async move {
+        let mut shown = Vec::new();
+        for cut in action::shown(visit).split(' ') {
+            let (partition, to) = cut.split_once('=').unwrap_or_default();
+            shown.push((
+                parse::<PartitionId>("plan", partition)?,
+                Some(parse::<Offset>("plan", to)?),
+            ));
+        }
+        visit.admin().delete_records(name, &shown).await?;
+        Ok(visit.done(
+            &(address::topic(name) + "/partitions"),
+            format!("{name} is trimmed."),
+        ))
+    };
+    let shown = look::joined(
+        cuts.iter()
+            .map(|cut| format!("{}={}", cut.partition, cut.to)),
+        " ",
+    );
+    Ok(Plan::new(effect, visit.command(&words), work).pinned(&shown))
+}

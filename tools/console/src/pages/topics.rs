@@ -1,0 +1,186 @@
+//! The list of topics.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use highwater_client::{LoadQuery, TopicDescription, sum_topics};
+use highwater_diagnosis::{Condition, GroupScope, Scope, Survey};
+use highwater_protocol::messages::CoordinatorKind;
+use maud::{Markup, html};
+
+use super::{first_record, load, topic};
+use crate::action::checkbox;
+use crate::address;
+use crate::look::{self, Listing, Page, Section};
+use crate::visit::{Answer, Visit};
+
+/// It takes a request for each group to find the readers of topics, and they rarely change.
+const READERS_LIFETIME: Duration = Duration::from_secs(10);
+const READERS_SHOWN: usize = 3;
+
+pub(super) fn is_internal(name: &str) -> bool {
+    CoordinatorKind::ALL.iter().any(|kind| kind.topic() == name)
+}
+
+/// The number of topics without the internal ones.
+pub(super) fn own(survey: &Survey) -> Option<usize> {
+    let topics = survey.topics.as_ref().ok()?.iter();
+    Some(topics.filter(|topic| !is_internal(&topic.name)).count())
+}
+
+pub(super) async fn page(visit: Visit) -> Answer {
+    let survey = visit.survey(Scope::BASIC).await;
+    let listing = Listing::new(&visit);
+    let filters = html! {
+        (checkbox(&visit, "internal", "Internal topics"))
+        (checkbox(&visit, "troubled", "Only with problems"))
+    };
+    let content = match &survey.topics {
+        Err(gap) => look::missing("the topics", gap),
+        Ok(_)
+            if own(&survey) == Some(0)
+                && !visit.fields.has("internal")
+                && survey.cluster.is_ok() =>
+        {
+            first_record::help(&visit, &survey)
+        }
+        Ok(topics) => list(&visit, &listing, &survey, topics).await,
+    };
+    let body = html! {
+        (look::heading(Section::Topics, "Topics", look::button(&visit, "/create-topic", "Create a topic")))
+        (listing.toolbar("Filter by name", filters))
+        div { (content) }
+    };
+    Ok(Page::new(Section::Topics, "Topics").render(&visit, body))
+}
+
+/// The worst condition of a topic's partitions, and how many are in it.
+fn worst(survey: &Survey, topic: &TopicDescription) -> (Condition, usize) {
+    let conditions = topic
+        .partitions
+        .iter()
+        .map(|one| survey.condition(&topic.name, one));
+    let worst = conditions.clone().min().unwrap_or(Condition::Healthy);
+    (
+        worst,
+        conditions.filter(|condition| *condition == worst).count(),
+    )
+}
+
+async fn list(
+    visit: &Visit,
+    listing: &Listing<'_>,
+    survey: &Survey,
+    topics: &[TopicDescription],
+) -> Markup {
+    let (internal, troubled) = (visit.fields.has("internal"), visit.fields.has("troubled"));
+    let is_wanted = |topic: &&TopicDescription| {
+        listing.matches(&topic.name)
+            && (internal || !is_internal(&topic.name))
+            && (!troubled || worst(survey, topic).0 != Condition::Healthy)
+    };
+    let mut rows: Vec<_> = topics.iter().filter(is_wanted).collect();
+    if rows.is_empty() {
+        return html! { p.empty { "No topic matches." } };
+    }
+    let (mut query, mut name) = (LoadQuery::new().topics(), "topics".to_owned());
+    match listing.sorted_by() {
+        "records" | "size" | "written" => {}
+        key => {
+            match key {
+                "partitions" => rows.sort_by_key(|topic| Reverse(topic.partitions.len())),
+                "state" => rows.sort_by_cached_key(|topic| worst(survey, topic).0),
+                _ => {}
+            }
+            let shown = listing
+                .page(&rows)
+                .0
+                .iter()
+                .map(|topic| topic.name.as_str());
+            name = format!("topics {}", look::joined(shown.clone(), " "));
+            query = query.only(shown);
+        }
+    }
+    let (loads, readers) = tokio::join!(load::ask(visit, survey, name, query), readers(visit));
+    let totals = sum_topics(loads.iter());
+    let total = |topic: &TopicDescription| {
+        totals
+            .get(topic.name.as_str())
+            .filter(|total| total.leaders > 0)
+    };
+    rows.sort_by_cached_key(|topic| {
+        Reverse(total(topic).and_then(|total| match listing.sorted_by() {
+            "records" => Some(total.records),
+            "size" => Some(total.led_bytes),
+            "written" => Some(total.produced_bytes_per_second),
+            _ => None,
+        }))
+    });
+    let (shown, pager) = listing.page(&rows);
+    let heads = html! {
+        (listing.column("Name", "name")) (listing.column("#Partitions", "partitions")) (look::column("#Replicas"))
+        (listing.column("#Records", "records")) (listing.column("#Size", "size")) (listing.column("#Written", "written"))
+        (look::column("Read by")) (listing.column("State", "state"))
+    };
+    let rows = html! {
+        @for topic in shown {
+            @let (total, (condition, count)) = (total(topic), worst(survey, topic));
+            // Partitions whose leader did not respond are missing in the sums.
+            @let at_least = if total.is_some_and(|total| (total.leaders as usize) < topic.partitions.len()) { "≥ " } else { "" };
+            @let groups = readers.get(&topic.name).map_or(&[][..], Vec::as_slice);
+            tr data-key=(topic.name) {
+                td.name { a href=(address::topic(&topic.name)) { (topic.name) } }
+                td.n { (look::number(topic.partitions.len() as u64)) }
+                td.n { (topic.replication_factor()) }
+                (look::cell(total.map(|total| format!("{at_least}{}", look::number(total.records)))))
+                (look::cell(total.map(|total| format!("{at_least}{}", look::bytes(total.led_bytes)))))
+                (load::rate_cell(total.map(|total| total.produced_bytes_per_second as f64)))
+                td.list {
+                    @for group in groups.iter().take(READERS_SHOWN) { a href=(address::group(group)) { (group) } " " }
+                    @if groups.len() > READERS_SHOWN {
+                        a href={ (address::topic(&topic.name)) "/groups" } { (groups.len() - READERS_SHOWN) " more" }
+                    }
+                }
+                td {
+                    (topic::condition(condition))
+                    @if condition != Condition::Healthy { small { " in " (look::count(count, "partition")) } }
+                }
+            }
+        }
+    };
+    html! {
+        div.topics { (look::table_with(heads, rows)) }
+        (pager)
+        p { small { "Records are counted by offsets, including those of transaction markers, aborted records and compacted records." } }
+    }
+}
+
+/// The groups that have committed offsets, by topic.
+async fn readers(visit: &Visit) -> std::sync::Arc<BTreeMap<String, Vec<String>>> {
+    let fetch = async {
+        let survey = visit
+            .survey(Scope {
+                groups: GroupScope::Lag,
+                ..Scope::BASIC
+            })
+            .await;
+        let mut readers = BTreeMap::<_, Vec<_>>::new();
+        for group in survey.groups.iter().flat_map(|all| &all.groups) {
+            for topic in group.topics() {
+                readers
+                    .entry(topic.to_owned())
+                    .or_default()
+                    .push(group.name.clone());
+            }
+        }
+        (readers, READERS_LIFETIME)
+    };
+    visit
+        .viewer
+        .link
+        .cache
+        .get("readers".to_owned(), fetch.boxed())
+        .await
+}

@@ -1,0 +1,160 @@
+//! The addresses of records over HTTP.
+
+use highwater_client::ProducerRecord;
+use serde_json::json;
+
+use super::*;
+use crate::tests::{Browser, console_of};
+
+#[tokio::test]
+async fn filters_and_lines_cover_keys_headers_tombstones_and_binary_data() {
+    let (broker, client) = broker_with(NewTopic::new(TOPIC).partitions(1)).await;
+    let records = [
+        ProducerRecord::new(TOPIC, "ääa")
+            .key("c7")
+            .header("source", "web"),
+        ProducerRecord::new(TOPIC, &b"\xff\x00\x01\x02"[..]).key(&b"\x00\xff"[..]),
+        ProducerRecord::tombstone(TOPIC, "c77")
+            .header("source", "app")
+            .header("source", "web"),
+        ProducerRecord::new(TOPIC, ""),
+    ];
+    let sent = client.producer().build().send_all(records).await;
+    assert!(sent.iter().all(Result::is_ok));
+    let console = console_of([broker.address()]);
+    let browser = Browser::new(&console);
+    for (query, offsets) in [
+        ("", &[0, 1, 2, 3][..]),
+        ("where=c7", &[0, 2]),
+        ("where=text+\"web\"+and+key+!=+c7", &[2]),
+        ("where=sourc", &[0, 2]),
+        ("where=key=c7", &[0]),
+        ("where=key=0x00FF", &[1]),
+        ("where=key=null", &[3]),
+        ("where=value=null", &[2]),
+        ("where=value=\"\"", &[3]),
+        ("where=value+contains+0x0001", &[1]),
+        ("where=header.source=app", &[2]),
+        ("from=-3&until=-1", &[1, 2]),
+        ("from=%2B3", &[3]),
+        ("from=@-1h&until=@1h&limit=1", &[0]),
+        ("from=9", &[]),
+    ] {
+        let path = format!(
+            "/topics/t/records?order=oldest&{}",
+            query.replace('"', "%22")
+        );
+        let found = places(&parse(&browser.get(&path).await.body));
+        assert_eq!(
+            found.iter().map(|place| place.1).collect::<Vec<_>>(),
+            offsets,
+            "{query}"
+        );
+    }
+
+    let reply = browser
+        .get("/topics/t/records?order=oldest&value_bytes=3")
+        .await;
+    let mut lines = parse(&reply.body);
+    lines.retain_mut(|line| line.as_object_mut().unwrap().remove("timestamp").is_some());
+    let expected = [
+        json!({"topic": "t", "partition": 0, "offset": 0, "key": "c7", "value": "ä", "cut": {"value": 5, "headers": 11}}),
+        json!({"topic": "t", "partition": 0, "offset": 1, "key_base64": "AP8=", "value_base64": "/wAB", "cut": {"value": 4}}),
+    ];
+    assert_eq!(lines[..2], expected);
+
+    let download = browser.get("/topics/t/0/1/value").await;
+    assert_eq!(&download.body[..], b"\xff\x00\x01\x02");
+    assert_eq!(download.headers["content-type"], "application/octet-stream");
+    assert_eq!(
+        download.headers["content-disposition"],
+        "attachment; filename=\"t-0-1.bin\""
+    );
+    for (path, status, text) in [
+        ("/topics/t/0/1", 200, "ff 00 01 02"),
+        ("/topics/t/0/2", 200, "tombstone"),
+        ("/topics/t/0/2/value", 404, "tombstone"),
+        ("/topics/t/0/4", 404, "end before offset 4"),
+        (
+            "/topics/t/0/18446744073709551615",
+            404,
+            "end before offset 4",
+        ),
+        ("/topics/t/send?like=0/1", 200, "/wABAg=="),
+        ("/topics/u/records", 404, "does not exist"),
+        ("/topics/t/records?partition=1", 400, "no partition 1"),
+        (
+            "/topics/t/records?partition=0-4294967295",
+            400,
+            "at most 1000",
+        ),
+        ("/topics/t/records?where=a+b", 400, "Where: expected"),
+        ("/topics/t/records?from=yesterday", 400, "not a position"),
+        ("/topics/t/records?from=3&until=2", 400, "before"),
+        ("/topics/t/records?limit=0", 400, "from 1 to 10000"),
+        ("/topics/t/records?next=x", 400, "earlier response"),
+    ] {
+        let reply = browser.get(path).await;
+        assert!(
+            reply.status == status && reply.text().contains(text),
+            "{path}: {}",
+            reply.text()
+        );
+    }
+
+    let lines = parse(&browser.get("/topics/t/records?limit=1").await.body);
+    client.admin().delete_topic(TOPIC).await.unwrap();
+    create(&client, NewTopic::new(TOPIC).partitions(1)).await;
+    let path = format!(
+        "/topics/t/records?next={}",
+        lines.last().unwrap()["next"].as_str().unwrap()
+    );
+    assert_eq!(browser.get(&path).await.status, 410);
+}
+
+#[tokio::test]
+async fn a_record_is_sent_as_it_is_typed() {
+    let (broker, _client) = broker_with(NewTopic::new(TOPIC).partitions(2)).await;
+    let console = console_of([broker.address()]);
+    let browser = Browser::new(&console);
+    let fields = [
+        ("partition", "1"),
+        ("key", "k"),
+        ("value", "a\r\nb"),
+        ("headers", "h=1=2\r\nnull\r\n"),
+    ];
+    let reply = browser.post("/topics/t/records", &fields).await;
+    assert_eq!(parse(&reply.body), [json!({"partition": 1, "offset": 0})]);
+    let reply = browser.post("/topics/t/send", &fields).await;
+    assert!(
+        reply
+            .header("location")
+            .starts_with("/topics/t/browse?follow=1&done=")
+    );
+    let fields = [
+        ("partition", "1"),
+        ("key", "/w=="),
+        ("encoding", "base64"),
+        ("tombstone", "on"),
+    ];
+    assert_eq!(browser.post("/topics/t/records", &fields).await.status, 200);
+
+    let mut lines = parse(&browser.get("/topics/t/records?order=oldest").await.body);
+    lines.retain(|line| line.get("offset").is_some());
+    let values: Vec<_> = lines.iter().map(|line| line["value"].as_str()).collect();
+    assert_eq!(values, [Some("a\r\nb"), Some("a\nb"), None]);
+    assert_eq!(
+        lines[1]["headers"],
+        json!([{"name": "h", "value": "1=2"}, {"name": "null", "value": null}])
+    );
+    assert_eq!(lines[2]["key_base64"], "/w==");
+
+    let refused = browser
+        .post("/topics/t/send", &[("partition", "2"), ("value", "typed")])
+        .await;
+    assert!(
+        refused.status == 400 && refused.text().contains("typed</textarea>"),
+        "{}",
+        refused.text()
+    );
+}

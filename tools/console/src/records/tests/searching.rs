@@ -1,0 +1,296 @@
+//! A search finds what a plain reader finds, whatever its limits are.
+
+use std::sync::{Arc, LazyLock};
+
+use highwater_client::moment::now;
+use highwater_client::{Compression, Offset, ProducerRecord, Timestamp, Until};
+use tokio::sync::Semaphore;
+
+use super::*;
+
+/// So small that windows are given up, lines are read again, and responses end early.
+fn tiny_budget() -> Budget {
+    Budget {
+        response_bytes: 100_000,
+        window_bytes: 4000,
+        line_bytes: 1000,
+        ..Budget::default()
+    }
+}
+
+/// The lines of one response.
+async fn search_once(client: &Client, budget: &Budget, parameters: &[(&str, &str)]) -> Vec<Value> {
+    Lines::open(client, budget, parameters).await.finish().await
+}
+
+/// Follows `next` to the end. Returns all lines, and the last line of each response.
+async fn search_all(
+    client: &Client,
+    budget: &Budget,
+    parameters: &[(&str, &str)],
+) -> (Vec<Value>, Vec<Value>) {
+    let (mut lines, mut ends) = (Vec::new(), Vec::<Value>::new());
+    loop {
+        let next = match ends.last() {
+            None => "",
+            Some(end) if end["end"] == "range" => return (lines, ends),
+            Some(end) => end["next"].as_str().unwrap(),
+        };
+        let parameters = [parameters, &[("next", next)]].concat();
+        lines.extend(search_once(client, budget, &parameters).await);
+        ends.extend(lines.last().cloned());
+        assert!(
+            ends.len() < 1000 && lines.iter().all(|line| line.get("error").is_none()),
+            "{ends:?}"
+        );
+    }
+}
+
+/// The places of the records with a field `n` of at least `least`, oldest first, and the number of values that are not JSON.
+async fn read_plainly(client: &Client, least: u64) -> (Vec<(u64, u64)>, u64) {
+    let mut reader = client
+        .reader(TOPIC)
+        .until(Until::End)
+        .build()
+        .await
+        .unwrap();
+    let (mut hits, mut not_json) = (Vec::new(), 0);
+    while let Some(record) = reader.next().await.unwrap() {
+        match record.value.as_deref().map(serde_json::from_slice::<Value>) {
+            Some(Ok(value)) if value["n"].as_u64() >= Some(least) => {
+                hits.push((
+                    record.timestamp,
+                    u64::from(record.partition.get()),
+                    record.offset.get(),
+                ));
+            }
+            Some(Err(_)) => not_json += 1,
+            _ => {}
+        }
+    }
+    hits.sort_unstable();
+    (
+        hits.into_iter()
+            .map(|(_, partition, offset)| (partition, offset))
+            .collect(),
+        not_json,
+    )
+}
+
+/// Compares searches with many settings to the plain reader.
+async fn assert_exact(client: &Client) {
+    for (least, limit) in [(0, "400"), (97, "7"), (97, "10000"), (100, "1")] {
+        let (oldest_first, not_json) = read_plainly(client, least).await;
+        let filter = format!("$.n >= {least}");
+        for (order, is_tiny) in [
+            ("oldest", false),
+            ("newest", false),
+            ("oldest", true),
+            ("newest", true),
+        ] {
+            let case = format!("{filter}, limit {limit}, {order}, tiny budget: {is_tiny}");
+            // With a tiny budget, every hit of a dense search would need a fetch of its own.
+            let budget = match is_tiny {
+                true if least > 0 => tiny_budget(),
+                true => continue,
+                false => Budget::default(),
+            };
+            let parameters = [("where", &*filter), ("order", order), ("limit", limit)];
+            let (lines, ends) = search_all(client, &budget, &parameters).await;
+            let mut found = places(&lines);
+            if order == "newest" {
+                found.reverse();
+            }
+            let mut expected = oldest_first.clone();
+            if ends.iter().any(|end| end["end"] == "budget") {
+                // The order across partitions holds only within the budget.
+                found.sort_by_key(|place| place.0);
+                expected.sort_by_key(|place| place.0);
+            }
+            assert_eq!(found, expected, "{case}");
+            assert_eq!(
+                total(&ends, "read"),
+                ends[0]["of"],
+                "each offset counts once: {case}"
+            );
+            assert_eq!(total(&ends, "not_json"), not_json, "{case}");
+            assert!(
+                ends.iter()
+                    .all(|end| end["hits"].as_u64() <= limit.parse().ok()),
+                "{case}"
+            );
+        }
+    }
+}
+
+/// Later numbers have later timestamps.
+fn record(number: u64) -> ProducerRecord {
+    static BEGAN: LazyLock<i64> = LazyLock::new(|| now().millis() - 60_000);
+    let key = format!("k{}", number % 400);
+    let record = match number % 41 {
+        0 => ProducerRecord::tombstone(TOPIC, key),
+        1 | 2 => ProducerRecord::new(TOPIC, "not JSON").key(key),
+        _ => ProducerRecord::new(
+            TOPIC,
+            format!(r#"{{"n":{},"pad":"{:40}"}}"#, number * 37 % 100, ""),
+        )
+        .key(key),
+    };
+    record.timestamp(Timestamp::from_millis(*BEGAN + number as i64))
+}
+
+#[tokio::test]
+async fn a_search_equals_a_plain_reader_across_transactions_and_uneven_partitions() {
+    let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(4)).await;
+    let producer = client
+        .producer()
+        .batch_records(23)
+        .compression(Compression::Lz4);
+    let mut producer = producer.transactional("x").build().await.unwrap();
+    for round in 0..6 {
+        let transaction = producer.begin().await.unwrap();
+        for number in round * 300..(round + 1) * 300 {
+            // Partition 1 is slow, partition 2 has only old records, and partition 3 has none.
+            let partition = match number {
+                _ if number % 17 == 0 => 1,
+                ..200 if number % 2 == 0 => 2,
+                _ => 0,
+            };
+            let record = record(number).partition(PartitionId::new(partition));
+            drop(transaction.enqueue(record).await.unwrap());
+        }
+        transaction.producer().flush().await;
+        match round {
+            2 | 5 => transaction.abort().await.unwrap(),
+            _ => transaction.commit().await.unwrap(),
+        }
+    }
+    // The markers of the last transaction are written when the next one has a record.
+    let open = producer.begin().await.unwrap();
+    open.send(record(1803).partition(PartitionId::ZERO))
+        .await
+        .unwrap();
+    assert_eq!(
+        read_plainly(&client, 0).await.0.len(),
+        (0..1500).filter(|n| n / 300 != 2 && n % 41 > 2).count()
+    );
+    assert_exact(&client).await;
+    let (lines, _) = search_all(&client, &Budget::default(), &[("from", "end")]).await;
+    assert_eq!((places(&lines).len(), total(&lines, "held")), (0, 1));
+}
+
+#[tokio::test]
+async fn a_search_crosses_the_gaps_of_a_compacted_topic() {
+    let broker = EmbeddedBroker::start_with(|config| {
+        config.storage.retention_check_interval = Duration::from_millis(100);
+    });
+    let mut broker = broker.await.unwrap();
+    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let topic = NewTopic::new(TOPIC)
+        .partitions(1)
+        .config("cleanup.policy", "compact")
+        .config("max.message.bytes", "16KiB")
+        .config("segment.bytes", "64KiB");
+    client.admin().create_topic(topic).await.unwrap();
+    let producer = client.producer().batch_records(50).build();
+    let sent = producer.send_all((0..4000).map(record)).await;
+    assert!(sent.iter().all(Result::is_ok));
+    let began = tokio::time::Instant::now();
+    while read_plainly(&client, 0).await.0.len() > 2000 {
+        assert!(began.elapsed() < DEADLINE, "no compaction");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    // A pass that is under way must not change the log between two readers.
+    let frozen = [("min.compaction.lag.ms", Some("1d"))];
+    client.admin().alter_configs(TOPIC, frozen).await.unwrap();
+    broker.stop().await.unwrap();
+    broker.restart().await.unwrap();
+    assert_exact(&client).await;
+}
+
+#[tokio::test]
+async fn the_range_is_fixed_and_records_that_are_deleted_meanwhile_are_counted() {
+    let (_broker, client) = broker_with(NewTopic::new(TOPIC).partitions(1)).await;
+    write(&client, 0, (0..1000).map(|n| n.to_string())).await;
+    // Without a turn, each search stops after its first round.
+    let turns = Arc::new(Semaphore::new(0));
+    let budget = Budget {
+        turns: Arc::clone(&turns),
+        free_bytes: 0,
+        ..Budget::default()
+    };
+    let mut searches = Vec::new();
+    for order in ["newest", "oldest"] {
+        let parameters = [("order", order), ("where", "0"), ("limit", "300")];
+        let mut search = Lines::open(&client, &budget, &parameters).await;
+        let lines = search.until(|line| line["waiting"] == true).await;
+        assert_eq!(places(&lines), []);
+        searches.push(search);
+    }
+    write(&client, 0, ["0".to_owned()]).await;
+    let before = [(PartitionId::ZERO, Some(Offset::new(600)))];
+    client.admin().delete_records(TOPIC, &before).await.unwrap();
+    turns.add_permits(1);
+    // The first windows have 300 offsets, and the oldest one was read in time.
+    for (search, gone) in searches.into_iter().zip([0..600, 300..600]) {
+        let lines = search.finish().await;
+        let mut found = places(&lines);
+        found.sort_unstable();
+        let expected = (0..1000).filter(|n| !gone.contains(n) && n.to_string().contains('0'));
+        assert_eq!(found, expected.map(|n| (0, n)).collect::<Vec<_>>());
+        assert_eq!(total(&lines, "gone"), gone.end - gone.start);
+        assert_eq!(lines.last().unwrap()["end"], "range");
+    }
+}
+
+#[tokio::test]
+async fn a_partition_that_is_down_is_named_and_the_others_are_searched() {
+    let (mut cluster, client) = crate::tests::three_brokers().await;
+    let admin = client.admin();
+    create(&client, NewTopic::new(TOPIC).partitions(3).replicas(1)).await;
+    for partition in 0..3 {
+        write(&client, partition, (0..10).map(|n| n.to_string())).await;
+    }
+    let partitions = admin.describe_topic(TOPIC).await.unwrap().partitions;
+    let down = partitions
+        .iter()
+        .position(|p| p.leader.unwrap().get() == 3)
+        .unwrap() as u64;
+    let budget = Budget::default();
+    let first = search_once(&client, &budget, &[("limit", "1"), ("order", "oldest")]).await;
+    cluster.stop(2).await.unwrap();
+
+    let next = [("next", first.last().unwrap()["next"].as_str().unwrap())];
+    let (continued, fresh) = tokio::join!(
+        search_once(&client, &budget, &next),
+        search_once(&client, &budget, &[]),
+    );
+    for lines in [&continued, &fresh] {
+        let errors: Vec<_> = lines
+            .iter()
+            .filter(|line| line.get("error").is_some())
+            .collect();
+        assert!(
+            errors.len() == 1 && errors[0]["partition"] == down,
+            "{errors:?}"
+        );
+        assert_eq!(lines.last().unwrap()["end"], "error");
+    }
+    assert_eq!(places(&fresh).len(), 20);
+    let page = search_once(&client, &budget, &[("limit", "15")]).await;
+    let next = [("next", page.last().unwrap()["next"].as_str().unwrap())];
+    let page = search_once(&client, &budget, &next).await;
+    assert_eq!(
+        page.last().unwrap()["end"],
+        "error",
+        "a continuation knows that a partition is missing"
+    );
+
+    cluster.restart(2).await.unwrap();
+    write(&client, down as u32, ["later".to_owned()]).await;
+    let next = [("next", continued.last().unwrap()["next"].as_str().unwrap())];
+    let rest = search_once(&client, &budget, &next).await;
+    let mut all = places(&[first, continued, rest].concat());
+    all.sort_unstable();
+    assert_eq!(all, (0..30).map(|n| (n / 10, n % 10)).collect::<Vec<_>>());
+}

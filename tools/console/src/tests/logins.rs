@@ -1,0 +1,389 @@
+//! The console of a closed cluster.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::Request;
+use highwater_broker::EmbeddedBroker;
+use highwater_client::{
+    Client, ClientConfig, ClientTls, Credentials, NewTopic, NodeId, Secret, UserChange,
+};
+use highwater_config::SecurityMode;
+use highwater_security::pki::{Holder, Pki, YEAR, end_of};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use super::reading::{DEADLINE, attributes};
+use super::{Browser, create, options};
+use crate::dispatch::{self, Peer};
+use crate::{Cluster, Console, ServerTls};
+
+const NODE: Holder = Holder::Node(NodeId::new(1));
+pub(super) const PASSWORD: &str = "correct horse";
+
+pub(super) struct Closed {
+    /// Without credentials.
+    pub(super) config: ClientConfig,
+    pub(super) admin: Client,
+    pki: Pki,
+    _broker: (EmbeddedBroker, TempDir),
+}
+
+impl Closed {
+    pub(super) async fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let pki = Pki::create(&dir.path().join("pki"), None).unwrap();
+        pki.issue(&NODE, &["127.0.0.1".to_owned()], end_of(&NODE, YEAR))
+            .unwrap();
+        let (files, password) = (
+            pki.broker_files(NodeId::new(1)),
+            dir.path().join("password"),
+        );
+        Secret::from(PASSWORD).write(&password).unwrap();
+        let mut config = ClientConfig::default();
+        config.tls = Some(ClientTls::from_files(&files.node_trust, None).unwrap());
+        let broker = EmbeddedBroker::start_with(|config| {
+            config.security.mode = Some(SecurityMode::On);
+            config.tls.node_certificate = Some(files.node.certificate);
+            config.tls.node_key = Some(files.node.key);
+            config.tls.node_trust = Some(files.node_trust);
+            config.login.first_user_password_file = Some(password);
+        });
+        let broker = broker.await.unwrap();
+        config.bootstrap.push(broker.address().to_string());
+        let admin = Client::builder()
+            .config(config.clone())
+            .credentials(Credentials::password("admin", PASSWORD));
+        Self {
+            admin: admin.connect().await.unwrap(),
+            config,
+            pki,
+            _broker: (broker, dir),
+        }
+    }
+
+    pub(super) fn console(&self) -> Console {
+        let mut options = options();
+        options.tls = Some(ServerTls::from_files(self.pki.key_files(&NODE)).unwrap());
+        let console = Console::start(options).unwrap();
+        let mut cluster = Cluster::new(self.config.clone());
+        cluster.is_closed = true;
+        console.connect_to(cluster);
+        console
+    }
+}
+
+pub(super) async fn logged_in(console: &Console, user: &str, password: &str) -> Browser {
+    let browser = Browser::new(console);
+    browser
+        .post("/login", &[("user", user), ("password", password)])
+        .await
+        .says(303, "");
+    browser
+}
+
+#[tokio::test]
+async fn a_viewer_has_the_rights_of_its_user_and_no_others() {
+    let closed = Closed::start().await;
+    let console = closed.console();
+    for name in ["orders", "salaries"] {
+        create(&closed.admin, NewTopic::new(name)).await;
+    }
+    let stranger = Browser::new(&console);
+    for route in crate::routes::all() {
+        let path = route.path.replace(['{', '}'], "");
+        assert_eq!(stranger.status(route.method, &path).await, 401, "{path}");
+    }
+    assert_eq!(
+        stranger.get("/topics?q=a").await.header("location"),
+        "/login?next=%2Ftopics%3Fq%3Da"
+    );
+
+    let admin = logged_in(&console, "admin", PASSWORD).await;
+    let shown = admin
+        .acts(
+            "/access/users/create?name=alice",
+            "only what rules allow",
+            &[],
+        )
+        .await;
+    let password = attributes(&shown.text(), "data-copy=\"").remove(0);
+    admin
+        .does(
+            "/access/rules/add?principal=alice&operation=read&name=ord*",
+            "prefix \"ord\"",
+        )
+        .await;
+    let check = |user: &str, operation: &str| {
+        format!("/access/check?user={user}&operation={operation}&name=orders")
+    };
+    admin
+        .sees(&check("alice", "describe"), "Yes. A rule allows")
+        .await;
+    admin.sees(&check("alice", "delete"), "No. No rule").await;
+    admin
+        .sees(&check("admin", "delete"), "is an administrator")
+        .await;
+
+    let alice = logged_in(&console, "alice", &password).await;
+    admin.sees("/topics", "salaries").await;
+    let topics = alice.get("/topics").await.words();
+    assert!(
+        topics.contains("orders") && !topics.contains("salaries"),
+        "{topics}"
+    );
+    alice.sees("/", "Describe on Cluster").await;
+    alice
+        .get("/topics/orders/partitions")
+        .await
+        .says(200, "healthy");
+    alice
+        .get("/topics/salaries/partitions")
+        .await
+        .says(403, "No rule allows");
+    alice
+        .post("/topics/orders/delete", &[("confirm", "orders")])
+        .await
+        .says(403, "User:alice");
+    alice
+        .post(
+            "/access/rules/add?principal=alice&operation=all&name=*",
+            &[],
+        )
+        .await
+        .says(403, "User:alice");
+    // Describe without Read.
+    admin.does("/create-topic?name=ledger", "ledger").await;
+    let record = [("value", "x")];
+    admin
+        .post("/topics/ledger/records", &record)
+        .await
+        .says(200, "offset");
+    let rule = "/access/rules/add?principal=alice&operation=describe&name=ledger";
+    admin.does(rule, "ledger").await;
+    alice.sees("/topics/ledger/records", "the right Read").await;
+    let page = alice.sees("/transactions", "the right Read").await.words();
+    assert!(!page.contains("No transaction is open"), "{page}");
+    for page in [
+        "/groups",
+        "/brokers",
+        "/changes",
+        "/transactions",
+        "/access",
+        "/access/rules",
+        "/settings",
+    ] {
+        admin.get(page).await;
+        let seen = alice.get(page).await;
+        assert!(
+            seen.status == 200 && !seen.text().contains("<table"),
+            "{page}: {}",
+            seen.words()
+        );
+    }
+
+    let deny = "principal=*&permission=deny&operation=all&name=orders";
+    admin
+        .does(&format!("/access/rules/add?{deny}"), "wins")
+        .await;
+    admin
+        .sees(&check("alice", "describe"), "No. A rule denies")
+        .await;
+    alice.sees_no("/topics", "orders").await;
+    admin
+        .does(&format!("/access/rules/delete?{deny}"), "Deny")
+        .await;
+    alice.sees("/topics", "orders").await;
+    admin
+        .does(
+            "/access/quotas/set?name=alice&limit=produce-bytes&value=10MiB",
+            "10.0 MiB",
+        )
+        .await;
+    admin
+        .acts("/access/tokens/create?name=ci&user=alice", "until", &[])
+        .await
+        .says(200, "hwt_");
+    admin.crawls().await;
+    admin.does("/access/tokens/revoke?name=ci", "refuse").await;
+    admin
+        .does("/access/quotas/set?name=alice&limit=produce-bytes", "loses")
+        .await;
+    admin.sees("/access/quotas", "No quotas").await;
+    admin
+        .does("/access/users/role?name=alice", "everything")
+        .await;
+    alice.sees("/topics", "salaries").await;
+
+    admin
+        .does_with(
+            "/access/users/password?name=alice",
+            "old password",
+            &[("password", "new")],
+        )
+        .await;
+    let ended = async {
+        while alice.get("/topics").await.status != 303 {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, ended).await.unwrap();
+    admin
+        .does_with(
+            "/access/users/delete?name=alice",
+            "closed",
+            &[("confirm", "alice")],
+        )
+        .await;
+
+    let cookie = admin.cookie.lock().clone().unwrap();
+    admin.post("/logout", &[]).await.says(303, "");
+    assert_eq!(
+        stranger
+            .send("GET", "/", &[("cookie", &cookie)], "")
+            .await
+            .status,
+        401
+    );
+}
+
+/// A login as it would arrive from another machine.
+async fn remote_login(
+    console: &Console,
+    last: u8,
+    is_encrypted: bool,
+    form: &str,
+) -> axum::response::Response {
+    let peer = Peer {
+        address: IpAddr::from([10, 0, 0, last]),
+        is_encrypted,
+    };
+    let request = Request::post("/login").header("host", "10.0.0.100:7170");
+    dispatch::answer(
+        Arc::clone(&console.state),
+        peer,
+        request.body(Body::from(form.to_owned())).unwrap(),
+    )
+    .await
+}
+
+#[tokio::test]
+async fn one_guesser_does_not_keep_others_out() {
+    let closed = Closed::start().await;
+    let console = closed.console();
+    closed
+        .admin
+        .admin()
+        .create_user(UserChange::new("bob").password("right"))
+        .await
+        .unwrap();
+    let guesses = (0..50).map(|_| remote_login(&console, 1, true, "user=bob&password=wrong"));
+    let guesses = futures_util::future::join_all(guesses).await;
+    let judged = guesses.iter().filter(|reply| reply.status() == 401).count();
+    assert!((5..10).contains(&judged), "{judged}");
+    assert_eq!(
+        guesses.iter().filter(|reply| reply.status() == 429).count(),
+        50 - judged
+    );
+
+    // Each of these hangs up while its password is being checked.
+    for _ in 0..5 {
+        let mut guess = Box::pin(remote_login(&console, 3, true, "user=eve&password=wrong"));
+        assert!(futures_util::FutureExt::now_or_never(&mut guess).is_none());
+    }
+    assert_eq!(
+        remote_login(&console, 3, true, "user=eve&password=wrong")
+            .await
+            .status(),
+        429
+    );
+
+    let right = "user=bob&password=right&next=//evil.example";
+    let plain = remote_login(&console, 2, false, right).await;
+    assert_eq!(plain.headers()["location"], "https://10.0.0.100:7170/login");
+    assert!(!plain.headers().contains_key("set-cookie"));
+    let other = remote_login(&console, 2, true, right).await;
+    assert_eq!(other.headers()["location"], "/");
+    let cookie = other.headers()["set-cookie"].to_str().unwrap();
+    assert!(
+        cookie.starts_with("__Host-") && cookie.ends_with("HttpOnly; SameSite=Lax; Secure"),
+        "{cookie}"
+    );
+}
+
+#[tokio::test]
+async fn a_console_with_credentials_of_its_own_needs_its_key() {
+    let closed = Closed::start().await;
+    let console = Console::start(options()).unwrap();
+    let mut config = closed.config.clone();
+    config.credentials = Some(Credentials::password("admin", PASSWORD));
+    console.connect_to(Cluster::new(config));
+    let browser = Browser::new(&console);
+    assert_eq!(browser.status("GET", "/topics").await, 401);
+    browser
+        .get("/login?key=wrong")
+        .await
+        .says(401, "contains the key");
+    browser
+        .post("/login", &[("user", "admin"), ("password", PASSWORD)])
+        .await
+        .says(401, "contains the key");
+    let url = console.url();
+    browser
+        .get(&url[url.find("/login").unwrap()..])
+        .await
+        .says(303, "");
+    browser.sees("/access", "administrator").await;
+}
+
+#[tokio::test]
+async fn https_follows_the_certificate_files() {
+    let closed = Closed::start().await;
+    let console = closed.console();
+    let fetch = async |tls: &ClientTls, host: &'static str| {
+        let stream = TcpStream::connect(console.address()).await?;
+        let mut stream = TlsConnector::from(tls.config())
+            .connect(host.try_into().unwrap(), stream)
+            .await?;
+        stream
+            .write_all(b"GET /login HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            .await?;
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await?;
+        assert_eq!(&status, b"HTTP/1.1 200");
+        std::io::Result::Ok(())
+    };
+    let usual = closed.config.tls.as_ref().unwrap();
+    fetch(usual, "127.0.0.1").await.unwrap();
+    fetch(usual, "new.example").await.unwrap_err();
+
+    // The client inside a broker accepts that broker's certificate under any name, and no other.
+    let files = closed.pki.broker_files(NodeId::new(1));
+    let inside = |pinned: &std::path::Path| {
+        ClientTls::inside_broker(files.user_trust.clone().unwrap(), pinned.to_owned()).unwrap()
+    };
+    fetch(&inside(&files.node.certificate), "new.example")
+        .await
+        .unwrap();
+    fetch(&inside(&files.node_trust), "127.0.0.1")
+        .await
+        .unwrap_err();
+
+    closed
+        .pki
+        .issue(
+            &NODE,
+            &["127.0.0.1", "new.example"].map(str::to_owned),
+            end_of(&NODE, YEAR),
+        )
+        .unwrap();
+    let renewed = async {
+        while fetch(usual, "new.example").await.is_err() {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, renewed).await.unwrap();
+}

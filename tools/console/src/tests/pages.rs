@@ -1,0 +1,338 @@
+//! Every page for an empty, a healthy and a broken cluster, and every action.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_broker::EmbeddedBroker;
+use highwater_client::{Client, NewTopic, Offset, PartitionId, PartitionName, ProducerRecord};
+
+use super::reading::attributes;
+use super::{Browser, console_of, create, options};
+use crate::{Allow, Cluster, Console, address, routes};
+
+const HOSTILE: &str = "<img src=x>/../'\"?#";
+
+async fn write(client: &Client, topic: &str, records: usize) {
+    let producer = client.producer().build();
+    let values = std::iter::repeat_n("value", records);
+    let pending = producer
+        .enqueue_many(topic, Some(PartitionId::new(0)), values)
+        .await;
+    pending.unwrap().await.unwrap();
+}
+
+async fn commit(client: &Client, group: &str, offset: u64) {
+    let offsets = BTreeMap::from([(
+        PartitionName::new("orders", PartitionId::new(0)),
+        Offset::new(offset),
+    )]);
+    client
+        .admin()
+        .set_group_offsets(group, &offsets)
+        .await
+        .unwrap();
+}
+
+async fn committed(client: &Client, group: &str) -> Option<u64> {
+    let positions = client.admin().group_positions(group).await.unwrap();
+    Some(positions.first()?.committed?.get())
+}
+
+#[test]
+fn the_document_lists_every_route() {
+    let rows = include_str!("../../../../docs/reference/CONSOLE-ROUTES.md").lines();
+    let mut listed = BTreeSet::new();
+    for row in rows.filter(|row| row.starts_with("| GET") || row.starts_with("| POST")) {
+        let cells: Vec<_> = row
+            .split('|')
+            .map(|cell| cell.trim().trim_matches('`'))
+            .collect();
+        listed.extend(
+            cells[1]
+                .split(", ")
+                .map(|method| format!("{method} {} {}", cells[2], cells[3].to_lowercase())),
+        );
+    }
+    let routes =
+        routes::all().map(|route| format!("{} {} {}", route.method, route.path, route.needs));
+    assert_eq!(listed, routes.collect());
+}
+
+#[tokio::test]
+async fn an_empty_cluster_shows_how_to_send_the_first_record() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let mut starting = options();
+    starting.starting = Some(Box::new("recovering partitions: 120 of 3000"));
+    let console = Console::start(starting).unwrap();
+    let browser = Browser::new(&console);
+    let page = browser.get("/topics").await;
+    page.says(503, "120 of 3000");
+    assert!(
+        page.text().contains("data-live"),
+        "the page continues by itself"
+    );
+
+    console.connect_to(Cluster::open([broker.address().to_string()]));
+    let page = browser.sees("/", "Healthy").await;
+    page.says(
+        200,
+        &format!(
+            "echo hello | highwater produce greetings -b {}",
+            broker.address()
+        ),
+    );
+    assert!(browser.crawls().await.contains("/access/tokens/create"));
+    for missing in [
+        "/topics/none/partitions",
+        "/groups/none",
+        "/brokers/9",
+        "/brokers/x",
+        "/topics/%ff",
+        "/none",
+    ] {
+        browser.get(missing).await.says(404, "Not found");
+    }
+    broker.shutdown().await.unwrap();
+    browser.sees("/", "No broker can be reached").await;
+}
+
+#[tokio::test]
+async fn topics_groups_and_transactions_are_shown_and_changed() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let (admin, console) = (client.admin(), console_of([broker.address()]));
+    let browser = Browser::new(&console);
+
+    let create = "/create-topic?name=orders&partitions=2&settings=retention.ms%3D3d";
+    browser
+        .sees(
+            create,
+            "highwater topic create orders -p 2 -c retention.ms=3d",
+        )
+        .await;
+    assert!(
+        admin.list_topics().await.unwrap().is_empty(),
+        "a preview changes nothing"
+    );
+    browser
+        .does(create, "2 partitions with 1 replica each")
+        .await;
+    browser.post(create, &[]).await.says(400, "exists");
+    browser
+        .does("/topics/orders/add-partitions?to=3", "from 2 to 3")
+        .await;
+    browser
+        .does_with(
+            "/topics/orders/configure?key=retention.ms&value=5d",
+            "to 5d",
+            &[("confirm", "orders")],
+        )
+        .await;
+    browser.sees("/topics/orders/settings", "this topic").await;
+    browser
+        .post("/topics/orders/configure?key=retention.ms&value=x", &[])
+        .await
+        .says(400, "retention.ms");
+    write(&client, "orders", 1_300).await;
+    commit(&client, "billing", 96).await;
+    commit(&client, HOSTILE, 0).await;
+    browser.sees("/topics", "orders311,300").await;
+    browser.sees("/groups", "≥ 1,204").await;
+    browser
+        .sees(&address::group(HOSTILE), "1,300")
+        .await
+        .says(200, HOSTILE);
+
+    let mut producer = client.transactional(HOSTILE).build().await.unwrap();
+    let transaction = producer.begin().await.unwrap();
+    let record = ProducerRecord::new("orders", "open").partition(PartitionId::new(1));
+    transaction.send(record).await.unwrap();
+    browser.sees("/transactions", "orders/1 from 0").await;
+    let seen = browser.crawls().await;
+    assert!(seen.contains("/groups/billing/reset") && seen.contains("/topics/orders/trim"));
+    browser
+        .does(
+            &address::with("/transactions/abort", &[("id", HOSTILE)]),
+            "1 partition",
+        )
+        .await;
+    assert!(transaction.commit().await.is_err());
+
+    // What was shown is set, although the end has moved; but not after the group has moved.
+    let reset = "/groups/billing/reset?to=end";
+    let shown = browser.sees(reset, "1,204 will never be read").await;
+    let plan = attributes(&shown.text(), "name=\"plan\" value=\"").remove(0);
+    write(&client, "orders", 10).await;
+    browser
+        .post(reset, &[])
+        .await
+        .says(200, "1,214 will never be read");
+    browser
+        .post("/groups/billing/reset?to=start", &[("plan", &plan)])
+        .await
+        .says(200, "Nothing was changed yet");
+    assert_eq!(committed(&client, "billing").await, Some(96));
+    commit(&client, "billing", 97).await;
+    browser
+        .post(reset, &[("plan", &plan)])
+        .await
+        .says(409, "since the preview");
+    assert_eq!(committed(&client, "billing").await, Some(97));
+    commit(&client, "billing", 96).await;
+    browser.post(reset, &[("plan", &plan)]).await.says(303, "");
+    assert_eq!(committed(&client, "billing").await, Some(1_300));
+
+    let orders = [("confirm", "orders")];
+    browser
+        .does_with(
+            "/topics/orders/trim?before=1000&partitions=0",
+            "1,000 records will be deleted",
+            &orders,
+        )
+        .await;
+    browser
+        .sees("/topics/orders/partitions", "1,0001,310")
+        .await;
+    // Like the command that the preview shows.
+    for to in [999, 1311] {
+        let outside = format!("/groups/billing/reset?to={to}&partitions=0");
+        browser.sees(&outside, "has the offsets 1000 to 1310").await;
+    }
+    browser
+        .sees(
+            "/topics/orders/trim?before=1311&partitions=0",
+            "ends at offset 1310",
+        )
+        .await;
+    browser.sees("/", " internalGroups").await;
+    browser
+        .does("/groups/billing/forget", "3 partitions of orders")
+        .await;
+    assert_eq!(committed(&client, "billing").await, None);
+    browser
+        .does_with(
+            &(address::group(HOSTILE) + "/delete"),
+            "1 partition",
+            &[("confirm", HOSTILE)],
+        )
+        .await;
+    assert_eq!(committed(&client, HOSTILE).await, None);
+
+    browser
+        .acts(
+            "/topics/orders/delete",
+            "3 partitions",
+            &[("confirm", "order")],
+        )
+        .await
+        .says(400, "type orders");
+    assert!(
+        !browser
+            .get("/topics/orders/delete?confirm=orders")
+            .await
+            .text()
+            .contains("value=\"orders\"")
+    );
+    browser
+        .does_with("/topics/orders/delete", "3 partitions", &orders)
+        .await;
+    assert!(admin.list_topics().await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_level_removes_the_links_and_refuses_the_routes_above_it() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    create(&client, NewTopic::new("x")).await;
+    for level in [Allow::Overview, Allow::Records] {
+        let mut options = options();
+        options.allow = Some(level);
+        let console = Console::start(options).unwrap();
+        console.connect_to(Cluster::open([broker.address().to_string()]));
+        let browser = Browser::new(&console);
+        assert_eq!(
+            browser.crawls().await.contains("/topics/x/browse"),
+            level == Allow::Records
+        );
+        for route in routes::all().filter(|route| route.needs > level) {
+            let path = route.path.replace(['{', '}'], "");
+            assert_eq!(browser.status(route.method, &path).await, 403, "{path}");
+        }
+    }
+    assert!(routes::all().all(|route| route.method == "GET" || route.needs == Allow::Changes));
+}
+
+#[tokio::test]
+async fn a_cluster_is_managed_and_shown_while_a_broker_is_dead() {
+    let (mut cluster, client) = crate::tests::three_brokers().await;
+    let (admin, console) = (client.admin(), console_of(cluster.addresses()));
+    let browser = Browser::new(&console);
+    create(&client, NewTopic::new("orders").partitions(3).replicas(3)).await;
+    create(&client, NewTopic::new("single").partitions(1).replicas(1)).await;
+    write(&client, "orders", 10).await;
+    browser.sees("/", "Healthy").await;
+
+    browser
+        .does("/topics/orders/elect?partition=0", "takes over")
+        .await;
+    browser.does("/changes/elect", "preferred replica").await;
+    browser.does("/changes/balance", "share").await;
+    browser.does("/changes/cancel", "Balancing ends").await;
+    let resized = NewTopic::new("resized").partitions(2).replicas(1);
+    admin.create_topic(resized).await.unwrap();
+    let resize = |to: u16| format!("/topics/resized/set-replicas?to={to}");
+    browser.does(&resize(3), "from 1 to 3 replicas").await;
+    browser
+        .post(&resize(4), &[])
+        .await
+        .says(400, "needs 4 brokers");
+    browser.does(&resize(2), "from 3 to 2 replicas").await;
+    browser.sees(&resize(1), "from 2 to 1 replica").await;
+    admin.delete_topic("resized").await.unwrap();
+    let dead = cluster.broker(2).running().node_id();
+    browser
+        .does(&format!("/brokers/{dead}/drain"), "replica")
+        .await;
+    browser.sees("/brokers", "draining").await;
+    browser
+        .does(&format!("/brokers/{dead}/undrain"), "again")
+        .await;
+    browser
+        .post(&format!("/brokers/{dead}/remove"), &[])
+        .await
+        .says(409, "is running");
+
+    cluster.kill(2).await.unwrap();
+    browser.sees("/", "Degraded").await;
+    browser.sees("/brokers", "down").await;
+    browser.sees("/changes", "Absent brokers").await;
+    browser.sees("/changes", "No other broker can take").await;
+    browser.sees("/", "on 2 of 3 brokers").await;
+    browser
+        .sees("/topics/orders/partitions", &format!("{dead} down"))
+        .await;
+    browser.sees("/topics?troubled=1", "orders").await;
+    browser.crawls().await;
+
+    let others = [0, 1].map(|at| cluster.broker(at).running().node_id());
+    let single = admin.describe_topic("single").await.unwrap().partitions[0].replicas[0];
+    let to = others.iter().find(|node| **node != single).unwrap();
+    if single != dead {
+        browser
+            .does(&format!("/topics/single/move?replicas={to}"), "is copied")
+            .await;
+        browser
+            .sees("/topics/single/partitions", &format!("Broker {to}"))
+            .await;
+    }
+    browser
+        .does(
+            &format!("/changes/voters?voters={},{}", others[0], others[1]),
+            "loss of 0 voters",
+        )
+        .await;
+    let remove = format!("/brokers/{dead}/remove?force=1");
+    browser
+        .does_with(&remove, "are rebuilt", &[("confirm", &dead.to_string())])
+        .await;
+    browser.sees_no("/brokers", &format!("Broker {dead}")).await;
+}

@@ -1,0 +1,136 @@
+//! What tests do with pages: wait for words, send a form as it is shown, follow all links.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use super::{Browser, Reply};
+
+pub(super) const DEADLINE: Duration = Duration::from_secs(60);
+
+/// The values of an attribute.
+pub(super) fn attributes(html: &str, start: &str) -> Vec<String> {
+    let values = html
+        .split(start)
+        .skip(1)
+        .filter_map(|rest| rest.split_once('"'));
+    values.map(|(value, _)| unescaped(value)).collect()
+}
+
+fn unescaped(html: &str) -> String {
+    let html = html.replace("&quot;", "\"").replace("&lt;", "<");
+    html.replace("&gt;", ">").replace("&amp;", "&")
+}
+
+impl Reply {
+    /// The text of the page, without its tags.
+    pub(super) fn words(&self) -> String {
+        let html = self.text();
+        let pieces = html
+            .split('<')
+            .map(|piece| piece.split_once('>').map_or(piece, |(_, text)| text));
+        unescaped(&pieces.collect::<String>())
+    }
+
+    #[track_caller]
+    pub(super) fn says(&self, status: u16, words: &str) {
+        assert!(
+            self.status == status && self.words().contains(words),
+            "no {status} {words:?}: {} {}",
+            self.status,
+            self.words()
+        );
+    }
+}
+
+impl Browser {
+    /// Reloads a page until it has some words.
+    pub(super) async fn sees(&self, path: &str, words: &str) -> Reply {
+        self.reloads(path, words, true).await
+    }
+
+    pub(super) async fn sees_no(&self, path: &str, words: &str) -> Reply {
+        self.reloads(path, words, false).await
+    }
+
+    async fn reloads(&self, path: &str, words: &str, is_wanted: bool) -> Reply {
+        let began = Instant::now();
+        loop {
+            let page = self.get(path).await;
+            if page.words().contains(words) == is_wanted && (is_wanted || page.status == 200) {
+                return page;
+            }
+            assert!(
+                began.elapsed() < DEADLINE,
+                "{path}, {words:?}: {} {}",
+                page.status,
+                page.words()
+            );
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    /// Opens the preview of an action, expects some words there, and sends the form.
+    pub(super) async fn acts(
+        &self,
+        address: &str,
+        preview: &str,
+        secrets: &[(&str, &str)],
+    ) -> Reply {
+        let page = self.sees(address, preview).await;
+        page.says(200, "The same on the command linehighwater ");
+        let plan = attributes(&page.text(), "name=\"plan\" value=\"");
+        let mut fields = secrets.to_vec();
+        fields.extend(plan.first().map(|plan| ("plan", plan.as_str())));
+        self.post(address, &fields).await
+    }
+
+    /// The same, for an action that succeeds and leads to another page.
+    pub(super) async fn does(&self, address: &str, preview: &str) {
+        self.does_with(address, preview, &[]).await;
+    }
+
+    /// The same, for a form with fields that must be typed.
+    pub(super) async fn does_with(&self, address: &str, preview: &str, secrets: &[(&str, &str)]) {
+        let mut reply = self.acts(address, preview, secrets).await;
+        reply.says(303, "");
+        while reply.status == 303 {
+            reply = self.get(reply.header("location")).await;
+        }
+        assert!(
+            reply.status == 200 && reply.text().contains("id=\"done\""),
+            "after {address}: {}",
+            reply.words()
+        );
+    }
+
+    /// Opens every address to which links lead, and returns them. Of those that differ only in digits it opens one.
+    pub(super) async fn crawls(&self) -> BTreeSet<String> {
+        let (mut seen, mut left) = (BTreeSet::new(), vec!["/".to_owned()]);
+        while let Some(address) = left.pop() {
+            if !address.starts_with('/')
+                || !seen.insert(address.replace(|c: char| c.is_ascii_digit(), ""))
+            {
+                continue;
+            }
+            let page = self.get(&address).await;
+            assert!(
+                matches!(page.status, 200 | 303),
+                "{address}: {} {}",
+                page.status,
+                page.words()
+            );
+            left.push(page.header("location").to_owned());
+            if page.header("content-type").starts_with("text/html") {
+                let html = page.text();
+                assert_eq!(html.matches("<h1").count(), 1, "{address}");
+                assert!(
+                    !html.contains("<img src=x"),
+                    "{address} does not escape a name"
+                );
+                left.extend(attributes(&html, " href=\""));
+                left.extend(attributes(&html, " src=\""));
+            }
+        }
+        seen
+    }
+}

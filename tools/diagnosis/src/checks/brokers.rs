@@ -1,0 +1,231 @@
+//! The controller, and the presence of brokers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::check::{Check, Judge, Seen, Severity, alert};
+use crate::finding::Subject;
+use crate::report::State;
+use crate::survey::{Gap, Part, Survey};
+use crate::text::{count, listed, short_duration};
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        code: "no-controller",
+        severity: Severity::Critical,
+        effect: State::Impaired,
+        title: "There is no controller",
+        meaning: "No leader is elected and no topic is created, and brokers stop serving clients when their leases expire.",
+        remedy: "Start the missing brokers, or repair the network between them: a majority of the voters must reach each other.",
+        command: Some("highwater node list"),
+        see: Some("OPERATIONS.md#quorum-lost"),
+        alert: alert("sum by (job) (highwater_controller_active) != 1", 1),
+        judge: Judge::Survey(|survey| {
+            let evidence = "The broker that responded reaches no controller.";
+            let is_missing = survey.cluster.as_ref()?.controller_id.is_none();
+            Ok(is_missing.then(|| Seen::new(Subject::Cluster, evidence)))
+        }),
+    },
+    Check {
+        code: "broker-down",
+        severity: Severity::Warning,
+        effect: State::Degraded,
+        title: "A broker is down",
+        meaning: "The controller has fenced a broker, which has stopped, is starting, or sends no heartbeats.",
+        remedy: "Start the broker, or look at its log and its network. Remove it if it will not come back.",
+        command: Some("highwater node list"),
+        see: Some("OPERATIONS.md#what-repairs-itself"),
+        alert: alert("highwater_brokers_fenced > 0", 2),
+        judge: Judge::Survey(down),
+    },
+    Check {
+        code: "broker-unreachable",
+        severity: Severity::Warning,
+        effect: State::Degraded,
+        title: "A broker does not respond",
+        meaning: "The observer gets no response from a broker: it has just failed, it hangs, or it cannot be reached from there.",
+        remedy: "Check the process, its machine and the network. If the broker has failed, other brokers take over within `cluster.session.timeout`.",
+        command: Some("highwater node list"),
+        see: None,
+        alert: alert(
+            "up == 0 and on (job, instance) last_over_time(highwater_build_info[1d])",
+            2,
+        ),
+        judge: Judge::Survey(unreachable),
+    },
+    Check {
+        code: "broker-cut-off",
+        severity: Severity::Warning,
+        effect: State::Degraded,
+        title: "A broker has no lease",
+        meaning: "A running broker is fenced or reaches no controller, so it serves no clients.",
+        remedy: "Check the network between this broker and the others. Its `/readyz` gives the reason.",
+        command: None,
+        see: Some("OPERATIONS.md#quorum-lost"),
+        alert: alert(
+            "highwater_lease_remaining_seconds == 0 or highwater_broker_fenced == 1 or highwater_quorum_leader_known == 0",
+            2,
+        ),
+        judge: Judge::Broker(|reading| {
+            reading
+                .is_cut_off()
+                .then(|| "is running, but its lease has expired".to_owned())
+        }),
+    },
+    Check {
+        code: "address-unreachable",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "An advertised address cannot be reached",
+        meaning: "Clients on this machine can connect to a bootstrap address, but not to the address that a broker then tells them.",
+        remedy: "Set `advertised.listen`, or `kafka.advertised.listeners` for Kafka's clients, to an address that clients can reach; or open the port.",
+        command: None,
+        see: Some("OPERATIONS.md#ports"),
+        alert: None,
+        judge: Judge::Survey(addresses),
+    },
+    Check {
+        code: "cluster-forming",
+        severity: Severity::Note,
+        effect: State::Degraded,
+        title: "The cluster is still forming",
+        meaning: "The first brokers have not all registered, or brokers have no vote yet. Until then topics may get too few replicas, and the loss of one broker can destroy the cluster.",
+        remedy: "Wait a few seconds. If it lasts, look at the logs of the brokers that are missing or do not vote.",
+        command: Some("highwater cluster quorum"),
+        see: None,
+        alert: None,
+        judge: Judge::Broker(|reading| {
+            (reading.gauge("cluster_forming")? > 0.0)
+                .then(|| "waits for other brokers to register and to get their votes".to_owned())
+        }),
+    },
+    Check {
+        code: "single-voter",
+        severity: Severity::Note,
+        effect: State::Healthy,
+        title: "One broker is the whole quorum",
+        meaning: "The cluster has several brokers, but it stops when the only voter fails.",
+        remedy: "Run at least three brokers, with `cluster.voters` of 3 or more. New brokers get their votes within seconds.",
+        command: Some("highwater cluster quorum"),
+        see: Some("OPERATIONS.md#what-survives-what"),
+        alert: None,
+        judge: Judge::Survey(|survey| {
+            let brokers = survey.brokers()?;
+            let voters: Vec<_> = brokers.iter().filter(|broker| broker.voter).collect();
+            Ok(match voters[..] {
+                [only] if brokers.len() > 1 => {
+                    let predicate = format!("is the only voter among {} brokers", brokers.len());
+                    Some(Seen::broker(only.node_id, &predicate))
+                }
+                _ => None,
+            })
+        }),
+    },
+    Check {
+        code: "healing-paused",
+        severity: Severity::Note,
+        effect: State::Healthy,
+        title: "No replicas are moved",
+        meaning: "The controller heals and moves nothing: it is in safe mode, many brokers are gone at once, or the disks are full.",
+        remedy: "Bring back missing brokers, or add brokers or disk space. Safe mode ends when no broker has come or gone for one session; if it lasts, look for a broker that keeps restarting.",
+        command: Some("highwater balance status"),
+        see: Some("OPERATIONS.md#safe-mode"),
+        alert: alert("highwater_safe_mode == 1", 15),
+        judge: Judge::Survey(|survey| {
+            let moves = survey.moves.as_ref()?;
+            let has_work = moves.waiting > 0 || moves.absent.iter().any(|node| node.replicas > 0);
+            let reason = moves.paused.as_ref().filter(|_| has_work);
+            let evidence = reason.map(|reason| format!("Healing and moves wait: {reason}."));
+            Ok(evidence.map(|evidence| Seen::new(Subject::Cluster, evidence)))
+        }),
+    },
+    Check {
+        code: "mixed-versions",
+        severity: Severity::Note,
+        effect: State::Healthy,
+        title: "Brokers run different versions",
+        meaning: "An upgrade has not reached all brokers.",
+        remedy: "Finish the rolling restart.",
+        command: Some("highwater node list"),
+        see: Some("OPERATIONS.md#versions-and-upgrades"),
+        alert: alert(
+            "count by (job) (count by (job, version) (highwater_build_info)) > 1",
+            360,
+        ),
+        judge: Judge::Survey(|survey| {
+            let brokers = survey.brokers()?;
+            let versions: BTreeSet<&str> = brokers.iter().map(|b| b.version.as_str()).collect();
+            let evidence = format!("The brokers run {}.", listed(versions.iter()));
+            Ok((versions.len() > 1).then(|| Seen::new(Subject::Cluster, evidence)))
+        }),
+    },
+];
+
+fn down(survey: &Survey) -> Part<Option<Seen>> {
+    let fenced = survey.brokers()?.into_iter().filter(|broker| broker.fenced);
+    Ok(Seen::fold(fenced.map(|broker| {
+        let node = broker.node_id;
+        let rack = broker.rack.as_ref().map(|rack| format!("(rack {rack}) "));
+        let mut predicate = format!("{}serves no clients", rack.unwrap_or_default());
+        let mut absent = survey.moves.iter().flat_map(|moves| &moves.absent);
+        let absent = absent.find(|absent| absent.node_id == node && absent.replicas > 0);
+        if let Some(lack) = survey.lack_of_successors(node) {
+            predicate += &format!(". {lack}: bring it back, or add one");
+        } else if let Some((replicas, millis)) =
+            absent.and_then(|a| Some((a.replicas, a.heals_in_ms?)))
+        {
+            let replicas = count(replicas.into(), "replica");
+            predicate += &match millis {
+                0 => format!("; the rebuilding of its {replicas} on other brokers is due"),
+                _ => format!(
+                    "; the rebuilding of its {replicas} on other brokers is due in {}",
+                    short_duration(Duration::from_millis(millis))
+                ),
+            };
+        }
+        Seen::broker(node, &predicate)
+            .since(broker.silent_ms.map(Duration::from_millis))
+            .command(format!("highwater node describe {node}"))
+    })))
+}
+
+fn unreachable(survey: &Survey) -> Part<Option<Seen>> {
+    if survey.loads.is_empty() {
+        survey.require_loads()?;
+    }
+    let fenced = survey.brokers().unwrap_or_default();
+    let is_fenced = |node| fenced.iter().any(|b| b.node_id == node && b.fenced);
+    let cases = survey.loads.iter().filter_map(|(node, load)| match load {
+        Err(gap @ (Gap::TimedOut(_) | Gap::Unreachable(_))) if !is_fenced(*node) => {
+            let seen = Seen::broker(
+                *node,
+                &format!("counts as active, but does not respond: {gap}"),
+            );
+            Some(seen.command(format!("highwater node describe {node}")))
+        }
+        _ => None,
+    });
+    Ok(Seen::fold(cases))
+}
+
+/// Kafka listeners often serve different networks, so one that this machine can reach is enough.
+fn addresses(survey: &Survey) -> Part<Option<Seen>> {
+    let probes = survey.addresses.as_ref()?;
+    let alike = probes.chunk_by(|a, b| (a.node, a.is_kafka) == (b.node, b.is_kafka));
+    let failed = alike.filter(|alike| alike.iter().all(|probe| probe.outcome.is_err()));
+    Ok(Seen::fold(failed.filter_map(|alike| {
+        let probe = alike.first()?;
+        // Only a controller can tell a broker with a wrong address from one that is dead.
+        if survey.lacks_controller() && survey.loads.get(&probe.node).is_some_and(Result::is_err) {
+            return None;
+        }
+        let clients = if probe.is_kafka {
+            "Kafka's clients"
+        } else {
+            "clients"
+        };
+        let gap = probe.outcome.as_ref().err()?;
+        let predicate = format!("tells {clients} to connect to {}: {gap}", probe.address);
+        Some(Seen::broker(probe.node, &predicate))
+    })))
+}

@@ -1,0 +1,251 @@
+//! Leaders and replicas of partitions, and their placement.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_client::{NodeId, PartitionDescription, PartitionName};
+use highwater_protocol::internal_topics::is_internal;
+
+use crate::check::{Check, Judge, Seen, Severity, alert, grown};
+use crate::condition::Condition;
+use crate::finding::Subject;
+use crate::report::State;
+use crate::survey::{Gap, Part, Survey};
+use crate::text::count;
+
+/// Smaller differences between the numbers of partitions that brokers lead do not matter.
+const LEADERS_APART_MIN: usize = 10;
+
+pub(super) const CHECKS: &[Check] = &[
+    Check {
+        code: "partition-offline",
+        severity: Severity::Critical,
+        effect: State::Impaired,
+        title: "Partitions have no leader",
+        meaning: "These partitions can be neither read nor written.",
+        remedy: "Bring back a broker that was in sync. An unclean election is the last resort, because it can lose records.",
+        command: Some("highwater partition list --only offline"),
+        see: Some("OPERATIONS.md#the-last-resort-unclean-election"),
+        alert: alert("max by (job) (highwater_partitions_leaderless) > 0", 1),
+        judge: Judge::Survey(|survey| {
+            partitions(survey, "no leader", |topic, partition| {
+                survey.condition(topic, partition) == Condition::Offline
+            })
+        }),
+    },
+    Check {
+        code: "below-min-isr",
+        severity: Severity::Critical,
+        effect: State::Impaired,
+        title: "Partitions have too few replicas in sync",
+        meaning: "Fewer replicas are in sync than `min.insync.replicas`, so no record is committed, and producers get `NotEnoughReplicas`.",
+        remedy: "Bring back the brokers whose replicas are not in sync.",
+        command: Some("highwater partition list --only at-min-isr"),
+        see: None,
+        alert: alert("highwater_partitions_below_min_isr > 0", 1),
+        judge: Judge::Survey(|survey| {
+            let object = "fewer replicas in sync than min.insync.replicas";
+            partitions(survey, object, |topic, partition| {
+                survey.condition(topic, partition) == Condition::BelowMinIsr
+            })
+        }),
+    },
+    Check {
+        code: "under-replicated",
+        severity: Severity::Warning,
+        effect: State::Degraded,
+        title: "Replicas are missing or out of sync",
+        meaning: "These partitions work, but survive fewer failures than they should.",
+        remedy: "Bring back the missing broker. If it is running, its replicas are catching up, at most at `replication.catchup.rate`. If it was removed, add another one, or lower the number with `highwater topic set-replicas`.",
+        command: Some("highwater partition list --only under-replicated"),
+        see: Some("OPERATIONS.md#what-repairs-itself"),
+        alert: alert("highwater_partitions_under_replicated > 0", 10),
+        judge: Judge::Survey(|survey| {
+            let mut all = survey.topics.iter().flatten().flat_map(|t| &t.partitions);
+            let lacks = |p: &PartitionDescription| {
+                p.replicas_before_move() < p.replication_factor.map_or(0, usize::from)
+            };
+            let object = if all.any(lacks) {
+                "a replica missing or out of sync"
+            } else {
+                "a replica out of sync"
+            };
+            partitions(survey, object, |topic, partition| {
+                let condition = survey.condition(topic, partition);
+                matches!(condition, Condition::AtMinIsr | Condition::UnderReplicated)
+            })
+        }),
+    },
+    Check {
+        code: "isr-unstable",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "Replicas keep falling out of sync",
+        meaning: "Followers leave the ISR again and again.",
+        remedy: "Look for a broker that restarts or misses heartbeats, for a slow disk or network, or for a `replica.lag.time.max` below the longest pause.",
+        command: Some("highwater node list"),
+        see: None,
+        alert: alert("increase(highwater_isr_shrinks_total[5m]) > 0", 30),
+        judge: Judge::Broker(|reading| {
+            // A rolling restart removes each follower once.
+            let least = 10 + 3 * u64::from(reading.load.replicas);
+            grown(reading, "isr_shrinks", least, ("has seen", "ISR shrink"))
+        }),
+    },
+    Check {
+        code: "unclean-election",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "There was an unclean election",
+        meaning: "An operator has elected a leader that was not in sync, so committed records may be lost.",
+        remedy: "Tell the owners of the topic's consumers. The broker's log names the partitions.",
+        command: None,
+        see: Some("OPERATIONS.md#the-last-resort-unclean-election"),
+        alert: alert("increase(highwater_unclean_elections_total[10m]) > 0", 0),
+        judge: Judge::Broker(|r| {
+            grown(r, "unclean_elections", 1, ("has seen", "unclean election"))
+        }),
+    },
+    Check {
+        code: "single-replica",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "Topics have only one replica",
+        meaning: "The cluster has several brokers, but these topics are unavailable while one of them restarts, and lost with its disk.",
+        remedy: "Add replicas with `highwater topic set-replicas TOPIC --to 3`, and check `default.replication.factor`.",
+        command: Some("highwater partition list"),
+        see: Some("OPERATIONS.md#what-survives-what"),
+        alert: None,
+        judge: Judge::Survey(|survey| {
+            let has_others = survey.brokers()?.len() > 1;
+            // The controller adds replicas to internal topics by itself.
+            let topics = survey.topics.as_ref()?.iter().filter(|topic| {
+                let is_single = topic.partitions.iter().any(|p| p.replicas.len() == 1);
+                has_others && is_single && !is_internal(&topic.name)
+            });
+            let topics = topics.map(|topic| Subject::Topic(topic.name.clone()));
+            Ok(Seen::have(topics.collect(), "topic", "only one replica"))
+        }),
+    },
+    Check {
+        code: "uneven-replicas",
+        severity: Severity::Note,
+        effect: State::Healthy,
+        title: "Partitions of a topic have different numbers of replicas",
+        meaning: "Moves have changed only some partitions. Healing keeps the number of each, but new partitions get the lowest.",
+        remedy: "Give all the same number with `highwater topic set-replicas TOPIC --to N`.",
+        command: Some("highwater partition list"),
+        see: Some("OPERATIONS.md#changing-the-replication-factor"),
+        alert: None,
+        judge: Judge::Survey(|survey| {
+            let topics = survey.topics.as_ref()?.iter().filter(|topic| {
+                let factor = usize::from(topic.replication_factor());
+                let has_more = topic.partitions.iter().any(|p| p.replicas.len() > factor);
+                let is_moving = topic.partitions.iter().any(PartitionDescription::is_moving);
+                has_more && !is_moving && !is_internal(&topic.name)
+            });
+            let topics = topics.map(|topic| Subject::Topic(topic.name.clone()));
+            Ok(Seen::have(
+                topics.collect(),
+                "topic",
+                "uneven numbers of replicas",
+            ))
+        }),
+    },
+    Check {
+        code: "single-rack",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "Partitions are in only one rack",
+        meaning: "The cluster has several racks, but all replicas of these partitions fail with one of them.",
+        remedy: "Move a replica to a broker in another rack with `highwater partition move`.",
+        command: Some("highwater node list"),
+        see: Some("OPERATIONS.md#what-survives-what"),
+        alert: None,
+        judge: Judge::Survey(single_rack),
+    },
+    Check {
+        code: "rack-missing",
+        severity: Severity::Warning,
+        effect: State::Healthy,
+        title: "Some brokers have no rack",
+        meaning: "Other brokers have a rack, so the placement of replicas cannot know which brokers fail together.",
+        remedy: "Set `rack` on every broker.",
+        command: Some("highwater node list"),
+        see: None,
+        alert: None,
+        judge: Judge::Survey(|survey| {
+            let brokers = survey.brokers()?;
+            let some_have = brokers.iter().any(|broker| broker.rack.is_some());
+            let without = brokers.iter().filter(|b| some_have && b.rack.is_none());
+            let without = without.map(|broker| Subject::Broker(broker.node_id));
+            Ok(Seen::have(without.collect(), "broker", "no rack"))
+        }),
+    },
+    Check {
+        code: "leader-skew",
+        severity: Severity::Note,
+        effect: State::Healthy,
+        title: "Leaders are unevenly spread",
+        meaning: "One broker leads more than twice as many partitions as another, and at least 10 more.",
+        remedy: "After a restart this passes within `leader.balance.interval`. Otherwise elect the preferred leaders, and if that does not help, use `highwater balance run`.",
+        command: Some("highwater partition elect"),
+        see: None,
+        alert: alert(
+            "max by (job) (highwater_partitions_led) > 2 * min by (job) (highwater_partitions_led) and max by (job) (highwater_partitions_led) - min by (job) (highwater_partitions_led) >= 10",
+            60,
+        ),
+        judge: Judge::Survey(leader_skew),
+    },
+];
+
+fn partitions(
+    survey: &Survey,
+    object: &str,
+    is_affected: impl Fn(&str, &PartitionDescription) -> bool,
+) -> Part<Option<Seen>> {
+    let mut affected = Vec::new();
+    for topic in survey.topics.as_ref()? {
+        let partitions = topic
+            .partitions
+            .iter()
+            .filter(|p| is_affected(&topic.name, p));
+        affected.extend(partitions.map(|p| PartitionName::new(&topic.name, p.partition)));
+    }
+    if affected.is_empty() && survey.lacks_controller() {
+        let reason = "without a controller, the state of partitions may be outdated";
+        return Err(Gap::Failed(reason.to_owned()));
+    }
+    // Users know their own topics, so these come first.
+    affected.sort_by_key(|name| is_internal(&name.topic));
+    let affected = affected.into_iter().map(Subject::Partition);
+    Ok(Seen::have(affected.collect(), "partition", object))
+}
+
+fn single_rack(survey: &Survey) -> Part<Option<Seen>> {
+    let brokers = survey.brokers()?.into_iter();
+    let racks = brokers.filter_map(|broker| Some((broker.node_id, broker.rack.as_deref()?)));
+    let racks: BTreeMap<NodeId, &str> = racks.collect();
+    let has_several = racks.values().collect::<BTreeSet<_>>().len() > 1;
+    partitions(survey, "all replicas in one rack", |_, partition| {
+        let [first, others @ ..] = &partition.replicas[..] else {
+            return false;
+        };
+        let is_with_first = |node| racks.get(node).is_some_and(|r| racks.get(first) == Some(r));
+        has_several && !others.is_empty() && others.iter().all(is_with_first)
+    })
+}
+
+fn leader_skew(survey: &Survey) -> Part<Option<Seen>> {
+    let brokers = survey.brokers()?.into_iter();
+    let serving = brokers.filter(|b| !b.fenced && !b.draining && !b.shutting_down);
+    let leaders: Vec<_> = serving.map(|b| (b.leaders as usize, b.node_id)).collect();
+    let (Some(&(most, busiest)), Some(&(least, idlest))) =
+        (leaders.iter().max(), leaders.iter().min())
+    else {
+        return Ok(None);
+    };
+    let is_skewed = most > 2 * least && most - least >= LEADERS_APART_MIN;
+    let most = count(most as u64, "partition");
+    let predicate = format!("leads {most}, and broker {idlest} leads {least}");
+    Ok(is_skewed.then(|| Seen::broker(busiest, &predicate)))
+}

@@ -1,0 +1,45 @@
+//! Finds what is wrong with a Highwater cluster, and says what to do.
+//!
+//! A [`Surveyor`] asks a cluster for its state. [`findings`] applies the [`checks`] to that [`Survey`], without I/O or a
+//! clock, and [`verdict`] sums them up in a word and a sentence. The console, `cluster health` and `doctor` show the
+//! results. The alert rules ([`monitoring`]) and the table in `docs/reference/ALARMS.md` are made from the same checks.
+//!
+//! ```
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let broker = highwater_broker::EmbeddedBroker::start().await?;
+//! # let client = highwater_client::Client::connect(broker.address().to_string()).await?;
+//! use highwater_diagnosis::{Scope, Surveyor, findings};
+//!
+//! let survey = Surveyor::new(client.admin()).survey(&Scope::OVERVIEW).await;
+//! for finding in findings(&survey) {
+//!     println!("{}: {} {}", finding.check.code, finding.evidence, finding.remedy);
+//! }
+//! # Ok(()) }
+//! ```
+#![forbid(unsafe_code)]
+
+mod check;
+mod checks;
+mod condition;
+mod finding;
+mod lag;
+pub mod monitoring;
+mod reading;
+mod report;
+mod survey;
+#[cfg(test)]
+mod tests;
+pub mod text;
+
+pub use check::{Alert, Check, Severity};
+pub use checks::checks;
+pub use condition::{Condition, IsrMins, is_offline};
+pub use finding::{Finding, Subject, findings, unchecked};
+pub use lag::{Lag, Pace};
+pub use reading::Reading;
+pub use report::{Report, State, Unchecked, Verdict, verdict};
+pub use survey::{
+    Counts, Gap, Group, GroupScope, Groups, LoadScope, Part, Probe, Scope, Survey, Surveyor,
+    Transactions,
+};

@@ -1,0 +1,133 @@
+//! Every check finds its fault: in `planted`, `planted_events` and the tests of `highwater doctor` the fault is real, and in
+//! `altered` one value of a real survey is changed.
+
+mod altered;
+mod document;
+mod planted;
+mod planted_events;
+mod surveys;
+
+use std::os::unix::fs::FileExt as _;
+use std::time::{Duration, Instant};
+
+use highwater_broker::EmbeddedBroker;
+use highwater_client::{Client, NewTopic, ProducerRecord};
+use highwater_config::BrokerConfig;
+
+use crate::{Finding, Report, Scope, Survey, Surveyor, checks, findings};
+
+/// No condition in these tests takes this long unless it never comes.
+const WITHIN: Duration = Duration::from_secs(60);
+
+struct Patient {
+    client: Client,
+    surveyor: Surveyor,
+}
+
+impl Patient {
+    async fn at(address: impl std::fmt::Display) -> Self {
+        let client = Client::connect(address.to_string()).await.unwrap();
+        Self {
+            surveyor: Surveyor::new(client.admin()),
+            client,
+        }
+    }
+
+    /// Starts a broker with these settings.
+    async fn start(change: impl FnOnce(&mut BrokerConfig)) -> (EmbeddedBroker, Self) {
+        let broker = EmbeddedBroker::start_with(change).await.unwrap();
+        let patient = Self::at(broker.address()).await;
+        (broker, patient)
+    }
+
+    async fn create(&self, topic: NewTopic) {
+        self.client.admin().create_topic(topic).await.unwrap();
+    }
+
+    async fn write(&self, topic: &str, records: usize) {
+        let records = (0..records).map(|_| ProducerRecord::new(topic, "record"));
+        let producer = self.client.producer().build();
+        for record in records {
+            drop(producer.enqueue(record).await.unwrap());
+        }
+        producer.close(WITHIN).await.unwrap();
+    }
+
+    /// Overwrites some bytes in the first segment of a topic.
+    async fn damage(&self, broker: &EmbeddedBroker, topic: &str) {
+        let topic = self.client.admin().describe_topic(topic).await;
+        let dir = format!("{}-0", topic.unwrap().topic_id);
+        let files = std::fs::read_dir(broker.data_dir().join(dir)).unwrap();
+        let files = files.map(|file| file.unwrap().path());
+        let segments = files.filter(|path| path.extension().is_some_and(|end| end == "log"));
+        let path = segments.min().unwrap();
+        let segment = std::fs::File::options().write(true).open(path).unwrap();
+        segment.write_all_at(b"rot", 300_000).unwrap();
+    }
+
+    /// Takes surveys until one has the wanted property.
+    async fn until(&self, what: &str, holds: impl Fn(&Survey) -> bool) -> Survey {
+        let began = Instant::now();
+        loop {
+            let survey = self.surveyor.survey(&Scope::EVERYTHING).await;
+            if holds(&survey) {
+                return survey;
+            }
+            let report = serde_json::to_string_pretty(&Report::of(&survey)).unwrap();
+            assert!(began.elapsed() < WITHIN, "never {what}: {report}");
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    /// Waits until every check is made and none finds more than a note.
+    async fn is_well(&self) -> Survey {
+        let is_well = |survey: &Survey| {
+            let mut report = Report::of(survey);
+            // A shared disk may stall, and that finding lasts for minutes.
+            report.findings.retain(|one| one.check.code != "slow-sync");
+            !report.needs_attention() && report.unchecked.is_empty()
+        };
+        self.until("well", is_well).await
+    }
+
+    /// Waits for a finding with this code and this text in its evidence.
+    async fn has(&self, code: &str, evidence: &str) -> Finding {
+        let fits = |survey: &Survey| find(survey, code).filter(|f| f.evidence.contains(evidence));
+        let survey = self.until(code, |survey| fits(survey).is_some()).await;
+        fits(&survey).unwrap()
+    }
+}
+
+fn find(survey: &Survey, code: &str) -> Option<Finding> {
+    assert!(checks().any(|check| check.code == code), "no check {code}");
+    findings(survey).into_iter().find(|f| f.check.code == code)
+}
+
+/// `altered` says why their faults cannot be planted.
+const ONLY_ALTERED: [&str; 6] = [
+    "coordinator-loading",
+    "coordinator-unavailable",
+    "disk-filling",
+    "mixed-versions",
+    "overloaded",
+    "slow-sync",
+];
+
+#[test]
+fn every_check_has_a_test_and_a_code_of_its_own() {
+    let planted = [
+        include_str!("tests/planted.rs"),
+        include_str!("tests/planted_events.rs"),
+        include_str!("../../../tests/cli/doctor.rs"),
+    ];
+    for check in checks() {
+        let quoted = format!("\"{}\"", check.code);
+        let is_tested = match ONLY_ALTERED.contains(&check.code) {
+            true => include_str!("tests/altered.rs").contains(&quoted),
+            false => planted.iter().any(|text| text.contains(&quoted)),
+        };
+        assert!(is_tested || !check.is_surveyed(), "no test plants {quoted}");
+        assert!(check.is_surveyed() || check.alert.is_some(), "{quoted}");
+        assert_eq!(checks().filter(|c| c.code == check.code).count(), 1);
+    }
+}

@@ -1,0 +1,174 @@
+//! Surveys of healthy clusters, and their cost.
+
+use std::collections::BTreeMap;
+
+use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
+use highwater_client::{Commit, NewTopic, Offset, PartitionId, PartitionName};
+
+use super::{Patient, WITHIN};
+use crate::{Gap, GroupScope, Lag, Report, Scope, State, Survey, checks};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_broker_passes_every_check() {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let patient = Patient::at(broker.address()).await;
+    patient.create(NewTopic::new("orders").partitions(3)).await;
+    patient.write("orders", 10).await;
+    let mut scope = Scope::EVERYTHING;
+    scope.deadline = WITHIN;
+    // The console runs surveys in tasks.
+    let survey = tokio::spawn(async move { patient.surveyor.survey(&scope).await });
+    let survey = survey.await.unwrap();
+    let report = Report::of(&survey);
+    assert_eq!(report.verdict.state, State::Healthy);
+    assert_eq!(
+        report.passed.len(),
+        checks().filter(|c| c.is_surveyed()).count(),
+        "{report:#?}"
+    );
+    let probes = survey.addresses.unwrap();
+    assert_eq!(
+        probes.iter().map(|p| p.is_kafka).collect::<Vec<_>>(),
+        [false, true]
+    );
+}
+
+fn lags(survey: &Survey) -> Vec<Option<Lag>> {
+    let groups = survey.groups.iter().flat_map(|groups| &groups.groups);
+    groups.map(crate::Group::lag).collect()
+}
+
+/// Requests that only clients send.
+fn requests(survey: &Survey) -> u64 {
+    let apis = survey
+        .readings()
+        .flat_map(|(_, reading)| &reading.load.apis);
+    let counted = [
+        "Metadata",
+        "FindCoordinator",
+        "OffsetFetch",
+        "ListOffsets",
+        "DescribeConfigs",
+    ];
+    let apis = apis.filter(|api| counted.contains(&api.api.as_str()));
+    apis.map(|api| api.latency.count).sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_is_well_and_many_groups_take_few_requests() {
+    const GROUPS: u64 = 40;
+    let cluster =
+        EmbeddedCluster::start_with(3, |_, config| config.coordinators.group_partitions = 3);
+    let cluster = cluster.await.unwrap();
+    let patient = Patient::at(&cluster.addresses()[0]).await;
+    patient.create(NewTopic::new("orders")).await;
+    patient.write("orders", GROUPS as usize).await;
+    let admin = patient.client.admin();
+    // More different offsets in one partition than a request may look up.
+    for number in 1..=GROUPS {
+        let offsets = BTreeMap::from([(
+            PartitionName::new("orders", PartitionId::new(0)),
+            Offset::new(number),
+        )]);
+        admin
+            .set_group_offsets(&format!("g{number:02}"), &offsets)
+            .await
+            .unwrap();
+    }
+    patient.is_well().await;
+    let is_whole = |survey: &Survey| {
+        let complete = lags(survey)
+            .into_iter()
+            .flatten()
+            .filter(|lag| lag.is_complete);
+        complete.count() == GROUPS as usize && survey.readings().count() == 3
+    };
+    let before = patient.until("measured", is_whole).await;
+    let records: Vec<u64> = lags(&before)
+        .iter()
+        .flatten()
+        .map(|lag| lag.records)
+        .collect();
+    assert_eq!(records, (0..GROUPS).rev().collect::<Vec<_>>());
+    let one_by_one = Lag::of(&admin.group_positions("g07").await.unwrap(), 1);
+    assert_eq!(one_by_one.records, records[6]);
+    assert_eq!(
+        one_by_one.last_commit,
+        lags(&before)[6].unwrap().last_commit
+    );
+
+    let mut scope = Scope::OVERVIEW;
+    scope.deadline = WITHIN;
+    let before = requests(&patient.surveyor.survey(&scope).await);
+    let sent = requests(&patient.surveyor.survey(&scope).await) - before;
+    assert!((1..GROUPS).contains(&sent), "{sent} requests");
+
+    patient.write("orders", 100).await;
+    let is_growing = |survey: &Survey| {
+        let mut groups = survey.groups.iter().flat_map(|groups| &groups.groups);
+        groups.any(|group| group.pace.is_some_and(|pace| pace.written_per_second > 0.0))
+    };
+    patient.until("a pace", is_growing).await;
+
+    scope.groups = GroupScope::Named(vec!["g02".to_owned()]);
+    let groups = patient.surveyor.survey(&scope).await.groups.unwrap().groups;
+    assert_eq!(groups[0].positions, Err(Gap::NotAsked));
+    assert_eq!(groups[1].topics(), ["orders"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_that_is_gone_is_unknown_and_passes_nothing() {
+    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let patient = Patient::at(broker.address()).await;
+    broker.kill().await.unwrap();
+    let report = Report::of(&patient.surveyor.survey(&Scope::EVERYTHING).await);
+    assert_eq!(report.verdict.state, State::Unknown);
+    assert!(
+        report.passed.is_empty() && report.findings.is_empty(),
+        "{report:#?}"
+    );
+    assert_eq!(
+        report.unchecked.len(),
+        checks().filter(|c| c.is_surveyed()).count()
+    );
+}
+
+/// It must not be shown as 0 records behind.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lag_of_a_group_that_has_never_committed_is_unknown() {
+    let (_broker, patient) =
+        Patient::start(|config| config.coordinators.group_partitions = 1).await;
+    patient.create(NewTopic::new("orders")).await;
+    patient.write("orders", 10).await;
+    let member = patient.client.consumer("billing").topics(["orders"]);
+    let _member = member.commit(Commit::Manual).build().await.unwrap();
+    let is_measured = |survey: &Survey| {
+        let mut groups = survey.groups.iter().flat_map(|all| &all.groups);
+        groups.any(|group| group.positions.is_ok())
+    };
+    let survey = patient.until("measured", is_measured).await;
+    assert_eq!(survey.groups.unwrap().groups[0].lag(), None);
+}
+
+/// The other partitions count, so the lag must not look exact.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lag_is_a_lower_bound_while_a_partition_has_no_commit() {
+    let (_broker, patient) =
+        Patient::start(|config| config.coordinators.group_partitions = 1).await;
+    patient.create(NewTopic::new("orders").partitions(2)).await;
+    for (partition, is_complete) in [(0, false), (1, true)] {
+        let at = PartitionName::new("orders", PartitionId::new(partition));
+        let (admin, offsets) = (
+            patient.client.admin(),
+            BTreeMap::from([(at, Offset::new(0))]),
+        );
+        admin.set_group_offsets("g", &offsets).await.unwrap();
+        let is_measured = |survey: &Survey| {
+            let groups = survey.groups.iter().flat_map(|all| &all.groups);
+            let positions = groups.flat_map(|group| group.positions.iter().flatten());
+            positions.filter(|one| one.waiting.is_some()).count() > partition as usize
+        };
+        let survey = patient.until("measured", is_measured).await;
+        assert_eq!(lags(&survey)[0].unwrap().is_complete, is_complete);
+    }
+}

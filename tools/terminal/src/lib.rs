@@ -1,0 +1,15 @@
+//! What the verbs of `highwater` share, in the crates `cli` and `bench`.
+//!
+//! A verb declares its arguments with [`options`], reaches the cluster through [`connect`] or an admin endpoint
+//! through [`http`], prints with [`output`], and returns an [`exit::Outcome`].
+#![forbid(unsafe_code)]
+
+pub mod acks;
+pub mod client_failure;
+pub mod connect;
+pub mod exit;
+pub mod http;
+pub mod interrupt;
+mod login;
+pub mod options;
+pub mod output;

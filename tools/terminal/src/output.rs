@@ -1,0 +1,139 @@
+//! Results on stdout: a table for people, JSON for programs.
+
+use std::io::{self, Write as _};
+
+use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
+pub use highwater_diagnosis::text::{bytes, count, short_duration};
+use serde::Serialize;
+
+use crate::exit::Failure;
+
+/// A column and how it is aligned.
+#[derive(Debug, Clone, Copy)]
+pub enum Column {
+    /// Words.
+    Text(&'static str),
+    /// Numbers, aligned on the right.
+    Number(&'static str),
+}
+
+/// Rows under headings.
+#[derive(Debug)]
+pub struct Rows {
+    table: Table,
+}
+
+impl Rows {
+    /// A table without rows.
+    pub fn new(columns: &[Column]) -> Self {
+        let mut table = Table::new();
+        table
+            .load_style(presets::NOTHING)
+            .set_content_arrangement(ContentArrangement::Disabled);
+        table.set_header(columns.iter().map(|column| match column {
+            Column::Text(name) | Column::Number(name) => *name,
+        }));
+        for (column, kind) in table.column_iter_mut().zip(columns) {
+            column.set_padding((0, 2));
+            if let Column::Number(_) = kind {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
+        Self { table }
+    }
+
+    /// Adds a row with one cell per column.
+    pub fn push(&mut self, cells: impl IntoIterator<Item = String>) {
+        self.table
+            .add_row(cells.into_iter().map(|cell| printable(&cell)));
+    }
+}
+
+impl std::fmt::Display for Rows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        for line in self.table.lines() {
+            writeln!(f, "{}", line.trim_end())?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes text to stdout.
+pub fn print(text: impl std::fmt::Display) -> Result<(), Failure> {
+    finish(write!(io::stdout().lock(), "{text}"))
+}
+
+/// Writes a value to stdout as JSON, indented.
+pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
+    let text = serde_json::to_string_pretty(value)
+        .map_err(|error| Failure::error(format!("cannot write JSON: {error}")))?;
+    finish(writeln!(io::stdout().lock(), "{text}"))
+}
+
+/// Writes a note for people to stderr.
+pub fn note(text: impl std::fmt::Display) {
+    // If stderr is closed, the note cannot be printed.
+    let _ = writeln!(io::stderr().lock(), "{text}");
+}
+
+/// Writes text that exists nowhere else to stdout. A closed pipe is an error, too.
+pub fn print_only_copy(text: impl std::fmt::Display) -> Result<(), Failure> {
+    let mut stdout = io::stdout().lock();
+    let written = write!(stdout, "{text}").and_then(|()| stdout.flush());
+    written.map_err(|error| Failure::error(format!("cannot write to stdout: {error}")))
+}
+
+/// Flushes stdout after a write. A reader may close the pipe early (`| head`), which is not an error.
+pub fn finish(result: io::Result<()>) -> Result<(), Failure> {
+    match result.and_then(|()| io::stdout().flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(Failure::error(format!("cannot write to stdout: {error}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Indented lines of at most `width` columns, broken between words, without control characters.
+pub fn wrap(indent: &str, text: &str, width: usize) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in printable(text).split_whitespace() {
+        match lines
+            .last_mut()
+            .filter(|line| line.len() + word.len() < width)
+        {
+            Some(line) => *line += &format!(" {word}"),
+            None => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.into_iter().map(|line| line + "\n").collect()
+}
+
+/// Removes control characters from external text, so that it cannot move the cursor.
+pub fn printable(text: &str) -> String {
+    text.chars()
+        .map(|c| if c.is_control() { '\u{fffd}' } else { c })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_are_aligned_and_have_no_blank_ends() {
+        let mut rows = Rows::new(&[Column::Text("NAME"), Column::Number("RECORDS")]);
+        rows.push(["orders".to_owned(), "7".to_owned()]);
+        rows.push(["x".to_owned(), "12345678".to_owned()]);
+        assert_eq!(
+            rows.to_string(),
+            "NAME     RECORDS\norders         7\nx       12345678\n"
+        );
+    }
+
+    #[test]
+    fn foreign_text_cannot_move_the_cursor() {
+        let mut rows = Rows::new(&[Column::Text("NAME")]);
+        rows.push(["a\x1b[2Jb".to_owned()]);
+        assert_eq!(rows.to_string(), "NAME\na\u{fffd}[2Jb\n");
+    }
+}

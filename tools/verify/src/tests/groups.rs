@@ -1,0 +1,183 @@
+//! Consumer groups: for each rule a history that breaks it, and one just inside what is allowed.
+
+use super::story::{Story, records};
+use crate::Outcome;
+use crate::event::{Kind, Op, Ownership, Purpose};
+
+pub(crate) const RECORDS: [(u64, &str); 4] = [(0, "0:0"), (1, "0:1"), (2, "0:2"), (3, "0:3")];
+
+/// Four records, and a group that reads them.
+fn story() -> Story {
+    let mut story = Story::new();
+    story.header.topics[0].groups = vec!["g".to_owned()];
+    let records = RECORDS.into_iter();
+    records.fold(story, |story, (offset, text)| {
+        story.acked((1 + offset, 5 + offset), text, offset)
+    })
+}
+
+impl Story {
+    pub(crate) fn owner(self, member: &str, at: u64, change: Ownership) -> Self {
+        let op = Op::Owner {
+            partition: 0,
+            group: "g".to_owned(),
+            change,
+        };
+        self.event(member, (at, at), Kind::Ok, op)
+    }
+
+    /// A member gets the records between two offsets, the first ones since it owns the partition.
+    pub(crate) fn got(self, member: &str, at: u64, from: usize, to: usize) -> Self {
+        let op = Op::Poll {
+            partition: 0,
+            purpose: Purpose::Member,
+            position: from as u64,
+            next: to as u64,
+            seek: true,
+            high_watermark: None,
+            leader_epoch: None,
+            records: records(&RECORDS[from..to]),
+        };
+        self.event(member, (at, at), Kind::Ok, op)
+    }
+
+    fn committed(self, member: &str, at: u64, kind: Kind, offset: u64) -> Self {
+        let op = Op::Commit {
+            partition: 0,
+            group: "g".to_owned(),
+            offset,
+        };
+        self.event(member, (at, at + 1), kind, op)
+    }
+
+    pub(crate) fn found_committed(self, at: u64, offset: Option<u64>) -> Self {
+        let op = Op::Committed {
+            partition: 0,
+            group: "g".to_owned(),
+            offset,
+        };
+        self.event("offsets", (at, at + 1), Kind::Ok, op)
+    }
+}
+
+/// Member `a` handles two records, commits and gives the partition up at `until`.
+fn first_owner(until: u64, change: Ownership) -> Story {
+    story()
+        .owner("a", 10, Ownership::Assigned)
+        .got("a", 12, 0, 2)
+        .committed("a", 14, Kind::Ok, 2)
+        .owner("a", until, change)
+}
+
+#[test]
+fn a_partition_that_is_handed_over_in_order_is_accepted() {
+    first_owner(20, Ownership::Released)
+        .found_committed(21, Some(2))
+        .owner("b", 22, Ownership::Assigned)
+        .got("b", 24, 2, 4)
+        .committed("b", 26, Kind::Ok, 4)
+        .found_committed(30, Some(4))
+        .read(100, &RECORDS)
+        .accepted();
+}
+
+#[test]
+fn two_owners_at_once_are_refused() {
+    let second = |story: Story| {
+        let story = story.owner("b", 22, Ownership::Assigned);
+        story.got("b", 24, 2, 4).read(100, &RECORDS)
+    };
+    assert_eq!(
+        second(first_owner(23, Ownership::Released)).found(),
+        ["H12"]
+    );
+    second(first_owner(22, Ownership::Released)).accepted();
+    // A member that was suspended notices its loss late, but did nothing meanwhile.
+    second(first_owner(50, Ownership::Lost)).accepted();
+    let goes_on = second(first_owner(50, Ownership::Lost).got("a", 23, 2, 3));
+    assert_eq!(goes_on.found(), ["H12"]);
+    // A member that was killed reports nothing.
+    let killed = story()
+        .owner("a", 10, Ownership::Assigned)
+        .got("a", 12, 0, 2);
+    second(killed.committed("a", 14, Kind::Ok, 2)).accepted();
+}
+
+#[test]
+fn records_of_a_partition_that_the_member_does_not_own_are_refused() {
+    let story = first_owner(20, Ownership::Released).got("a", 21, 2, 3);
+    assert_eq!(story.read(100, &RECORDS).found(), ["H12"]);
+}
+
+#[test]
+fn a_commit_that_is_lost_or_undone_is_refused() {
+    let first = || first_owner(20, Ownership::Released);
+    for lost in [Some(1), None] {
+        let story = first().found_committed(21, lost).read(100, &RECORDS);
+        assert_eq!(story.found(), ["H16"], "{lost:?}");
+    }
+    // At the same time: before or after.
+    let meanwhile = first().found_committed(15, None);
+    meanwhile.read(100, &RECORDS).accepted();
+    let second = first()
+        .owner("b", 22, Ownership::Assigned)
+        .got("b", 24, 2, 4)
+        .committed("b", 26, Kind::Ok, 4);
+    let undone = second.clone().committed("a", 28, Kind::Ok, 2);
+    assert_eq!(undone.read(100, &RECORDS).found(), ["H16"]);
+    let in_vain = second.committed("a", 28, Kind::Info, 2);
+    in_vain.read(100, &RECORDS).accepted();
+}
+
+#[test]
+fn a_new_owner_begins_at_the_committed_offset() {
+    let begins_at = |from| {
+        first_owner(20, Ownership::Released)
+            .owner("b", 22, Ownership::Assigned)
+            .got("b", 24, from, 4)
+    };
+    assert_eq!(begins_at(1).read(100, &RECORDS).found(), ["H16"], "back");
+    begins_at(2).read(100, &RECORDS).accepted();
+    assert_eq!(begins_at(3).read(100, &RECORDS).found(), ["H16"], "skipped");
+    // Retention may have removed the record.
+    let read_before = begins_at(3).polled((26, 27), 0, &RECORDS);
+    read_before.read(100, &RECORDS[3..]).accepted();
+}
+
+#[test]
+fn a_commit_of_records_that_no_member_got_is_refused() {
+    let story = first_owner(20, Ownership::Released).found_committed(21, Some(3));
+    assert_eq!(story.read(100, &RECORDS).found(), ["H16"]);
+}
+
+#[test]
+fn a_group_that_does_nothing_is_insufficient() {
+    let verdict = story().read(100, &RECORDS).verdict();
+    assert_eq!(verdict.outcome, Outcome::Insufficient);
+    assert_eq!(verdict.insufficient, ["group g committed nothing"]);
+}
+
+#[test]
+fn a_group_that_does_not_recover_is_refused() {
+    let story = |committed| {
+        let mut story = story();
+        story.header.topics[0].partitions = 1;
+        let describe = Op::Describe {
+            partition: 0,
+            leader: Some(1),
+            replicas: vec![1],
+            isr: vec![1],
+        };
+        story
+            .event("faults", (30, 30), Kind::Ok, Op::Settle)
+            .acked((31, 32), "0:4", 4)
+            .event("admin", (33, 34), Kind::Ok, describe)
+            .polled((35, 36), 4, &[(4, "0:4")])
+            .owner("a", 37, Ownership::Assigned)
+            .got("a", 38, 0, 4)
+            .committed("a", 39, Kind::Ok, committed)
+    };
+    assert_eq!(story(4).found(), ["H15"]);
+    // No member got the record, but the group has recovered.
+    assert_eq!(story(5).found(), ["H16"]);
+}

@@ -1,0 +1,108 @@
+//! Tables in compacted topics: what compaction may remove, and what not.
+
+use super::story::{Story, value};
+use crate::Outcome;
+use crate::event::{Kind, Op, Row, TopicKind};
+
+fn table() -> Story {
+    let mut story = Story::new();
+    story.header.topics[0].kind = TopicKind::Table;
+    story
+}
+
+impl Story {
+    /// A change of a row is acknowledged.
+    fn row(self, offset: u64, row: Row) -> Self {
+        let times = (10 * offset, 10 * offset + 5);
+        let op = Op::Send {
+            partition: 0,
+            value: value(&format!("0:{offset}")),
+            row: Some(row),
+            offset: Some(offset),
+            error: None,
+        };
+        self.event("producer", times, Kind::Ok, op)
+    }
+
+    fn set(self, offset: u64, key: u32) -> Self {
+        let row = Row {
+            key,
+            deleted: false,
+        };
+        self.row(offset, row)
+    }
+
+    fn delete(self, offset: u64, key: u32) -> Self {
+        self.row(offset, Row { key, deleted: true })
+    }
+}
+
+#[test]
+fn the_newest_value_of_each_key_stays() {
+    let story = || table().set(0, 1).set(1, 2).set(2, 1);
+    let read = |found: &[(u64, &str)]| story().read_between(100, (0, 3), found);
+    read(&[(0, "0:0"), (1, "0:1"), (2, "0:2")]).accepted();
+    let compacted = read(&[(1, "0:1"), (2, "0:2")]);
+    compacted.accepted();
+    assert_eq!(compacted.verdict().compacted, 1);
+    let outdated = read(&[(0, "0:0"), (1, "0:1")]);
+    assert_eq!(outdated.found(), ["H3"]);
+    assert!(outdated.verdict().to_string().contains("key 1 is outdated"));
+    let missing = read(&[(2, "0:2")]);
+    assert_eq!(missing.found(), ["H3"]);
+    assert!(missing.verdict().to_string().contains("key 2 is missing"));
+}
+
+#[test]
+fn a_deleted_key_never_comes_back() {
+    let story = || table().set(0, 1).delete(1, 1).set(2, 2);
+    let read = |found: &[(u64, &str)]| story().read_between(100, (0, 3), found);
+    read(&[(0, "0:0"), (1, "0:1"), (2, "0:2")]).accepted();
+    read(&[(1, "0:1"), (2, "0:2")]).accepted();
+    read(&[(2, "0:2")]).accepted();
+    let back = read(&[(0, "0:0"), (2, "0:2")]);
+    assert_eq!(back.found(), ["H3"]);
+    assert!(back.verdict().to_string().contains("key 1 is back"));
+}
+
+#[test]
+fn what_was_read_once_is_not_replaced_by_something_older() {
+    let row = Row {
+        key: 1,
+        deleted: false,
+    };
+    let send = Op::Send {
+        partition: 0,
+        value: value("1:0"),
+        row: Some(row),
+        offset: None,
+        error: None,
+    };
+    let story = || {
+        table()
+            .set(0, 1)
+            .event("producer", (10, 50), Kind::Info, send.clone())
+    };
+    let read = |story: Story| story.read_between(100, (0, 2), &[(0, "0:0")]);
+    read(story()).accepted();
+    let seen = story().polled((30, 31), 0, &[(0, "0:0"), (1, "1:0")]);
+    assert_eq!(read(seen).found(), ["H3"]);
+}
+
+#[test]
+fn a_reader_of_a_table_skips_offsets_but_does_not_go_back() {
+    let story = || table().set(0, 1).set(1, 2).set(2, 3);
+    let all = [(0, "0:0"), (1, "0:1"), (2, "0:2")];
+    let skips = story().polled((30, 31), 0, &[(0, "0:0"), (2, "0:2")]);
+    skips.read(100, &all).accepted();
+    let returns = story().polled((30, 31), 0, &[(1, "0:1"), (0, "0:0")]);
+    assert_eq!(returns.read(100, &all).found(), ["H10"]);
+}
+
+#[test]
+fn a_read_before_the_last_change_proves_too_little() {
+    let story = table().set(0, 1).read(7, &[(0, "0:0")]);
+    story.accepted();
+    let changed = story.set(1, 2);
+    assert_eq!(changed.verdict().outcome, Outcome::Insufficient);
+}

@@ -1,0 +1,100 @@
+//! Transfers between accounts: what a reader may see of transactions.
+
+use super::story::{Story, records, value};
+use crate::event::{Kind, Op, Purpose, Topic, TopicKind};
+
+/// The end of both accounts. The markers of transactions take up offsets.
+const END: u64 = 4;
+
+/// One transfer between two accounts ends at 50, and this is found of it later.
+fn transfer(kind: Kind, first: &[(u64, &str)], second: &[(u64, &str)]) -> Story {
+    let mut story = Story::new();
+    story.header.topics.push(Topic {
+        name: "accounts".to_owned(),
+        partitions: 2,
+        kind: TopicKind::Accounts,
+        source: None,
+        groups: Vec::new(),
+    });
+    let end = Op::Transaction {
+        values: vec![(2, value("5:0")), (3, value("5:1"))],
+    };
+    let mut story = story
+        .acked((1, 2), "0:0", 0)
+        .event("teller", (50, 60), kind, end)
+        .read(100, &[(0, "0:0")]);
+    for (partition, found) in [(2, first), (3, second)] {
+        let read = Op::FinalRead {
+            partition,
+            start: 0,
+            end: END,
+        };
+        story = polled(story, partition, Purpose::Final, 110, found);
+        story = story.event("auditor", (110, 112), Kind::Ok, read);
+    }
+    story
+}
+
+fn polled(story: Story, partition: u32, purpose: Purpose, at: u64, found: &[(u64, &str)]) -> Story {
+    let poll = Op::Poll {
+        partition,
+        purpose,
+        position: 0,
+        next: END,
+        seek: false,
+        high_watermark: None,
+        leader_epoch: None,
+        records: records(found),
+    };
+    let process = match purpose {
+        Purpose::Final => "auditor",
+        _ => "reader",
+    };
+    story.event(process, (at, at + 1), Kind::Ok, poll)
+}
+
+#[test]
+fn a_transaction_counts_as_a_whole() {
+    let (debit, credit) = ([(0, "5:0")], [(0, "5:1")]);
+    transfer(Kind::Ok, &debit, &credit).accepted();
+    transfer(Kind::Fail, &[], &[]).accepted();
+    transfer(Kind::Info, &debit, &credit).accepted();
+    transfer(Kind::Info, &[], &[]).accepted();
+    assert_eq!(transfer(Kind::Ok, &[], &[]).found(), ["H7"], "lost");
+    assert_eq!(transfer(Kind::Info, &debit, &[]).found(), ["H7"], "torn");
+    let torn = transfer(Kind::Ok, &debit, &[]).verdict().to_string();
+    assert!(torn.contains("the sum of all accounts is -1"), "{torn}");
+}
+
+#[test]
+fn readers_that_follow_an_account_skip_nothing() {
+    let followed = |found: &[(u64, &str)]| {
+        let story = transfer(Kind::Ok, &[(0, "5:0")], &[(0, "5:1")]);
+        polled(story, 2, Purpose::Follow, 70, found)
+    };
+    followed(&[(0, "5:0")]).accepted();
+    assert_eq!(followed(&[]).found(), ["H7"]);
+}
+
+#[test]
+fn aborted_and_unknown_records_are_not_read() {
+    let aborted = transfer(Kind::Fail, &[(0, "5:0")], &[(0, "5:1")]);
+    assert_eq!(aborted.found(), ["H5"]);
+    let both = |third, fourth| {
+        let (first, second) = ([(0, "5:0"), (2, third)], [(0, "5:1"), (2, fourth)]);
+        transfer(Kind::Ok, &first, &second)
+    };
+    assert_eq!(both("6:0", "6:1").found(), ["H5"], "never written");
+    let exchanged = transfer(Kind::Ok, &[(0, "5:1")], &[(0, "5:0")]);
+    assert_eq!(exchanged.found(), ["H5", "H7"], "in the wrong account");
+}
+
+#[test]
+fn records_of_open_transactions_are_not_read() {
+    let read_at = |at| {
+        let story = transfer(Kind::Ok, &[(0, "5:0")], &[(0, "5:1")]);
+        polled(story, 2, Purpose::Follow, at, &[(0, "5:0")])
+    };
+    assert_eq!(read_at(40).found(), ["H6"]);
+    read_at(50).accepted();
+}

@@ -1,0 +1,512 @@
+//! A workload of producers, readers and probes that continues through broker failures.
+
+mod final_read;
+mod members;
+mod monitor;
+mod plan;
+mod probes;
+mod producers;
+mod readers;
+mod tellers;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use highwater_client::{AdminError, Client, ConnectError, PartitionId, PartitionName, ReadError};
+use thiserror::Error;
+use tokio::task::{JoinError, JoinSet};
+
+use self::members::{Members, Slot, Team};
+pub use self::monitor::{MemberState, Monitor, Progress};
+pub use self::plan::{AccountsPlan, CopyPlan, GroupPlan, Plan, TablePlan};
+use crate::checks;
+use crate::event::{Header, Kind, Moment, Op, Phase, Topic, TopicKind};
+use crate::file::{FileError, HistoryWriter};
+use crate::history::{History, HistoryError};
+use crate::recorder::{RecordError, Recorder};
+use crate::verdict::Verdict;
+
+/// Time between two checks of [`Workload::settle`].
+const SETTLE_POLL: Duration = Duration::from_millis(100);
+
+/// Longest time after which the offsets of a transaction count.
+const OFFSETS_WITHIN: Duration = Duration::from_secs(20);
+
+/// Time after which every other producer looks for a new leader. Without it, a suspended leader
+/// would know all records when it resumes. The other producers wait for the client's default time.
+const IMPATIENT: Duration = Duration::from_secs(1);
+
+/// Reason why a workload failed.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum WorkloadError {
+    /// No seed broker responds.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The history is invalid.
+    #[error(transparent)]
+    History(#[from] HistoryError),
+    /// The history cannot be written.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// An event could not be recorded.
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    /// The offsets of a partition cannot be listed.
+    #[error("the offsets of {partition} cannot be listed: {source}")]
+    Ends {
+        /// The partition.
+        partition: PartitionName,
+        /// Reason.
+        source: AdminError,
+    },
+    /// A partition cannot be read to its end.
+    #[error("{partition} cannot be read to its end: {source}")]
+    FinalRead {
+        /// The partition.
+        partition: PartitionName,
+        /// Reason.
+        source: ReadError,
+    },
+    /// Too few records were acknowledged.
+    #[error(
+        "the producers make no progress: {acked} of {wanted} records acknowledged within {within:?}"
+    )]
+    NoProgress {
+        /// Records acknowledged.
+        acked: u64,
+        /// Records expected.
+        wanted: u64,
+        /// Time limit.
+        within: Duration,
+    },
+    /// A task of the workload panicked.
+    #[error("a task of the workload failed: {0}")]
+    Task(#[from] JoinError),
+}
+
+/// A partition that the workload uses.
+#[derive(Debug, Clone)]
+struct Target {
+    topic: Arc<str>,
+    kind: TopicKind,
+    id: PartitionId,
+    /// Its number in the history.
+    number: u32,
+}
+
+impl Target {
+    /// The partitions of all topics, in the order of the history.
+    fn all_of(topics: &[Topic]) -> Vec<Self> {
+        let partitions = topics.iter().flat_map(|topic| {
+            let name: Arc<str> = Arc::from(topic.name.as_str());
+            let ids = (0..topic.partitions).map(PartitionId::new);
+            ids.map(move |id| (Arc::clone(&name), topic.kind, id))
+        });
+        let numbered = (0u32..).zip(partitions);
+        numbered
+            .map(|(number, (topic, kind, id))| Self {
+                topic,
+                kind,
+                id,
+                number,
+            })
+            .collect()
+    }
+
+    fn name(&self) -> PartitionName {
+        PartitionName::new(&*self.topic, self.id)
+    }
+}
+
+/// State that the tasks of a workload share.
+#[derive(Debug)]
+struct Shared {
+    plan: Plan,
+    recorder: Recorder,
+    /// All partitions by their number in the history.
+    targets: Vec<Target>,
+    teams: Vec<Team>,
+    /// The members of all teams.
+    members: Vec<Slot>,
+    /// Whether all members of the consumer group have to stay.
+    is_settling: AtomicBool,
+    stop: AtomicBool,
+    acked: AtomicU64,
+    in_doubt: AtomicU64,
+    refused: AtomicU64,
+    /// Records that readers got.
+    read: AtomicU64,
+    /// Copies that readers got.
+    copied: AtomicU64,
+    /// Acknowledged records by partition.
+    acked_in: Vec<AtomicU64>,
+    gap_ms_max: AtomicU64,
+    /// Time of the last acknowledgement by partition, in ns.
+    last_ack: Vec<AtomicU64>,
+}
+
+impl Shared {
+    fn is_over(&self) -> bool {
+        self.stop.load(Ordering::Relaxed)
+    }
+
+    /// The partitions of each topic.
+    fn by_topic(&self) -> impl Iterator<Item = &[Target]> {
+        self.targets.chunk_by(|a, b| a.topic == b.topic)
+    }
+}
+
+/// A running workload.
+#[derive(Debug)]
+pub struct Workload {
+    shared: Arc<Shared>,
+    producers: JoinSet<()>,
+    members: Members,
+    others: JoinSet<()>,
+    admin: Client,
+}
+
+impl Workload {
+    /// Starts producers that send to all partitions of a topic until they are stopped, readers that
+    /// follow it, and probes.
+    ///
+    /// # Errors
+    /// [`WorkloadError`] when no seed broker responds.
+    pub async fn start(
+        seeds: &[String],
+        topic: &str,
+        partitions: u32,
+        producers: u32,
+    ) -> Result<Self, WorkloadError> {
+        let mut plan = Plan::new(topic, partitions);
+        plan.producers = producers;
+        Self::start_plan(seeds, plan).await
+    }
+
+    /// Starts a workload with these parameters.
+    ///
+    /// # Errors
+    /// [`WorkloadError`] when no seed broker responds or the history cannot be written.
+    pub async fn start_plan(seeds: &[String], plan: Plan) -> Result<Self, WorkloadError> {
+        let header = Header {
+            history: Header::VERSION,
+            topics: plan.topics(),
+            rules: plan.rules,
+            faults_wanted: plan.faults_wanted.clone(),
+        };
+        let writer = match &plan.file {
+            Some(path) => Some(HistoryWriter::create(path, &header)?),
+            None => None,
+        };
+        let targets = Target::all_of(&header.topics);
+        let recorder = Recorder::new(History::new(header)?, writer);
+        let began = recorder.now().ns();
+        let last_ack = targets.iter().map(|_| AtomicU64::new(began)).collect();
+        let acked_in = targets.iter().map(|_| AtomicU64::new(0)).collect();
+        let producer_count = plan.producers;
+        let teams = Team::all_of(&plan, &targets);
+        let member_count: u32 = teams.iter().map(Team::members).sum();
+        let shared = Arc::new(Shared {
+            plan,
+            recorder,
+            targets,
+            teams,
+            members: (0..member_count).map(|_| Slot::default()).collect(),
+            is_settling: AtomicBool::new(false),
+            stop: AtomicBool::new(false),
+            acked: AtomicU64::new(0),
+            acked_in,
+            in_doubt: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
+            read: AtomicU64::new(0),
+            copied: AtomicU64::new(0),
+            gap_ms_max: AtomicU64::new(0),
+            last_ack,
+        });
+        let mut producers = JoinSet::new();
+        for number in 0..producer_count {
+            let mut client = Client::builder()
+                .seeds(seeds.to_vec())
+                .client_name(format!("verify-producer-{number}"));
+            if number % 2 == 0 {
+                client = client.request_timeout(IMPATIENT);
+            }
+            let client = client.connect().await?;
+            producers::start(&mut producers, &shared, &client, number);
+        }
+        let tellers = shared.plan.accounts.as_ref().map_or(0, |plan| plan.tellers);
+        for number in 0..tellers {
+            let client = connect(seeds, &format!("verify-teller-{number}")).await?;
+            producers.spawn(tellers::transfer(Arc::clone(&shared), client, number));
+        }
+        let others = start_readers(&shared, seeds).await?;
+        Ok(Self {
+            members: Members::start(&shared, seeds),
+            shared,
+            producers,
+            others,
+            admin: connect(seeds, "verify-admin").await?,
+        })
+    }
+
+    /// Records acknowledged so far.
+    #[must_use]
+    pub fn acked(&self) -> u64 {
+        self.shared.acked.load(Ordering::Relaxed)
+    }
+
+    /// Progress so far.
+    #[deprecated(since = "0.2.0", note = "use `monitor().state()`")]
+    #[must_use]
+    pub fn state(&self) -> Progress {
+        self.monitor().state()
+    }
+
+    /// Records acknowledged in a partition so far; 0 if the workload does not write to it.
+    #[deprecated(since = "0.2.0", note = "use `monitor().acked_in()`")]
+    #[must_use]
+    pub fn acked_in(&self, partition: u32) -> u64 {
+        self.monitor().acked_in(partition)
+    }
+
+    /// A monitor for the progress.
+    #[must_use]
+    pub fn monitor(&self) -> Monitor {
+        Monitor(Arc::clone(&self.shared))
+    }
+
+    /// The longest time in which a producer got no acknowledgement in a partition, in ms, since the
+    /// last call.
+    #[must_use]
+    pub fn take_gap_ms_max(&self) -> u64 {
+        self.shared.gap_ms_max.swap(0, Ordering::Relaxed)
+    }
+
+    /// Waits until `more` further records are acknowledged.
+    ///
+    /// # Errors
+    /// [`WorkloadError::NoProgress`] when that takes longer than `within`.
+    pub async fn progress(&self, more: u64, within: Duration) -> Result<(), WorkloadError> {
+        let wanted = self.acked() + more;
+        let began = Instant::now();
+        while self.acked() < wanted {
+            if began.elapsed() > within {
+                return Err(WorkloadError::NoProgress {
+                    acked: self.acked(),
+                    wanted,
+                    within,
+                });
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        Ok(())
+    }
+
+    /// Records the start or end of a fault. `invoke` is the time before the change
+    /// ([`Recorder::now`]), and `done` says whether the change succeeded.
+    pub fn note_fault(&self, invoke: Moment, fault: &str, target: &str, phase: Phase, done: bool) {
+        let kind = if done { Kind::Ok } else { Kind::Fail };
+        let op = Op::Fault {
+            fault: fault.to_owned(),
+            target: target.to_owned(),
+            phase,
+        };
+        self.shared.recorder.record("faults", invoke, kind, op);
+    }
+
+    /// The time of the history.
+    #[must_use]
+    pub fn now(&self) -> Moment {
+        self.shared.recorder.now()
+    }
+
+    /// Kills a member of the consumer group: it ends without leaving the group. Unless it is brought
+    /// back, it stays down.
+    pub fn kill_member(&self, member: usize) {
+        self.set_down(member, true);
+    }
+
+    /// Brings back a member that was killed.
+    pub fn restart_member(&self, member: usize) {
+        self.set_down(member, false);
+    }
+
+    fn set_down(&self, member: usize, is_down: bool) {
+        if let Some(slot) = self.shared.members.get(member) {
+            slot.is_down.store(is_down, Ordering::Relaxed);
+        }
+    }
+
+    /// Records that all faults are lifted, and waits until every partition has recovered: it
+    /// accepts and returns a record, the consumer group commits it, and all its replicas are in
+    /// sync. From now on, members of the group stay in it. Returns whether that
+    /// happened within [`Rules::heal_ms_max`]; if not, the verdict names the missing conditions.
+    pub async fn settle(&self) -> bool {
+        let recorder = &self.shared.recorder;
+        self.shared.is_settling.store(true, Ordering::Relaxed);
+        recorder.record("faults", recorder.now(), Kind::Ok, Op::Settle);
+        let bound = Duration::from_millis(self.shared.plan.rules.heal_ms_max);
+        let began = Instant::now();
+        loop {
+            self.describe().await;
+            if recorder.look(checks::is_whole) {
+                return true;
+            }
+            if began.elapsed() > bound {
+                return false;
+            }
+            tokio::time::sleep(SETTLE_POLL).await;
+        }
+    }
+
+    async fn describe(&self) {
+        for targets in self.shared.by_topic() {
+            let recorder = &self.shared.recorder;
+            let invoke = recorder.now();
+            let topic = &targets[0].topic;
+            let described = match self.admin.admin().describe_topic(topic).await {
+                Ok(described) => described,
+                Err(error) => {
+                    tracing::debug!(%error, "{topic} cannot be described");
+                    return;
+                }
+            };
+            for p in described.partitions {
+                let ids =
+                    |nodes: &[highwater_client::NodeId]| nodes.iter().map(|n| n.get()).collect();
+                let op = Op::Describe {
+                    partition: targets[0].number + p.partition.get(),
+                    leader: p.leader.map(highwater_client::NodeId::get),
+                    replicas: ids(&p.replicas),
+                    isr: ids(&p.isr),
+                };
+                recorder.record("admin", invoke, Kind::Ok, op);
+            }
+        }
+    }
+
+    /// Stops the producers once all their records have an outcome, the consumer group once its
+    /// members have left, then the readers.
+    ///
+    /// # Errors
+    /// [`WorkloadError::Task`] when a task panicked.
+    pub async fn stop(mut self) -> Result<Stopped, WorkloadError> {
+        self.shared.stop.store(true, Ordering::Relaxed);
+        while let Some(ended) = self.producers.join_next().await {
+            ended?;
+        }
+        self.members.join().await?;
+        // Their responses may never come, and unfinished probes are not recorded.
+        self.others.abort_all();
+        while let Some(ended) = self.others.join_next().await {
+            match ended {
+                Err(error) if !error.is_cancelled() => return Err(error.into()),
+                _ => {}
+            }
+        }
+        Ok(Stopped {
+            gap_ms_max: self.shared.gap_ms_max.load(Ordering::Relaxed),
+            shared: self.shared,
+            readings: AtomicU64::new(0),
+        })
+    }
+}
+
+/// A stopped workload.
+#[derive(Debug)]
+pub struct Stopped {
+    shared: Arc<Shared>,
+    /// Number of final reads so far.
+    readings: AtomicU64,
+    /// The longest time in which a producer got no acknowledgement in a partition, in ms, since the
+    /// last call of [`Workload::take_gap_ms_max`].
+    pub gap_ms_max: u64,
+}
+
+impl Stopped {
+    /// Records acknowledged.
+    #[must_use]
+    pub fn acked(&self) -> u64 {
+        self.shared.acked.load(Ordering::Relaxed)
+    }
+
+    /// Records refused or in doubt: their producer got an error.
+    #[must_use]
+    pub fn in_doubt(&self) -> u64 {
+        let refused = self.shared.refused.load(Ordering::Relaxed);
+        refused + self.shared.in_doubt.load(Ordering::Relaxed)
+    }
+
+    /// Reads all partitions from start to end and judges the history. May be called again: the
+    /// records of the first read must then still be there.
+    ///
+    /// # Errors
+    /// [`WorkloadError`] when a partition cannot be read or the history cannot be written.
+    pub async fn check(&self, seeds: &[String]) -> Result<Verdict, WorkloadError> {
+        let round = self.readings.fetch_add(1, Ordering::Relaxed);
+        let client = connect(seeds, "verify-final").await?;
+        final_read::read_all(&self.shared, &client, round).await?;
+        let recorder = &self.shared.recorder;
+        let began = Instant::now();
+        loop {
+            members::read_offsets(&self.shared, &client).await;
+            // The offsets of the last transactions count a little later than their records.
+            if recorder.look(checks::is_copied) || began.elapsed() > OFFSETS_WITHIN {
+                break;
+            }
+            tokio::time::sleep(SETTLE_POLL).await;
+        }
+        recorder.record("workload", recorder.now(), Kind::Ok, Op::End);
+        recorder.flush()?;
+        Ok(recorder.look(Verdict::of))
+    }
+
+    /// Judges the history without a final read, for a cluster that cannot be read any more. The
+    /// verdict is invalid or insufficient.
+    ///
+    /// # Errors
+    /// [`WorkloadError::Record`] when the history cannot be written.
+    pub fn check_unread(&self) -> Result<Verdict, WorkloadError> {
+        self.shared.recorder.flush()?;
+        Ok(self.shared.recorder.look(Verdict::of))
+    }
+}
+
+/// Starts everything that reads until it is aborted.
+async fn start_readers(
+    shared: &Arc<Shared>,
+    seeds: &[String],
+) -> Result<JoinSet<()>, ConnectError> {
+    let mut tasks = JoinSet::new();
+    for number in 0..shared.plan.readers {
+        let client = connect(seeds, &format!("verify-reader-{number}")).await?;
+        for targets in shared.by_topic() {
+            let (shared, client) = (Arc::clone(shared), client.clone());
+            tasks.spawn(readers::follow(shared, client, targets.to_vec(), number));
+        }
+    }
+    let client = connect(seeds, "verify-probe").await?;
+    probes::start(&mut tasks, shared, &client);
+    for targets in shared.by_topic() {
+        if targets[0].kind == TopicKind::Table {
+            let (shared, client) = (Arc::clone(shared), client.clone());
+            tasks.spawn(final_read::read_repeatedly(
+                shared,
+                client,
+                targets.to_vec(),
+            ));
+        }
+    }
+    tasks.spawn(members::watch_offsets(Arc::clone(shared), client));
+    Ok(tasks)
+}
+
+async fn connect(seeds: &[String], name: &str) -> Result<Client, ConnectError> {
+    Client::builder()
+        .seeds(seeds.to_vec())
+        .client_name(name)
+        .connect()
+        .await
+}
