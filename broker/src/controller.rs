@@ -20,6 +20,7 @@ mod mandate;
 mod move_progress;
 mod partitions;
 mod quotas;
+mod replication_factor;
 mod topics;
 mod upkeep;
 

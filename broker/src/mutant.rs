@@ -74,4 +74,6 @@ highwater_protocol::mutants! {
     QueuedRequestKeepsRight,
     /// A deletion of records is acknowledged before the followers know of it.
     TrimmedByLeaderAlone,
+    /// A lower replication factor keeps replicas on a broker that has failed and is not fenced yet.
+    SilentBrokerKept,
 }

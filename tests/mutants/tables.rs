@@ -374,6 +374,9 @@ pub(crate) fn of_broker(mutant: BrokerMutant) -> &'static [&'static str] {
         BrokerMutant::RevocationsForgotten => {
             &["net::tls_tests::a_stale_revocation_list_lets_nobody_in_again"]
         }
+        BrokerMutant::SilentBrokerKept => &[
+            "controller::replication_factor::tests::a_lowering_drops_the_replicas_of_a_broker_that_has_just_failed",
+        ],
         BrokerMutant::WithdrawnKeysKept => {
             &["api::login::tests::a_set_without_keys_withdraws_the_previous_ones"]
         }

@@ -274,6 +274,20 @@ impl BrokerRegistry {
             .map(|vitals| now_ms.saturating_sub(vitals.last_seen_ms))
     }
 
+    /// The active brokers that have sent no heartbeat after `since_ms`, by id.
+    #[must_use]
+    pub fn silent_since(&self, image: &ClusterImage, since_ms: u64) -> Vec<NodeId> {
+        let was_heard = |id: &NodeId| {
+            let vitals = self.brokers.get(id);
+            vitals.is_some_and(|vitals| vitals.has_reported && vitals.last_seen_ms > since_ms)
+        };
+        let active = image.brokers().filter(|(_, broker)| broker.is_active());
+        active
+            .map(|(id, _)| id)
+            .filter(|id| !was_heard(id))
+            .collect()
+    }
+
     /// State of a broker.
     #[must_use]
     pub fn vitals(&self, node: NodeId) -> Option<&BrokerVitals> {

@@ -1,7 +1,8 @@
 //! Chooses the replicas that stay when a topic's replication factor is lowered.
 //!
-//! Replicas that may lack committed records go first, then those on brokers that are down or being drained, then those
-//! in the rack that has the most. Among the rest the preferred leader stays, and the broker with the most replicas gives.
+//! Replicas that may lack committed records go first, then those on brokers that are silent, down or being drained,
+//! then those in the rack that has the most. Among the rest the preferred leader stays, and the broker with the most
+//! replicas gives.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +16,14 @@ use crate::reassignment::check_takes_replicas;
 #[derive(Debug)]
 pub(crate) struct Surplus<'a> {
     image: &'a ClusterImage,
+    silent: &'a [NodeId],
     domains: FailureDomains,
     /// Those of the topic, and all.
     held: BTreeMap<NodeId, (usize, usize)>,
 }
 
 impl<'a> Surplus<'a> {
-    pub(crate) fn of(image: &'a ClusterImage, topic: &TopicImage) -> Self {
+    pub(crate) fn of(image: &'a ClusterImage, topic: &TopicImage, silent: &'a [NodeId]) -> Self {
         let mut held = BTreeMap::<NodeId, (usize, usize)>::new();
         for other in image.topics() {
             for node in other.partitions.iter().flat_map(|one| &one.replicas) {
@@ -32,6 +34,7 @@ impl<'a> Surplus<'a> {
         }
         Self {
             image,
+            silent,
             domains: FailureDomains::of(image),
             held,
         }
@@ -51,6 +54,7 @@ impl<'a> Surplus<'a> {
                     !partition.isr.contains(node),
                     !partition.elr.contains(node),
                     !partition.last_known_elr.contains(node),
+                    self.silent.contains(node),
                     !is_open(*node),
                     domain.map(|domain| self.domains.inside(domain, &kept)),
                     partition.replicas.first() != Some(node),

@@ -12,8 +12,7 @@ use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, ConfigChange, CreatePartitionsRequest,
     CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
-    DeleteTopicsResponse, MorePartitions, MoveReason, NewTopic, NewTopicResult, SetReplicasRequest,
-    SetReplicasResponse, TopicResult,
+    DeleteTopicsResponse, MorePartitions, NewTopic, NewTopicResult, TopicResult,
 };
 use highwater_protocol::metadata_version::ASSIGNED_REPLICAS;
 use highwater_replica::refusal::Refusal;
@@ -193,7 +192,10 @@ fn number(count: usize) -> u32 {
 }
 
 /// Drops the records of a request that is only validated.
-fn validated<R>(mut decision: decide::Decision<R>, validate_only: bool) -> decide::Decision<R> {
+pub(super) fn validated<R>(
+    mut decision: decide::Decision<R>,
+    validate_only: bool,
+) -> decide::Decision<R> {
     if validate_only {
         decision.records.clear();
     }
@@ -349,73 +351,6 @@ impl ControllerRequest for CreatePartitionsRequest {
                     .topic(&wanted.name)
                     .is_none_or(|topic| topic.partitions.len() >= wanted.total as usize)
             })
-        }))
-    }
-}
-
-impl ControllerRequest for SetReplicasRequest {
-    const IS_OPTIONAL: bool = true;
-
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<SetReplicasResponse, Refusal> {
-        let (asked, this) = (self.clone(), Arc::clone(controller));
-        let outcome = controller
-            .change(move |situation| {
-                let (image, default) = (situation.image, this.topic_settings.isr_min_default());
-                let decision =
-                    decide::set_replication_factor(image, &asked.topic, asked.replicas, default)?;
-                if !asked.validate_only {
-                    // Healing and balancing must not cancel these moves as their own.
-                    let id = known(image, &asked.topic)?.id;
-                    let mut policy = this.policy.lock();
-                    for partition in &decision.reply.moved {
-                        policy.move_begun(id, *partition, Some(MoveReason::Operator));
-                    }
-                }
-                Ok(validated(decision, asked.validate_only))
-            })
-            .await;
-        let set = match outcome {
-            Ok((set, _)) => set,
-            Err(error) => {
-                let code = error.code();
-                // A refusal of the whole request is repeated if its code allows that.
-                if code.is_retriable() && code != ErrorCode::UnknownTopicOrPartition {
-                    return Err(error.into());
-                }
-                return Ok(SetReplicasResponse {
-                    error: code,
-                    message: Some(error.to_string()),
-                    before: 0,
-                    partitions: 0,
-                });
-            }
-        };
-        if !self.validate_only {
-            info!(
-                topic = self.topic,
-                before = set.before,
-                replicas = self.replicas,
-                "replication factor set"
-            );
-            controller.upkeep_soon();
-        }
-        Ok(SetReplicasResponse {
-            error: ErrorCode::None,
-            message: None,
-            before: set.before,
-            partitions: set.partitions,
-        })
-    }
-
-    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<SetReplicasResponse>> {
-        if self.validate_only {
-            return None;
-        }
-        let wanted = self.clone();
-        Some(Box::new(move |response, image| {
-            let topic = image.topic(&wanted.topic);
-            response.error != ErrorCode::None
-                || topic.is_none_or(|topic| topic.replication_factor() == wanted.replicas)
         }))
     }
 }

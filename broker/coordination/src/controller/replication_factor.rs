@@ -44,7 +44,8 @@ pub struct FactorSet {
 }
 
 /// Gives every partition of a topic this number of replicas. It replaces an earlier change that is not complete.
-/// `isr_min_default` is the brokers' `min.insync.replicas`, unless that is `auto`.
+/// `isr_min_default` is the brokers' `min.insync.replicas`, unless that is `auto`. Brokers in `silent` count as active, but
+/// may have failed.
 ///
 /// # Errors
 /// [`ControllerError`] if the topic is unknown or internal, if the number is 0 or below `min.insync.replicas`, or if the
@@ -54,6 +55,7 @@ pub fn set_replication_factor(
     name: &str,
     replicas: u16,
     isr_min_default: Option<u16>,
+    silent: &[NodeId],
 ) -> Result<Decision<FactorSet>, ControllerError> {
     if is_internal(name) {
         let name = name.to_owned();
@@ -74,7 +76,7 @@ pub fn set_replication_factor(
     change.replicas = replicas;
 
     let count = usize::from(replicas);
-    let mut surplus = Surplus::of(image, topic);
+    let mut surplus = Surplus::of(image, topic, silent);
     let mut partitions = 0;
     for (now, index) in topic.partitions.iter().zip(0u32..) {
         partitions += u32::from(!now.has_exactly(count));
@@ -83,7 +85,9 @@ pub fn set_replication_factor(
         let chooses_again = kept.len() == count
             && now.adding.is_empty()
             && !now.removing.is_empty()
-            && kept.iter().any(|node| !now.isr.contains(node));
+            && kept
+                .iter()
+                .any(|node| !now.isr.contains(node) || silent.contains(node));
         if kept.len() > count || chooses_again {
             let index = PartitionId::new(index);
             let target = surplus.keep(now, count);

@@ -54,7 +54,13 @@ fn shape(cluster: &TestCluster) -> (u16, u16) {
 }
 
 fn set(cluster: &mut TestCluster, replicas: u16) -> FactorSet {
-    cluster.apply(set_replication_factor(&cluster.image, "t", replicas, None))
+    cluster.apply(set_replication_factor(
+        &cluster.image,
+        "t",
+        replicas,
+        None,
+        &[],
+    ))
 }
 
 fn wanted(topic: &str, partition: u32, replicas: Option<Vec<NodeId>>) -> ReplicaMove {
@@ -152,7 +158,7 @@ fn healing_raises_a_topic_at_its_pace_and_the_minimum_follows_last() {
     assert_eq!((keep_up(&mut cluster), shape(&cluster)), (0, (3, 2)));
     assert_eq!(counts(&cluster), [3; 5]);
     assert_eq!(under_replicated(&cluster), 0);
-    let again = set_replication_factor(&cluster.image, "t", 3, None).unwrap();
+    let again = set_replication_factor(&cluster.image, "t", 3, None, &[]).unwrap();
     assert_eq!((again.records.len(), again.reply.partitions), (0, 0));
 }
 
@@ -196,6 +202,18 @@ fn a_repeated_lowering_does_not_wait_for_a_replica_that_has_failed() {
 }
 
 #[test]
+fn a_lowering_drops_the_replicas_of_a_silent_broker() {
+    for replicas in [1, 2] {
+        let mut cluster = with_topic(3, 6, 3);
+        let lowered = set_replication_factor(&cluster.image, "t", replicas, None, &[node(2)]);
+        cluster.apply(lowered);
+        settle(&mut cluster);
+        assert_eq!(counts(&cluster), [usize::from(replicas); 6]);
+        assert_eq!(replicas_on(&cluster.image, node(2)), 0);
+    }
+}
+
+#[test]
 fn replicas_are_spread_over_racks_in_both_directions() {
     let mut cluster = TestCluster::of(4);
     for id in 1..=4 {
@@ -231,7 +249,8 @@ fn a_bad_number_is_refused_with_its_cause() {
     let mut cluster = with_topic(4, 1, 3);
     cluster.fence(4);
     let refused = |cluster: &TestCluster, name: &str, replicas, default| {
-        let error = set_replication_factor(&cluster.image, name, replicas, default).unwrap_err();
+        let error =
+            set_replication_factor(&cluster.image, name, replicas, default, &[]).unwrap_err();
         (error.code(), error.to_string())
     };
     let invalid = ErrorCode::InvalidReplicationFactor;
@@ -312,7 +331,7 @@ fn a_minimum_that_the_topic_sets_to_auto_follows_the_number() {
     // The brokers' default counts in neither direction.
     cluster.apply(Ok(follow_moves(&cluster.image, Some(1))));
     assert_eq!(shape(&cluster), (3, 2));
-    cluster.apply(set_replication_factor(&cluster.image, "t", 1, Some(2)));
+    cluster.apply(set_replication_factor(&cluster.image, "t", 1, Some(2), &[]));
     assert_eq!(shape(&cluster), (1, 1));
 }
 
@@ -396,7 +415,7 @@ fn the_first_metadata_version_keeps_a_raised_topic_without_storing_the_number() 
         }
     }
     cluster.image = image;
-    let refused = set_replication_factor(&cluster.image, "t", 3, None).unwrap_err();
+    let refused = set_replication_factor(&cluster.image, "t", 3, None, &[]).unwrap_err();
     assert!(refused.to_string().contains("cluster upgrade"), "{refused}");
     reassign(&mut cluster, 0, Some(&[1, 2, 3]));
     settle(&mut cluster);

@@ -1,0 +1,160 @@
+//! The request that changes a topic's replication factor.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use highwater_coordination::cluster_image::{ClusterImage, PartitionImage};
+use highwater_coordination::controller as decide;
+use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::NodeId;
+use highwater_protocol::messages::{MoveReason, SetReplicasRequest, SetReplicasResponse};
+use highwater_replica::refusal::Refusal;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::client::{ControllerRequest, IsVisible};
+use super::topics::{known, validated};
+use super::{Controller, now_ms};
+use crate::mutant::{Mutant, is_on};
+
+/// Longest wait for heartbeats. It ends before the broker that has forwarded the request gives the attempt up.
+const HEARTBEATS_WAIT_MAX: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(20);
+
+impl Controller {
+    /// Waits for a heartbeat of every active broker, and returns those that have sent none. A broker that has just failed
+    /// counts as in sync until its session ends; its replica must not be kept in place of a live one.
+    async fn silent_brokers(&self) -> Vec<NodeId> {
+        let patience = (3 * self.settings.cluster.heartbeat_interval).min(HEARTBEATS_WAIT_MAX);
+        let (since_ms, deadline) = (now_ms(), Instant::now() + patience);
+        loop {
+            let silent =
+                self.ask_policy(|policy, now| policy.registry().silent_since(now.image, since_ms));
+            if silent.is_empty() || Instant::now() >= deadline || self.term().is_err() {
+                return silent;
+            }
+            sleep(POLL).await;
+        }
+    }
+}
+
+impl ControllerRequest for SetReplicasRequest {
+    const IS_OPTIONAL: bool = true;
+
+    async fn carry_out(self, controller: &Arc<Controller>) -> Result<SetReplicasResponse, Refusal> {
+        let topic = controller.image().topic(&self.topic).cloned();
+        let has_more = |partition: &PartitionImage| partition.replicas.len() > self.replicas.into();
+        let drops = topic.is_some_and(|topic| topic.partitions.iter().any(has_more));
+        let silent = match drops && !self.validate_only && !is_on(Mutant::SilentBrokerKept) {
+            true => controller.silent_brokers().await,
+            false => Vec::new(),
+        };
+        let (asked, this) = (self.clone(), Arc::clone(controller));
+        let outcome = controller
+            .change(move |situation| {
+                let (image, default) = (situation.image, this.topic_settings.isr_min_default());
+                let decision = decide::set_replication_factor(
+                    image,
+                    &asked.topic,
+                    asked.replicas,
+                    default,
+                    &silent,
+                )?;
+                if !asked.validate_only {
+                    // Healing and balancing must not cancel these moves as their own.
+                    let id = known(image, &asked.topic)?.id;
+                    let mut policy = this.policy.lock();
+                    for partition in &decision.reply.moved {
+                        policy.move_begun(id, *partition, Some(MoveReason::Operator));
+                    }
+                }
+                Ok(validated(decision, asked.validate_only))
+            })
+            .await;
+        let set = match outcome {
+            Ok((set, _)) => set,
+            Err(error) => {
+                let code = error.code();
+                // A refusal of the whole request is repeated if its code allows that.
+                if code.is_retriable() && code != ErrorCode::UnknownTopicOrPartition {
+                    return Err(error.into());
+                }
+                return Ok(SetReplicasResponse {
+                    error: code,
+                    message: Some(error.to_string()),
+                    before: 0,
+                    partitions: 0,
+                });
+            }
+        };
+        if !self.validate_only {
+            info!(
+                topic = self.topic,
+                before = set.before,
+                replicas = self.replicas,
+                "replication factor set"
+            );
+            controller.upkeep_soon();
+        }
+        Ok(SetReplicasResponse {
+            error: ErrorCode::None,
+            message: None,
+            before: set.before,
+            partitions: set.partitions,
+        })
+    }
+
+    fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<SetReplicasResponse>> {
+        if self.validate_only {
+            return None;
+        }
+        let wanted = self.clone();
+        Some(Box::new(move |response, image| {
+            let topic = image.topic(&wanted.topic);
+            response.error != ErrorCode::None
+                || topic.is_none_or(|topic| topic.replication_factor() == wanted.replicas)
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EmbeddedCluster;
+    use crate::api::test_requests::create_topic;
+
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    #[tokio::test]
+    async fn a_lowering_drops_the_replicas_of_a_broker_that_has_just_failed() {
+        let mut cluster = EmbeddedCluster::start(3).await.unwrap();
+        let brokers = [0, 1, 2].map(|index| cluster.broker(index).running().shared());
+        let mut create = create_topic("orders", 6, &[]);
+        create.topics[0].replicas = Some(3);
+        let created = brokers[0].controller_client.call(create, TIMEOUT).await;
+        assert_eq!(created.unwrap().topics[0].error, ErrorCode::None);
+        let controller = brokers[0].quorum.leader();
+        let victim = usize::from(controller == Some(brokers[0].node_id));
+        let dead = brokers[victim].node_id;
+        cluster.kill(victim).await.unwrap();
+
+        let shared = cluster.broker(2).running().shared();
+        let lower = SetReplicasRequest {
+            topic: "orders".to_owned(),
+            replicas: 2,
+            validate_only: false,
+        };
+        let set = shared.controller_client.call(lower, TIMEOUT).await.unwrap();
+        assert_eq!(set.error, ErrorCode::None);
+        let is_lowered = |image: &ClusterImage| {
+            image
+                .topic("orders")
+                .is_some_and(|topic| topic.replicas == 2)
+        };
+        assert!(shared.metadata.wait_for(&is_lowered, TIMEOUT).await);
+        for partition in &shared.metadata.image().topic("orders").unwrap().partitions {
+            assert!(!partition.target().contains(&dead), "{partition:?}");
+        }
+        cluster.shutdown().await.unwrap();
+    }
+}
