@@ -10,7 +10,7 @@ use highwater_tests::http;
 
 impl Shell<'_> {
     /// Starts a command at 100 KiB/s, for `produce-bytes` or `fetch-bytes`.
-    fn start_slowly(self, limit: &str, line: &str) -> Child {
+    pub(super) fn start_slowly(self, limit: &str, line: &str) -> Child {
         self.run(&format!(
             "quota set --for-client highwater-cli {limit}=100KiB"
         ))
@@ -20,7 +20,7 @@ impl Shell<'_> {
 
     /// Lets that command end, and returns its exit status.
     #[track_caller]
-    fn finish(self, mut child: Child) -> Option<i32> {
+    pub(super) fn finish(self, mut child: Child) -> Option<i32> {
         until("the quota is gone", || {
             matches!(
                 self.run("quota delete --for-client highwater-cli").status,
@@ -38,12 +38,12 @@ impl Shell<'_> {
 }
 
 #[track_caller]
-fn assert_runs(child: &mut Child) {
+pub(super) fn assert_runs(child: &mut Child) {
     assert!(child.try_wait().unwrap().is_none(), "it ended too early");
 }
 
 /// The bytes that a broker has sent to consumers.
-fn fetched_bytes(admin: &str) -> u64 {
+pub(super) fn fetched_bytes(admin: &str) -> u64 {
     let text = http::request(admin, "GET /metrics", &[], "").unwrap().body;
     let mut values = text
         .lines()

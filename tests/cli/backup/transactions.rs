@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use highwater_client::{Client, Offset, PartitionId, PartitionName, ProducerRecord};
+use highwater_tests::command_line::signal;
+use rustix::process::Signal;
 
 use super::*;
 
@@ -161,4 +163,63 @@ async fn transactions_that_never_pause_are_whole_or_there_is_a_warning() {
     for teller in tellers {
         teller.await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compacted_topic_that_is_read_further_divides_no_transaction() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    let compacts = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0";
+    sh.run(&format!("topic create table {SMALL} {compacts}"))
+        .ok();
+    sh.run("topic create accounts").ok();
+    sh.run("topic create orders").ok();
+    sh.feed("produce orders", "order\n").ok();
+    sh.feed("produce table -K :", lines(0..2, 1) + &lines(2..4000, 4000))
+        .ok();
+    let first_offset = || sh.run("consume table -o start -n 1 -f %o").ok();
+    until("there is a gap", || first_offset() != "0");
+
+    let mut creating = sh.start_slowly("fetch-bytes", "backup create b");
+    let before = faults::fetched_bytes(&broker.admin);
+    until("records are read", || {
+        faults::fetched_bytes(&broker.admin) > before
+    });
+    let client = Client::connect(broker.address.clone()).await.unwrap();
+    let mut producer = client.transactional("teller").build().await.unwrap();
+    let transaction = producer.begin().await.unwrap();
+    transaction.send(entry(0, "debit")).await.unwrap();
+    transaction
+        .send(ProducerRecord::new("table", "credit").key("late"))
+        .await
+        .unwrap();
+    transaction.commit().await.unwrap();
+    sh.run("group reset billing --topic orders --to end -y")
+        .ok();
+    faults::assert_runs(&mut creating);
+    assert_eq!(sh.finish(creating), Some(0));
+
+    let shown = sh.run("backup show b -o json").json();
+    assert_eq!(shown["topics"][0]["partitions"][0]["records"], 1, "{shown}");
+    assert_eq!(sh.position_in("b"), 1);
+    sh.run("backup restore b --topic table --as copy --no-groups")
+        .ok();
+    assert!(sh.values("copy").ends_with(":credit,"));
+}
+
+#[test]
+fn a_topic_that_is_created_again_ends_the_backup() {
+    let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
+    let sh = Shell::new(&dir, &broker.address);
+    sh.run("topic create orders").ok();
+    let mut open = sh.begin("orders", "open");
+    let mut creating = sh.waiting_backup("b");
+    signal(&creating, Signal::STOP);
+    sh.run("topic delete orders -y").ok();
+    sh.run("topic create orders").ok();
+    signal(&creating, Signal::CONT);
+    assert_eq!(wait(&mut creating).code(), Some(5));
+    assert!(!dir.path().join("b/manifest.json").exists());
+    open.kill().unwrap();
+    open.wait().unwrap();
 }

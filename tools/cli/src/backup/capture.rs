@@ -14,7 +14,7 @@ use super::manifest::{FILE_BYTES, Partition};
 pub(super) enum Next {
     /// Fetch from this offset.
     Fetch(Offset),
-    /// Look the high watermark up, and pass it to [`Capture::extend`].
+    /// The target is reached, but records beyond it may be needed: see [`Capture::extend`].
     Extend,
     Done,
 }
@@ -34,33 +34,47 @@ pub(super) struct Capture {
     pub(super) is_cut: bool,
     /// Compaction has removed records from the part that was read.
     pub(super) has_gaps: bool,
-    /// The same, since the target was looked up.
-    has_new_gaps: bool,
+    /// Since the target was looked up, the reader has met a gap, or retention has passed the target.
+    is_overtaken: bool,
     pub(super) ledger: Ledger,
     /// The files that were not handed out yet, each with its base offset.
     files: Vec<(u64, Vec<u8>)>,
 }
 
 impl Capture {
-    /// Begins with the log start and the high watermark.
-    pub(super) fn new(start: u64, target: u64, until: Option<Timestamp>) -> Self {
+    /// Begins at the log start, with nothing to read.
+    pub(super) fn new(start: u64, until: Option<Timestamp>) -> Self {
         Self {
             start,
             position: start,
-            target,
-            committed_below: target,
             until,
             ..Self::default()
         }
     }
 
-    /// Leaves out the transactions that began at `offset` or later and are open at the target.
-    pub(super) fn leave_out_from(&mut self, offset: u64) {
-        self.committed_below = offset.min(self.target);
+    /// Sets the high watermark to reach. Transactions that began at `committed_below` or later and are open there are left out.
+    pub(super) fn extend(&mut self, high_watermark: u64, committed_below: u64) {
+        self.target = self.target.max(high_watermark);
+        self.committed_below = committed_below.clamp(self.committed_below, self.target);
+        (self.markers_end, self.is_overtaken) = (None, false);
+    }
+
+    /// Begins again at a later log start. The target stays, because it fits those of the other partitions.
+    pub(super) fn restart(&mut self, start: u64) {
+        *self = Self {
+            target: self.target.max(start),
+            committed_below: self.committed_below.max(start),
+            is_overtaken: start >= self.target,
+            ..Self::new(start, self.until)
+        };
     }
 
     pub(super) fn position(&self) -> u64 {
         self.position
+    }
+
+    pub(super) fn is_before_target(&self, offset: Offset) -> bool {
+        offset.get() < self.target
     }
 
     /// The committed transactions that were read in part, or at least without their markers.
@@ -77,19 +91,12 @@ impl Capture {
             Next::Done
         } else if self.position < self.target || awaits_marker() {
             Next::Fetch(Offset::new(self.position))
-        } else if self.has_new_gaps {
+        } else if self.is_overtaken {
             // A record may have been removed for a newer one beyond the target. Without that one, its key would be missing.
             Next::Extend
         } else {
             Next::Done
         }
-    }
-
-    pub(super) fn extend(&mut self, high_watermark: u64) {
-        self.target = self.target.max(high_watermark);
-        // The records of any transaction may be those for which compaction has removed older ones.
-        self.committed_below = self.target;
-        (self.markers_end, self.has_new_gaps) = (None, false);
     }
 
     /// Takes the response to a fetch of committed records at the position.
@@ -127,8 +134,8 @@ impl Capture {
         {
             return Err(format!("the leader has sent offsets {base} to {end}"));
         }
-        self.has_new_gaps |= !header.has_every_offset();
-        self.has_gaps |= self.has_new_gaps;
+        self.has_gaps |= !header.has_every_offset();
+        self.is_overtaken |= !header.has_every_offset();
         let remains = match is_empty {
             true => Remains::Nothing,
             // Records before the log start are deleted, and must not come back.
@@ -249,13 +256,19 @@ mod tests {
         capture.next()
     }
 
+    fn up_to_offset(target: u64) -> Capture {
+        let mut capture = Capture::new(0, None);
+        capture.extend(target, target);
+        capture
+    }
+
     fn fetch(offset: u64) -> Next {
         Next::Fetch(Offset::new(offset))
     }
 
     #[test]
     fn a_transaction_that_began_before_the_backup_is_whole_and_a_later_one_whole_or_absent() {
-        let mut capture = Capture::new(0, 1, None);
+        let mut capture = up_to_offset(1);
         assert_eq!(feed(&mut capture, 9, &[record(0, 1)]), fetch(1));
         let rest = [record(1, 2), record(2, 1), commit(3, 1)];
         assert_eq!(feed(&mut capture, 9, &rest), Next::Done);
@@ -264,8 +277,8 @@ mod tests {
 
     #[test]
     fn a_transaction_that_is_left_out_is_not_awaited() {
-        let mut capture = Capture::new(0, 3, None);
-        capture.leave_out_from(1);
+        let mut capture = Capture::new(0, None);
+        capture.extend(3, 1);
         let batches = [record(0, 1), record(1, 2), commit(2, 1), commit(3, 2)];
         assert_eq!(feed(&mut capture, 4, &batches), Next::Done);
         assert_eq!((capture.summary().end, capture.summary().records), (3, 1));
@@ -273,7 +286,7 @@ mod tests {
 
     #[test]
     fn a_response_is_taken_only_up_to_the_end() {
-        let mut capture = Capture::new(0, 1, None);
+        let mut capture = up_to_offset(1);
         let batches = [record(0, 0), record(1, 1), commit(2, 1)];
         assert_eq!(feed(&mut capture, 3, &batches), Next::Done);
         assert_eq!(capture.summary().end, 1);
@@ -281,26 +294,39 @@ mod tests {
 
     #[test]
     fn a_marker_that_compaction_has_removed_is_not_awaited_for_ever() {
-        let mut capture = Capture::new(0, 1, None);
+        let mut capture = up_to_offset(1);
         assert_eq!(feed(&mut capture, 3, &[record(0, 1)]), fetch(1));
         assert_eq!(feed(&mut capture, 9, &[gap(0, 3)]), Next::Extend);
-        capture.extend(3);
+        capture.extend(3, 3);
         assert_eq!(feed(&mut capture, 3, &[]), Next::Done);
         assert_eq!(capture.summary().records, 1);
     }
 
     #[test]
+    fn a_restart_keeps_the_target_unless_retention_has_passed_it() {
+        let mut capture = up_to_offset(2);
+        capture.restart(1);
+        assert_eq!(
+            feed(&mut capture, 3, &[record(1, 0), record(2, 0)]),
+            Next::Done
+        );
+        assert_eq!((capture.summary().start, capture.summary().end), (1, 2));
+        capture.restart(5);
+        assert_eq!(capture.next(), Next::Extend);
+    }
+
+    #[test]
     fn the_end_moves_on_until_compaction_has_removed_nothing_more() {
-        let mut capture = Capture::new(0, 3, None);
+        let mut capture = up_to_offset(3);
         assert_eq!(feed(&mut capture, 3, &[record(0, 0)]), fetch(1));
         // Compaction has replaced offsets 0 to 2 by records beyond the target.
         assert_eq!(feed(&mut capture, 5, &[gap(0, 3)]), Next::Extend);
-        capture.extend(5);
+        capture.extend(5, 5);
         assert_eq!(
             feed(&mut capture, 6, &[gap(0, 4), record(4, 0)]),
             Next::Extend
         );
-        capture.extend(6);
+        capture.extend(6, 6);
         assert_eq!(feed(&mut capture, 9, &[record(5, 0)]), Next::Done);
         let expected = [
             record(0, 0),

@@ -13,7 +13,7 @@ use highwater_config::units::parse_duration;
 use highwater_protocol::internal_topics::is_internal;
 
 use super::capture::{Capture, Next};
-use super::cut::{Ledger, torn};
+use super::cut::torn;
 use super::ends::{self, Range};
 use super::manifest::{self, FORMAT, Manifest, Place, file_name, sha256};
 use super::sink::Sink;
@@ -28,6 +28,9 @@ use crate::progress::Progress;
 
 /// How often a partition begins again because retention has overtaken its reader.
 const RESTARTS_MAX: u32 = 10;
+
+/// How often the ends are looked up because compaction has overtaken a reader.
+const ROUNDS_MAX: u32 = 20;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -55,6 +58,18 @@ struct Source {
     entry: manifest::Topic,
     /// `delete.retention.ms`
     tombstone_retention: Duration,
+}
+
+/// What was read of a partition.
+struct Part {
+    name: String,
+    capture: Capture,
+    files: Vec<manifest::File>,
+    restarts: u32,
+    /// When its first and its last read took place.
+    read_between: Option<(Instant, Instant)>,
+    /// It ends at a transaction that did not end in time.
+    is_stuck: bool,
 }
 
 /// The state that the readers of all partitions share.
@@ -120,39 +135,29 @@ impl Readers<'_> {
         args: &CreateArgs,
         patience: Duration,
     ) -> Result<Vec<manifest::Topic>, Failure> {
+        let described = self.describe(&args.topics).await?;
         // What is open now was open at any point in time or began after it, and is left out then.
-        let have_ended = self.until.is_none() && self.await_transactions(args, patience).await?;
+        let have_ended =
+            self.until.is_none() && self.await_transactions(&described, args, patience).await?;
         let mut sources = self.sources(&args.topics).await?;
-        // The offsets of groups are read before the ends, so that no group is ahead of the records in the backup.
-        if !args.no_groups {
-            let entries = sources.iter_mut().map(|source| &mut source.entry);
-            groups::back_up(self.admin, entries, patience).await?;
-        }
-        let topics: Vec<_> = sources.iter().map(|one| one.description.clone()).collect();
-        let mut ranges = ends::of_topics(self.admin, &topics).await?;
-        if have_ended {
-            ranges = self.between_transactions(&topics, ranges).await?;
-        }
-        let places = ranges.iter().enumerate().flat_map(|(topic, ranges)| {
-            let ranges = ranges.iter().enumerate();
-            ranges.map(move |(partition, range)| ((topic, partition), *range))
-        });
-        let read = async |(place, range): (Place, Range)| {
-            let partition = self.read(&sources[place.0], place, range).await?;
-            Ok::<_, Failure>((place, partition))
-        };
-        let reads = stream::iter(places).map(read).buffer_unordered(AT_ONCE);
-        let partitions: BTreeMap<Place, (manifest::Partition, Ledger)> =
-            reads.try_collect().await?;
-        let ledgers = partitions.iter().map(|((topic, at), (partition, ledger))| {
-            let name = format!("{}/{at}", sources[*topic].entry.name);
-            (name, ledger, partition.committed_below)
+        let parts = self.read_in_rounds(&mut sources, have_ended, args, patience);
+        let parts = parts.await?;
+        let ledgers = parts.values().map(|Part { name, capture, .. }| {
+            (
+                name.clone(),
+                &capture.ledger,
+                capture.summary().committed_below,
+            )
         });
         self.warnings
             .borrow_mut()
             .extend(torn(&ledgers.collect::<Vec<_>>()));
-        for ((topic, _), (partition, _)) in partitions {
-            sources[topic].entry.partitions.push(partition);
+        for ((topic, _), part) in parts {
+            self.warn_of_gaps(&sources[topic], &part);
+            sources[topic].entry.partitions.push(manifest::Partition {
+                files: part.files,
+                ..part.capture.summary()
+            });
         }
         let mut topics: Vec<_> = sources.into_iter().map(|source| source.entry).collect();
         for topic in &mut topics {
@@ -165,6 +170,88 @@ impl Readers<'_> {
         Ok(topics)
     }
 
+    /// Reads all partitions up to ends that divide no transaction. If one of them must be read further, all are, and so are the
+    /// offsets of groups: otherwise that one alone would have its part of the later transactions.
+    async fn read_in_rounds(
+        &self,
+        sources: &mut [Source],
+        mut have_ended: bool,
+        args: &CreateArgs,
+        patience: Duration,
+    ) -> Result<BTreeMap<Place, Part>, Failure> {
+        let topics: Vec<_> = sources.iter().map(|one| one.description.clone()).collect();
+        let mut parts = BTreeMap::new();
+        for round in 1.. {
+            // The offsets of groups are read before the ends, so that no group is ahead of the records in the backup.
+            if !args.no_groups {
+                let entries = sources.iter_mut().map(|source| &mut source.entry);
+                groups::back_up(self.admin, entries, patience).await?;
+            }
+            let mut ranges = ends::of_topics(self.admin, &topics).await?;
+            if have_ended {
+                (ranges, have_ended) = self.between_transactions(&topics, ranges).await?;
+            }
+            ends::check_same(self.admin, &topics).await?;
+            for (topic, ranges) in ranges.iter().enumerate() {
+                for (at, range) in ranges.iter().enumerate() {
+                    let part = parts.entry((topic, at)).or_insert_with(|| Part {
+                        name: format!("{}/{at}", topics[topic].name),
+                        capture: Capture::new(range.start, self.until),
+                        files: Vec::new(),
+                        restarts: 0,
+                        read_between: None,
+                        is_stuck: false,
+                    });
+                    if !part.is_stuck {
+                        part.capture.extend(range.end, range.committed_below);
+                    }
+                }
+            }
+            let mut unread: Vec<_> = parts
+                .iter_mut()
+                .filter(|(_, part)| !part.is_stuck)
+                .collect();
+            // The sooner these are read, the less likely another round is.
+            unread.sort_by_key(|(place, _)| !sources[place.0].entry.is_compacted());
+            let reads =
+                stream::iter(unread).map(|(place, part)| self.read(&topics[place.0], *place, part));
+            reads.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+
+            let overtaken = self.overtaken(&topics, &parts).await?;
+            if round == ROUNDS_MAX {
+                for name in &overtaken {
+                    self.warn(format!(
+                        "{name} may lack keys or records: they are removed faster than they are read"
+                    ));
+                }
+            }
+            if overtaken.is_empty() || round == ROUNDS_MAX {
+                break;
+            }
+            self.waiting_since.set(Instant::now());
+            have_ended = have_ended && self.await_transactions(&topics, args, patience).await?;
+        }
+        Ok(parts)
+    }
+
+    /// The partitions that have grown, and whose new records may have replaced some that the backup lacks.
+    async fn overtaken<'a>(
+        &self,
+        topics: &[TopicDescription],
+        parts: &'a BTreeMap<Place, Part>,
+    ) -> Result<Vec<&'a str>, Failure> {
+        let mut doubtful: Vec<_> = parts.iter().collect();
+        doubtful.retain(|(_, part)| !part.is_stuck && part.capture.next() == Next::Extend);
+        if !doubtful.is_empty() {
+            let now = ends::of_topics(self.admin, topics).await?;
+            doubtful.retain(|((topic, at), part)| now[*topic][*at].end > part.capture.position());
+        }
+        Ok(doubtful
+            .iter()
+            .map(|(_, part)| part.name.as_str())
+            .collect())
+    }
+
     fn has_waited_enough(&self) -> bool {
         self.waiting_since.get().elapsed() > self.transaction_wait
     }
@@ -173,19 +260,19 @@ impl Readers<'_> {
     /// offset counts before they have ended. Returns whether they have.
     async fn await_transactions(
         &self,
+        topics: &[TopicDescription],
         args: &CreateArgs,
         patience: Duration,
     ) -> Result<bool, Failure> {
-        let topics = self.describe(&args.topics).await?;
-        let seen = ends::of_topics(self.admin, &topics).await?;
+        let seen = ends::of_topics(self.admin, topics).await?;
         if seen.iter().flatten().any(Range::has_open_transaction) {
             self.progress.note("waiting for open transactions");
         }
         let is_over = || self.has_waited_enough();
-        let mut open = ends::await_transactions(self.admin, &topics, &seen, is_over).await?;
+        let mut open = ends::await_transactions(self.admin, topics, &seen, is_over).await?;
         if open.is_none() && !args.no_groups {
             self.waiting_since.set(Instant::now());
-            let pending = groups::pending(self.admin, &topics, patience).await?;
+            let pending = groups::pending(self.admin, topics, patience).await?;
             if !pending.is_empty() {
                 self.progress
                     .note("waiting for transactions with offsets of groups");
@@ -200,25 +287,27 @@ impl Readers<'_> {
 
     /// Ends that divide no transaction. One that is open at `seen` may not have begun in its other partitions yet, so it is
     /// awaited. One that is open at the later ends has no marker before them, and is left out of all its partitions.
+    /// Also returns whether the awaited ones have ended.
     async fn between_transactions(
         &self,
         topics: &[TopicDescription],
         seen: Vec<Vec<Range>>,
-    ) -> Result<Vec<Vec<Range>>, Failure> {
+    ) -> Result<(Vec<Vec<Range>>, bool), Failure> {
         self.waiting_since.set(Instant::now());
         if !seen.iter().flatten().any(Range::has_open_transaction) {
-            return Ok(seen);
+            return Ok((seen, true));
         }
         let is_over = || self.has_waited_enough();
-        match ends::await_transactions(self.admin, topics, &seen, is_over).await? {
-            Some(place) => self.warn_of_open(&place),
+        let open = ends::await_transactions(self.admin, topics, &seen, is_over).await?;
+        match &open {
+            Some(place) => self.warn_of_open(place),
             None => self.waiting_since.set(Instant::now()),
         }
         let mut ranges = ends::of_topics(self.admin, topics).await?;
         for (range, seen) in ranges.iter_mut().flatten().zip(seen.iter().flatten()) {
             range.committed_below = seen.end;
         }
-        Ok(ranges)
+        Ok((ranges, open.is_none()))
     }
 
     fn warn_of_open(&self, place: &str) {
@@ -291,46 +380,29 @@ impl Readers<'_> {
         }))
     }
 
+    /// Reads a partition up to its target.
     async fn read(
         &self,
-        source: &Source,
+        topic: &TopicDescription,
         place: Place,
-        Range {
-            start,
-            end,
-            committed_below,
+        part: &mut Part,
+    ) -> Result<(), Failure> {
+        let partition = topic.partitions[place.1].partition;
+        let Part {
+            name,
+            capture,
+            files,
             ..
-        }: Range,
-    ) -> Result<(manifest::Partition, Ledger), Failure> {
-        let partition = source.description.partitions[place.1].partition;
-        let name = format!("{}/{partition}", source.entry.name);
-        let range = async || {
-            let partitions = std::iter::once(partition);
-            let ranges = ends::of_partitions(self.admin, &source.entry.name, partitions).await?;
-            Ok::<_, Failure>(ranges[0])
-        };
-        let mut capture = Capture::new(start, end, self.until);
-        capture.leave_out_from(committed_below);
-        let (mut files, mut restarts) = (Vec::<manifest::File>::new(), 0);
+        } = part;
         let (began, mut advanced) = (Instant::now(), Instant::now());
-        loop {
-            let offset = match capture.next() {
-                Next::Fetch(offset) => offset,
-                Next::Extend => {
-                    capture.extend(range().await?.end);
-                    continue;
-                }
-                Next::Done => break,
-            };
-            let fetched = match self
-                .admin
-                .read_batches(&source.description, partition, offset)
-                .await
-            {
+        while let Next::Fetch(offset) = capture.next() {
+            let fetched = match self.admin.read_batches(topic, partition, offset).await {
                 Err(error) if error.broker_code() == Some(ErrorCode::OffsetOutOfRange) => {
-                    let Range { start, end, .. } = range().await?;
-                    restarts += 1;
-                    if start <= offset.get() || restarts > RESTARTS_MAX {
+                    let partitions = std::iter::once(partition);
+                    let start =
+                        ends::of_partitions(self.admin, &topic.name, partitions).await?[0].start;
+                    part.restarts += 1;
+                    if start <= offset.get() || part.restarts > RESTARTS_MAX {
                         return Err(Failure::from(error).hint(
                             "retention deletes records faster than they are read, or an unclean election has truncated the log",
                         ));
@@ -342,7 +414,7 @@ impl Readers<'_> {
                     for file in files.drain(..) {
                         self.sink.borrow().discard(&file_name(place, file.base))?;
                     }
-                    capture = Capture::new(start, end, self.until);
+                    capture.restart(start);
                     continue;
                 }
                 fetched => fetched?,
@@ -358,9 +430,9 @@ impl Readers<'_> {
             self.records
                 .update(|sum| sum + capture.summary().records.saturating_sub(records));
             self.progress.advance(bytes, self.records.get());
-            self.write(place, capture.take_files(false), &mut files)?;
+            self.write(place, capture.take_files(false), files)?;
             // Transactions that were open at the ends share one wait, however many partitions they have.
-            let waiting = if is_held && offset.get() < end {
+            let waiting = if is_held && capture.is_before_target(offset) {
                 self.waiting_since.get()
             } else {
                 advanced
@@ -379,25 +451,29 @@ impl Readers<'_> {
                     "{name} ends at offset {}, where a transaction is still open{rest}; see `highwater txn list`",
                     capture.position()
                 ));
+                part.is_stuck = true;
                 break;
             }
         }
-        self.write(place, capture.take_files(true), &mut files)?;
-        if capture.has_gaps && source.entry.is_compacted() {
-            if capture.is_cut {
-                self.warn(format!("{name} {}", show::COMPACTED_BEFORE_CUT));
-            }
-            if began.elapsed() > source.tombstone_retention {
-                self.warn(format!(
-                    "{name} took longer to read than delete.retention.ms: it may have deleted keys"
-                ));
-            }
+        let first = part.read_between.map_or(began, |(first, _)| first);
+        part.read_between = Some((first, Instant::now()));
+        self.write(place, capture.take_files(true), files)
+    }
+
+    fn warn_of_gaps(&self, source: &Source, part: &Part) {
+        let Part { name, capture, .. } = part;
+        if !capture.has_gaps || !source.entry.is_compacted() {
+            return;
         }
-        let partition = manifest::Partition {
-            files,
-            ..capture.summary()
-        };
-        Ok((partition, capture.ledger))
+        if capture.is_cut {
+            self.warn(format!("{name} {}", show::COMPACTED_BEFORE_CUT));
+        }
+        let took = part.read_between.map(|(first, last)| last - first);
+        if took > Some(source.tombstone_retention) {
+            self.warn(format!(
+                "{name} took longer to read than delete.retention.ms: it may have deleted keys"
+            ));
+        }
     }
 
     fn write(

@@ -6,7 +6,7 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use highwater_client::{Admin, OffsetSpec, PartitionId, TopicDescription};
 
 use super::AT_ONCE;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 
 /// Interval at which an open transaction is checked.
 pub(super) const POLL: Duration = Duration::from_millis(50);
@@ -68,6 +68,25 @@ pub(super) async fn of_topics(
     ranges.buffered(AT_ONCE).try_collect().await
 }
 
+/// Fails if a topic was deleted and created again: offsets are looked up by name, and would be those of the new one.
+pub(super) async fn check_same(admin: &Admin, topics: &[TopicDescription]) -> Result<(), Failure> {
+    let checks = stream::iter(topics).map(async |topic| {
+        if admin.describe_topic(&topic.name).await?.topic_id == topic.topic_id {
+            return Ok(());
+        }
+        let message = format!(
+            "topic {} was deleted and created again during the backup",
+            topic.name
+        );
+        Err(Failure::new(
+            Exit::NotFound,
+            "UnknownTopicOrPartition",
+            message,
+        ))
+    });
+    checks.buffer_unordered(AT_ONCE).try_collect().await
+}
+
 /// Waits for the transactions that were open when `seen` was looked up. Returns a partition that still has one when the time
 /// is over.
 pub(super) async fn await_transactions(
@@ -85,6 +104,7 @@ pub(super) async fn await_transactions(
         while !open.is_empty() {
             tokio::time::sleep(POLL).await;
             let now = of_partitions(admin, &topic.name, open.iter().map(|one| one.0)).await?;
+            check_same(admin, std::slice::from_ref(topic)).await?;
             let mut now = now.iter();
             open.retain(|(_, end)| now.next().is_some_and(|range| range.stable < *end));
             if let Some((partition, _)) = open.first().filter(|_| is_over()) {

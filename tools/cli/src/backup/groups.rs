@@ -60,7 +60,7 @@ pub(super) async fn await_transactions(
     Ok(None)
 }
 
-/// Adds the offsets of all groups that the caller may describe to their topics.
+/// Sets, in each topic, the offsets of all groups that the caller may describe.
 pub(super) async fn back_up(
     admin: &Admin,
     topics: impl Iterator<Item = &mut manifest::Topic>,
@@ -77,6 +77,7 @@ pub(super) async fn back_up(
         .await
         .map_err(without)?;
     let mut topics: HashMap<_, _> = topics.map(|topic| (topic.name.clone(), topic)).collect();
+    topics.values_mut().for_each(|topic| topic.groups.clear());
     for (group, offsets) in groups {
         for (at, committed) in offsets {
             if let Some(topic) = topics.get_mut(&at.topic) {
