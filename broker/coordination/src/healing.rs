@@ -42,8 +42,8 @@ pub struct HealingPlan {
     pub cancel: BTreeSet<(TopicId, PartitionId)>,
     /// Leaderships to move away from nodes that are being drained.
     pub leaders: Vec<LeaderTarget>,
-    /// Partitions that need a move which is not in `begin`: other moves come first, their leadership must
-    /// move first, they have no leader, or no node can take them.
+    /// Partitions that need a move which is not in `begin`: healing is paused, other moves come first, their
+    /// leadership must move first, they have no leader, or no node can take them.
     pub waiting: usize,
     /// Why no move begins although some partition needs one.
     pub paused: Option<String>,
@@ -68,12 +68,14 @@ pub fn plan_healing(
         ..HealingPlan::default()
     };
     if let Some(reason) = held {
+        plan.waiting = count_needs(image, &lost);
         plan.paused = Some(reason.to_owned());
         return plan;
     }
     plan.cancel = no_longer_needed(image, begun, &lost);
     if let Some(reason) = outage(image, &lost) {
-        plan.paused = Some(reason);
+        plan.waiting = count_needs(image, &lost);
+        plan.paused = (plan.waiting > 0).then_some(reason);
         return plan;
     }
     let mut needs = Vec::new();
@@ -105,6 +107,13 @@ pub fn plan_healing(
         begin_moves(image, loads, settings, &needs, &mut plan);
     }
     plan
+}
+
+/// Number of partitions that need a move.
+fn count_needs(image: &ClusterImage, lost: &BTreeSet<NodeId>) -> usize {
+    partitions_of(image)
+        .filter_map(|(topic, partition, now)| Need::of(image, lost, topic, partition, now))
+        .count()
 }
 
 /// Number of replicas that the node still has.

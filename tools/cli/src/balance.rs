@@ -57,7 +57,7 @@ Examples:
 
 #[derive(Debug, Args)]
 struct WatchArgs {
-    /// Continue until no moves are left
+    /// Continue until no moves are left and healing is not paused
     #[arg(short = 'w', long)]
     watch: bool,
 }
@@ -128,7 +128,7 @@ async fn cancel(session: &Session) -> Outcome {
     }
 }
 
-/// Prints the moves whenever they change, and their progress at intervals, until there are none.
+/// Prints the moves whenever they change, and their progress at intervals, until no work is left.
 async fn watch(session: &Session) -> Result<(), Failure> {
     let mut printed = Instant::now();
     let mut before: Option<BalanceStatus> = None;
@@ -151,12 +151,17 @@ async fn watch(session: &Session) -> Result<(), Failure> {
             printed = Instant::now();
             print(&status, UNDER_WAY, session.json)?;
         }
-        if status.moves.is_empty() && status.waiting == 0 {
+        if is_finished(&status) {
             return Ok(());
         }
         before = Some(status);
         sleep(PERIOD).await;
     }
+}
+
+/// A paused controller may have moves that it does not count yet, such as those to a new broker.
+fn is_finished(status: &BalanceStatus) -> bool {
+    status.moves.is_empty() && status.waiting == 0 && status.paused.is_none()
 }
 
 /// The controller may change while this runs.
@@ -328,5 +333,17 @@ orders/3   1,2,3  1,2,4  heal     71%  580.0 MiB  2.0 MiB/s  1m24s
             absent: Vec::new(),
         };
         assert_eq!(to_text(&nothing.into(), "to make"), "0 moves to make\n");
+    }
+
+    #[test]
+    fn a_watch_goes_on_while_healing_is_paused() {
+        let mut status = sample();
+        status.moves.clear();
+        status.waiting = 0;
+        assert!(!is_finished(&status));
+        status.paused = None;
+        assert!(is_finished(&status));
+        status.waiting = 1;
+        assert!(!is_finished(&status));
     }
 }

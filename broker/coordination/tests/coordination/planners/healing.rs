@@ -88,6 +88,19 @@ fn nothing_happens_while_it_is_held() {
     assert_eq!(held.paused.as_deref(), Some("safe mode"));
     assert!(held.begin.is_empty() && held.cancel.is_empty() && held.leaders.is_empty());
     assert_eq!(held.absent.len(), 1);
+    assert_eq!(held.waiting, 2);
+}
+
+#[test]
+fn an_outage_pauses_healing_only_if_a_partition_waits() {
+    let mut cluster = one_partition(5);
+    cluster.lose(4, 0);
+    cluster.lose(5, 0);
+    let idle = plan(&cluster, &SETTINGS, AFTER_MS);
+    assert_eq!((idle.waiting, idle.paused), (0, None));
+    cluster.lose(1, 0);
+    let paused = plan(&cluster, &SETTINGS, AFTER_MS);
+    assert_eq!((paused.waiting, paused.paused.is_some()), (1, true));
 }
 
 #[test]
