@@ -2,7 +2,10 @@
 //!
 //! A missing value is never taken for a null: in a compacted topic that would delete the key.
 
+use std::fmt;
+
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -21,8 +24,8 @@ struct Envelope<'a> {
     value_base64: Option<String>,
     #[serde(default)]
     timestamp: Option<i64>,
-    #[serde(default)]
-    headers: Value,
+    #[serde(borrow, default)]
+    headers: Option<&'a RawValue>,
     /// The value in kcat's form. The fields below count only together with it.
     #[serde(borrow, default, deserialize_with = "present")]
     payload: Option<&'a RawValue>,
@@ -40,6 +43,30 @@ fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     field: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(field).map(Some)
+}
+
+/// The fields of an object in order. A [`Value`] would keep only the last one of each name.
+struct Fields(Vec<(String, Value)>);
+
+impl<'de> Deserialize<'de> for Fields {
+    fn deserialize<D: Deserializer<'de>>(object: D) -> Result<Self, D::Error> {
+        object.deserialize_map(Self(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<Self, A::Error> {
+        while let Some(field) = object.next_entry::<String, Value>()? {
+            self.0.push(field);
+        }
+        Ok(self)
+    }
 }
 
 type Header = (String, Option<Vec<u8>>);
@@ -71,6 +98,15 @@ pub(crate) enum EnvelopeError {
         r#"it has no field "value", "value_base64" or "payload"; a tombstone is "value": null"#
     )]
     NoValue,
+    /// Our field and kcat's both have a value.
+    #[error(r#"it has "payload" beside "value" or "value_base64"; keep only one"#)]
+    TwoValues,
+    /// The object of one header repeats a field.
+    #[error("a header has the field {field:?} twice")]
+    RepeatedInHeader {
+        /// The field.
+        field: &'static str,
+    },
     /// A number or a boolean, whose bytes could be meant in several ways.
     #[error("{field} must be a string, an object, an array or null")]
     Scalar {
@@ -107,6 +143,9 @@ pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, EnvelopeError> {
     }
     let envelope: Envelope<'_> = serde_json::from_slice(line)?;
     let (value, timestamp) = if envelope.value.is_some() || envelope.value_base64.is_some() {
+        if envelope.payload.is_some() {
+            return Err(EnvelopeError::TwoValues);
+        }
         let value = content("value", envelope.value)?;
         let value = either("value", value, envelope.value_base64.as_deref())?;
         (value, envelope.timestamp)
@@ -125,7 +164,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, EnvelopeError> {
         key: either("key", key, envelope.key_base64.as_deref())?,
         value,
         timestamp,
-        headers: headers(&envelope.headers)?,
+        headers: headers(envelope.headers)?,
     })
 }
 
@@ -156,20 +195,13 @@ fn either(
 }
 
 /// Our list of objects; or kcat's forms: names and values in turn, or an object with the values of each name.
-fn headers(all: &Value) -> Result<Vec<Header>, EnvelopeError> {
-    match all {
-        Value::Null => Ok(Vec::new()),
-        Value::Array(list) if list.iter().all(Value::is_object) => {
-            list.iter().map(own_header).collect()
-        }
-        Value::Array(list) => list
-            .chunks(2)
-            .map(|pair| match pair {
-                [Value::String(name), value] => header(name, value),
-                _ => Err(EnvelopeError::Headers),
-            })
-            .collect(),
-        Value::Object(names) => names
+fn headers(all: Option<&RawValue>) -> Result<Vec<Header>, EnvelopeError> {
+    let Some(json) = all.map(RawValue::get) else {
+        return Ok(Vec::new());
+    };
+    if json.starts_with('{') {
+        let Fields(names) = serde_json::from_str::<Fields>(json)?;
+        return names
             .iter()
             .flat_map(|(name, values)| {
                 let values = values
@@ -177,23 +209,43 @@ fn headers(all: &Value) -> Result<Vec<Header>, EnvelopeError> {
                     .map_or(std::slice::from_ref(values), Vec::as_slice);
                 values.iter().map(move |value| header(name, value))
             })
-            .collect(),
-        _ => Err(EnvelopeError::Headers),
+            .collect();
     }
+    if let Ok(objects) = serde_json::from_str::<Vec<Fields>>(json) {
+        return objects.iter().map(own_header).collect();
+    }
+    let Value::Array(list) = serde_json::from_str::<Value>(json)? else {
+        return Err(EnvelopeError::Headers);
+    };
+    list.chunks(2)
+        .map(|pair| match pair {
+            [Value::String(name), value] => header(name, value),
+            _ => Err(EnvelopeError::Headers),
+        })
+        .collect()
 }
 
-fn own_header(object: &Value) -> Result<Header, EnvelopeError> {
-    let name = text(&object["name"])?.ok_or(EnvelopeError::Headers)?;
-    let has_value = object.get("value").or(object.get("value_base64")).is_some();
+fn own_header(object: &Fields) -> Result<Header, EnvelopeError> {
+    let name = only(object, "name")?.ok_or(EnvelopeError::Headers)?;
+    let name = text(name)?.ok_or(EnvelopeError::Headers)?;
+    let (plain, encoded) = (only(object, "value")?, only(object, "value_base64")?);
     // Another field in place of the value is probably a misspelt one.
-    if !has_value && object.as_object().is_some_and(|fields| fields.len() > 1) {
+    if plain.is_none() && encoded.is_none() && object.0.len() > 1 {
         return Err(EnvelopeError::Headers);
     }
-    let (name, value) = header(name, &object["value"])?;
-    Ok((
-        name,
-        either("header", value, text(&object["value_base64"])?)?,
-    ))
+    let plain = plain.map_or(Ok(None), text)?.map(Vec::from);
+    let encoded = encoded.map_or(Ok(None), text)?;
+    Ok((name.to_owned(), either("header", plain, encoded)?))
+}
+
+/// A field of a header, which must not be repeated.
+fn only<'a>(object: &'a Fields, field: &'static str) -> Result<Option<&'a Value>, EnvelopeError> {
+    let mut found = object.0.iter().filter(|(name, _)| name == field);
+    let first = found.next().map(|(_, value)| value);
+    if found.next().is_some() {
+        return Err(EnvelopeError::RepeatedInHeader { field });
+    }
+    Ok(first)
 }
 
 fn header(name: &str, value: &Value) -> Result<Header, EnvelopeError> {
@@ -291,5 +343,39 @@ mod tests {
             let error = parse(line.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(reason), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn an_object_of_headers_keeps_repeated_names_in_order() {
+        let line = br#"{"value":"v","headers": {"b":"1","a":["2","3"],"b":"4"}}"#;
+        let expected = [("b", b"1"), ("a", b"2"), ("a", b"3"), ("b", b"4")]
+            .map(|(name, value)| (name.to_owned(), Some(value.to_vec())));
+        assert_eq!(parse(line).unwrap().headers, expected);
+        for none in ["null", "[]", "{}"] {
+            let line = format!(r#"{{"value":"v","headers":{none}}}"#);
+            assert!(parse(line.as_bytes()).unwrap().headers.is_empty(), "{none}");
+        }
+    }
+
+    #[test]
+    fn no_field_silently_replaces_another() {
+        for (fields, reason) in [
+            (r#""payload":"p""#, "keep only one"),
+            (r#""payload":null"#, "keep only one"),
+            (r#""value":"w""#, "duplicate field"),
+            (r#""key":"a","key":"b""#, "duplicate field"),
+            (r#""headers":null,"headers":[]"#, "duplicate field"),
+            (r#""headers":[{"name":"a","name":"b"}]"#, r#""name" twice"#),
+            (
+                r#""headers":[{"name":"a","value":"1","value":"2"}]"#,
+                r#""value" twice"#,
+            ),
+        ] {
+            let line = format!(r#"{{"value":"v",{fields}}}"#);
+            let error = parse(line.as_bytes()).unwrap_err().to_string();
+            assert!(error.contains(reason), "{line}: {error}");
+        }
+        let encoded = parse(br#"{"value_base64":"YQ==","payload":"p"}"#);
+        assert!(matches!(encoded, Err(EnvelopeError::TwoValues)));
     }
 }
