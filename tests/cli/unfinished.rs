@@ -239,6 +239,18 @@ fn a_broker_is_removed_right_after_its_shutdown() {
     at.run("node remove 2 -y").ok();
 }
 
+#[test]
+fn a_broker_is_removed_right_after_it_was_killed() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = Broker::start_in(&dir.path().join("1"), &[]);
+    let second = Broker::start_in(&dir.path().join("2"), &["--seed", first.address.as_str()]);
+    let at = At(first.address.clone());
+    let refusal = at.run("node remove 2 --force -y").fails(1);
+    assert!(refusal.contains("node 2 is running"), "{refusal}");
+    drop(second);
+    at.run("node remove 2 --force -y").ok();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_upgrade_that_an_old_broker_prevents_is_not_complete() {
     let old = EmbeddedBroker::start_build(MetadataVersion::FIRST)

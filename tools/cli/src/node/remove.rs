@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use highwater_client::{Admin, AdminError, BrokerDescription};
+use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use serde_json::json;
 
@@ -10,8 +12,11 @@ use crate::connect::{self, Session};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output;
 
-/// Interval at which a broker that has shut down is checked.
+/// Interval at which a broker that may have stopped is checked.
 const PERIOD: Duration = Duration::from_millis(250);
+
+/// The last heartbeat of a stopped broker may reach the controller this late.
+const HEARTBEAT_DELAY_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -45,17 +50,7 @@ pub(super) fn confirm(args: &RemoveArgs) -> Result<(), Failure> {
 
 /// Does it.
 pub(super) async fn run(args: &RemoveArgs, session: &Session, patience: Duration) -> Outcome {
-    // A broker that has shut down counts as running until its session ends.
-    let deadline = Instant::now() + patience;
-    while Instant::now() < deadline {
-        let brokers = session.admin().describe_cluster().await?.brokers;
-        let broker = brokers.iter().find(|one| one.node_id == args.node);
-        if !broker.is_some_and(|one| one.shutting_down && !one.fenced) {
-            break;
-        }
-        tokio::time::sleep(PERIOD).await;
-    }
-    let lost = session.admin().remove_node(args.node, args.force).await?;
+    let lost = remove(args, &session.admin(), patience).await?;
     if session.json {
         output::print_json(&json!({ "node_id": args.node.get(), "replicas_lost": lost }))?;
     } else {
@@ -66,4 +61,63 @@ pub(super) async fn run(args: &RemoveArgs, session: &Session, patience: Duration
         ))?;
     }
     Ok(Exit::Ok)
+}
+
+/// Removes the broker, and returns the number of its replicas. A stopped broker counts as running until its session
+/// ends, so this waits for up to `patience`, unless the broker proves to be running.
+async fn remove(args: &RemoveArgs, admin: &Admin, patience: Duration) -> Result<u32, AdminError> {
+    let began = Instant::now();
+    while began.elapsed() < patience {
+        let waited = began.elapsed();
+        match admin.describe_cluster().await {
+            Ok(cluster) => {
+                let broker = cluster.brokers.iter().find(|one| one.node_id == args.node);
+                let Some(broker) = broker.filter(|one| !is_running(one, waited)) else {
+                    break;
+                };
+                if broker.fenced {
+                    // A broker that was killed while it started is fenced, but still has a session.
+                    let may_pass = args.force || broker.replicas == 0;
+                    let refused = Some(ErrorCode::PreconditionFailed);
+                    match admin.remove_node(args.node, args.force).await {
+                        Err(error) if may_pass && error.broker_code() == refused => {}
+                        result => return result,
+                    }
+                }
+            }
+            // The stopped broker may have been the controller.
+            Err(error) if error.is_retriable() => {}
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(PERIOD).await;
+    }
+    admin.remove_node(args.node, args.force).await
+}
+
+/// Whether the broker has sent a heartbeat during the wait, and is not about to stop.
+fn is_running(broker: &BrokerDescription, waited: Duration) -> bool {
+    let silent = broker.silent_ms.map(Duration::from_millis);
+    !broker.shutting_down
+        && silent.is_some_and(|silent| silent < waited.saturating_sub(HEARTBEAT_DELAY_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::sample;
+
+    #[test]
+    fn only_a_heartbeat_during_the_wait_shows_that_a_broker_runs() {
+        let waited = Duration::from_secs(4);
+        let mut broker = sample(1);
+        assert!(!is_running(&broker, Duration::ZERO));
+        assert!(is_running(&broker, waited));
+        broker.shutting_down = true;
+        assert!(!is_running(&broker, waited));
+        broker.shutting_down = false;
+        for silent_ms in [Some(3_900), Some(5_000), None] {
+            broker.silent_ms = silent_ms;
+            assert!(!is_running(&broker, waited), "{silent_ms:?}");
+        }
+    }
 }
