@@ -297,6 +297,8 @@ impl<'a> Need<'a> {
 enum NoPlace {
     /// All nodes that could take the partition have a replica already.
     Nodes,
+    /// Some nodes may be able to take it, but their disks are not known.
+    Reports,
     /// Some nodes could take it if their disks had space.
     Disks,
 }
@@ -359,6 +361,10 @@ fn begin_moves(
         plan.paused = blocked.into_iter().max().map(|worst| match worst {
             NoPlace::Nodes => format!(
                 "{partitions} partitions have to move, and every broker that is up holds them already"
+            ),
+            NoPlace::Reports => format!(
+                "{partitions} partitions have to move, and a broker that could take them has not \
+                 reported its disk yet"
             ),
             NoPlace::Disks => format!(
                 "{partitions} partitions have to move, and the disks of the brokers that could take \
@@ -440,7 +446,15 @@ impl Search<'_> {
                 .is_some_and(|load| load.has_room(more, self.settings.disk_percent_max))
         });
         if found.is_none() && self.spread.choose(others, |_| true).is_some() {
-            *no_place = NoPlace::Disks;
+            let is_unknown = |node: NodeId| {
+                let load = self.loads.get(&node);
+                load.is_none_or(|load| load.disk_total_bytes == 0)
+            };
+            *no_place = if self.spread.choose(others, is_unknown).is_some() {
+                NoPlace::Reports
+            } else {
+                NoPlace::Disks
+            };
         }
         found
     }

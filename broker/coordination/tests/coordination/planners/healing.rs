@@ -181,6 +181,18 @@ fn without_another_node_it_is_said_why_nothing_happens() {
 }
 
 #[test]
+fn a_disk_that_is_not_reported_is_not_called_full() {
+    let mut cluster = one_partition(4);
+    cluster.lose(1, 0);
+    cluster.load(4).disk_total_bytes = 0;
+    let reason = plan(&cluster, &SETTINGS, AFTER_MS).paused.unwrap();
+    assert!(
+        reason.ends_with("has not reported its disk yet"),
+        "{reason}"
+    );
+}
+
+#[test]
 fn no_disk_is_filled_by_what_comes_together() {
     let mut cluster = Cluster::without_racks(3);
     let replicas: Vec<_> = (0..10).map(|_| nodes(&[1, 2])).collect();
