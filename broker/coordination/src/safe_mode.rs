@@ -71,6 +71,9 @@ impl SafeMode {
                 (id, seen)
             })
             .collect();
+        // An operator has said that a removed broker will not come back: it is neither a loss nor a change.
+        self.fenced.retain(|id, _| brokers.contains_key(id));
+        self.brokers.retain(|id, _| brokers.contains_key(id));
         for (id, seen) in &brokers {
             let was_active = self.brokers.get(id).is_some_and(|before| before.active);
             if was_active && !seen.active && !seen.shutting_down {

@@ -1,6 +1,7 @@
 //! When safe mode holds back moves.
 
 use highwater_coordination::safe_mode::SafeMode;
+use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::cluster::*;
 
@@ -105,4 +106,20 @@ fn brokers_that_stop_in_order_are_no_outage() {
         mode.observe(&cluster.image, &cluster.loads, 20_001);
     }
     assert_eq!(mode.reason(), None);
+}
+
+#[test]
+fn a_removed_broker_neither_begins_nor_prolongs_safe_mode() {
+    for (brokers, is_held) in [(3, false), (2, true)] {
+        let mut cluster = Cluster::without_racks(brokers);
+        let mut mode = settled(&cluster);
+        cluster.lose(2, 20_000);
+        mode.observe(&cluster.image, &cluster.loads, 20_000);
+        assert_eq!(mode.reason().is_some(), is_held);
+        cluster.apply(&MetadataRecord::NodeRemoved { node_id: node(2) });
+        mode.observe(&cluster.image, &cluster.loads, 21_000);
+        assert_eq!(mode.reason().is_some(), is_held);
+        mode.observe(&cluster.image, &cluster.loads, 20_000 + SESSION_MS);
+        assert_eq!(mode.reason(), None);
+    }
 }
