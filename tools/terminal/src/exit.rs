@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use crate::options;
+use crate::output::printable;
 
 /// Exit statuses. They are part of the interface, because scripts depend on them.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -121,17 +122,23 @@ impl Failure {
             writeln!(stderr, "{}", self.to_json())
         } else {
             let painted = options::may_color() && stderr.is_terminal();
-            let (red, cyan, plain) = if painted {
-                ("\x1b[1;31m", "\x1b[36m", "\x1b[0m")
-            } else {
-                ("", "", "")
-            };
-            let mut text = format!("{red}error:{plain} {}\n", one_line(&self.message));
-            if let Some(hint) = &self.hint {
-                text.push_str(&format!("{cyan}hint:{plain} {}\n", one_line(hint)));
-            }
-            stderr.write_all(text.as_bytes())
+            stderr.write_all(self.to_text(painted).as_bytes())
         };
+    }
+
+    /// Message and hint may quote a user or a broker, so their control characters are replaced.
+    fn to_text(&self, painted: bool) -> String {
+        let (red, cyan, plain) = if painted {
+            ("\x1b[1;31m", "\x1b[36m", "\x1b[0m")
+        } else {
+            ("", "", "")
+        };
+        let line = |text: &str| printable(&one_line(text));
+        let mut text = format!("{red}error:{plain} {}\n", line(&self.message));
+        if let Some(hint) = &self.hint {
+            text.push_str(&format!("{cyan}hint:{plain} {}\n", line(hint)));
+        }
+        text
     }
 
     fn to_json(&self) -> serde_json::Value {
@@ -196,5 +203,19 @@ fn one_line(text: &str) -> Cow<'_, str> {
         )
     } else {
         Cow::Borrowed(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_cannot_control_the_terminal() {
+        let failure = Failure::error("a\x1b[2J: no\nsuch topic").hint("create a\u{9b}2J\x07");
+        assert_eq!(
+            failure.to_text(false),
+            "error: a\u{fffd}[2J: no; such topic\nhint: create a\u{fffd}2J\u{fffd}\n"
+        );
     }
 }
