@@ -269,7 +269,7 @@ fn refusal(bytes: &[u8], error: &SmallFileError) -> String {
         ),
         Err(_) => format!(
             "the file is damaged ({error}); restore the whole directory from a copy, or remove this node from its \
-             cluster (`highwater node remove`) and start it with an empty data directory"
+             cluster (`highwater node remove --force`) and start it with an empty data directory"
         ),
     };
     format!("{reason}. Nothing was changed")

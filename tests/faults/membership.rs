@@ -24,7 +24,7 @@ async fn a_taken_id_and_an_empty_disk_are_refused_with_the_remedy() {
     .unwrap_err()
     .to_string();
     assert!(refused.contains("node id 3"), "{refused}");
-    assert!(refused.contains("node remove 3"), "{refused}");
+    assert!(refused.contains("node remove 3 --force"), "{refused}");
     cluster.restart(2).await.unwrap();
     cluster.shutdown().await.unwrap();
 }

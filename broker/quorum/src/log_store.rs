@@ -87,7 +87,7 @@ pub enum LogStoreError {
     /// A batch of the log is damaged.
     #[error(
         "metadata log is damaged at index {index}: {source}. A node that does not know any more what it \
-         answered for cannot go on: remove it with `node remove`, and let it join anew with an empty \
+         answered for cannot go on: remove it with `node remove --force`, and let it join anew with an empty \
          directory and without its old node.id"
     )]
     Batch {

@@ -60,7 +60,7 @@ fn too_new(path: &Path, reason: &dyn Display) -> String {
 fn damaged(path: &Path, reason: &dyn Display) -> String {
     format!(
         "{} is damaged: {reason}; restore the whole directory from a copy, or remove this node from its cluster \
-         (`highwater node remove`) and start it with an empty data directory. Nothing was changed",
+         (`highwater node remove --force`) and start it with an empty data directory. Nothing was changed",
         path.display()
     )
 }

@@ -79,7 +79,7 @@ impl Directory {
             Some(Err(damage @ (OpenError::Damaged(_) | OpenError::KnownDamage { .. }))) => {
                 Err(StartError::Quorum(format!(
                     "the metadata log is {damage}; a node that no longer knows its votes \
-                     cannot start: remove it from the cluster (`highwater node remove`) and start it with an \
+                     cannot start: remove it from the cluster (`highwater node remove --force`) and start it with an \
                      empty data directory and without its old node.id"
                 )))
             }
@@ -90,7 +90,7 @@ impl Directory {
             None if self.identity.is_some_and(|own| own.stage == Stage::Member) => {
                 Err(StartError::Quorum(format!(
                     "the metadata log of {} is missing; restore it, or remove this node from the \
-                     cluster (`highwater node remove`) and start it with an empty data directory",
+                     cluster (`highwater node remove --force`) and start it with an empty data directory",
                     config.data_dir.display()
                 )))
             }

@@ -100,7 +100,7 @@ fn who_does_not_belong_is_refused_with_the_remedy() {
     assert!(refusal(&cluster, &non_member).contains("empty data directory"));
     let mut other_disk = good.clone();
     other_disk.directory = DirectoryId::from_bytes([9; 16]);
-    assert!(refusal(&cluster, &other_disk).contains("node remove 2"));
+    assert!(refusal(&cluster, &other_disk).contains("node remove 2 --force"));
 
     cluster.fence(2);
     cluster.remove(2, false);

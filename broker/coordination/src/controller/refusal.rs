@@ -206,7 +206,7 @@ pub enum ControllerError {
     #[error(
         "node id {node_id} belongs to a node with another data directory ({directory}): set \
          another node.id, or none so that the cluster chooses one; if the old node's data is lost, \
-         remove it first with `node remove {node_id}`"
+         remove it first with `node remove {node_id} --force`"
     )]
     NodeIdTaken {
         /// The id.
@@ -263,8 +263,8 @@ pub enum ControllerError {
     /// A node tries to register with another data directory than it joined with.
     #[error(
         "node {node_id} joined with data directory {expected}, but now has {given}: restore the old \
-         directory, or remove the node with `node remove {node_id}` and let it join again with \
-         an empty directory and without its old node.id"
+         directory, or remove the node with `node remove {node_id} --force` and let it join again \
+         with an empty directory and without its old node.id"
     )]
     WrongDirectory {
         /// The node.
