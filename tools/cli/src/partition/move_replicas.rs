@@ -74,6 +74,11 @@ pub(super) async fn run(args: &MoveArgs, session: &Session) -> Outcome {
         replicas: None,
     });
     let moves: Vec<ReplicaMove> = args.moves.iter().cloned().chain(cancelled).collect();
+    let unchanged = if session.json {
+        BTreeSet::new()
+    } else {
+        find_unchanged(&args.moves, session).await
+    };
     let outcomes = session.admin().move_replicas(moves).await?;
     let refused: BTreeSet<String> = outcomes
         .iter()
@@ -84,6 +89,8 @@ pub(super) async fn run(args: &MoveArgs, session: &Session) -> Outcome {
     let exit = super::report(outcomes, session, |partition| {
         if given_up.contains(partition) {
             "is not moved any more"
+        } else if unchanged.contains(partition) {
+            "already has these replicas"
         } else {
             "is being moved"
         }
@@ -102,6 +109,7 @@ pub(super) async fn run(args: &MoveArgs, session: &Session) -> Outcome {
         .chain(cancelled)
         .filter(|(name, _)| !refused.contains(&name.to_string()))
         .map(|(name, replicas)| Awaited {
+            is_unchanged: unchanged.contains(&name.to_string()),
             name,
             replicas,
             seen: Instant::now(),
@@ -110,11 +118,40 @@ pub(super) async fn run(args: &MoveArgs, session: &Session) -> Outcome {
     Ok(failed.filter(|_| exit == Exit::Ok).unwrap_or(exit))
 }
 
+/// The names of the partitions that their moves would not change. This only chooses the wording, so a topic that
+/// cannot be described is skipped.
+async fn find_unchanged(moves: &[ReplicaMove], session: &Session) -> BTreeSet<String> {
+    let admin = session.admin();
+    let topics: BTreeSet<String> = moves.iter().map(|one| one.topic.clone()).collect();
+    let mut unchanged = BTreeSet::new();
+    for topic in topics {
+        let Ok(described) = admin.describe_topic(&topic).await else {
+            continue;
+        };
+        for wanted in moves.iter().filter(|one| one.topic == topic) {
+            let mut partitions = described.partitions.iter();
+            if partitions.any(|now| is_fulfilled(wanted, now)) {
+                unchanged.insert(PartitionName::new(&wanted.topic, wanted.partition).to_string());
+            }
+        }
+    }
+    unchanged
+}
+
+/// The order of the replicas counts, because the first is the preferred leader.
+fn is_fulfilled(wanted: &ReplicaMove, now: &PartitionDescription) -> bool {
+    now.partition == wanted.partition
+        && !now.is_moving()
+        && wanted.replicas.as_ref() == Some(&now.replicas)
+}
+
 /// A move that was accepted.
 struct Awaited {
     name: PartitionName,
     /// The target; `None` if the move is cancelled.
     replicas: Option<BTreeSet<NodeId>>,
+    /// Whether the partition had these replicas before.
+    is_unchanged: bool,
     /// When it was last known to be under way.
     seen: Instant,
 }
@@ -152,7 +189,7 @@ async fn wait(mut moving: Vec<Awaited>, session: &Session) -> Result<Option<Exit
                     .as_ref()
                     .is_none_or(|target| *target == replicas)
                 {
-                    if !session.json && one.replicas.is_some() {
+                    if !session.json && one.replicas.is_some() && !one.is_unchanged {
                         output::print(format_args!("{} is moved\n", one.name))?;
                     }
                 } else if one.seen.elapsed() < METADATA_LAG_MAX {
@@ -187,5 +224,17 @@ mod tests {
         ] {
             assert!(parse_move(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_move_to_the_same_replicas_in_the_same_order_changes_nothing() {
+        let mut now = crate::replicas::sample(0, &[1, 2], &[1, 2]);
+        let same = parse_move("a/0=1,2").unwrap();
+        assert!(is_fulfilled(&same, &now));
+        for other in ["a/0=2,1", "a/0=1", "a/1=1,2"] {
+            assert!(!is_fulfilled(&parse_move(other).unwrap(), &now), "{other}");
+        }
+        now.removing = vec![NodeId::new(2)];
+        assert!(!is_fulfilled(&same, &now));
     }
 }
