@@ -255,7 +255,14 @@ impl Setting {
             }
         }
         let value = match self.kind {
-            Kind::Number { .. } => Value::Number(parse_number(text)?),
+            Kind::Number { min, max } => match parse_number(text) {
+                Ok(number) => Value::Number(number),
+                Err(_) if is_integer(text) => {
+                    let (min, max) = (min.to_string(), max.to_string());
+                    return Err(ValueError::OutOfRange { min, max });
+                }
+                Err(error) => return Err(error),
+            },
             Kind::Size { .. } => Value::Number(parse_size(text)?),
             Kind::Duration { .. } => Value::Duration(parse_time(key, text)?),
             Kind::Ratio => Value::Number(parse_ratio(text)?),
@@ -355,6 +362,15 @@ fn parse_number(text: &str) -> Result<u64, ValueError> {
     text.replace('_', "")
         .parse()
         .map_err(|_| ValueError::NotANumber)
+}
+
+/// Whether the text is a whole number of any sign and size.
+fn is_integer(text: &str) -> bool {
+    let digits = text
+        .strip_prefix(['-', '+'])
+        .unwrap_or(text)
+        .replace('_', "");
+    !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit())
 }
 
 fn parse_time(key: &str, text: &str) -> Result<Duration, ValueError> {
