@@ -291,7 +291,7 @@ fn meaning(code: ErrorCode) -> (Exit, Option<&'static str>) {
         ErrorCode::InvalidReplicationFactor => (
             Exit::Error,
             Some(
-                "a partition needs at least min.insync.replicas replicas, each on a separate broker; see `highwater node list`",
+                "a partition needs at least min.insync.replicas replicas, each on a separate broker",
             ),
         ),
         ErrorCode::InvalidConfig => (
@@ -400,5 +400,12 @@ mod tests {
             (Exit::Timeout, "ReadStalled")
         );
         assert!(failure.hint.is_some());
+    }
+
+    #[test]
+    fn the_hint_for_a_replication_factor_also_fits_one_that_is_too_low() {
+        let hint = meaning(ErrorCode::InvalidReplicationFactor).1.unwrap();
+        assert!(hint.contains("min.insync.replicas"), "{hint}");
+        assert!(!hint.contains("node list"), "{hint}");
     }
 }
