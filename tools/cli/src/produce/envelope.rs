@@ -98,9 +98,6 @@ pub(crate) enum EnvelopeError {
         r#"it has no field "value", "value_base64" or "payload"; a tombstone is "value": null"#
     )]
     NoValue,
-    /// Our field and kcat's both have a value.
-    #[error(r#"it has "payload" beside "value" or "value_base64"; keep only one"#)]
-    TwoValues,
     /// The object of one header repeats a field.
     #[error("a header has the field {field:?} twice")]
     RepeatedInHeader {
@@ -143,9 +140,6 @@ pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord, EnvelopeError> {
     }
     let envelope: Envelope<'_> = serde_json::from_slice(line)?;
     let (value, timestamp) = if envelope.value.is_some() || envelope.value_base64.is_some() {
-        if envelope.payload.is_some() {
-            return Err(EnvelopeError::TwoValues);
-        }
         let value = content("value", envelope.value)?;
         let value = either("value", value, envelope.value_base64.as_deref())?;
         (value, envelope.timestamp)
@@ -360,8 +354,6 @@ mod tests {
     #[test]
     fn no_field_silently_replaces_another() {
         for (fields, reason) in [
-            (r#""payload":"p""#, "keep only one"),
-            (r#""payload":null"#, "keep only one"),
             (r#""value":"w""#, "duplicate field"),
             (r#""key":"a","key":"b""#, "duplicate field"),
             (r#""headers":null,"headers":[]"#, "duplicate field"),
@@ -375,7 +367,5 @@ mod tests {
             let error = parse(line.as_bytes()).unwrap_err().to_string();
             assert!(error.contains(reason), "{line}: {error}");
         }
-        let encoded = parse(br#"{"value_base64":"YQ==","payload":"p"}"#);
-        assert!(matches!(encoded, Err(EnvelopeError::TwoValues)));
     }
 }
