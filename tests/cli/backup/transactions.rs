@@ -180,8 +180,8 @@ async fn a_compacted_topic_that_is_read_further_divides_no_transaction() {
     let first_offset = || sh.run("consume table -o start -n 1 -f %o").ok();
     until("there is a gap", || first_offset() != "0");
 
-    let mut creating = sh.start_slowly("fetch-bytes", "backup create b");
     let before = faults::fetched_bytes(&broker.admin);
+    let mut creating = sh.start_slowly("fetch-bytes", "backup create b");
     until("records are read", || {
         faults::fetched_bytes(&broker.admin) > before
     });
