@@ -217,6 +217,9 @@ pub(crate) fn of_replica(mutant: ReplicaMutant) -> &'static [&'static str] {
         ReplicaMutant::OfflineLeaderAnswers => {
             &["shard::tests::a_leader_whose_log_is_offline_answers_nothing"]
         }
+        ReplicaMutant::DecidedChangeRefused => {
+            &["shard::tests::a_change_in_flight_is_answered_when_the_former_coordinator_is_gone"]
+        }
         ReplicaMutant::SessionsCountBesideRival => {
             &["shard::tests::timeouts_begin_when_no_former_coordinator_can_answer"]
         }

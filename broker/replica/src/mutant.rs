@@ -59,6 +59,8 @@ highwater_protocol::mutants! {
     OfflineLeaderAnswers,
     /// A coordinator counts sessions while its predecessor may still renew them: two members read one partition.
     SessionsCountBesideRival,
+    /// A coordinator refuses the changes that wait for their commit when it learns that it has no rival.
+    DecidedChangeRefused,
     /// A new replica takes a marker for removed that compaction has not reached: it empties its log again and again.
     LaterMarkerTakenForLost,
     /// A former leader renews its lease while it leads a deleted topic, whose last records it may lack.

@@ -263,8 +263,8 @@ impl<M: Machine> Shard<M> {
             |leader: Option<&PartitionLeader>| leader.is_some_and(PartitionLeader::may_have_rival);
         let has_rival =
             self.partition.with_leader(has_rival) && !is_on(Mutant::SessionsCountBesideRival);
-        // Once more when it is gone: a request may have started the sessions before that.
-        if self.had_rival.swap(has_rival, Ordering::Relaxed) || has_rival {
+        let had_rival = self.had_rival.swap(has_rival, Ordering::Relaxed);
+        if has_rival || had_rival && is_on(Mutant::DecidedChangeRefused) {
             self.pause();
             return false;
         }
@@ -273,6 +273,14 @@ impl<M: Machine> Shard<M> {
         let State::Serving(serving) = &mut *state else {
             return false;
         };
+        // A request may have started the sessions before the rival was gone. Decided changes are still answered when they
+        // commit: a repeated deletion would be told that there is nothing to delete.
+        if had_rival {
+            if serving.restart_timeouts(&not_coordinator()).is_err() {
+                end(&mut state);
+            }
+            return false;
+        }
         let at = serving.in_order(&at);
         let Ok(decision) = serving.tick(&at) else {
             end(&mut state);
@@ -452,7 +460,8 @@ enum Failure {
 /// Ends a shard, and tells everybody who waits.
 fn end<M: Machine>(state: &mut State<M>) {
     if let State::Serving(mut serving) = std::mem::replace(state, State::Over) {
-        serving.answer_all(&not_coordinator());
+        serving.refuse_parked(&not_coordinator());
+        serving.refuse_waiting(&not_coordinator());
     }
 }
 
@@ -516,7 +525,13 @@ impl<M: Machine> Serving<M> {
     }
 
     fn pause(&mut self, refusal: &Refusal) -> Result<(), Ended> {
-        let tickets = self.answer_all(refusal);
+        self.refuse_parked(refusal);
+        self.restart_timeouts(refusal)
+    }
+
+    /// Refuses the requests that the machine holds. Its timeouts begin again at the next decision.
+    fn restart_timeouts(&mut self, refusal: &Refusal) -> Result<(), Ended> {
+        let tickets = self.refuse_waiting(refusal);
         self.ticked = None;
         self.forget(tickets)
     }
@@ -529,13 +544,19 @@ impl<M: Machine> Serving<M> {
         })
     }
 
-    /// Sends a refusal to everybody who waits. Returns the tickets of the requests without a response.
-    fn answer_all(&mut self, refusal: &Refusal) -> Vec<Ticket> {
+    /// Refuses the requests whose responses wait for a commit.
+    fn refuse_parked(&mut self, refusal: &Refusal) {
         self.parked_bytes = 0;
+        for parked in self.parked.drain(..) {
+            let _ = parked.to.send(Err(refusal.clone()));
+        }
+    }
+
+    /// Refuses the requests without a response, and returns their tickets.
+    fn refuse_waiting(&mut self, refusal: &Refusal) -> Vec<Ticket> {
         let waiting = std::mem::take(&mut self.waiting);
         let tickets = waiting.keys().copied().collect();
-        let parked = self.parked.drain(..).map(|parked| parked.to);
-        for to in parked.chain(waiting.into_values()) {
+        for to in waiting.into_values() {
             let _ = to.send(Err(refusal.clone()));
         }
         tickets

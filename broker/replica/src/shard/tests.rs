@@ -467,6 +467,22 @@ fn timeouts_begin_when_no_former_coordinator_can_answer() {
     assert_eq!(count(&mut waiting), Some(Ok(0)));
 }
 
+#[test]
+fn a_change_in_flight_is_answered_when_the_former_coordinator_is_gone() {
+    let [leader, former] = [1, 2].map(|node| Replica::new(node, Durability::Replicated));
+    change_isr(&leader, 0, &[1, 2], 2);
+    let (shard, image) = (loaded(&leader, 5), ClusterImage::default());
+    shard.tick(&at(&image, 100));
+    former.follow(&leader, 5, false);
+    former.catch_up(&leader);
+    let mut change = add(&shard, 1);
+    shard.tick(&at(&image, 200));
+    assert_eq!(count(&mut change), None);
+    former.catch_up(&leader);
+    shard.deliver();
+    assert_eq!(count(&mut change), Some(Ok(1)));
+}
+
 /// The controller elects another leader as soon as it hears of the log, and this broker may learn of that late.
 #[test]
 fn a_leader_whose_log_is_offline_answers_nothing() {
