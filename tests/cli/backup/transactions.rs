@@ -185,10 +185,15 @@ async fn a_compacted_topic_that_is_read_further_divides_no_transaction() {
     until("records are read", || {
         faults::fetched_bytes(&broker.admin) > before
     });
+    sh.run("topic create ledger").ok();
     let client = Client::connect(broker.address.clone()).await.unwrap();
     let mut producer = client.transactional("teller").build().await.unwrap();
     let transaction = producer.begin().await.unwrap();
     transaction.send(entry(0, "debit")).await.unwrap();
+    transaction
+        .send(ProducerRecord::new("ledger", "note"))
+        .await
+        .unwrap();
     transaction
         .send(ProducerRecord::new("table", "credit").key("late"))
         .await
@@ -200,7 +205,13 @@ async fn a_compacted_topic_that_is_read_further_divides_no_transaction() {
     assert_eq!(sh.finish(creating), Some(0));
 
     let shown = sh.run("backup show b -o json").json();
-    assert_eq!(shown["topics"][0]["partitions"][0]["records"], 1, "{shown}");
+    for (at, name) in [(0, "accounts"), (3, "ledger")] {
+        let topic = &shown["topics"][at];
+        assert!(
+            topic["name"] == name && topic["partitions"][0]["records"] == 1,
+            "{shown}"
+        );
+    }
     assert_eq!(sh.position_in("b"), 1);
     sh.run("backup restore b --topic table --as copy --no-groups")
         .ok();

@@ -1,7 +1,9 @@
 //! `highwater backup create`
 
+mod rounds;
+
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -13,7 +15,6 @@ use highwater_config::units::parse_duration;
 use highwater_protocol::internal_topics::is_internal;
 
 use super::capture::{Capture, Next};
-use super::cut::torn;
 use super::ends::{self, Range};
 use super::manifest::{self, FORMAT, Manifest, Place, file_name, sha256};
 use super::sink::Sink;
@@ -26,11 +27,8 @@ use crate::options::{self, ConnectArgs};
 use crate::output;
 use crate::progress::Progress;
 
-/// How often a partition begins again because retention has overtaken its reader.
+/// How often a partition begins again in one round because retention has overtaken its reader.
 const RESTARTS_MAX: u32 = 10;
-
-/// How often the ends are looked up because compaction has overtaken a reader.
-const ROUNDS_MAX: u32 = 20;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -65,7 +63,6 @@ struct Part {
     name: String,
     capture: Capture,
     files: Vec<manifest::File>,
-    restarts: u32,
     /// When its first and its last read took place.
     read_between: Option<(Instant, Instant)>,
     /// It ends at a transaction that did not end in time.
@@ -83,6 +80,8 @@ struct Readers<'a> {
     progress: Progress,
     records: Cell<u64>,
     warnings: RefCell<Vec<String>>,
+    /// The topics that are being restored.
+    left_out: RefCell<BTreeSet<String>>,
 }
 
 pub(super) async fn run(args: &CreateArgs, connect_args: &ConnectArgs, json: bool) -> Outcome {
@@ -99,6 +98,7 @@ pub(super) async fn run(args: &CreateArgs, connect_args: &ConnectArgs, json: boo
         progress: Progress::bytes(None),
         records: Cell::new(0),
         warnings: RefCell::default(),
+        left_out: RefCell::default(),
     };
     let created_at_ms = moment::now().millis();
     let topics = tokio::select! {
@@ -142,16 +142,6 @@ impl Readers<'_> {
         let mut sources = self.sources(&args.topics).await?;
         let parts = self.read_in_rounds(&mut sources, have_ended, args, patience);
         let parts = parts.await?;
-        let ledgers = parts.values().map(|Part { name, capture, .. }| {
-            (
-                name.clone(),
-                &capture.ledger,
-                capture.summary().committed_below,
-            )
-        });
-        self.warnings
-            .borrow_mut()
-            .extend(torn(&ledgers.collect::<Vec<_>>()));
         for ((topic, _), part) in parts {
             self.warn_of_gaps(&sources[topic], &part);
             sources[topic].entry.partitions.push(manifest::Partition {
@@ -161,95 +151,13 @@ impl Readers<'_> {
         }
         let mut topics: Vec<_> = sources.into_iter().map(|source| source.entry).collect();
         for topic in &mut topics {
-            // Partitions that were added during the backup are not in it.
+            // Partitions that were added after the last ends are not in the backup.
             let count = topic.partitions.len();
             for positions in topic.groups.values_mut() {
                 positions.retain(|one| (one.partition as usize) < count);
             }
         }
         Ok(topics)
-    }
-
-    /// Reads all partitions up to ends that divide no transaction. If one of them must be read further, all are, and so are the
-    /// offsets of groups: otherwise that one alone would have its part of the later transactions.
-    async fn read_in_rounds(
-        &self,
-        sources: &mut [Source],
-        mut have_ended: bool,
-        args: &CreateArgs,
-        patience: Duration,
-    ) -> Result<BTreeMap<Place, Part>, Failure> {
-        let topics: Vec<_> = sources.iter().map(|one| one.description.clone()).collect();
-        let mut parts = BTreeMap::new();
-        for round in 1.. {
-            // The offsets of groups are read before the ends, so that no group is ahead of the records in the backup.
-            if !args.no_groups {
-                let entries = sources.iter_mut().map(|source| &mut source.entry);
-                groups::back_up(self.admin, entries, patience).await?;
-            }
-            let mut ranges = ends::of_topics(self.admin, &topics).await?;
-            if have_ended {
-                (ranges, have_ended) = self.between_transactions(&topics, ranges).await?;
-            }
-            ends::check_same(self.admin, &topics).await?;
-            for (topic, ranges) in ranges.iter().enumerate() {
-                for (at, range) in ranges.iter().enumerate() {
-                    let part = parts.entry((topic, at)).or_insert_with(|| Part {
-                        name: format!("{}/{at}", topics[topic].name),
-                        capture: Capture::new(range.start, self.until),
-                        files: Vec::new(),
-                        restarts: 0,
-                        read_between: None,
-                        is_stuck: false,
-                    });
-                    if !part.is_stuck {
-                        part.capture.extend(range.end, range.committed_below);
-                    }
-                }
-            }
-            let mut unread: Vec<_> = parts
-                .iter_mut()
-                .filter(|(_, part)| !part.is_stuck)
-                .collect();
-            // The sooner these are read, the less likely another round is.
-            unread.sort_by_key(|(place, _)| !sources[place.0].entry.is_compacted());
-            let reads =
-                stream::iter(unread).map(|(place, part)| self.read(&topics[place.0], *place, part));
-            reads.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
-
-            let overtaken = self.overtaken(&topics, &parts).await?;
-            if round == ROUNDS_MAX {
-                for name in &overtaken {
-                    self.warn(format!(
-                        "{name} may lack keys or records: they are removed faster than they are read"
-                    ));
-                }
-            }
-            if overtaken.is_empty() || round == ROUNDS_MAX {
-                break;
-            }
-            self.waiting_since.set(Instant::now());
-            have_ended = have_ended && self.await_transactions(&topics, args, patience).await?;
-        }
-        Ok(parts)
-    }
-
-    /// The partitions that have grown, and whose new records may have replaced some that the backup lacks.
-    async fn overtaken<'a>(
-        &self,
-        topics: &[TopicDescription],
-        parts: &'a BTreeMap<Place, Part>,
-    ) -> Result<Vec<&'a str>, Failure> {
-        let mut doubtful: Vec<_> = parts.iter().collect();
-        doubtful.retain(|(_, part)| !part.is_stuck && part.capture.next() == Next::Extend);
-        if !doubtful.is_empty() {
-            let now = ends::of_topics(self.admin, topics).await?;
-            doubtful.retain(|((topic, at), part)| now[*topic][*at].end > part.capture.position());
-        }
-        Ok(doubtful
-            .iter()
-            .map(|(_, part)| part.name.as_str())
-            .collect())
     }
 
     fn has_waited_enough(&self) -> bool {
@@ -357,6 +265,7 @@ impl Readers<'_> {
         };
         if value(RESTORE_ID).is_some() {
             self.warn(format!("topic {name} is left out: it is being restored"));
+            self.left_out.borrow_mut().insert(name);
             return Ok(None);
         }
         let tombstone_retention =
@@ -394,15 +303,15 @@ impl Readers<'_> {
             files,
             ..
         } = part;
-        let (began, mut advanced) = (Instant::now(), Instant::now());
+        let (began, mut advanced, mut restarts) = (Instant::now(), Instant::now(), 0);
         while let Next::Fetch(offset) = capture.next() {
             let fetched = match self.admin.read_batches(topic, partition, offset).await {
                 Err(error) if error.broker_code() == Some(ErrorCode::OffsetOutOfRange) => {
                     let partitions = std::iter::once(partition);
                     let start =
                         ends::of_partitions(self.admin, &topic.name, partitions).await?[0].start;
-                    part.restarts += 1;
-                    if start <= offset.get() || part.restarts > RESTARTS_MAX {
+                    restarts += 1;
+                    if start <= offset.get() || restarts > RESTARTS_MAX {
                         return Err(Failure::from(error).hint(
                             "retention deletes records faster than they are read, or an unclean election has truncated the log",
                         ));
@@ -419,6 +328,8 @@ impl Readers<'_> {
                 }
                 fetched => fetched?,
             };
+            let first = part.read_between.map_or(began, |(first, _)| first);
+            part.read_between = Some((first, Instant::now()));
             let (bytes, records) = (fetched.records.len() as u64, capture.summary().records);
             // Otherwise an empty response is that of a new leader, whose high watermark is about to catch up.
             let is_held = fetched.last_stable < fetched.high_watermark;
@@ -455,8 +366,6 @@ impl Readers<'_> {
                 break;
             }
         }
-        let first = part.read_between.map_or(began, |(first, _)| first);
-        part.read_between = Some((first, Instant::now()));
         self.write(place, capture.take_files(true), files)
     }
 

@@ -69,21 +69,28 @@ pub(super) async fn of_topics(
 }
 
 /// Fails if a topic was deleted and created again: offsets are looked up by name, and would be those of the new one.
+pub(super) fn expect_same(
+    before: &TopicDescription,
+    now: &TopicDescription,
+) -> Result<(), Failure> {
+    if before.topic_id == now.topic_id {
+        return Ok(());
+    }
+    let message = format!(
+        "topic {} was deleted and created again during the backup",
+        now.name
+    );
+    Err(Failure::new(
+        Exit::NotFound,
+        "UnknownTopicOrPartition",
+        message,
+    ))
+}
+
+/// Describes the topics again, for [`expect_same`].
 pub(super) async fn check_same(admin: &Admin, topics: &[TopicDescription]) -> Result<(), Failure> {
-    let checks = stream::iter(topics).map(async |topic| {
-        if admin.describe_topic(&topic.name).await?.topic_id == topic.topic_id {
-            return Ok(());
-        }
-        let message = format!(
-            "topic {} was deleted and created again during the backup",
-            topic.name
-        );
-        Err(Failure::new(
-            Exit::NotFound,
-            "UnknownTopicOrPartition",
-            message,
-        ))
-    });
+    let checks = stream::iter(topics)
+        .map(async |topic| expect_same(topic, &admin.describe_topic(&topic.name).await?));
     checks.buffer_unordered(AT_ONCE).try_collect().await
 }
 

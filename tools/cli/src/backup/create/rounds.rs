@@ -1,0 +1,179 @@
+//! Reads all partitions up to ends that divide no transaction.
+//!
+//! If one partition must be read further, all are in another round, and so are the offsets of groups. Otherwise that one alone
+//! would have its part of the later transactions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use highwater_client::{TopicDescription, TopicName};
+
+use super::{CreateArgs, Part, Readers, Source};
+use crate::backup::capture::{Capture, Next};
+use crate::backup::cut::torn;
+use crate::backup::ends::{self, Range};
+use crate::backup::manifest::Place;
+use crate::backup::{AT_ONCE, groups};
+use crate::exit::Failure;
+
+/// After this many rounds, the reasons for another one become warnings.
+const ROUNDS_MAX: u32 = 20;
+
+type Parts = BTreeMap<Place, Part>;
+
+impl Readers<'_> {
+    /// `have_ended`: whether the transactions that were open at the start have ended. New topics are appended to `sources`.
+    pub(super) async fn read_in_rounds(
+        &self,
+        sources: &mut Vec<Source>,
+        mut have_ended: bool,
+        args: &CreateArgs,
+        patience: Duration,
+    ) -> Result<Parts, Failure> {
+        let mut parts = Parts::new();
+        for round in 1..=ROUNDS_MAX {
+            let topics: Vec<_> = sources.iter().map(|one| one.description.clone()).collect();
+            if round > 1 {
+                self.waiting_since.set(Instant::now());
+                have_ended = have_ended && self.await_transactions(&topics, args, patience).await?;
+            }
+            // The offsets of groups are read before the ends, so that no group is ahead of the records in the backup.
+            if !args.no_groups {
+                let entries = sources.iter_mut().map(|source| &mut source.entry);
+                groups::back_up(self.admin, entries, patience).await?;
+            }
+            let mut ranges = ends::of_topics(self.admin, &topics).await?;
+            if have_ended {
+                (ranges, have_ended) = self.between_transactions(&topics, ranges).await?;
+            }
+            // A transaction before these ends may have written to a partition that is not known yet.
+            let grown = self.grown(&topics, &args.topics).await?;
+            if !grown.is_empty() && round < ROUNDS_MAX {
+                self.add(sources, grown).await?;
+                continue;
+            }
+            self.read_round(sources, &ranges, &mut parts).await?;
+
+            let overtaken = self.overtaken(&topics, &parts).await?;
+            let torn = divided(&parts);
+            // Later ends help only if transactions are awaited.
+            if round < ROUNDS_MAX && (!overtaken.is_empty() || have_ended && !torn.is_empty()) {
+                continue;
+            }
+            let grown = grown.iter().map(|topic| {
+                format!(
+                    "new partitions of {} are missing, with their parts of transactions",
+                    topic.name
+                )
+            });
+            let overtaken = overtaken.iter().map(|name| {
+                format!(
+                    "{name} may lack keys or records: they are removed faster than they are read"
+                )
+            });
+            self.warnings
+                .borrow_mut()
+                .extend(grown.chain(overtaken).chain(torn));
+            break;
+        }
+        Ok(parts)
+    }
+
+    /// The topics that are new or have more partitions. Fails if one was deleted and created again.
+    async fn grown(
+        &self,
+        known: &[TopicDescription],
+        names: &[TopicName],
+    ) -> Result<Vec<TopicDescription>, Failure> {
+        let known: BTreeMap<_, _> = known.iter().map(|topic| (&topic.name, topic)).collect();
+        let mut grown = Vec::new();
+        for now in self.describe(names).await? {
+            let has_grown = match known.get(&now.name) {
+                Some(before) => {
+                    ends::expect_same(before, &now)?;
+                    now.partitions.len() > before.partitions.len()
+                }
+                None => !self.left_out.borrow().contains(&now.name),
+            };
+            grown.extend(has_grown.then_some(now));
+        }
+        Ok(grown)
+    }
+
+    /// Topics keep their positions, which are part of the names of their files.
+    async fn add(
+        &self,
+        sources: &mut Vec<Source>,
+        grown: Vec<TopicDescription>,
+    ) -> Result<(), Failure> {
+        for topic in grown {
+            match sources.iter_mut().find(|one| one.entry.name == topic.name) {
+                Some(source) => source.description = topic,
+                None => sources.extend(self.source(topic).await?),
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_round(
+        &self,
+        sources: &[Source],
+        ranges: &[Vec<Range>],
+        parts: &mut Parts,
+    ) -> Result<(), Failure> {
+        for (topic, ranges) in ranges.iter().enumerate() {
+            for (at, range) in ranges.iter().enumerate() {
+                let part = parts.entry((topic, at)).or_insert_with(|| Part {
+                    name: format!("{}/{at}", sources[topic].entry.name),
+                    capture: Capture::new(range.start, self.until),
+                    files: Vec::new(),
+                    read_between: None,
+                    is_stuck: false,
+                });
+                if !part.is_stuck {
+                    part.capture.extend(range.end, range.committed_below);
+                }
+            }
+        }
+        let mut unread: Vec<_> = parts
+            .iter_mut()
+            .filter(|(_, part)| !part.is_stuck)
+            .collect();
+        // The sooner these are read, the less likely another round is.
+        unread.sort_by_key(|(place, _)| !sources[place.0].entry.is_compacted());
+        let reads = stream::iter(unread)
+            .map(|(place, part)| self.read(&sources[place.0].description, *place, part));
+        reads.buffer_unordered(AT_ONCE).try_collect().await
+    }
+
+    /// The partitions that have grown, and whose new records may have replaced some that the backup lacks.
+    async fn overtaken(
+        &self,
+        topics: &[TopicDescription],
+        parts: &Parts,
+    ) -> Result<Vec<String>, Failure> {
+        let mut doubtful: Vec<_> = parts.iter().collect();
+        doubtful.retain(|(_, part)| !part.is_stuck && part.capture.next() == Next::Extend);
+        // Only their topics: any other may have been deleted since it was read.
+        let positions: BTreeSet<_> = doubtful.iter().map(|(place, _)| place.0).collect();
+        let asked: Vec<_> = positions.iter().map(|at| topics[*at].clone()).collect();
+        let ranges = ends::of_topics(self.admin, &asked).await?;
+        ends::check_same(self.admin, &asked).await?;
+        let now: BTreeMap<_, _> = positions.into_iter().zip(ranges).collect();
+        doubtful.retain(|((topic, at), part)| now[topic][*at].end > part.capture.position());
+        Ok(doubtful.iter().map(|(_, part)| part.name.clone()).collect())
+    }
+}
+
+/// Warnings for the transactions that the ends divide.
+fn divided(parts: &Parts) -> Vec<String> {
+    let ledgers = parts.values().map(|Part { name, capture, .. }| {
+        (
+            name.clone(),
+            &capture.ledger,
+            capture.summary().committed_below,
+        )
+    });
+    torn(&ledgers.collect::<Vec<_>>())
+}
