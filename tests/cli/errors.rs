@@ -33,6 +33,13 @@ fn no_broker() {
 }
 
 #[test]
+fn a_usage_error_does_not_repeat_control_characters() {
+    let error = run_args(&["consume", "a\u{9b}2J\r"]).fails(64);
+    assert!(error.contains("a\u{fffd}2J\u{fffd}"), "{error:?}");
+    assert!(!error.contains(['\u{9b}', '\r']), "{error:?}");
+}
+
+#[test]
 fn no_broker_in_json() {
     let error = run_args(&["topic", "list", "-o", "json", "-b", &closed_port()]).fails(1);
     let error: serde_json::Value = serde_json::from_str(&error).unwrap();

@@ -71,7 +71,7 @@ pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
         BalanceVerb::Run(args) => {
             let begun = admin.run_balance().await?;
             if args.watch {
-                watch(&session).await?;
+                watch(&session, is_finished).await?;
                 // A plan ends early if it is cancelled, if a broker leaves, and with the controller that has made it.
                 expect_balanced(&admin.plan_balance().await?)?;
             } else {
@@ -81,7 +81,7 @@ pub(crate) async fn run(args: &BalanceArgs) -> Outcome {
                 }
             }
         }
-        BalanceVerb::Status(args) if args.watch => watch(&session).await?,
+        BalanceVerb::Status(args) if args.watch => watch(&session, is_healed).await?,
         BalanceVerb::Status(_) => print(&admin.balance_status().await?, UNDER_WAY, session.json)?,
         BalanceVerb::Cancel => return cancel(&session).await,
     }
@@ -128,8 +128,8 @@ async fn cancel(session: &Session) -> Outcome {
     }
 }
 
-/// Prints the moves whenever they change, and their progress at intervals, until no work is left.
-async fn watch(session: &Session) -> Result<(), Failure> {
+/// Prints the moves whenever they change, and their progress at intervals, until the status is the wanted one.
+async fn watch(session: &Session, is_wanted: fn(&BalanceStatus) -> bool) -> Result<(), Failure> {
     let mut printed = Instant::now();
     let mut before: Option<BalanceStatus> = None;
     loop {
@@ -151,7 +151,7 @@ async fn watch(session: &Session) -> Result<(), Failure> {
             printed = Instant::now();
             print(&status, UNDER_WAY, session.json)?;
         }
-        if is_finished(&status) {
+        if is_wanted(&status) {
             return Ok(());
         }
         before = Some(status);
@@ -162,6 +162,12 @@ async fn watch(session: &Session) -> Result<(), Failure> {
 /// A paused controller may have moves that it does not count yet, such as those to a new broker.
 fn is_finished(status: &BalanceStatus) -> bool {
     status.moves.is_empty() && status.waiting == 0 && status.paused.is_none()
+}
+
+/// Also no rebuild is scheduled. A new controller begins `heal.after` again, so moves that waited are only scheduled then.
+fn is_healed(status: &BalanceStatus) -> bool {
+    let mut absent = status.absent.iter();
+    is_finished(status) && !absent.any(|node| node.replicas > 0 && node.heals_in_ms > Some(0))
 }
 
 /// The controller may change while this runs.
@@ -343,6 +349,9 @@ orders/3   1,2,3  1,2,4  heal     71%  580.0 MiB  2.0 MiB/s  1m24s
         assert!(!is_finished(&status));
         status.paused = None;
         assert!(is_finished(&status));
+        assert!(!is_healed(&status), "a rebuild is scheduled");
+        status.absent.clear();
+        assert!(is_healed(&status));
         status.waiting = 1;
         assert!(!is_finished(&status));
     }

@@ -50,6 +50,7 @@ mod txn;
 mod user;
 mod verify;
 
+use std::ffi::OsString;
 use std::pin::Pin;
 use std::process::ExitCode;
 
@@ -71,14 +72,26 @@ pub fn main() -> ExitCode {
     let cli = match parsed {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() => {
-            // If stderr is closed, the message cannot be printed.
-            let _ = error.print();
+            print_usage_error(&error);
             return Exit::Usage.into();
         }
         Err(help) => return status(output::finish(help.print()).map(|()| Exit::Ok), false),
     };
     let json = cli.verb.reports_json();
     status(run(cli.verb), json)
+}
+
+/// The message may quote an argument, whose control characters must not reach the terminal.
+fn print_usage_error(error: &clap::Error) {
+    let has_control = |arg: OsString| arg.to_string_lossy().contains(char::is_control);
+    if std::env::args_os().any(has_control) {
+        for line in error.to_string().split_terminator('\n') {
+            output::note(output::printable(line));
+        }
+    } else {
+        // If stderr is closed, the message cannot be printed.
+        let _ = error.print();
+    }
 }
 
 fn status(outcome: Outcome, json: bool) -> ExitCode {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use highwater_client::{Admin, AdminError, BrokerDescription};
+use highwater_client::{Admin, BrokerDescription};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use serde_json::json;
@@ -65,7 +65,7 @@ pub(super) async fn run(args: &RemoveArgs, session: &Session, patience: Duration
 
 /// Removes the broker, and returns the number of its replicas. A stopped broker counts as running until its session
 /// ends, so this waits for up to `patience`, unless the broker proves to be running.
-async fn remove(args: &RemoveArgs, admin: &Admin, patience: Duration) -> Result<u32, AdminError> {
+async fn remove(args: &RemoveArgs, admin: &Admin, patience: Duration) -> Result<u32, Failure> {
     let began = Instant::now();
     while began.elapsed() < patience {
         let waited = began.elapsed();
@@ -73,7 +73,7 @@ async fn remove(args: &RemoveArgs, admin: &Admin, patience: Duration) -> Result<
             Ok(cluster) => {
                 let broker = cluster.brokers.iter().find(|one| one.node_id == args.node);
                 let Some(broker) = broker.filter(|one| !is_running(one, waited)) else {
-                    break;
+                    return Ok(admin.remove_node(args.node, args.force).await?);
                 };
                 if broker.fenced {
                     // A broker that was killed while it started is fenced, but still has a session.
@@ -81,17 +81,24 @@ async fn remove(args: &RemoveArgs, admin: &Admin, patience: Duration) -> Result<
                     let refused = Some(ErrorCode::PreconditionFailed);
                     match admin.remove_node(args.node, args.force).await {
                         Err(error) if may_pass && error.broker_code() == refused => {}
-                        result => return result,
+                        result => return Ok(result?),
                     }
                 }
             }
             // The stopped broker may have been the controller.
             Err(error) if error.is_retriable() => {}
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         }
         tokio::time::sleep(PERIOD).await;
     }
-    admin.remove_node(args.node, args.force).await
+    match admin.remove_node(args.node, args.force).await {
+        Err(error) if error.broker_code() == Some(ErrorCode::PreconditionFailed) => {
+            Err(Failure::from(error).hint(
+                "a stopped broker counts as running until its session ends; a longer --timeout waits for that",
+            ))
+        }
+        result => Ok(result?),
+    }
 }
 
 /// Whether the broker has sent a heartbeat during the wait, and is not about to stop.
