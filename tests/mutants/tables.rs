@@ -402,6 +402,9 @@ pub(crate) fn of_transactions(mutant: TransactionMutant) -> &'static [&'static s
         TransactionMutant::UnknownConnectionCounts => {
             &["transactions::tests::connections::a_new_coordinator_asks_for_the_end_again"]
         }
+        TransactionMutant::TimeoutDoesNotFence => {
+            &["transactions::tests::a_timeout_fences_a_producer_of_version_one"]
+        }
         TransactionMutant::EmptyAbortKeepsEpoch => {
             &["transactions::tests::an_abort_without_a_transaction_begins_another_epoch"]
         }

@@ -2,17 +2,27 @@
 
 use highwater_client::{Client, ProducerRecord};
 use highwater_kafka::api::ApiKey;
-use highwater_kafka::error::codes::{INVALID_TOPIC, NONE, NOT_COORDINATOR};
+use highwater_kafka::error::codes::{
+    INVALID_PRODUCER_EPOCH, INVALID_TOPIC, NONE, NOT_COORDINATOR, PRODUCER_FENCED,
+};
 use highwater_kafka::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use highwater_kafka::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
 use highwater_kafka::messages::end_txn::EndTxnRequest;
+use highwater_kafka::messages::init_producer_id::InitProducerIdRequest;
+use highwater_kafka::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence, Timestamp};
+use highwater_protocol::record_batch::ProducerStamp;
 use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
-use highwater_tests::waiting::eventually;
+use highwater_tests::waiting::{eventually, until};
 
-use super::{TOPIC, connected, create, init_transactions, latest};
+use super::{TOPIC, connected, create, init_transactions, latest, produce, with_coordinator};
 
 fn add_request(topic: &str, producer_id: i64, producer_epoch: i16) -> AddPartitionsToTxnRequest {
     AddPartitionsToTxnRequest {
@@ -24,6 +34,113 @@ fn add_request(topic: &str, producer_id: i64, producer_epoch: i16) -> AddPartiti
             partitions: vec![0],
         }],
     }
+}
+
+/// The id and epoch of a producer.
+type Producer = (i64, i16);
+
+fn add_partition(client: &mut KafkaConnection, (id, epoch): Producer, version: i16) -> i16 {
+    let added = client.ask(&add_request(TOPIC, id, epoch), version);
+    added.results_by_topic[0].results_by_partition[0].partition_error_code
+}
+
+fn add_offsets(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
+    let request = AddOffsetsToTxnRequest {
+        transactional_id: "copy".to_owned(),
+        producer_id: producer.0,
+        producer_epoch: producer.1,
+        group_id: "billing".to_owned(),
+    };
+    with_coordinator(client, |client| client.ask(&request, version).error_code)
+}
+
+fn commit_offset(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
+    let request = TxnOffsetCommitRequest {
+        transactional_id: "copy".to_owned(),
+        group_id: "billing".to_owned(),
+        producer_id: producer.0,
+        producer_epoch: producer.1,
+        topics: vec![TxnOffsetCommitRequestTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![TxnOffsetCommitRequestPartition::default()],
+        }],
+        ..TxnOffsetCommitRequest::default()
+    };
+    with_coordinator(client, |client| {
+        client.ask(&request, version).topics[0].partitions[0].error_code
+    })
+}
+
+fn write_record(client: &mut KafkaConnection, (id, epoch): Producer, version: i16) -> i16 {
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    builder.set_producer(Some(ProducerStamp {
+        id: ProducerId::new(id.try_into().unwrap()),
+        epoch: ProducerEpoch::new(epoch.try_into().unwrap()),
+        base_sequence: Some(Sequence::new(0)),
+    }));
+    builder.set_transactional(true);
+    let time = Timestamp::from_millis(1_700_000_000_000);
+    builder.push(time, None, Some(b"late".as_slice()), &[]);
+    let mut request = produce(uuid::Uuid::nil(), version, -1, &builder.build());
+    request.transactional_id = Some("copy".to_owned());
+    client.ask(&request, version).responses[0].partition_responses[0].error_code
+}
+
+fn commit_transaction(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
+    let request = EndTxnRequest {
+        transactional_id: "copy".to_owned(),
+        producer_id: producer.0,
+        producer_epoch: producer.1,
+        committed: true,
+    };
+    client.ask(&request, version).error_code
+}
+
+/// Kafka Streams recovers from these codes, and shuts down at others.
+#[tokio::test]
+async fn a_producer_whose_transaction_has_timed_out_is_fenced() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    let init = InitProducerIdRequest {
+        transactional_id: Some("copy".to_owned()),
+        transaction_timeout_ms: 1,
+        producer_id: -1,
+        producer_epoch: -1,
+    };
+    let mut producer = (-1, -1);
+    let code = with_coordinator(&mut client, |client| {
+        let given = client.ask(&init, 4);
+        producer = (given.producer_id, given.producer_epoch);
+        given.error_code
+    });
+    assert_eq!(code, NONE);
+    assert_eq!(add_partition(&mut client, producer, 3), NONE);
+    until("the transaction has timed out", || {
+        add_partition(&mut client, producer, 3) == PRODUCER_FENCED
+    });
+    let fenced = |version: i16| match version {
+        ..2 => INVALID_PRODUCER_EPOCH,
+        2.. => PRODUCER_FENCED,
+    };
+    for version in ApiKey::AddPartitionsToTxn.versions() {
+        assert_eq!(
+            add_partition(&mut client, producer, version),
+            fenced(version)
+        );
+    }
+    for version in 0..=4 {
+        assert_eq!(add_offsets(&mut client, producer, version), fenced(version));
+        let code = commit_offset(&mut client, producer, version);
+        assert_eq!(code, INVALID_PRODUCER_EPOCH, "{version}");
+        let code = commit_transaction(&mut client, producer, version);
+        assert_eq!(code, fenced(version));
+    }
+    for version in 3..=11 {
+        let mut client = KafkaConnection::open(broker.kafka_address());
+        let code = write_record(&mut client, producer, version);
+        assert_eq!(code, INVALID_PRODUCER_EPOCH, "{version}");
+    }
+    broker.shutdown().await.unwrap();
 }
 
 /// The log of the coordinators takes no markers, so the transaction would never end, and block its id.

@@ -29,4 +29,6 @@ highwater_protocol::mutants! {
     OutdatedConnectionCounts,
     /// A new coordinator lets the first request that it sees end a transaction of version 1, however late it is.
     UnknownConnectionCounts,
+    /// A producer of version 1 whose transaction has timed out is told to abort, which it cannot do.
+    TimeoutDoesNotFence,
 }

@@ -93,7 +93,7 @@ pub enum ProducerRequest {
         /// At least one partition.
         partitions: Vec<TopicPartition>,
     },
-    /// Whether partitions are part of the transaction.
+    /// Whether partitions are part of the transaction. A producer of version 1 has added them itself.
     Verify {
         /// The producer.
         identity: Identity,

@@ -122,6 +122,7 @@ pub(super) fn decide(
             "no producer has this transactional id, or it has expired: initialize the producer again",
         );
     };
+    version_one::check_sender(transaction, request)?;
     match request {
         ProducerRequest::Initialize { .. } => unreachable!("handled above"),
         ProducerRequest::Add {

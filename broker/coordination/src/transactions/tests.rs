@@ -380,6 +380,32 @@ fn a_transaction_of_version_one_keeps_its_epoch() {
     assert_eq!(coordinator.end(producer, ONE, ABORT), Err(ProducerFenced));
 }
 
+fn verification(identity: Identity) -> ProducerRequest {
+    ProducerRequest::Verify {
+        identity,
+        partitions: vec![(topic(0), PartitionId::ZERO)],
+    }
+}
+
+#[test]
+fn a_timeout_fences_a_producer_of_version_one() {
+    let mut coordinator = Coordinator::new();
+    let producer = coordinator.initialize(None);
+    coordinator.add(producer, ONE, 0).unwrap();
+    coordinator.tick(0);
+    coordinator.tick(60_000);
+    let assert_fenced = |coordinator: &mut Coordinator, state: TransactionState| {
+        assert_eq!(coordinator.add(producer, ONE, 1), Err(ProducerFenced));
+        let verified = coordinator.request(verification(producer));
+        assert_eq!(code(verified), ProducerFenced);
+        assert_eq!(coordinator.end(producer, ONE, COMMIT), Err(ProducerFenced));
+        assert_eq!(coordinator.state(), state);
+    };
+    assert_fenced(&mut coordinator, TransactionState::PrepareAbort);
+    coordinator.write_markers();
+    assert_fenced(&mut coordinator, TransactionState::CompleteAbort);
+}
+
 #[test]
 fn what_cannot_be_right_is_refused() {
     let mut coordinator = Coordinator::new();

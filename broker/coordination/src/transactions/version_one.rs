@@ -6,19 +6,54 @@
 //! | Prepare, Complete | e = epoch and the same result: the same response |
 //! | otherwise | refused |
 //!
-//! All other requests have the rules of version 2. The producer keeps its epoch and its sequence numbers over many
-//! transactions, so a request that arrives very late can concern the wrong one: an `End` of one transaction ends the next
-//! one, and a batch opens a transaction that nobody ends. These flaws are part of the protocol, and the reason for
-//! version 2; `connections.rs` recognizes a late `End` by its connection. A timeout or another producer raises the epoch, as in
-//! version 2.
+//! The producer cannot learn of another epoch, so after a timeout it is fenced. Otherwise, all other requests have the
+//! rules of version 2.
+//!
+//! The producer keeps its epoch and its sequence numbers over many transactions, so a request that arrives very late can
+//! concern the wrong one: an `End` of one transaction ends the next one, and a batch opens a transaction that nobody
+//! ends. These flaws are part of the protocol, and the reason for version 2; `connections.rs` recognizes a late `End` by
+//! its connection. A timeout or another producer raises the epoch, as in version 2.
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::transaction_record::{
     Transaction, TransactionResult, TransactionState, TransactionVersion,
 };
 
-use super::request::{Identity, Reply};
-use super::rules::{Circumstances, Outcome, decided, identity, refusal};
+use super::mutant::{Mutant, is_on};
+use super::request::{Identity, ProducerRequest, Reply};
+use super::rules::{Circumstances, Outcome, decided, identity, next_identity, refusal};
+use crate::shard::ShardRefusal;
+
+const FENCED: &str = "the transaction was aborted after its timeout, or another producer was started with this transactional id";
+
+/// Checks the sender of a request of version 1. Other requests pass.
+///
+/// # Errors
+/// `ProducerFenced`. Kafka Streams recovers from that, and shuts down if it is told to abort.
+pub(super) fn check_sender(
+    transaction: &Transaction,
+    request: &ProducerRequest,
+) -> Result<(), ShardRefusal> {
+    let asked = match request {
+        ProducerRequest::Add {
+            identity,
+            version: TransactionVersion::One,
+            ..
+        }
+        | ProducerRequest::End {
+            identity,
+            version: TransactionVersion::One,
+            ..
+        }
+        | ProducerRequest::Verify { identity, .. } => *identity,
+        _ => return Ok(()),
+    };
+    let is_in_force = asked == identity(transaction) || asked == next_identity(transaction);
+    if !is_in_force && !is_on(Mutant::TimeoutDoesNotFence) {
+        return refusal(ErrorCode::ProducerFenced, FENCED);
+    }
+    Ok(())
+}
 
 /// Ends a transaction of version 1.
 pub(super) fn end(
@@ -28,10 +63,7 @@ pub(super) fn end(
     at: &Circumstances<'_>,
 ) -> Outcome {
     if asked != identity(transaction) {
-        return refusal(
-            ErrorCode::ProducerFenced,
-            "the transaction was aborted after its timeout, or another producer was started with this transactional id",
-        );
+        return refusal(ErrorCode::ProducerFenced, FENCED);
     }
     let is_open = transaction.state == TransactionState::Ongoing;
     if transaction.version != TransactionVersion::One {
