@@ -405,6 +405,9 @@ pub(crate) fn of_transactions(mutant: TransactionMutant) -> &'static [&'static s
         TransactionMutant::TimeoutDoesNotFence => {
             &["transactions::tests::a_timeout_fences_a_producer_of_version_one"]
         }
+        TransactionMutant::ForeignIdIsFenced => {
+            &["transactions::tests::version_one_tells_a_foreign_producer_id_from_an_old_epoch"]
+        }
         TransactionMutant::EmptyAbortKeepsEpoch => {
             &["transactions::tests::an_abort_without_a_transaction_begins_another_epoch"]
         }

@@ -59,6 +59,7 @@ pub use request::{
     Identity, Listed, Markers, MarkersWritten, ProducerRequest, Reply, Request, TopicPartition,
     takes_markers,
 };
+pub use rules::is_foreign;
 
 /// The most transactional ids of a shard. Every id needs memory until it expires.
 const IDS_MAX: usize = 100_000;

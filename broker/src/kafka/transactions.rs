@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_coordination::transactions::{
-    Identity, OUTDATED_CONNECTION, ProducerRequest, Reply, Request,
+    Identity, OUTDATED_CONNECTION, ProducerRequest, Reply, Request, is_foreign,
 };
 use highwater_kafka::api::Request as KafkaRequest;
 use highwater_kafka::error::codes::{NONE, OPERATION_NOT_ATTEMPTED};
@@ -324,13 +324,35 @@ async fn end(handlers: &Handlers, request: &EndTxnRequest) -> Result<Identity, R
             false => TransactionResult::Abort,
         },
     };
-    match handlers
-        .ask_transaction(&request.transactional_id, version, end)
-        .await?
+    let id = &request.transactional_id;
+    let mut refusal = match handlers.ask_transaction(id, version, end).await {
+        Ok(Reply::Identity(next)) => return Ok(next),
+        Ok(_) => super::groups::wrong_reply(),
+        Err(refusal) => refusal,
+    };
+    // The rules of version 2 are those of Highwater's own protocol, where a foreign producer id counts as fenced.
+    if version == TransactionVersion::Two
+        && refusal.code == ErrorCode::ProducerFenced
+        && is_foreign_to(handlers, id, identity.producer_id).await
     {
-        Reply::Identity(next) => Ok(next),
-        _ => Err(super::groups::wrong_reply()),
+        refusal.code = ErrorCode::TransactionNotFound;
     }
+    Err(refusal)
+}
+
+/// Whether the coordinator confirms that a producer id does not belong to a transactional id.
+async fn is_foreign_to(handlers: &Handlers, transactional_id: &str, id: ProducerId) -> bool {
+    let reply = ask_one(
+        &handlers.shared,
+        Coordinators::transactions,
+        transactional_id,
+        Request::Describe(vec![transactional_id.to_owned()]),
+        Duration::ZERO,
+    );
+    let Ok(Reply::Described(described)) = reply.await else {
+        return false;
+    };
+    matches!(&described[..], [(_, Some(transaction))] if is_foreign(transaction, id))
 }
 
 impl Translate for TxnOffsetCommitRequest {

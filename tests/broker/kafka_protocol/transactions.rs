@@ -3,7 +3,8 @@
 use highwater_client::{Client, ProducerRecord};
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{
-    INVALID_PRODUCER_EPOCH, INVALID_TOPIC, NONE, NOT_COORDINATOR, PRODUCER_FENCED,
+    INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, INVALID_TOPIC, NONE, NOT_COORDINATOR,
+    PRODUCER_FENCED,
 };
 use highwater_kafka::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use highwater_kafka::messages::add_partitions_to_txn::{
@@ -140,6 +141,32 @@ async fn a_producer_whose_transaction_has_timed_out_is_fenced() {
         let code = write_record(&mut client, producer, version);
         assert_eq!(code, INVALID_PRODUCER_EPOCH, "{version}");
     }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_foreign_producer_id_has_its_own_error() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    let replaced = init_transactions(&mut client, "copy");
+    let (id, epoch) = init_transactions(&mut client, "copy");
+    let foreign = (id + 123_456, epoch);
+    for version in ApiKey::AddPartitionsToTxn.versions() {
+        let code = add_partition(&mut client, foreign, version);
+        assert_eq!(code, INVALID_PRODUCER_ID_MAPPING, "{version}");
+    }
+    for version in ApiKey::AddOffsetsToTxn.versions() {
+        let code = add_offsets(&mut client, foreign, version);
+        assert_eq!(code, INVALID_PRODUCER_ID_MAPPING, "{version}");
+    }
+    for version in ApiKey::EndTxn.versions() {
+        let code = commit_transaction(&mut client, foreign, version);
+        assert_eq!(code, INVALID_PRODUCER_ID_MAPPING, "{version}");
+    }
+    assert_eq!(
+        commit_transaction(&mut client, replaced, 5),
+        PRODUCER_FENCED
+    );
     broker.shutdown().await.unwrap();
 }
 

@@ -31,4 +31,6 @@ highwater_protocol::mutants! {
     UnknownConnectionCounts,
     /// A producer of version 1 whose transaction has timed out is told to abort, which it cannot do.
     TimeoutDoesNotFence,
+    /// A producer of version 1 with the id of another transactional id is told that it is fenced.
+    ForeignIdIsFenced,
 }

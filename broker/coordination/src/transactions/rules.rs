@@ -68,6 +68,17 @@ pub(super) fn next_identity(transaction: &Transaction) -> Identity {
         })
 }
 
+/// Whether a producer id is neither that of the transactional id, nor the one before or after it.
+#[must_use]
+pub fn is_foreign(transaction: &Transaction, producer_id: ProducerId) -> bool {
+    let own = [
+        transaction.previous_producer_id,
+        Some(transaction.producer_id),
+        transaction.next_producer_id,
+    ];
+    !own.contains(&Some(producer_id))
+}
+
 impl Circumstances<'_> {
     fn take_fresh_id(&mut self) -> Result<ProducerId, ShardRefusal> {
         match self.fresh_id.take() {

@@ -407,6 +407,24 @@ fn a_timeout_fences_a_producer_of_version_one() {
 }
 
 #[test]
+fn version_one_tells_a_foreign_producer_id_from_an_old_epoch() {
+    let mut coordinator = Coordinator::new();
+    let replaced = coordinator.initialize(None);
+    let producer = coordinator.initialize(None);
+    coordinator.add(producer, ONE, 0).unwrap();
+    let foreign = Identity {
+        producer_id: ProducerId::new(producer.producer_id.get() + 1000),
+        ..producer
+    };
+    for (sender, expected) in [(foreign, TransactionNotFound), (replaced, ProducerFenced)] {
+        assert_eq!(coordinator.add(sender, ONE, 1), Err(expected));
+        assert_eq!(code(coordinator.request(verification(sender))), expected);
+        assert_eq!(coordinator.end(sender, ONE, COMMIT), Err(expected));
+    }
+    assert_eq!(coordinator.state(), TransactionState::Ongoing);
+}
+
+#[test]
 fn what_cannot_be_right_is_refused() {
     let mut coordinator = Coordinator::new();
     for id in [String::new(), "x".repeat(256)] {

@@ -21,7 +21,7 @@ use highwater_protocol::transaction_record::{
 
 use super::mutant::{Mutant, is_on};
 use super::request::{Identity, ProducerRequest, Reply};
-use super::rules::{Circumstances, Outcome, decided, identity, next_identity, refusal};
+use super::rules::{Circumstances, Outcome, decided, identity, is_foreign, next_identity, refusal};
 use crate::shard::ShardRefusal;
 
 const FENCED: &str = "the transaction was aborted after its timeout, or another producer was started with this transactional id";
@@ -29,7 +29,8 @@ const FENCED: &str = "the transaction was aborted after its timeout, or another 
 /// Checks the sender of a request of version 1. Other requests pass.
 ///
 /// # Errors
-/// `ProducerFenced`. Kafka Streams recovers from that, and shuts down if it is told to abort.
+/// `TransactionNotFound` for a foreign producer id, and `ProducerFenced` for another epoch: Kafka Streams recovers from
+/// that, and shuts down if it is told to abort.
 pub(super) fn check_sender(
     transaction: &Transaction,
     request: &ProducerRequest,
@@ -48,6 +49,12 @@ pub(super) fn check_sender(
         | ProducerRequest::Verify { identity, .. } => *identity,
         _ => return Ok(()),
     };
+    if is_foreign(transaction, asked.producer_id) && !is_on(Mutant::ForeignIdIsFenced) {
+        return refusal(
+            ErrorCode::TransactionNotFound,
+            "the transactional id has another producer id",
+        );
+    }
     let is_in_force = asked == identity(transaction) || asked == next_identity(transaction);
     if !is_in_force && !is_on(Mutant::TimeoutDoesNotFence) {
         return refusal(ErrorCode::ProducerFenced, FENCED);
