@@ -67,6 +67,7 @@ use departures::Departures;
 use heartbeat::Client;
 use limits::{GROUPS_MAX, check_group_id};
 use live::LiveGroup;
+use offsets::Scope;
 use rebalances::RebalanceLog;
 use stored::StoredGroup;
 use subscription::TopicsSeen;
@@ -335,10 +336,15 @@ impl Groups {
             }
             (Some(_), None) => false,
         };
+        let scope = match kind {
+            _ if is_allowed => Scope::All,
+            CommitKind::Kafka { .. } if transaction.is_none() => Scope::OwnedOrFree,
+            CommitKind::Kafka { .. } | CommitKind::Own => Scope::Owned,
+        };
         let group = self
             .group(&request.group_id)
             .map(|(_, stored, live)| (stored, live));
-        let response = offsets::commit(group, request, removed, is_allowed, turn)?;
+        let response = offsets::commit(group, request, removed, scope, turn)?;
         if let Some(transaction) = &transaction {
             let stored = |group_id: &GroupId| self.groups.get(group_id).map(|group| &group.stored);
             let checked =

@@ -21,4 +21,8 @@ highwater_protocol::mutants! {
     EarlierOffsetReturns,
     /// A marker that finds no pending offsets is acknowledged without a write, also by a former coordinator that lacks them.
     EmptyMarkerNotWritten,
+    /// The offset that a member of Kafka has in a deleted topic is stored for the new topic of that name.
+    OffsetOutlivesTopic,
+    /// A member of Kafka in its present epoch may commit for the partitions of other members.
+    PresentEpochSuffices,
 }

@@ -1,9 +1,10 @@
 //! Single histories of members: every rule of `docs/GROUPS.md` that random histories would break too rarely.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
+use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::{
     GroupHeartbeatRequest, GroupHeartbeatResponse, GroupIntent, GroupState, GroupSubscription,
 };
@@ -540,6 +541,58 @@ fn only_the_owner_commits() {
     assert_eq!(host.commit_by("z", 2, 0, 0), ErrorCode::UnknownMember);
     let memberless = host.ask_now(GroupRequest::Commit(commit(at("a", 0), 9, None)));
     assert_eq!(code(&memberless), ErrorCode::GroupNotEmpty);
+}
+
+/// Commits offset 7 with Kafka's protocol.
+fn commit_of_kafka(host: &mut Host, id: &str, epoch: u32, at: TopicPartition) -> ErrorCode {
+    let reply = host.ask_now(GroupRequest::CommitClassic {
+        request: commit(at, 7, Some(member(id, epoch, 0))),
+        removed: BTreeSet::new(),
+        instance_id: None,
+        verified_from: None,
+    });
+    match reply {
+        GroupReply::Commit(response) => response.topics[0].partitions[0].error,
+        other => code(&other),
+    }
+}
+
+/// librdkafka repeats a commit for as long as its epoch is said to be stale.
+#[test]
+fn a_member_of_kafka_in_its_present_epoch_is_never_stale() {
+    let mut host = two_members();
+    host.create_topic("b", 1);
+    for (epoch, at, expected) in [
+        (1, at("b", 0), ErrorCode::StaleMemberEpoch),
+        (1, at("a", 2), ErrorCode::StaleMemberEpoch),
+        (2, at("a", 2), ErrorCode::UnknownMember),
+        (2, at("a", 0), ErrorCode::None),
+        (2, at("b", 0), ErrorCode::None),
+    ] {
+        assert_eq!(commit_of_kafka(&mut host, "x", epoch, at), expected);
+        let stored = (expected == ErrorCode::None).then_some(7);
+        assert_eq!(host.fetch(GROUP, at), stored);
+    }
+    let own = commit(at("b", 0), 8, Some(member("x", 2, 0)));
+    assert_eq!(host.commit_offsets(own), [ErrorCode::StaleMemberEpoch]);
+}
+
+/// The member commits by name before it gives the partition up, and must then read the new topic from its start.
+#[test]
+fn an_offset_in_a_deleted_topic_is_accepted_and_dropped() {
+    let mut host = two_members();
+    host.change(&MetadataRecord::TopicDeleted { id: topic("a") });
+    host.change(&MetadataRecord::TopicCreated {
+        id: topic("new"),
+        name: TopicName::new("a").unwrap(),
+        partitions: 4,
+        replicas: 1,
+        isr_min: 1,
+        configs: Vec::new(),
+    });
+    let new = at("new", 0);
+    assert_eq!(commit_of_kafka(&mut host, "x", 2, new), ErrorCode::None);
+    assert_eq!(host.fetch(GROUP, new), None);
 }
 
 /// A member that was paused processes records of a partition that another one has read since.
