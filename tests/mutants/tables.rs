@@ -204,6 +204,9 @@ pub(crate) fn of_groups(mutant: GroupMutant) -> &'static [&'static str] {
         GroupMutant::PresentEpochSuffices => {
             &["groups::tests::heartbeats::a_member_of_kafka_in_its_present_epoch_is_never_stale"]
         }
+        GroupMutant::UnreadableSubscriptionIgnored => {
+            &["groups::tests::classic::offsets_are_deleted_only_in_topics_that_no_member_reads"]
+        }
         GroupMutant::LateCommitCounts => &["groups::tests::heartbeats::only_the_owner_commits"],
     }
 }

@@ -67,7 +67,7 @@ use departures::Departures;
 use heartbeat::Client;
 use limits::{GROUPS_MAX, check_group_id};
 use live::LiveGroup;
-use offsets::Scope;
+use offsets::{Dialect, Scope};
 use rebalances::RebalanceLog;
 use stored::StoredGroup;
 use subscription::TopicsSeen;
@@ -276,7 +276,11 @@ impl Groups {
             }
             GroupRequest::DeleteOffsets(request) => {
                 let group = self.group(&request.group_id);
-                GroupReply::DeleteOffsets(offsets::delete(group, &request, turn)?)
+                GroupReply::DeleteOffsets(offsets::delete(group, &request, Dialect::Own, turn)?)
+            }
+            GroupRequest::DeleteOffsetsClassic(request) => {
+                let group = self.group(&request.group_id);
+                GroupReply::DeleteOffsets(offsets::delete(group, &request, Dialect::Kafka, turn)?)
             }
             GroupRequest::EndTransaction(end) => {
                 let stored =

@@ -179,8 +179,12 @@ impl CoordinatorRequest for m::DeleteGroupsRequest {
 impl CoordinatorRequest for m::OffsetDeleteRequest {
     coordinated_by_groups!();
 
-    fn parts(self, _: &Peer) -> Vec<(String, GroupRequest)> {
-        vec![(self.group_id.clone(), GroupRequest::DeleteOffsets(self))]
+    fn parts(self, peer: &Peer) -> Vec<(String, GroupRequest)> {
+        let id = self.group_id.clone();
+        match peer.kafka_listener {
+            Some(_) => vec![(id, GroupRequest::DeleteOffsetsClassic(self))],
+            None => vec![(id, GroupRequest::DeleteOffsets(self))],
+        }
     }
 
     fn respond(

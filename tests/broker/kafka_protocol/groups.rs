@@ -9,6 +9,9 @@ use highwater_kafka::messages::list_groups::ListGroupsRequest;
 use highwater_kafka::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use highwater_kafka::messages::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
 use highwater_kafka::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
@@ -239,5 +242,46 @@ async fn operators_see_the_partitions_of_classic_members() {
         described.unwrap().groups[0].members[0].assigned[0].partitions,
         [PartitionId::ZERO]
     );
+    broker.shutdown().await.unwrap();
+}
+
+/// The first request of a classic consumer that reads only the topic `other`.
+fn joining() -> JoinGroupRequest {
+    JoinGroupRequest {
+        group_id: GROUP.to_owned(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".to_owned(),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: "range".to_owned(),
+            metadata: Bytes::from_static(b"\0\0\0\0\0\x01\0\x05other\0\0\0\0"),
+        }],
+        ..JoinGroupRequest::default()
+    }
+}
+
+#[tokio::test]
+async fn a_running_classic_group_loses_the_offsets_of_a_topic_that_it_does_not_read() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    assert_eq!(commit(&mut client, 5), NONE);
+    assert_eq!(client.ask(&joining(), 3).error_code, NONE);
+    let own = m::OffsetDeleteRequest {
+        group_id: GROUP.to_owned(),
+        topics: Vec::new(),
+    };
+    let refused = RawClient::hello(broker.address()).call(&own).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::GroupNotEmpty);
+    let request = OffsetDeleteRequest {
+        group_id: GROUP.to_owned(),
+        topics: vec![OffsetDeleteRequestTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],
+        }],
+    };
+    let deleted = client.ask(&request, 0);
+    assert_eq!(deleted.error_code, NONE);
+    assert_eq!(deleted.topics[0].partitions[0].error_code, NONE);
+    assert_eq!(committed(&mut client), -1);
     broker.shutdown().await.unwrap();
 }

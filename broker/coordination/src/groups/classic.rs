@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{ClassicProtocol, GroupValue, MemberValue};
-use highwater_protocol::ids::GroupEpoch;
+use highwater_protocol::ids::{GroupEpoch, TopicId};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 
 use super::heartbeat::unknown_member;
@@ -249,6 +249,30 @@ impl<'a, 't> Classic<'a, 't> {
 
     pub(super) fn state(&self) -> ClassicState {
         state(self.stored, self.live)
+    }
+
+    /// The topics to which members subscribe, also those that are joining. `None` if a subscription cannot be read.
+    ///
+    /// # Errors
+    /// `GroupNotEmpty` if the members are not consumers.
+    pub(super) fn subscribed(&self) -> Result<Option<BTreeSet<TopicId>>, ShardRefusal> {
+        if self.protocol_type() != "consumer" {
+            return Err(refusal(
+                ErrorCode::GroupNotEmpty,
+                "the group has members that are not consumers: stop them first",
+            ));
+        }
+        let mut subscribed = BTreeSet::new();
+        for (_, member) in self.next_members() {
+            for protocol in &member.protocols {
+                match consumer_protocol::subscribed(&protocol.metadata, self.turn.at.cluster) {
+                    Some(topics) => subscribed.extend(topics),
+                    None if mutant::is_on(Mutant::UnreadableSubscriptionIgnored) => {}
+                    None => return Ok(None),
+                }
+            }
+        }
+        Ok(Some(subscribed))
     }
 
     /// The member that sends a request. Its session begins again.

@@ -25,4 +25,6 @@ highwater_protocol::mutants! {
     OffsetOutlivesTopic,
     /// A member of Kafka in its present epoch may commit for the partitions of other members.
     PresentEpochSuffices,
+    /// A classic member whose subscription cannot be read counts as reading nothing, so its offsets can be deleted.
+    UnreadableSubscriptionIgnored,
 }

@@ -15,6 +15,7 @@ use highwater_protocol::messages::{
     PartitionsOfTopic,
 };
 
+use super::classic::{self, Classic, ClassicState};
 use super::draft::Draft;
 use super::hand_over::by_topic;
 use super::limits::{
@@ -31,6 +32,13 @@ use crate::shard::ShardRefusal;
 
 /// Why an offset is not stored.
 type Problem = (ErrorCode, String);
+
+/// The protocol of a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Own,
+    Kafka,
+}
 
 /// The partitions for which the sender of a commit may store offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -433,25 +441,38 @@ fn on_partitions<T>(
 /// Deletes offsets, except in topics that members subscribe to.
 ///
 /// # Errors
-/// `GroupNotFound`, or `GroupNotEmpty` for a classic group, whose subscriptions only its members can read.
+/// `GroupNotFound`, or `GroupNotEmpty` for a classic group: in Kafka's protocol only if its members are not consumers.
 pub(super) fn delete(
     group: Option<(&GroupId, &StoredGroup, &mut LiveGroup)>,
     request: &OffsetDeleteRequest,
+    dialect: Dialect,
     turn: &mut Turn<'_>,
 ) -> Result<OffsetDeleteResponse, ShardRefusal> {
     let (group_id, stored, live) = group.ok_or_else(group_not_found)?;
-    if stored.engine() == Some(GroupEngine::Classic) {
-        return Err(refusal(
-            ErrorCode::GroupNotEmpty,
-            "the group has members of the classic protocol: stop them first",
-        ));
-    }
-    let draft = Draft::new(group_id, stored);
-    let subscriptions = assignment::subscriptions(&draft, live, turn);
-    let subscribed: BTreeSet<TopicId> = subscriptions.topics.iter().map(|topic| topic.id).collect();
+    let is_classic = stored.engine() == Some(GroupEngine::Classic);
+    let is_joining = classic::state(stored, live) == ClassicState::Preparing;
+    // `None`: any topic may be in use.
+    let subscribed: Option<BTreeSet<TopicId>> = match dialect {
+        Dialect::Kafka if is_classic || is_joining => {
+            Classic::new((group_id, stored, live), turn)?.subscribed()?
+        }
+        Dialect::Own if is_classic => {
+            return Err(refusal(
+                ErrorCode::GroupNotEmpty,
+                "the group has members of the classic protocol: stop them first",
+            ));
+        }
+        Dialect::Own | Dialect::Kafka => {
+            let draft = Draft::new(group_id, stored);
+            let subscriptions = assignment::subscriptions(&draft, live, turn);
+            Some(subscriptions.topics.iter().map(|topic| topic.id).collect())
+        }
+    };
     let mut deleted = BTreeSet::new();
     let topics = request.topics.iter().map(|topic| {
-        let is_subscribed = subscribed.contains(&topic.topic_id);
+        let is_subscribed = subscribed
+            .as_ref()
+            .is_none_or(|ids| ids.contains(&topic.topic_id));
         let delete = |at: TopicPartition| {
             if !is_subscribed {
                 deleted.insert(at);

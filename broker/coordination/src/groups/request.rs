@@ -87,6 +87,8 @@ pub enum GroupRequest {
         /// In a transaction: a moment before its coordinator was asked whether it is open.
         verified_from: Option<Moment>,
     },
+    /// As `DeleteOffsets`, and with its reply, for a client with Kafka's protocol: the group may have classic consumers.
+    DeleteOffsetsClassic(OffsetDeleteRequest),
 }
 
 impl GroupRequest {
@@ -99,7 +101,7 @@ impl GroupRequest {
             Self::Commit(request) => &request.group_id,
             Self::Fetch { group, .. } => &group.group_id,
             Self::Describe(group_id) | Self::Delete(group_id) => group_id,
-            Self::DeleteOffsets(request) => &request.group_id,
+            Self::DeleteOffsets(request) | Self::DeleteOffsetsClassic(request) => &request.group_id,
             Self::JoinClassic(request) => &request.group_id,
             Self::SyncClassic(request) => &request.sender.group_id,
             Self::HeartbeatClassic(sender) => &sender.group_id,

@@ -1,10 +1,11 @@
-//! Reads the assignments of Kafka's consumers, so that operators see who owns a partition. No decision rests on them.
+//! Reads what Kafka's consumers tell each other: assignments, so that operators see who owns a partition, and subscriptions,
+//! so that offsets in use are not deleted.
 
 use std::collections::BTreeSet;
 
 use bytes::Buf;
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::PartitionId;
+use highwater_protocol::ids::{PartitionId, TopicId};
 
 use crate::cluster_image::ClusterImage;
 
@@ -29,4 +30,17 @@ pub(in crate::groups) fn assigned(
         }
     }
     Some(assigned)
+}
+
+/// The existing topics in a ConsumerProtocolSubscription, whose versions all begin alike. `None` if it is malformed.
+pub(super) fn subscribed(mut bytes: &[u8], cluster: &ClusterImage) -> Option<BTreeSet<TopicId>> {
+    let _version = bytes.try_get_i16().ok()?;
+    let mut subscribed = BTreeSet::new();
+    for _ in 0..bytes.try_get_u32().ok()? {
+        let length = bytes.try_get_u16().ok()?;
+        let name = bytes.split_off(..usize::from(length))?;
+        let topic = cluster.topic(str::from_utf8(name).ok()?);
+        subscribed.extend(topic.map(|topic| topic.id));
+    }
+    Some(subscribed)
 }

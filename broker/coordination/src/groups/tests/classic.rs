@@ -6,12 +6,13 @@ use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::ClassicProtocol;
 use highwater_protocol::ids::GroupEpoch;
-use highwater_protocol::messages::GroupState;
+use highwater_protocol::messages::{GroupState, OffsetDeleteRequest};
 use highwater_protocol::random::Random;
 
 use super::host::{Host, at, code, seeds};
 use super::readers::{GROUP, commit, joining, member, request};
 use crate::groups::classic::*;
+use crate::groups::hand_over::by_topic;
 use crate::groups::{GroupReply, GroupRequest, limits};
 use crate::shard::Ticket;
 
@@ -436,6 +437,46 @@ fn a_static_member_takes_over_the_assignment_of_its_predecessor() {
         z = host.join(join("z2"));
         host.pass(u64::from(REBALANCE_MS) + 200);
         assert_eq!(host.joined(z).members.len(), 1);
+    }
+}
+
+#[test]
+fn offsets_are_deleted_only_in_topics_that_no_member_reads() {
+    use ErrorCode::{GroupNotEmpty, GroupSubscribed};
+    let reads_a: &'static [u8] = b"\0\x03\0\0\0\x01\0\x01a";
+    let cases = [
+        ("consumer", reads_a, vec![GroupSubscribed, ErrorCode::None]),
+        ("consumer", &reads_a[..7], vec![GroupSubscribed; 2]),
+        ("connect", reads_a, vec![GroupNotEmpty]),
+    ];
+    for (protocol_type, metadata, expected) in cases {
+        // While the member joins, and when its generation is stored.
+        for waited_ms in [0, 1000] {
+            let mut host = Host::new(&[("a", 1), ("b", 1)]);
+            let both = [at("a", 0), at("b", 0)];
+            for at in both {
+                host.commit_offsets(commit(at, 5, None));
+            }
+            let mut first = join("x");
+            first.protocol_type = protocol_type.to_owned();
+            first.protocols[0].metadata = Bytes::from_static(metadata);
+            host.join(first);
+            host.pass(waited_ms);
+            let request = GroupRequest::DeleteOffsetsClassic(OffsetDeleteRequest {
+                group_id: GROUP.to_owned(),
+                topics: by_topic(both.into_iter()),
+            });
+            let errors: Vec<ErrorCode> = match host.ask_now(request) {
+                GroupReply::DeleteOffsets(response) => {
+                    let topics = response.topics.iter();
+                    topics.map(|topic| topic.partitions[0].error).collect()
+                }
+                other => vec![code(&other)],
+            };
+            assert_eq!(errors, expected);
+            let of_b = (!expected.contains(&ErrorCode::None)).then_some(5);
+            assert_eq!(both.map(|at| host.fetch(GROUP, at)), [Some(5), of_b]);
+        }
     }
 }
 
