@@ -172,7 +172,9 @@ impl Translate for ConsumerGroupDescribeRequest {
                     let groups = described.groups.into_iter();
                     groups
                         .map(|group| {
-                            let is_other = group.engine != m::GroupEngine::Consumer;
+                            // Kafka counts groups that never had members among the classic ones.
+                            let is_other = group.engine != m::GroupEngine::Consumer
+                                || group.epoch == GroupEpoch::ZERO;
                             let error = match group.error {
                                 // Clients then describe it as a classic group.
                                 ErrorCode::None if is_other => ErrorCode::GroupNotFound,

@@ -1,7 +1,10 @@
 //! Groups, as clients and tools of Kafka see them.
 
 use bytes::Bytes;
-use highwater_kafka::error::codes::{INVALID_REGULAR_EXPRESSION, INVALID_REQUEST, NONE};
+use highwater_kafka::error::codes::{
+    GROUP_ID_NOT_FOUND, INVALID_REGULAR_EXPRESSION, INVALID_REQUEST, NONE,
+};
+use highwater_kafka::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use highwater_kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use highwater_kafka::messages::describe_groups::DescribeGroupsRequest;
 use highwater_kafka::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -283,5 +286,39 @@ async fn a_running_classic_group_loses_the_offsets_of_a_topic_that_it_does_not_r
     assert_eq!(deleted.error_code, NONE);
     assert_eq!(deleted.topics[0].partitions[0].error_code, NONE);
     assert_eq!(committed(&mut client), -1);
+    broker.shutdown().await.unwrap();
+}
+
+/// Admin clients ask for a group of KIP-848 first, and for a classic one if there is none.
+#[tokio::test]
+async fn a_group_with_only_commits_is_a_simple_classic_one() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    assert_eq!(commit(&mut client, 5), NONE);
+    let modern = ConsumerGroupDescribeRequest {
+        group_ids: vec![GROUP.to_owned()],
+        ..ConsumerGroupDescribeRequest::default()
+    };
+    for version in [0, 1] {
+        let described = client.ask(&modern, version);
+        assert_eq!(described.groups[0].error_code, GROUP_ID_NOT_FOUND);
+    }
+    let classic = DescribeGroupsRequest {
+        groups: vec![GROUP.to_owned()],
+        ..DescribeGroupsRequest::default()
+    };
+    let group = client.ask(&classic, 5).groups.remove(0);
+    assert_eq!((&*group.group_state, &*group.protocol_type), ("Empty", ""));
+
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: GROUP.to_owned(),
+        member_id: "a".to_owned(),
+        rebalance_timeout_ms: 10_000,
+        subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
+        topic_partitions: Some(Vec::new()),
+        ..ConsumerGroupHeartbeatRequest::default()
+    };
+    assert_eq!(client.ask(&join, 1).error_code, NONE);
+    assert_eq!(client.ask(&modern, 1).groups[0].error_code, NONE);
     broker.shutdown().await.unwrap();
 }
