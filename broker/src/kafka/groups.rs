@@ -195,7 +195,7 @@ pub(super) fn rebalance_timeout(timeout_ms: u32) -> u32 {
     timeout_ms.clamp(TIMEOUT_MS_MIN, TIMEOUT_MS_MAX)
 }
 
-/// The part of a client's name that becomes a part of its member id, in bytes.
+/// The part of a member's instance id, or else of its client's name, with which its member id begins, in bytes.
 const NAME_IN_ID_BYTES_MAX: usize = 200;
 
 impl Translate for JoinGroupRequest {
@@ -225,7 +225,9 @@ async fn join(
     let rebalance_timeout_ms = known(request.rebalance_timeout_ms).unwrap_or(session_timeout_ms);
     let rebalance_timeout_ms = rebalance_timeout(rebalance_timeout_ms);
     let client_name = handlers.client_name();
-    let short_name = &client_name[..client_name.floor_char_boundary(NAME_IN_ID_BYTES_MAX)];
+    let name = request.group_instance_id.as_ref().unwrap_or(&client_name);
+    let short_name = &name[..name.floor_char_boundary(NAME_IN_ID_BYTES_MAX)];
+    let fresh_member_id = format!("{short_name}-{}", Uuid::new_v4());
     let protocols = request
         .protocols
         .into_iter()
@@ -237,7 +239,7 @@ async fn join(
     let join = ClassicJoin {
         group_id: request.group_id.clone(),
         member_id: request.member_id,
-        fresh_member_id: format!("{short_name}-{}", Uuid::new_v4()),
+        fresh_member_id,
         instance_id: request.group_instance_id,
         session_timeout_ms,
         rebalance_timeout_ms,

@@ -322,3 +322,21 @@ async fn a_group_with_only_commits_is_a_simple_classic_one() {
     assert_eq!(client.ask(&modern, 1).groups[0].error_code, NONE);
     broker.shutdown().await.unwrap();
 }
+
+#[tokio::test]
+async fn the_id_of_a_static_member_begins_with_its_instance_id() {
+    let (broker, mut client) = connected().await;
+    let join = JoinGroupRequest {
+        group_instance_id: Some("pod-7".to_owned()),
+        ..joining()
+    };
+    let mut member_id = String::new();
+    let code = with_coordinator(&mut client, |client| {
+        let joined = client.ask(&join, 5);
+        member_id = joined.member_id;
+        joined.error_code
+    });
+    assert_eq!(code, NONE);
+    assert!(member_id.starts_with("pod-7-"), "{member_id}");
+    broker.shutdown().await.unwrap();
+}
