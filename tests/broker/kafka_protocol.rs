@@ -249,6 +249,37 @@ async fn records_pass_unchanged_in_every_version() {
     broker.shutdown().await.unwrap();
 }
 
+/// kafka-go sends -1 as its session id.
+#[tokio::test]
+async fn a_full_fetch_may_have_any_session_id() {
+    const NO_SESSION: i16 = 70;
+    let (broker, mut client) = connected().await;
+    let id = create(&mut client);
+    client.ask(&produce(id, 9, -1, &batch(&["a"])), 9);
+    for version in ApiKey::Fetch.versions().filter(|version| *version >= 7) {
+        for session_id in [-1, 0, 77] {
+            for (session_epoch, code, topics) in [(-1, NONE, 1), (0, NONE, 1), (3, NO_SESSION, 0)] {
+                let request = FetchRequest {
+                    session_id,
+                    session_epoch,
+                    ..fetch(id, version, 0, 0)
+                };
+                let fetched = client.ask(&request, version);
+                assert_eq!(
+                    (
+                        fetched.error_code,
+                        fetched.session_id,
+                        fetched.responses.len()
+                    ),
+                    (code, 0, topics),
+                    "version {version}, session {session_id}, epoch {session_epoch}"
+                );
+            }
+        }
+    }
+    broker.shutdown().await.unwrap();
+}
+
 /// sarama before 1.45.1 leaves the largest timestamp out. Its batches are accepted, even if they compress well.
 #[tokio::test]
 async fn batches_without_a_largest_timestamp_get_one() {

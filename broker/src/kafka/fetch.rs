@@ -21,6 +21,10 @@ use crate::api::{Answer, Repeatable, Response, translated};
 /// Kafka's FETCH_SESSION_ID_NOT_FOUND: the client then begins a new session, which the response declines.
 const NO_SESSION: i16 = 70;
 
+/// The session epochs of a request that names all of its partitions, whatever its session id: 0 asks for a new session, and -1
+/// for none.
+const FULL_FETCH_EPOCHS: [i32; 2] = [0, -1];
+
 /// The pause of a client whose response found no memory.
 const NO_MEMORY_THROTTLE_MS: i32 = 500;
 
@@ -35,7 +39,7 @@ struct Asked {
 impl Translate for FetchRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
-        if self.session_id != 0 {
+        if !FULL_FETCH_EPOCHS.contains(&self.session_epoch) {
             let response = FetchResponse {
                 error_code: NO_SESSION,
                 ..FetchResponse::default()
