@@ -43,6 +43,7 @@ mod groups;
 mod leaders;
 mod replicas;
 mod settings;
+mod topics;
 mod transactions;
 
 const TOPIC: &str = "orders";

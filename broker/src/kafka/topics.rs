@@ -1,5 +1,8 @@
 //! Topics are created, deleted, and get more partitions.
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
 use highwater_kafka::error::codes::{
     INVALID_PARTITIONS, INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_REQUEST,
     NONE, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID,
@@ -37,6 +40,27 @@ fn number<T: TryFrom<i64>>(number: i64, error_code: i16, what: &str) -> Result<O
             .map(Some)
             .map_err(|_| (error_code, format!("{number} is not a number of {what}"))),
     }
+}
+
+/// One entry for each name in a request. `Err` has a name that occurs more than once, so that it is unclear what is wanted.
+fn named_once<T>(topics: Vec<T>, name: impl Fn(&T) -> &str) -> Vec<Result<T, String>> {
+    let mut places: HashMap<String, usize> = HashMap::new();
+    let mut entries: Vec<Result<T, String>> = Vec::new();
+    for topic in topics {
+        match places.entry(name(&topic).to_owned()) {
+            Entry::Occupied(place) => entries[*place.get()] = Err(place.key().clone()),
+            Entry::Vacant(place) => {
+                place.insert(entries.len());
+                entries.push(Ok(topic));
+            }
+        }
+    }
+    entries
+}
+
+fn named_twice() -> Refused {
+    let message = "the request names the topic more than once";
+    (INVALID_REQUEST, message.to_owned())
 }
 
 fn new_topic(topic: &CreatableTopic) -> Result<m::NewTopic, Refused> {
@@ -120,8 +144,11 @@ impl Translate for CreateTopicsRequest {
 async fn create(handlers: &Handlers, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let mut topics = Vec::new();
     // Each in a request of its own: a controller on another broker has a few seconds for one.
-    for topic in request.topics {
-        topics.push(create_one(handlers, topic, request.validate_only).await);
+    for entry in named_once(request.topics, |topic| topic.name.as_str()) {
+        topics.push(match entry {
+            Ok(topic) => create_one(handlers, topic, request.validate_only).await,
+            Err(name) => not_created(name, named_twice()),
+        });
     }
     CreateTopicsResponse {
         topics,
@@ -167,12 +194,16 @@ async fn create_one(
             name,
             ..CreatableTopicResult::default()
         },
-        Err((error_code, message)) => CreatableTopicResult {
-            name,
-            error_code,
-            error_message: Some(message),
-            ..CreatableTopicResult::default()
-        },
+        Err(refused) => not_created(name, refused),
+    }
+}
+
+fn not_created(name: String, (error_code, message): Refused) -> CreatableTopicResult {
+    CreatableTopicResult {
+        name,
+        error_code,
+        error_message: Some(message),
+        ..CreatableTopicResult::default()
     }
 }
 
@@ -282,8 +313,11 @@ impl Translate for DeleteTopicsRequest {
 impl Translate for CreatePartitionsRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
-        let planned = self.topics.into_iter();
-        let planned = planned.map(|topic| (more_partitions(&topic), topic.name));
+        let planned = named_once(self.topics, |topic| topic.name.as_str()).into_iter();
+        let planned = planned.map(|entry| match entry {
+            Ok(topic) => (more_partitions(&topic), topic.name),
+            Err(name) => (Err(named_twice()), name),
+        });
         let planned: Vec<_> = planned.collect();
         let wanted = planned.iter().filter_map(|(more, _)| more.clone().ok());
         let request = m::CreatePartitionsRequest {

@@ -1,0 +1,78 @@
+//! Requests for topics and partitions that are refused, with the codes that clients expect.
+
+use highwater_kafka::api::ApiKey;
+use highwater_kafka::error::codes::{INVALID_REQUEST, NONE, UNKNOWN_TOPIC_OR_PARTITION};
+use highwater_kafka::messages::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsTopic,
+};
+use highwater_kafka::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use highwater_tests::kafka_connection::KafkaConnection;
+
+use super::{TOPIC, connected};
+
+/// Creates topics with one partition. Returns the code of each result.
+fn create(client: &mut KafkaConnection, names: &[&str], version: i16) -> Vec<i16> {
+    let topics = names.iter().map(|name| CreatableTopic {
+        name: (*name).to_owned(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..CreatableTopic::default()
+    });
+    let request = CreateTopicsRequest {
+        topics: topics.collect(),
+        ..CreateTopicsRequest::default()
+    };
+    let results = client.ask(&request, version).topics;
+    results.iter().map(|result| result.error_code).collect()
+}
+
+/// Asks for each of these totals of partitions in one request. Returns the code of each result.
+fn grow(client: &mut KafkaConnection, totals: &[i32], version: i16) -> Vec<i16> {
+    let topics = totals.iter().map(|total| CreatePartitionsTopic {
+        name: TOPIC.to_owned(),
+        count: *total,
+        assignments: None,
+    });
+    let request = CreatePartitionsRequest {
+        topics: topics.collect(),
+        timeout_ms: 10_000,
+        ..CreatePartitionsRequest::default()
+    };
+    let results = client.ask(&request, version).results;
+    results.iter().map(|result| result.error_code).collect()
+}
+
+/// The code of a topic in Metadata, and the number of its partitions.
+fn describe(client: &mut KafkaConnection, name: &str, may_create: bool) -> (i16, usize) {
+    let request = MetadataRequest {
+        topics: Some(vec![MetadataRequestTopic {
+            name: Some(name.to_owned()),
+            ..MetadataRequestTopic::default()
+        }]),
+        allow_auto_topic_creation: may_create,
+        ..MetadataRequest::default()
+    };
+    let topic = client.ask(&request, 12).topics.remove(0);
+    (topic.error_code, topic.partitions.len())
+}
+
+#[tokio::test]
+async fn a_topic_that_is_named_twice_is_refused_once() {
+    let (broker, mut client) = connected().await;
+    for version in ApiKey::CreateTopics.versions() {
+        let other = format!("other-{version}");
+        let codes = create(&mut client, &[TOPIC, other.as_str(), TOPIC], version);
+        assert_eq!(codes, [INVALID_REQUEST, NONE], "{version}");
+    }
+    let found = describe(&mut client, TOPIC, false);
+    assert_eq!(found, (UNKNOWN_TOPIC_OR_PARTITION, 0));
+
+    assert_eq!(create(&mut client, &[TOPIC], 7), [NONE]);
+    for version in ApiKey::CreatePartitions.versions() {
+        let codes = grow(&mut client, &[2, 3], version);
+        assert_eq!(codes, [INVALID_REQUEST], "{version}");
+    }
+    assert_eq!(describe(&mut client, TOPIC, false), (NONE, 1));
+    broker.shutdown().await.unwrap();
+}
