@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::cluster::{Entrance, cluster_id, endpoints, endpoints_with_failed, node_number};
+use super::topics::KAFKAS_OWN_TOPICS;
 use super::{Call, Handlers, Translate};
 use crate::api::Answer;
 use crate::shared::Shared;
@@ -153,6 +154,7 @@ async fn create_missing(handlers: &Handlers, names: &[String]) -> Vec<String> {
     let missing = names
         .iter()
         .filter(|name| image.topic(name).is_none() && TopicName::new(name).is_ok())
+        .filter(|name| !KAFKAS_OWN_TOPICS.contains(&name.as_str()))
         .filter(|name| {
             handlers
                 .rights()

@@ -32,6 +32,15 @@ use crate::api::Answer;
 /// Why this broker cannot carry out a part of a request: Kafka's code and a message.
 pub(super) type Refused = (i16, String);
 
+/// The topics in which Kafka keeps its own state. Its clients cannot create them here: a tool that reads one would take the
+/// empty topic for a cluster without consumers or transactions. A topic that has such a name already is an ordinary one.
+pub(super) const KAFKAS_OWN_TOPICS: [&str; 4] = [
+    "__consumer_offsets",
+    "__transaction_state",
+    "__share_group_state",
+    "__cluster_metadata",
+];
+
 /// The number of partitions or replicas: -1 stands for the broker's default.
 fn number<T: TryFrom<i64>>(number: i64, error_code: i16, what: &str) -> Result<Option<T>, Refused> {
     match number {
@@ -164,16 +173,21 @@ async fn create_one(
     let created = match new_topic(&topic) {
         Err(refused) => Err(refused),
         Ok(topic) => {
-            let topics = vec![topic];
+            // The controller still answers for a client without the right, and for a topic that exists.
+            let is_reserved = KAFKAS_OWN_TOPICS.contains(&topic.name.as_str());
             let request = m::CreateTopicsRequest {
-                topics,
-                validate_only,
+                topics: vec![topic],
+                validate_only: validate_only || is_reserved,
             };
             let result = handlers.ask(request).await;
             let (mut results, error) = split(result.map(|response| response.topics));
             let refused =
                 |error, message| refused::<CreateTopicsRequest>(handlers.to, error, message);
             match results.next() {
+                Some(created) if created.error == ErrorCode::None && is_reserved => {
+                    let message = "this is the name of an internal topic of Kafka, which Highwater does not have";
+                    Err((INVALID_REQUEST, message.to_owned()))
+                }
                 Some(created) if created.error == ErrorCode::None => Ok(created),
                 Some(created) => Err(refused(created.error, created.message)),
                 None => Err(refused(error.0, error.1)),

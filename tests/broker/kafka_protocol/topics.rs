@@ -1,15 +1,20 @@
 //! Requests for topics and partitions that are refused, with the codes that clients expect.
 
 use highwater_kafka::api::ApiKey;
-use highwater_kafka::error::codes::{INVALID_REQUEST, NONE, UNKNOWN_TOPIC_OR_PARTITION};
+use highwater_kafka::error::codes::{
+    INVALID_REQUEST, NONE, TOPIC_ALREADY_EXISTS, UNKNOWN_TOPIC_OR_PARTITION,
+};
 use highwater_kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
 use highwater_kafka::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::RawClient;
+use highwater_tests::waiting::until;
+use uuid::Uuid;
 
-use super::{TOPIC, connected};
+use super::{TOPIC, batch, connected, produce};
 
 /// Creates topics with one partition. Returns the code of each result.
 fn create(client: &mut KafkaConnection, names: &[&str], version: i16) -> Vec<i16> {
@@ -74,5 +79,33 @@ async fn a_topic_that_is_named_twice_is_refused_once() {
         assert_eq!(codes, [INVALID_REQUEST], "{version}");
     }
     assert_eq!(describe(&mut client, TOPIC, false), (NONE, 1));
+    broker.shutdown().await.unwrap();
+}
+
+/// Burrow would read an empty `__consumer_offsets`, and report that all is well.
+#[tokio::test]
+async fn kafkas_internal_topics_are_not_created() {
+    let (broker, mut client) = connected().await;
+    for name in [
+        "__consumer_offsets",
+        "__transaction_state",
+        "__share_group_state",
+        "__cluster_metadata",
+    ] {
+        assert_eq!(create(&mut client, &[name], 7), [INVALID_REQUEST], "{name}");
+        let found = describe(&mut client, name, true);
+        assert_eq!(found, (UNKNOWN_TOPIC_OR_PARTITION, 0), "{name}");
+
+        // A topic that has the name all the same is an ordinary one.
+        RawClient::hello(broker.address()).create_topic_with(name, 1, &[]);
+        assert_eq!(describe(&mut client, name, true), (NONE, 1), "{name}");
+        assert_eq!(create(&mut client, &[name], 7), [TOPIC_ALREADY_EXISTS]);
+        let mut request = produce(Uuid::nil(), 12, -1, &batch(&["a"]));
+        name.clone_into(&mut request.topic_data[0].name);
+        until("the topic takes records", || {
+            let produced = client.ask(&request, 12);
+            produced.responses[0].partition_responses[0].error_code == NONE
+        });
+    }
     broker.shutdown().await.unwrap();
 }
