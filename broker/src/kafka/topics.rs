@@ -1,7 +1,7 @@
 //! Topics are created, deleted, and get more partitions.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 
 use highwater_kafka::error::codes::{
     INVALID_PARTITIONS, INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_REQUEST,
@@ -338,12 +338,28 @@ impl Translate for CreatePartitionsRequest {
             topics: wanted.collect(),
             validate_only: self.validate_only,
         };
+        // The controller accepts the present number, because a broker may have to repeat a request. Kafka's clients expect an
+        // error, so the topics are looked at before the request is sent.
+        let applied = call.shared.quorum.applied();
+        let is_reached = |more: &&m::MorePartitions| {
+            let topic = applied.image.topic(&more.name);
+            topic.is_some_and(|topic| topic.partitions.len() == more.total as usize)
+        };
+        let reached = request.topics.iter().filter(is_reached);
+        let reached: HashSet<String> = reached.map(|more| more.name.clone()).collect();
         call.translated::<Self, _>(request, move |result| {
             let (mut results, error) = split(result.map(|response| response.topics));
             let results = planned.into_iter().map(|(more, name)| {
                 let (error_code, error_message) = match more {
                     Err((code, message)) => (code, Some(message)),
-                    Ok(_) => match results.next() {
+                    Ok(more) => match results.next() {
+                        Some(result)
+                            if result.error == ErrorCode::None && reached.contains(&name) =>
+                        {
+                            let message =
+                                format!("the number of partitions is {} already", more.total);
+                            (INVALID_PARTITIONS, Some(message))
+                        }
                         Some(result) => (to.code::<Self>(result.error), result.message),
                         None => (to.code::<Self>(error.0), error.1.clone()),
                     },

@@ -2,7 +2,7 @@
 
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{
-    INVALID_REQUEST, NONE, TOPIC_ALREADY_EXISTS, UNKNOWN_TOPIC_OR_PARTITION,
+    INVALID_PARTITIONS, INVALID_REQUEST, NONE, TOPIC_ALREADY_EXISTS, UNKNOWN_TOPIC_OR_PARTITION,
 };
 use highwater_kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
@@ -106,6 +106,20 @@ async fn kafkas_internal_topics_are_not_created() {
             let produced = client.ask(&request, 12);
             produced.responses[0].partition_responses[0].error_code == NONE
         });
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_number_of_partitions_must_grow() {
+    let (broker, mut client) = connected().await;
+    assert_eq!(create(&mut client, &[TOPIC], 7), [NONE]);
+    for (version, total) in ApiKey::CreatePartitions.versions().zip(2..) {
+        assert_eq!(grow(&mut client, &[total], version), [NONE], "{version}");
+        for refused in [total, total - 1] {
+            let codes = grow(&mut client, &[refused], version);
+            assert_eq!(codes, [INVALID_PARTITIONS], "{version}: {refused}");
+        }
     }
     broker.shutdown().await.unwrap();
 }
