@@ -1,8 +1,10 @@
 //! Leaders are elected, and replicas moved.
 
+use highwater_coordination::cluster_image::ClusterImage;
 use highwater_kafka::error::codes::{
-    ELECTION_NOT_NEEDED, INVALID_REPLICATION_FACTOR, INVALID_REQUEST, NO_REASSIGNMENT_IN_PROGRESS,
-    NONE, UNKNOWN_SERVER_ERROR,
+    ELECTION_NOT_NEEDED, ELIGIBLE_LEADERS_NOT_AVAILABLE, INVALID_REPLICATION_FACTOR,
+    INVALID_REQUEST, NO_REASSIGNMENT_IN_PROGRESS, NONE, PREFERRED_LEADER_NOT_AVAILABLE,
+    UNKNOWN_SERVER_ERROR,
 };
 use highwater_kafka::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -32,6 +34,27 @@ fn named(topic: &str, index: i32) -> m::TopicPartition {
     m::TopicPartition::new(topic, PartitionId::new(partition))
 }
 
+/// Whether a partition has the leader that an election would give it: the preferred one, or any for an unclean election.
+fn is_settled(image: &ClusterImage, at: &m::TopicPartition, is_preferred: bool) -> bool {
+    let topic = image.topic(&at.topic);
+    let Some(partition) = topic.and_then(|topic| topic.partition(at.partition)) else {
+        return false;
+    };
+    let is_wanted = |leader: NodeId| !is_preferred || partition.replicas.first() == Some(&leader);
+    partition.leader.is_some_and(is_wanted)
+}
+
+/// Kafka's code for an election that was not needed or not possible, which the controller's result does not tell by itself.
+const fn election_code(error: ErrorCode, is_preferred: bool, was_settled: bool) -> Option<i16> {
+    match error {
+        ErrorCode::None if is_preferred && was_settled => Some(ELECTION_NOT_NEEDED),
+        ErrorCode::PreconditionFailed if is_preferred => Some(PREFERRED_LEADER_NOT_AVAILABLE),
+        ErrorCode::PreconditionFailed if was_settled => Some(ELECTION_NOT_NEEDED),
+        ErrorCode::PreconditionFailed => Some(ELIGIBLE_LEADERS_NOT_AVAILABLE),
+        _ => None,
+    }
+}
+
 impl Translate for ElectLeadersRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
@@ -50,10 +73,16 @@ impl Translate for ElectLeadersRequest {
             });
             partitions.collect::<Vec<_>>()
         });
+        let is_preferred = self.election_type == 0;
+        let applied = call.shared.quorum.applied();
+        // In the order of the results. A request for all partitions has results only for those whose leader changes.
+        let settled = asked.iter().flatten();
+        let settled = settled.map(|at| is_settled(&applied.image, at, is_preferred));
+        let settled: Vec<bool> = settled.collect();
         let request = m::ElectLeadersRequest {
-            kind: match self.election_type {
-                0 => m::ElectionKind::Preferred,
-                _ => m::ElectionKind::Unclean,
+            kind: match is_preferred {
+                true => m::ElectionKind::Preferred,
+                false => m::ElectionKind::Unclean,
             },
             node_id: None,
             partitions: asked,
@@ -69,15 +98,13 @@ impl Translate for ElectLeadersRequest {
                 }
             };
             let mut topics: Vec<ReplicaElectionResult> = Vec::new();
-            for result in results {
+            for (place, result) in results.into_iter().enumerate() {
                 let Ok(at) = result.name.parse::<m::TopicPartition>() else {
                     continue;
                 };
-                let error_code = match result.error {
-                    // The wanted replica leads already.
-                    ErrorCode::PreconditionFailed => ELECTION_NOT_NEEDED,
-                    error => to.code::<Self>(error),
-                };
+                let was_settled = settled.get(place) == Some(&true);
+                let error_code = election_code(result.error, is_preferred, was_settled)
+                    .unwrap_or_else(|| to.code::<Self>(result.error));
                 let result = PartitionResult {
                     partition_id: i32::try_from(at.partition.get()).unwrap_or(-1),
                     error_code,
@@ -225,5 +252,26 @@ impl Translate for ListPartitionReassignmentsRequest {
                 ..ListPartitionReassignmentsResponse::default()
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_election_that_is_not_possible_is_not_called_needless() {
+        let failed = ErrorCode::PreconditionFailed;
+        for (error, is_preferred, was_settled, expected) in [
+            (ErrorCode::None, true, false, None),
+            (ErrorCode::None, true, true, Some(ELECTION_NOT_NEEDED)),
+            (failed, true, false, Some(PREFERRED_LEADER_NOT_AVAILABLE)),
+            (ErrorCode::None, false, false, None),
+            (failed, false, true, Some(ELECTION_NOT_NEEDED)),
+            (failed, false, false, Some(ELIGIBLE_LEADERS_NOT_AVAILABLE)),
+        ] {
+            let code = election_code(error, is_preferred, was_settled);
+            assert_eq!(code, expected, "{error} {is_preferred} {was_settled}");
+        }
     }
 }

@@ -2,12 +2,14 @@
 
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{
-    INVALID_PARTITIONS, INVALID_REQUEST, NONE, TOPIC_ALREADY_EXISTS, UNKNOWN_TOPIC_OR_PARTITION,
+    ELECTION_NOT_NEEDED, INVALID_PARTITIONS, INVALID_REQUEST, NONE, TOPIC_ALREADY_EXISTS,
+    UNKNOWN_TOPIC_OR_PARTITION,
 };
 use highwater_kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
 use highwater_kafka::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use highwater_kafka::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
@@ -120,6 +122,29 @@ async fn the_number_of_partitions_must_grow() {
             let codes = grow(&mut client, &[refused], version);
             assert_eq!(codes, [INVALID_PARTITIONS], "{version}: {refused}");
         }
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_partition_with_the_right_leader_needs_no_election() {
+    let (broker, mut client) = connected().await;
+    super::create(&mut client);
+    // Version 0 has only elections of the preferred leader.
+    for (version, election_type) in [(0, 0), (1, 0), (1, 1), (2, 0), (2, 1)] {
+        let request = ElectLeadersRequest {
+            election_type,
+            topic_partitions: Some(vec![TopicPartitions {
+                topic: TOPIC.to_owned(),
+                partitions: vec![99, 0],
+            }]),
+            ..ElectLeadersRequest::default()
+        };
+        let elected = client.ask(&request, version);
+        let results = elected.replica_election_results[0].partition_result.iter();
+        let codes: Vec<_> = results.map(|result| result.error_code).collect();
+        let expected = [UNKNOWN_TOPIC_OR_PARTITION, ELECTION_NOT_NEEDED];
+        assert_eq!(codes, expected, "{version} {election_type}");
     }
     broker.shutdown().await.unwrap();
 }
