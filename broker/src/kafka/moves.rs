@@ -1,10 +1,12 @@
 //! Leaders are elected, and replicas moved.
 
+use std::collections::HashSet;
+
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_kafka::error::codes::{
-    ELECTION_NOT_NEEDED, ELIGIBLE_LEADERS_NOT_AVAILABLE, INVALID_REPLICATION_FACTOR,
-    INVALID_REQUEST, NO_REASSIGNMENT_IN_PROGRESS, NONE, PREFERRED_LEADER_NOT_AVAILABLE,
-    UNKNOWN_SERVER_ERROR,
+    ELECTION_NOT_NEEDED, ELIGIBLE_LEADERS_NOT_AVAILABLE, INVALID_REPLICA_ASSIGNMENT,
+    INVALID_REPLICATION_FACTOR, INVALID_REQUEST, NO_REASSIGNMENT_IN_PROGRESS, NONE,
+    PREFERRED_LEADER_NOT_AVAILABLE, UNKNOWN_SERVER_ERROR,
 };
 use highwater_kafka::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -127,6 +129,12 @@ impl Translate for ElectLeadersRequest {
     }
 }
 
+/// Whether a list of replicas is empty, or has a broker twice.
+fn is_malformed(replicas: &[i32]) -> bool {
+    let mut seen = HashSet::new();
+    replicas.is_empty() || !node_ids(replicas).into_iter().all(|node| seen.insert(node))
+}
+
 impl Translate for AlterPartitionReassignmentsRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
@@ -188,6 +196,12 @@ impl Translate for AlterPartitionReassignmentsRequest {
                         error_code: match failed {
                             ErrorCode::PreconditionFailed if is_cancelled => {
                                 NO_REASSIGNMENT_IN_PROGRESS
+                            }
+                            ErrorCode::UnknownNode => INVALID_REPLICA_ASSIGNMENT,
+                            ErrorCode::InvalidRequest | ErrorCode::InvalidReplicationFactor
+                                if asked.replicas.as_deref().is_some_and(is_malformed) =>
+                            {
+                                INVALID_REPLICA_ASSIGNMENT
                             }
                             error => to.code::<Self>(error),
                         },

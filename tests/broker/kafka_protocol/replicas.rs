@@ -23,7 +23,7 @@ use highwater_tests::embedded::start_cluster;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::waiting::DEADLINE;
 
-use super::{TOPIC, metadata};
+use super::{TOPIC, connected, metadata};
 
 /// Partitions with their replicas.
 type Named<'a> = &'a [(i32, &'a [i32])];
@@ -159,6 +159,20 @@ fn reassign(client: &mut KafkaConnection, targets: Named<'_>, may_change: bool) 
     };
     let results = client.ask(&request, 1).responses.remove(0).partitions;
     results.iter().map(|result| result.error_code).collect()
+}
+
+#[tokio::test]
+async fn a_reassignment_names_known_brokers_once_each() {
+    let (broker, mut client) = connected().await;
+    assert_eq!(create(&mut client, &[], 1), (NONE, 1));
+    let node = replicas(&mut client)[0].0[0];
+    let refused: [&[i32]; 5] = [&[99], &[-1], &[node, 99], &[node, node], &[]];
+    for target in refused {
+        let codes = reassign(&mut client, &[(0, target)], true);
+        assert_eq!(codes, [INVALID_REPLICA_ASSIGNMENT], "{target:?}");
+    }
+    assert_eq!(reassign(&mut client, &[(0, &[node])], true), [NONE]);
+    broker.shutdown().await.unwrap();
 }
 
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
