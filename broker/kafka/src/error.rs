@@ -51,6 +51,7 @@ pub mod codes {
     pub const INVALID_CONFIG: i16 = 40;
     pub const INVALID_REQUEST: i16 = 42;
     pub const UNSUPPORTED_FOR_MESSAGE_FORMAT: i16 = 43;
+    pub const POLICY_VIOLATION: i16 = 44;
     pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
     pub const INVALID_PRODUCER_EPOCH: i16 = 47;
     pub const INVALID_TXN_STATE: i16 = 48;
@@ -134,6 +135,10 @@ pub const fn code(error: ErrorCode, api: ApiKey, version: i16) -> i16 {
         // They go to the leader of a partition, which may have moved.
         ApiKey::DeleteRecords | ApiKey::DescribeProducers => match error {
             ErrorCode::NotLeader | ErrorCode::ShuttingDown => NOT_LEADER_OR_FOLLOWER,
+            // The topic's `cleanup.policy` lacks `delete`.
+            ErrorCode::PreconditionFailed if matches!(api, ApiKey::DeleteRecords) => {
+                POLICY_VIOLATION
+            }
             error => general(error),
         },
         ApiKey::CreateTopics

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use highwater_kafka::error::codes::{INVALID_CONFIG, INVALID_RECORD, NONE, OFFSET_OUT_OF_RANGE};
+use highwater_kafka::api::ApiKey;
+use highwater_kafka::error::codes::{
+    INVALID_CONFIG, INVALID_RECORD, NONE, OFFSET_OUT_OF_RANGE, POLICY_VIOLATION,
+};
 use highwater_kafka::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -109,6 +112,36 @@ async fn records_without_a_key_are_named() {
     broker.shutdown().await.unwrap();
 }
 
+/// The error code, and the new log start.
+fn delete_records(client: &mut KafkaConnection, offset: i64, version: i16) -> (i16, i64) {
+    let request = DeleteRecordsRequest {
+        topics: vec![DeleteRecordsTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![DeleteRecordsPartition {
+                partition_index: 0,
+                offset,
+            }],
+        }],
+        timeout_ms: 10_000,
+    };
+    let response = client.ask(&request, version);
+    let deleted = &response.topics[0].partitions[0];
+    (deleted.error_code, deleted.low_watermark)
+}
+
+#[tokio::test]
+async fn deleting_records_of_a_compacted_topic_violates_its_policy() {
+    let (broker, mut client) = connected().await;
+    let configs = [("cleanup.policy", "compact")];
+    assert_eq!(create(&mut client, TOPIC, &configs), NONE);
+    super::create(&mut client);
+    for version in ApiKey::DeleteRecords.versions() {
+        let result = delete_records(&mut client, -1, version);
+        assert_eq!(result, (POLICY_VIOLATION, -1), "{version}");
+    }
+    broker.shutdown().await.unwrap();
+}
+
 /// librdkafka sends -1001 for an offset that was not set. That must not delete all records.
 #[tokio::test]
 async fn records_are_not_deleted_without_an_offset() {
@@ -121,23 +154,7 @@ async fn records_are_not_deleted_without_an_offset() {
         (1, (NONE, 1)),
         (-1, (NONE, 2)),
     ] {
-        let request = DeleteRecordsRequest {
-            topics: vec![DeleteRecordsTopic {
-                name: TOPIC.to_owned(),
-                partitions: vec![DeleteRecordsPartition {
-                    partition_index: 0,
-                    offset,
-                }],
-            }],
-            timeout_ms: 10_000,
-        };
-        let deleted = client
-            .ask(&request, 2)
-            .topics
-            .remove(0)
-            .partitions
-            .remove(0);
-        let result = (deleted.error_code, deleted.low_watermark);
+        let result = delete_records(&mut client, offset, 2);
         assert_eq!(result, expected, "{offset}");
     }
     broker.shutdown().await.unwrap();
