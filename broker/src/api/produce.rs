@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_config::{Switch, TimestampPolicy};
+use highwater_config::{Switch, TimestampPolicy, TopicConfig};
 use highwater_coordination::partition_leader::AckWhen;
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::compression::Compression;
@@ -18,7 +18,7 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::principal::Principal;
 use highwater_protocol::producer_owner::ProducerOwner;
-use highwater_protocol::record::UnpackedBatch;
+use highwater_protocol::record::{RecordRef, UnpackedBatch};
 use highwater_protocol::record_batch::{
     BatchError, BatchHeader, Batches, ProducerStamp, set_append_time, verify_producer_batch,
 };
@@ -49,6 +49,9 @@ impl Handle for ProduceRequest {
 
 /// Records that a response names as the cause of an error.
 const REJECTED_MAX: usize = 1000;
+
+/// The timestamp of a record that has none, for Kafka's clients.
+const NO_TIMESTAMP: Timestamp = Timestamp::from_millis(-1);
 
 /// Position of a result in the response: topic, partition.
 type Place = (usize, usize);
@@ -359,17 +362,24 @@ fn verify(
         let code = ErrorCode::InvalidBatch;
         return Err(Refusal { code, message }.into());
     }
-    let mut keyless = Keyless::default();
+    let age_max = age_max(&config);
+    // The header has only the first and the newest timestamp. Kafka's clients rely on the limit for every record.
+    let (batch_age_max, record_age_max) = match peer.kafka_listener {
+        Some(_) => (None, age_max),
+        None => (age_max, None),
+    };
+    let (mut keyless, mut too_old) = (AtFault::default(), AtFault::default());
     while !rest.is_empty() {
         let header = verify_producer_batch(rest, batch_bytes_max)
             .map_err(|error| batch_refusal(partition, &error))?;
         in_transaction::check(transaction.as_deref_mut(), &header)?;
         check_owner(shared, peer, &header)?;
-        check_timestamps(&config, &header, now)?;
+        check_timestamps(&config, &header, now, batch_age_max)?;
         let (batch, behind) = rest.split_at(header.batch_bytes as usize);
         let needs_keys = config.cleanup_policy.compacts();
         let is_verified = config.verify_compressed == Switch::On;
-        if needs_keys || is_verified && header.compression != Compression::None {
+        let needs_records = needs_keys || record_age_max.is_some();
+        if needs_records || is_verified && header.compression != Compression::None {
             let opened = decompression
                 .open(&header, batch, config.max_message_bytes)
                 .map_err(|refusal| Refusal {
@@ -377,12 +387,18 @@ fn verify(
                     ..refusal
                 })?;
             if needs_keys {
-                keyless.look_at(&opened);
+                keyless.look_at(&opened, |record| record.key.is_none());
+            }
+            if let Some(limit) = record_age_max {
+                too_old.look_at(&opened, |record| {
+                    record.timestamp != NO_TIMESTAMP && is_older(record.timestamp, now, limit)
+                });
             }
         }
         rest = behind;
     }
-    keyless.check(partition)
+    too_old.refuse_as_too_old(now)?;
+    keyless.refuse_as_keyless(partition)
 }
 
 /// Refuses a batch with the producer id of another user or of a transactional id: it could fence that producer, or take its
@@ -415,24 +431,39 @@ fn stored(partition: &Partition, records: &Bytes, now: Timestamp) -> Bytes {
     stored.freeze()
 }
 
-/// Records of a request without a key. In a compacted topic they would stay for ever.
+/// The records for a partition that break one rule.
 #[derive(Default)]
-struct Keyless {
+struct AtFault {
     seen: u32,
     indexes: Vec<u32>,
 }
 
-impl Keyless {
-    fn look_at(&mut self, batch: &UnpackedBatch<'_>) {
+impl AtFault {
+    fn look_at(&mut self, batch: &UnpackedBatch<'_>, is_at_fault: impl Fn(&RecordRef<'_>) -> bool) {
         for record in batch.iter().map_while(Result::ok) {
-            if record.key.is_none() && self.indexes.len() < REJECTED_MAX {
+            if is_at_fault(&record) && self.indexes.len() < REJECTED_MAX {
                 self.indexes.push(self.seen);
             }
             self.seen += 1;
         }
     }
 
-    fn check(self, partition: &Partition) -> Result<(), Rejection> {
+    fn refuse_as_too_old(self, now: Timestamp) -> Result<(), Rejection> {
+        if self.indexes.is_empty() {
+            return Ok(());
+        }
+        let message = format!(
+            "a record's timestamp precedes the broker's time {now} by more than message.timestamp.before.max.ms"
+        );
+        let code = ErrorCode::InvalidTimestamp;
+        Err(Rejection {
+            refusal: Refusal { code, message },
+            records: self.indexes,
+        })
+    }
+
+    /// In a compacted topic, records without a key would stay for ever.
+    fn refuse_as_keyless(self, partition: &Partition) -> Result<(), Rejection> {
         if self.indexes.is_empty() || is_on(Mutant::KeylessAccepted) {
             return Ok(());
         }
@@ -449,10 +480,25 @@ impl Keyless {
     }
 }
 
+/// `message.timestamp.before.max.ms`, if the topic keeps the timestamps of producers.
+fn age_max(config: &TopicConfig) -> Option<Duration> {
+    match config.timestamp {
+        TimestampPolicy::Create => config.timestamp_before_max,
+        TimestampPolicy::LogAppend => None,
+    }
+}
+
+/// Whether `time` precedes `later` by more than the limit.
+fn is_older(time: Timestamp, later: Timestamp, limit: Duration) -> bool {
+    let limit = i64::try_from(limit.as_millis()).unwrap_or(i64::MAX);
+    later.millis().saturating_sub(time.millis()) > limit
+}
+
 fn check_timestamps(
-    config: &highwater_config::TopicConfig,
+    config: &TopicConfig,
     header: &BatchHeader,
     now: Timestamp,
+    age_max: Option<Duration>,
 ) -> Result<(), Refusal> {
     if config.timestamp == TimestampPolicy::LogAppend {
         return Ok(());
@@ -465,14 +511,13 @@ fn check_timestamps(
             ),
         })
     };
-    let millis = |limit: Duration| i64::try_from(limit.as_millis()).unwrap_or(i64::MAX);
     if let Some(limit) = config.timestamp_after_max
-        && header.max_timestamp.millis().saturating_sub(now.millis()) > millis(limit)
+        && is_older(now, header.max_timestamp, limit)
     {
         return refused("message.timestamp.after.max.ms", header.max_timestamp);
     }
-    if let Some(limit) = config.timestamp_before_max
-        && now.millis().saturating_sub(header.base_timestamp.millis()) > millis(limit)
+    if let Some(limit) = age_max
+        && is_older(header.base_timestamp, now, limit)
     {
         return refused("message.timestamp.before.max.ms", header.base_timestamp);
     }

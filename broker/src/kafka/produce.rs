@@ -258,6 +258,9 @@ fn of_topic(
 fn record_errors(result: &m::ProducePartitionResult) -> Vec<BatchIndexAndErrorMessage> {
     let message = match result.error {
         ErrorCode::KeyRequired => Some("the topic is compacted, and the record has no key"),
+        ErrorCode::InvalidTimestamp => {
+            Some("the record is older than message.timestamp.before.max.ms allows")
+        }
         _ => None,
     };
     let rejected = result.rejected.iter();

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{
-    INVALID_CONFIG, INVALID_RECORD, NONE, OFFSET_OUT_OF_RANGE, POLICY_VIOLATION,
+    INVALID_CONFIG, INVALID_RECORD, INVALID_TIMESTAMP, NONE, OFFSET_OUT_OF_RANGE, POLICY_VIOLATION,
 };
 use highwater_kafka::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -108,6 +108,40 @@ async fn records_without_a_key_are_named() {
         let errors = result.record_errors.iter();
         let named: Vec<_> = errors.map(|error| error.batch_index).collect();
         assert_eq!(named, if version < 8 { vec![] } else { vec![1, 3] });
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn every_record_of_a_batch_must_be_recent_enough() {
+    const DAY_MS: i64 = 86_400_000;
+    let (broker, mut client) = connected().await;
+    let configs = [("message.timestamp.before.max.ms", "86400000")];
+    assert_eq!(create(&mut client, TOPIC, &configs), NONE);
+    let id = super::create(&mut client);
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    let now = i64::try_from(now.as_millis()).unwrap();
+    let (recent, old) = (now - DAY_MS / 2, now - 2 * DAY_MS);
+    let cases: [([i64; 3], i16, &[i32]); 4] = [
+        ([now, old, now], INVALID_TIMESTAMP, &[1]),
+        ([old, now, old], INVALID_TIMESTAMP, &[0, 2]),
+        ([now, recent, now], NONE, &[]),
+        // A record without a timestamp has no age.
+        ([-1, now, -1], NONE, &[]),
+    ];
+    for codec in [Compression::None, Compression::Zstd] {
+        for (times, code, at_fault) in cases {
+            let mut builder = BatchBuilder::new(codec, None);
+            for time in times {
+                builder.push(Timestamp::from_millis(time), None, Some(b"x"), &[]);
+            }
+            let produced = client.ask(&produce(id, 9, -1, &builder.build()), 9);
+            let result = &produced.responses[0].partition_responses[0];
+            assert_eq!(result.error_code, code, "{codec} {times:?}");
+            let errors = result.record_errors.iter();
+            let named: Vec<_> = errors.map(|error| error.batch_index).collect();
+            assert_eq!(named, at_fault, "{codec} {times:?}");
+        }
     }
     broker.shutdown().await.unwrap();
 }
