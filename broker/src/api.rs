@@ -11,6 +11,7 @@
 mod abort_hanging;
 mod acknowledgement;
 mod acls;
+pub(crate) mod append_times;
 mod authenticate;
 pub(crate) mod cluster;
 pub(crate) mod cluster_client;
@@ -80,6 +81,7 @@ use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::refusal::Refusal;
 use tokio::sync::{Notify, oneshot};
 
+use self::append_times::AppendTimes;
 use self::controlled::Asker;
 use self::gaps::Gaps;
 use self::login::Login;
@@ -161,6 +163,8 @@ pub(crate) struct Peer {
     /// The last request has batches that were refused, or may still be. The next request of a Kafka client waits for its
     /// response, which records the gaps.
     pub(crate) has_unappended: bool,
+    /// Where the present produce request of such a client leaves the times of its appends.
+    pub(crate) append_times: Option<Arc<AppendTimes>>,
 }
 
 impl Peer {

@@ -210,6 +210,7 @@ async fn records_pass_unchanged_in_every_version() {
             (NONE, end),
             "{version}"
         );
+        assert_eq!(result.log_append_time_ms, -1, "{version}");
         end += 3;
     }
     for version in ApiKey::Fetch.versions() {

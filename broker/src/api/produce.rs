@@ -29,6 +29,7 @@ use tokio::time::Instant;
 
 use self::in_transaction::{Transaction, Unwritten};
 use super::acknowledgement::{OVER_AFTER_APPEND, Wait, acknowledged};
+use super::append_times::AppendTimes;
 use super::coordinated::check_not_internal;
 use super::decompression::Decompression;
 use super::{Answer, Call, Handle, Peer, Reply};
@@ -78,6 +79,7 @@ struct Outcomes {
     has_refusal: bool,
     /// Records that the response names.
     rejected: usize,
+    append_times: Option<Arc<AppendTimes>>,
 }
 
 fn produce(
@@ -93,7 +95,7 @@ fn produce(
         Err(refusal) => return Answer::Now(reply.refuse(shared, refusal)),
     };
     let mut decompression = Decompression::of(request);
-    let mut outcomes = Outcomes::new(request);
+    let mut outcomes = Outcomes::new(request, peer.append_times.take());
     outcomes.response.throttle_ms = peer.payers.throttle_ms(QuotaLimit::ProduceBytes);
     for (topic, place) in request.topics.iter().zip(0..) {
         for (asked, place) in topic.partitions.iter().zip((0..).map(|at| (place, at))) {
@@ -120,7 +122,7 @@ fn produce(
                 Some(transaction) => transaction.add(place, partition, records),
                 None => {
                     let appended = partition.append_as_leader(&records, request.acks, now);
-                    outcomes.settle(shared, place, partition, records.len(), appended);
+                    outcomes.settle(shared, place, partition, &records, appended);
                 }
             }
         }
@@ -162,7 +164,7 @@ fn produce(
 
 impl Outcomes {
     /// The response without results.
-    fn new(request: &ProduceRequest) -> Self {
+    fn new(request: &ProduceRequest, append_times: Option<Arc<AppendTimes>>) -> Self {
         let topics = request.topics.iter().map(|topic| ProduceTopicResult {
             topic_id: topic.topic_id,
             partitions: topic
@@ -186,6 +188,7 @@ impl Outcomes {
             waits: Vec::new(),
             has_refusal: false,
             rejected: 0,
+            append_times,
         }
     }
 
@@ -202,13 +205,13 @@ impl Outcomes {
         self.response.topics[place.0].partitions[place.1].rejected = records;
     }
 
-    /// Sets the result of an append of this many bytes.
+    /// Sets the result of an append of these batches.
     fn settle(
         &mut self,
         shared: &Shared,
         place: Place,
         partition: Arc<Partition>,
-        bytes: usize,
+        records: &[u8],
         appended: Result<Appended, PartitionAppendError>,
     ) {
         let appended = match appended {
@@ -216,7 +219,10 @@ impl Outcomes {
             Err(error) => return self.refuse(shared, place, append_refusal(&partition, &error)),
         };
         if !appended.is_duplicate {
-            shared.metrics.produced(bytes);
+            shared.metrics.produced(records.len());
+            if let (Some(times), Some(offset)) = (&self.append_times, appended.base_offset) {
+                times.note(partition.key(), offset, records);
+            }
         }
         let result = &mut self.response.topics[place.0].partitions[place.1];
         result.base_offset = appended.base_offset;

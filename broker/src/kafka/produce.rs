@@ -13,7 +13,7 @@ use highwater_kafka::messages::produce::{
 };
 use highwater_kafka::records::with_timestamps;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::PartitionId;
+use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages as m;
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp};
 use highwater_protocol::transaction_record::TransactionVersion;
@@ -24,6 +24,7 @@ use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
 use super::partitions::{Plan, Topic, Use};
 use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
+use crate::api::append_times::AppendTimes;
 use crate::api::gaps::Gaps;
 use crate::api::{Answer, Response, translated};
 use crate::shared::Shared;
@@ -105,6 +106,8 @@ impl Translate for ProduceRequest {
             VERSION_TWO_FROM.. => TransactionVersion::Two,
         };
         call.peer.transactions = version;
+        let append_times = Arc::new(AppendTimes::default());
+        call.peer.append_times = Some(Arc::clone(&append_times));
         let entrance = Entrance::of(call.peer);
         translated(
             call.shared,
@@ -118,6 +121,7 @@ impl Translate for ProduceRequest {
                     responses[topic].partition_responses.push(behind_gap(index));
                 }
                 if !is_silent {
+                    tell_append_times(shared, &append_times, &mut responses);
                     let mut response = response(responses);
                     response.throttle_time_ms = throttle_time(throttle_ms);
                     let moved = moved(&mut response.responses);
@@ -135,6 +139,33 @@ impl Translate for ProduceRequest {
                 }
             },
         )
+    }
+}
+
+/// Producers report these times to the application in place of their own.
+fn tell_append_times(shared: &Shared, times: &AppendTimes, topics: &mut [TopicProduceResponse]) {
+    let times = times.take();
+    if times.is_empty() {
+        return;
+    }
+    let image = shared.metadata.image();
+    for of_topic in topics {
+        let topic = Topic {
+            name: of_topic.name.clone(),
+            id: of_topic.topic_id,
+        };
+        let Ok(topic_id) = topic.find(&image) else {
+            continue;
+        };
+        for result in &mut of_topic.partition_responses {
+            // A result with an error has no offset.
+            if let Some(partition) = known(result.index).map(PartitionId::new)
+                && let Some(offset) = known(result.base_offset).map(Offset::new)
+                && let Some(time) = times.get(&((topic_id, partition), offset))
+            {
+                result.log_append_time_ms = time.millis();
+            }
+        }
     }
 }
 

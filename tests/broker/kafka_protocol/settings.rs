@@ -61,11 +61,13 @@ async fn records_can_have_the_time_of_their_append() {
     };
     set_producer(&mut records, Some(first));
     let records = records.into();
+    let mut told = Vec::new();
     // The second one is a repetition, whose time of the append would differ.
     for _ in 0..2 {
         let produced = client.ask(&produce(id, 9, -1, &records), 9);
         let result = &produced.responses[0].partition_responses[0];
         assert_eq!((result.error_code, result.base_offset), (NONE, 0));
+        told.push(result.log_append_time_ms);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let fetched = client.ask(&fetch(id, 12, 0, 0), 12);
@@ -77,6 +79,7 @@ async fn records_can_have_the_time_of_their_append() {
     let hour_ago = SystemTime::now() - Duration::from_secs(3600);
     let hour_ago = hour_ago.duration_since(UNIX_EPOCH).unwrap().as_millis();
     assert_eq!(times.len(), 2);
+    assert_eq!(told, [times[0].millis(), -1]);
     assert!(
         times.iter().all(|time| time.millis() as u128 > hour_ago),
         "{times:?}"

@@ -207,8 +207,7 @@ impl Unwritten {
             match write.append(now) {
                 None => self.writes.push((place, write)),
                 Some(appended) => {
-                    let bytes = write.records.len();
-                    outcomes.settle(shared, place, write.partition, bytes, appended);
+                    outcomes.settle(shared, place, write.partition, &write.records, appended);
                 }
             }
         }
