@@ -41,6 +41,7 @@ mod amplification;
 mod gaps;
 mod groups;
 mod leaders;
+mod old_versions;
 mod replicas;
 mod settings;
 mod topics;
@@ -227,7 +228,10 @@ async fn records_pass_unchanged_in_every_version() {
             OFFSET_OUT_OF_RANGE
         );
     }
-    for version in ApiKey::ListOffsets.versions() {
+    for version in ApiKey::ListOffsets
+        .versions()
+        .filter(|version| *version > 0)
+    {
         for (timestamp, offset) in [(-1, end), (-2, 0), (1_700_000_000_000, 0), (i64::MAX, -1)] {
             let found = client.ask(&latest(timestamp), version);
             let result = &found.topics[0].partitions[0];

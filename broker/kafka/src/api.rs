@@ -87,9 +87,9 @@ apis! {
     ($)
     Produce = 0, 3..=13, flexible 9, produce::{ProduceRequest, ProduceResponse};
     Fetch = 1, 4..=18, flexible 12, fetch::{FetchRequest, FetchResponse};
-    ListOffsets = 2, 1..=10, flexible 6, list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+    ListOffsets = 2, 0..=10, flexible 6, list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
     Metadata = 3, 0..=13, flexible 9, metadata::{MetadataRequest, MetadataResponse};
-    OffsetCommit = 8, 2..=10, flexible 8, offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+    OffsetCommit = 8, 1..=10, flexible 8, offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
     OffsetFetch = 9, 1..=10, flexible 6, offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
     FindCoordinator = 10, 0..=5, flexible 3, find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
     JoinGroup = 11, 0..=9, flexible 6, join_group::{JoinGroupRequest, JoinGroupResponse};
@@ -100,23 +100,23 @@ apis! {
     ListGroups = 16, 0..=5, flexible 3, list_groups::{ListGroupsRequest, ListGroupsResponse};
     SaslHandshake = 17, 0..=1, flexible NEVER, sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
     ApiVersions = 18, 0..=4, flexible 3, api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-    CreateTopics = 19, 2..=7, flexible 5, create_topics::{CreateTopicsRequest, CreateTopicsResponse};
-    DeleteTopics = 20, 1..=6, flexible 4, delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
+    CreateTopics = 19, 0..=7, flexible 5, create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+    DeleteTopics = 20, 0..=6, flexible 4, delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
     DeleteRecords = 21, 0..=2, flexible 2, delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
     InitProducerId = 22, 0..=5, flexible 2, init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-    OffsetForLeaderEpoch = 23, 2..=4, flexible 4,
+    OffsetForLeaderEpoch = 23, 0..=4, flexible 4,
         offset_for_leader_epoch::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
     AddPartitionsToTxn = 24, 0..=3, flexible 3,
         add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
     AddOffsetsToTxn = 25, 0..=4, flexible 3, add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
     EndTxn = 26, 0..=5, flexible 3, end_txn::{EndTxnRequest, EndTxnResponse};
     TxnOffsetCommit = 28, 0..=5, flexible 3, txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-    DescribeAcls = 29, 1..=3, flexible 2, describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
-    CreateAcls = 30, 1..=3, flexible 2, create_acls::{CreateAclsRequest, CreateAclsResponse};
-    DeleteAcls = 31, 1..=3, flexible 2, delete_acls::{DeleteAclsRequest, DeleteAclsResponse};
-    DescribeConfigs = 32, 1..=4, flexible 4, describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
+    DescribeAcls = 29, 0..=3, flexible 2, describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
+    CreateAcls = 30, 0..=3, flexible 2, create_acls::{CreateAclsRequest, CreateAclsResponse};
+    DeleteAcls = 31, 0..=3, flexible 2, delete_acls::{DeleteAclsRequest, DeleteAclsResponse};
+    DescribeConfigs = 32, 0..=4, flexible 4, describe_configs::{DescribeConfigsRequest, DescribeConfigsResponse};
     AlterConfigs = 33, 0..=2, flexible 2, alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
-    DescribeLogDirs = 35, 1..=4, flexible 2, describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+    DescribeLogDirs = 35, 0..=4, flexible 2, describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
     SaslAuthenticate = 36, 0..=2, flexible 2, sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
     CreatePartitions = 37, 0..=3, flexible 2, create_partitions::{CreatePartitionsRequest, CreatePartitionsResponse};
     DeleteGroups = 42, 0..=2, flexible 2, delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};

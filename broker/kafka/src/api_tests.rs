@@ -38,6 +38,10 @@ mod comparison {
             assert!(NEWER.contains(&(api, number)), "{name} {number}");
             return;
         }
+        // It lacks the versions that Kafka 4 has dropped. The vectors have them.
+        if number < Theirs::VERSIONS.min {
+            return;
+        }
         let version = api.version(number);
         for seed in 0..SAMPLES {
             let ours = Ours::sample(&mut Source::new(seed, number));

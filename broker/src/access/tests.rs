@@ -3,6 +3,7 @@
 
 mod behaviour;
 mod kafka;
+mod kafka_acls;
 mod native;
 pub(crate) mod nodes;
 mod producers;

@@ -254,6 +254,10 @@ pub(super) async fn describe(
             config.synonyms.clear();
         }
     }
+    // Version 0 has this in place of the source.
+    for config in &mut configs {
+        config.is_default = config.config_source == DEFAULT;
+    }
     DescribeConfigsResult {
         error_code,
         error_message,

@@ -36,6 +36,27 @@ const fn spec(timestamp: i64, is_committed: bool) -> Option<m::OffsetSpec> {
 struct Lookup {
     leader_epoch: Option<LeaderEpoch>,
     spec: Option<m::OffsetSpec>,
+    /// Version 0 asks for a list of offsets. It gets at most one: Kafka's further ones are the starts of its segments.
+    wants_list: bool,
+}
+
+impl Lookup {
+    fn response(
+        &self,
+        partition_index: i32,
+        found: &m::ListOffsetsPartitionResult,
+    ) -> ListOffsetsPartitionResponse {
+        let offset = found.offset.filter(|_| self.spec.is_some());
+        let offset = offset.map(offset_number);
+        ListOffsetsPartitionResponse {
+            partition_index,
+            error_code: NONE,
+            old_style_offsets: offset.filter(|_| self.wants_list).into_iter().collect(),
+            timestamp: found.timestamp.map_or(-1, Timestamp::millis),
+            offset: offset.unwrap_or(-1),
+            leader_epoch: epoch_number(found.leader_epoch),
+        }
+    }
 }
 
 /// Adds a look-up of the last stable offset for each look-up, behind all of them.
@@ -74,7 +95,10 @@ impl Translate for ListOffsetsRequest {
             let partitions = topic.partitions.into_iter().map(move |asked| {
                 let lookup = Lookup {
                     leader_epoch: known(asked.current_leader_epoch).map(LeaderEpoch::new),
-                    spec: spec(asked.timestamp, is_committed),
+                    // Besides times, version 0 knows only the earliest and the latest offset.
+                    spec: spec(asked.timestamp, is_committed)
+                        .filter(|_| to.version > 0 || asked.timestamp >= -2),
+                    wants_list: to.version == 0 && asked.max_num_offsets > 0,
                 };
                 (asked.partition_index, lookup)
             });
@@ -116,20 +140,14 @@ impl Translate for ListOffsetsRequest {
                 results,
                 |partition_index, asked, found: Result<m::ListOffsetsPartitionResult, _>| {
                     let found = found.and_then(|found| match found.error {
+                        ErrorCode::None if to.version == 0 && asked.spec.is_none() => {
+                            Err(ErrorCode::UnsupportedVersion)
+                        }
                         ErrorCode::None => Ok(found),
                         error => Err(error),
                     });
                     match found {
-                        Ok(found) => ListOffsetsPartitionResponse {
-                            partition_index,
-                            error_code: NONE,
-                            timestamp: found.timestamp.map_or(-1, Timestamp::millis),
-                            offset: found
-                                .offset
-                                .filter(|_| asked.spec.is_some())
-                                .map_or(-1, offset_number),
-                            leader_epoch: epoch_number(found.leader_epoch),
-                        },
+                        Ok(found) => asked.response(partition_index, &found),
                         Err(error) => ListOffsetsPartitionResponse {
                             partition_index,
                             error_code: to.code::<Self>(error),

@@ -10,7 +10,7 @@ message! {
     AclCreation {
         resource_type: i8;
         resource_name: String;
-        resource_pattern_type: i8 = 3;
+        resource_pattern_type: i8 [1..] = 3;
         principal: String;
         host: String;
         operation: i8;

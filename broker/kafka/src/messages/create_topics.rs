@@ -8,7 +8,7 @@ message! {
     CreateTopicsRequest {
         topics: Vec<CreatableTopic>;
         timeout_ms: i32 = 60000;
-        validate_only: bool;
+        validate_only: bool [1..];
     }
 
     CreatableTopic {
@@ -30,7 +30,7 @@ message! {
     }
 
     CreateTopicsResponse {
-        throttle_time_ms: i32;
+        throttle_time_ms: i32 [2..];
         topics: Vec<CreatableTopicResult>;
     }
 
@@ -38,7 +38,7 @@ message! {
         name: String;
         topic_id: Uuid [7..];
         error_code: i16;
-        error_message: Option<String>;
+        error_message: Option<String> [1..];
         topic_config_error_code: i16 [5.., tag 0];
         num_partitions: i32 [5..] = -1;
         replication_factor: i16 [5..] = -1;

@@ -10,7 +10,7 @@ message! {
     DeleteAclsFilter {
         resource_type_filter: i8;
         resource_name_filter: Option<String>;
-        pattern_type_filter: i8 = 3;
+        pattern_type_filter: i8 [1..] = 3;
         principal_filter: Option<String>;
         host_filter: Option<String>;
         operation: i8;
@@ -33,7 +33,7 @@ message! {
         error_message: Option<String>;
         resource_type: i8;
         resource_name: String;
-        pattern_type: i8 = 3;
+        pattern_type: i8 [1..] = 3;
         principal: String;
         host: String;
         operation: i8;

@@ -17,7 +17,7 @@ message! {
     }
 
     DeleteTopicsResponse {
-        throttle_time_ms: i32;
+        throttle_time_ms: i32 [1..];
         responses: Vec<DeletableTopicResult>;
     }
 

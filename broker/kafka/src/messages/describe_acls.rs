@@ -6,7 +6,7 @@ message! {
     DescribeAclsRequest {
         resource_type_filter: i8;
         resource_name_filter: Option<String>;
-        pattern_type_filter: i8 = 3;
+        pattern_type_filter: i8 [1..] = 3;
         principal_filter: Option<String>;
         host_filter: Option<String>;
         operation: i8;
@@ -23,7 +23,7 @@ message! {
     DescribeAclsResource {
         resource_type: i8;
         resource_name: String;
-        pattern_type: i8 = 3;
+        pattern_type: i8 [1..] = 3;
         acls: Vec<AclDescription>;
     }
 

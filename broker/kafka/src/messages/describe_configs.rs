@@ -5,7 +5,7 @@ use crate::codec::message;
 message! {
     DescribeConfigsRequest {
         resources: Vec<DescribeConfigsResource>;
-        include_synonyms: bool;
+        include_synonyms: bool [1..];
         include_documentation: bool [3..];
     }
 
@@ -32,9 +32,10 @@ message! {
         name: String;
         value: Option<String>;
         read_only: bool;
-        config_source: i8 = -1;
+        is_default: bool [..=0];
+        config_source: i8 [1..] = -1;
         is_sensitive: bool;
-        synonyms: Vec<DescribeConfigsSynonym>;
+        synonyms: Vec<DescribeConfigsSynonym> [1..];
         config_type: i8 [3..];
         documentation: Option<String> [3..];
     }

@@ -1,0 +1,160 @@
+//! The versions of requests that Kafka 3 serves and Kafka 4 does not.
+
+use highwater_kafka::api::ApiKey;
+use highwater_kafka::error::codes::{
+    NONE, TOPIC_ALREADY_EXISTS, UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
+};
+use highwater_kafka::messages as k;
+
+use super::{TOPIC, batch, connected, create, latest, produce, with_coordinator};
+
+fn creation(name: &str) -> k::create_topics::CreateTopicsRequest {
+    k::create_topics::CreateTopicsRequest {
+        topics: vec![k::create_topics::CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: 1,
+            replication_factor: 1,
+            assignments: Vec::new(),
+            configs: vec![k::create_topics::CreatableTopicConfig {
+                name: "retention.ms".to_owned(),
+                value: Some("3600000".to_owned()),
+            }],
+        }],
+        ..Default::default()
+    }
+}
+
+/// Faust ends at its start without CreateTopics 1.
+#[tokio::test]
+async fn topics_are_created_and_deleted() {
+    let (broker, mut client) = connected().await;
+    for version in [0, 1] {
+        let name = format!("topic-{version}");
+        for code in [NONE, TOPIC_ALREADY_EXISTS] {
+            let result = client.ask(&creation(&name), version).topics.remove(0);
+            assert_eq!((&result.name, result.error_code), (&name, code));
+        }
+        let request = k::delete_topics::DeleteTopicsRequest {
+            topic_names: vec![name.clone()],
+            timeout_ms: 10_000,
+            ..Default::default()
+        };
+        let result = client.ask(&request, 0).responses.remove(0);
+        assert_eq!((result.name, result.error_code), (Some(name), NONE));
+    }
+    broker.shutdown().await.unwrap();
+}
+
+/// Burrow asks for the ends of partitions in this way.
+#[tokio::test]
+async fn offsets_come_in_a_list() {
+    let (broker, mut client) = connected().await;
+    let id = create(&mut client);
+    client.ask(&produce(id, 9, -1, &batch(&["a", "b", "c"])), 9);
+    for (timestamp, count, code, offsets) in [
+        (-1, 1, NONE, vec![3_i64]),
+        (-1, i32::MAX, NONE, vec![3]),
+        (-1, 0, NONE, vec![]),
+        (-1, -1, NONE, vec![]),
+        (-2, 1, NONE, vec![0]),
+        (1_700_000_000_000, 1, NONE, vec![0]),
+        (i64::MAX, 1, NONE, vec![]),
+        (-3, 1, UNSUPPORTED_VERSION, vec![]),
+    ] {
+        let mut request = latest(timestamp);
+        request.topics[0].partitions[0].max_num_offsets = count;
+        let found = client.ask(&request, 0).topics[0].partitions.remove(0);
+        assert_eq!(
+            (found.error_code, found.old_style_offsets),
+            (code, offsets),
+            "{timestamp} {count}"
+        );
+    }
+    let mut unknown = latest(-1);
+    unknown.topics[0].partitions[0].partition_index = 99;
+    let found = client.ask(&unknown, 0).topics[0].partitions.remove(0);
+    assert_eq!(found.error_code, UNKNOWN_TOPIC_OR_PARTITION);
+    assert!(found.old_style_offsets.is_empty());
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn epochs_have_an_end_and_replicas_a_directory() {
+    let (broker, mut client) = connected().await;
+    let id = create(&mut client);
+    client.ask(&produce(id, 9, -1, &batch(&["a", "b", "c"])), 9);
+    let leader_epoch = client.ask(&super::metadata(), 12).topics[0].partitions[0].leader_epoch;
+    let request = k::offset_for_leader_epoch::OffsetForLeaderEpochRequest {
+        topics: vec![k::offset_for_leader_epoch::OffsetForLeaderTopic {
+            topic: TOPIC.to_owned(),
+            partitions: vec![k::offset_for_leader_epoch::OffsetForLeaderPartition {
+                leader_epoch,
+                ..Default::default()
+            }],
+        }],
+        ..Default::default()
+    };
+    for version in ApiKey::OffsetForLeaderEpoch.versions() {
+        let end = client.ask(&request, version).topics[0].partitions.remove(0);
+        assert_eq!((end.error_code, end.end_offset), (NONE, 3), "{version}");
+    }
+    let request = k::describe_log_dirs::DescribeLogDirsRequest { topics: None };
+    let directory = client.ask(&request, 0).results.remove(0);
+    assert!(directory.topics.iter().any(|topic| topic.name == TOPIC));
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_commit_may_have_a_timestamp() {
+    let (broker, mut client) = connected().await;
+    create(&mut client);
+    let commit = k::offset_commit::OffsetCommitRequest {
+        group_id: "billing".to_owned(),
+        topics: vec![k::offset_commit::OffsetCommitRequestTopic {
+            name: TOPIC.to_owned(),
+            partitions: vec![k::offset_commit::OffsetCommitRequestPartition {
+                committed_offset: 5,
+                commit_timestamp: 1_700_000_000_000,
+                committed_metadata: Some("note".to_owned()),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let code = with_coordinator(&mut client, |client| {
+        client.ask(&commit, 1).topics[0].partitions[0].error_code
+    });
+    assert_eq!(code, NONE);
+    let request = k::offset_fetch::OffsetFetchRequest {
+        group_id: "billing".to_owned(),
+        topics: Some(vec![k::offset_fetch::OffsetFetchRequestTopic {
+            name: TOPIC.to_owned(),
+            partition_indexes: vec![0],
+        }]),
+        ..Default::default()
+    };
+    let found = client.ask(&request, 1).topics[0].partitions.remove(0);
+    assert_eq!(found.committed_offset, 5);
+    assert_eq!(found.metadata.as_deref(), Some("note"));
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn settings_say_whether_they_are_defaults() {
+    let (broker, mut client) = connected().await;
+    assert_eq!(client.ask(&creation(TOPIC), 1).topics[0].error_code, NONE);
+    for (key, is_default) in [("retention.ms", false), ("retention.bytes", true)] {
+        let request = k::describe_configs::DescribeConfigsRequest {
+            resources: vec![k::describe_configs::DescribeConfigsResource {
+                resource_type: 2,
+                resource_name: TOPIC.to_owned(),
+                configuration_keys: Some(vec![key.to_owned()]),
+            }],
+            ..Default::default()
+        };
+        let found = client.ask(&request, 0).results[0].configs.remove(0);
+        assert_eq!((found.name.as_str(), found.is_default), (key, is_default));
+    }
+    broker.shutdown().await.unwrap();
+}
