@@ -1,4 +1,5 @@
-//! DescribeAcls, CreateAcls and DeleteAcls. Rules have no hosts here: addresses are for firewalls.
+//! DescribeAcls, CreateAcls and DeleteAcls, and the authorized operations in other responses. Rules have no hosts here:
+//! addresses are for firewalls.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ use highwater_protocol::messages::{
 };
 
 use super::{Call, Translate};
+use crate::access::{Resource, Rights};
 use crate::api::Answer;
 
 /// Kafka's name of the cluster in rules.
@@ -81,6 +83,48 @@ impl Numbered for AclPermission {
 
 impl Numbered for AclOperation {
     const NUMBERED: (i8, &'static [Self]) = (2, &Self::ALL);
+}
+
+/// The operations that Kafka reports for a kind of resource. Groups have no settings here, as in Kafka 3.
+const fn operations_on(kind: ResourceKind) -> &'static [AclOperation] {
+    use AclOperation::{
+        Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
+        IdempotentWrite, Read, Write,
+    };
+    match kind {
+        ResourceKind::Topic => &[
+            Read,
+            Write,
+            Create,
+            Delete,
+            Alter,
+            Describe,
+            DescribeConfigs,
+            AlterConfigs,
+        ],
+        ResourceKind::Group => &[Read, Delete, Describe],
+        ResourceKind::Cluster => &[
+            Create,
+            Alter,
+            Describe,
+            ClusterAction,
+            DescribeConfigs,
+            AlterConfigs,
+            IdempotentWrite,
+        ],
+        ResourceKind::TransactionalId => &[Write, Describe],
+    }
+}
+
+/// What the caller may do with a resource, as a bit at each operation's number; nothing if it may not describe the resource.
+/// The caller attempts none of them, so a missing right is neither counted nor logged.
+pub(super) fn authorized_operations(rights: &Rights<'_>, resource: Resource<'_>) -> i32 {
+    if !rights.may(AclOperation::Describe, resource) {
+        return 0;
+    }
+    let operations = operations_on(resource.0).iter().copied();
+    let allowed = operations.filter(|operation| rights.may(*operation, resource));
+    allowed.fold(0, |bits, operation| bits | (1_i32 << operation.number()))
 }
 
 fn inbound_name(resource: Option<ResourceKind>, name: String) -> String {

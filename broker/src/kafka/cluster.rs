@@ -15,7 +15,9 @@ use highwater_kafka::messages::describe_log_dirs::{
 };
 use highwater_protocol::ids::{ClusterId, NodeId};
 
+use super::acls::authorized_operations;
 use super::{Call, Translate};
+use crate::access::CLUSTER;
 use crate::api::{Answer, Peer, reachable_host};
 use crate::shared::Shared;
 
@@ -113,12 +115,15 @@ impl Translate for DescribeClusterRequest {
             rack: broker.rack,
             is_fenced: false,
         });
-        let response = DescribeClusterResponse {
+        let mut response = DescribeClusterResponse {
             cluster_id: cluster_id(call.shared.cluster_id),
             controller_id: node_number(call.shared.node_id),
             brokers: brokers.collect(),
             ..DescribeClusterResponse::default()
         };
+        if self.include_cluster_authorized_operations {
+            response.cluster_authorized_operations = authorized_operations(&call.rights(), CLUSTER);
+        }
         call.now::<Self>(&response)
     }
 }

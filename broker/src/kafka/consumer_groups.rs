@@ -16,6 +16,7 @@ use highwater_protocol::ids::{GroupEpoch, PartitionId, TopicId, TopicName};
 use highwater_protocol::messages as m;
 use uuid::Uuid;
 
+use super::acls::authorized_operations;
 use super::groups::{WRONG_REPLY, rebalance_timeout, state_of_consumers};
 use super::{Call, Translate, epoch_number, known, uuid};
 use crate::api::Answer;
@@ -164,10 +165,10 @@ impl Translate for ConsumerGroupHeartbeatRequest {
 impl Translate for ConsumerGroupDescribeRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
-        let shared = std::sync::Arc::clone(call.shared);
+        let handlers = call.handlers();
         let groups = self.group_ids.clone();
         call.translated::<Self, _>(m::DescribeGroupsRequest { groups }, move |result| {
-            let groups = match result {
+            let mut groups: Vec<DescribedGroup> = match result {
                 Ok(described) => {
                     let groups = described.groups.into_iter();
                     groups
@@ -181,7 +182,7 @@ impl Translate for ConsumerGroupDescribeRequest {
                                 error => error,
                             };
                             match error {
-                                ErrorCode::None => described_group(&shared, group),
+                                ErrorCode::None => described_group(&handlers.shared, group),
                                 error => {
                                     failed(group.group_id, to.code::<Self>(error), group.message)
                                 }
@@ -197,6 +198,13 @@ impl Translate for ConsumerGroupDescribeRequest {
                         .collect()
                 }
             };
+            if self.include_authorized_operations {
+                let rights = handlers.rights();
+                for group in groups.iter_mut().filter(|group| group.error_code == NONE) {
+                    let resource = (m::ResourceKind::Group, group.group_id.as_str());
+                    group.authorized_operations = authorized_operations(&rights, resource);
+                }
+            }
             ConsumerGroupDescribeResponse {
                 groups,
                 ..ConsumerGroupDescribeResponse::default()

@@ -40,6 +40,7 @@ use highwater_protocol::messages as m;
 use highwater_replica::refusal::Refusal;
 use uuid::Uuid;
 
+use super::acls::authorized_operations;
 use super::cluster::{Entrance, endpoints, node_number};
 use super::consumer_groups::leaving;
 use super::{Call, Handlers, Translate, epoch_number, known};
@@ -505,7 +506,7 @@ impl Translate for DescribeGroupsRequest {
                 if !named.insert(group_id.clone()) {
                     continue;
                 }
-                let group = match bytes > RESPONSE_BYTES_MAX || named.len() > GROUPS_MAX {
+                let mut group = match bytes > RESPONSE_BYTES_MAX || named.len() > GROUPS_MAX {
                     true => DescribedGroup {
                         error_code: handlers.to.code::<Self>(ErrorCode::InvalidRequest),
                         error_message: Some("too many groups: send several requests".to_owned()),
@@ -514,6 +515,11 @@ impl Translate for DescribeGroupsRequest {
                     },
                     false => describe(&handlers, group_id).await,
                 };
+                if self.include_authorized_operations && group.error_code == NONE {
+                    let resource = (m::ResourceKind::Group, group.group_id.as_str());
+                    group.authorized_operations =
+                        authorized_operations(&handlers.rights(), resource);
+                }
                 let members = group.members.iter();
                 bytes += members
                     .map(|member| {

@@ -19,9 +19,11 @@ use highwater_replica::refusal::Refusal;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use super::acls::authorized_operations;
 use super::cluster::{Entrance, cluster_id, endpoints, endpoints_with_failed, node_number};
 use super::topics::KAFKAS_OWN_TOPICS;
 use super::{Call, Handlers, Translate};
+use crate::access::{CLUSTER, Rights};
 use crate::api::Answer;
 use crate::shared::Shared;
 
@@ -34,7 +36,31 @@ impl Translate for MetadataRequest {
         // Before version 4, clients rely on it.
         self.allow_auto_topic_creation |= call.to.version < 4;
         let handlers = call.handlers();
-        call.later::<Self>(async move { respond(&handlers, self).await })
+        let of_cluster = self.include_cluster_authorized_operations;
+        let of_topics = self.include_topic_authorized_operations;
+        call.later::<Self>(async move {
+            let mut response = respond(&handlers, self).await;
+            if of_cluster {
+                response.cluster_authorized_operations =
+                    authorized_operations(&handlers.rights(), CLUSTER);
+            }
+            if of_topics {
+                add_operations(&handlers.rights(), &mut response.topics);
+            }
+            response
+        })
+    }
+}
+
+/// As in Kafka, a topic that does not exist has authorized operations too, but not one that is refused.
+fn add_operations(rights: &Rights<'_>, topics: &mut [MetadataResponseTopic]) {
+    for topic in topics {
+        if let Some(name) = topic.name.as_deref()
+            && topic.error_code != TOPIC_AUTHORIZATION_FAILED
+        {
+            topic.topic_authorized_operations =
+                authorized_operations(rights, (m::ResourceKind::Topic, name));
+        }
     }
 }
 

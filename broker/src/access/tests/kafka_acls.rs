@@ -2,19 +2,25 @@
 
 use highwater_kafka::api::{encode_request, read_response};
 use highwater_kafka::messages as k;
-use highwater_protocol::messages::AclOperation::Read;
-use highwater_protocol::messages::ResourceKind::Topic;
+use highwater_protocol::messages::AclOperation::{
+    All, AlterConfigs, Create, Delete, Describe, Read,
+};
+use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic};
 
 use super::*;
+use crate::telemetry::metrics::Scrape;
 
-/// An administrator's request in a certain version.
+/// Stands for authorized operations that a response does not tell.
+const UNTOLD: i32 = i32::MIN;
+
 async fn ask_in<R: highwater_kafka::api::Request>(
     world: &World,
+    caller: Caller,
     version: i16,
     request: &R,
 ) -> R::Response {
     let frame = Bytes::from(encode_request(request, version, 0, "test").concat()).slice(4..);
-    let mut peer = peer(administrator(), None);
+    let mut peer = peer(caller, None);
     peer.kafka_listener = Some("kafka".into());
     let answer = crate::kafka::dispatch(world.shared(), &mut peer, frame, Instant::now());
     let response = awaited(answer).await;
@@ -36,7 +42,13 @@ async fn version_0_knows_only_literal_rules() {
         permission_type: 3,
         ..Default::default()
     }];
-    let created = ask_in(&world, 0, &k::create_acls::CreateAclsRequest { creations }).await;
+    let created = ask_in(
+        &world,
+        administrator(),
+        0,
+        &k::create_acls::CreateAclsRequest { creations },
+    )
+    .await;
     assert_eq!(created.results[0].error_code, 0);
 
     let all = k::describe_acls::DescribeAclsRequest {
@@ -45,7 +57,7 @@ async fn version_0_knows_only_literal_rules() {
         permission_type: 1,
         ..Default::default()
     };
-    let listed = ask_in(&world, 0, &all).await.resources;
+    let listed = ask_in(&world, administrator(), 0, &all).await.resources;
     let names: Vec<_> = listed.iter().map(|one| &*one.resource_name).collect();
     assert_eq!(names, ["orders"]);
 
@@ -55,10 +67,119 @@ async fn version_0_knows_only_literal_rules() {
         permission_type: 1,
         ..Default::default()
     }];
-    let deleted = ask_in(&world, 0, &k::delete_acls::DeleteAclsRequest { filters }).await;
+    let deleted = ask_in(
+        &world,
+        administrator(),
+        0,
+        &k::delete_acls::DeleteAclsRequest { filters },
+    )
+    .await;
     assert_eq!(deleted.filter_results[0].matching_acls.len(), 1);
     let image = world.shared().metadata.image();
     let stored: Vec<_> = image.security().acls().iter().collect();
     assert_eq!(stored, [prefix]);
+    world.broker.shutdown().await.unwrap();
+}
+
+/// The operations with these numbers of Kafka's.
+fn bits(numbers: &[u8]) -> i32 {
+    numbers.iter().map(|number| 1_i32 << number).sum()
+}
+
+fn metadata(is_asked: bool) -> k::metadata::MetadataRequest {
+    k::metadata::MetadataRequest {
+        topics: Some(vec![k::metadata::MetadataRequestTopic {
+            name: Some(PRESENT.topic.to_owned()),
+            ..Default::default()
+        }]),
+        allow_auto_topic_creation: false,
+        include_cluster_authorized_operations: is_asked,
+        include_topic_authorized_operations: is_asked,
+    }
+}
+
+/// The authorized operations on the cluster, the topic and the group. Two APIs tell those on the cluster, and two those on groups.
+async fn operations(world: &World, name: &str, is_asked: bool) -> [i32; 3] {
+    let described = ask_in(world, user(name), 10, &metadata(is_asked)).await;
+    let request = k::describe_cluster::DescribeClusterRequest {
+        include_cluster_authorized_operations: is_asked,
+        ..Default::default()
+    };
+    let cluster = ask_in(world, user(name), 0, &request).await;
+    let cluster = cluster.cluster_authorized_operations;
+    assert_eq!(described.cluster_authorized_operations, cluster, "{name}");
+
+    // Version 5 has no error for a group that is not a classic one.
+    let request = k::describe_groups::DescribeGroupsRequest {
+        groups: vec![PRESENT.group.to_owned()],
+        include_authorized_operations: is_asked,
+    };
+    let classic = ask_in(world, user(name), 5, &request).await;
+    let request = k::consumer_group_describe::ConsumerGroupDescribeRequest {
+        group_ids: vec![PRESENT.group.to_owned()],
+        include_authorized_operations: is_asked,
+    };
+    let consumer = ask_in(world, user(name), 0, &request).await;
+    let group = consumer.groups[0].authorized_operations;
+    assert_eq!(classic.groups[0].authorized_operations, group, "{name}");
+    let topic = described.topics[0].topic_authorized_operations;
+    [cluster, topic, group]
+}
+
+/// ConsumerGroupDescribe finds only groups that have had a member.
+async fn with_member(mode: SecurityMode) -> World {
+    let world = World::start(mode, |_| {}).await;
+    let join = k::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
+        group_id: PRESENT.group.to_owned(),
+        member_id: "member".to_owned(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec![PRESENT.topic.to_owned()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let joined = ask_in(&world, administrator(), 1, &join).await;
+    assert_eq!(joined.error_code, 0, "{joined:?}");
+    world
+}
+
+#[tokio::test]
+async fn all_operations_are_authorized_where_nothing_is_refused() {
+    for mode in [SecurityMode::Off, SecurityMode::Permissive] {
+        let world = with_member(mode).await;
+        let all = [
+            bits(&[5, 7, 8, 9, 10, 11, 12]),
+            bits(&[3, 4, 5, 6, 7, 8, 10, 11]),
+            bits(&[3, 6, 8]),
+        ];
+        assert_eq!(operations(&world, "alice", true).await, all);
+        assert_eq!(operations(&world, "alice", false).await, [UNTOLD; 3]);
+        world.broker.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn authorized_operations_follow_the_rules_and_are_no_refusals() {
+    let world = with_member(SecurityMode::On).await;
+    world
+        .add(vec![
+            Acl::allow("User:alice", Describe, Cluster, "*"),
+            Acl::allow("User:alice", Read, Topic, "present").prefixed(),
+            Acl::allow("User:alice", AlterConfigs, Topic, PRESENT.topic),
+            Acl::allow("User:alice", All, Group, "*"),
+            Acl::allow("User:alice", Delete, Group, PRESENT.group).denying(),
+            Acl::allow("User:bob", Create, Cluster, "*"),
+        ])
+        .await;
+    let has_refused = || {
+        let metrics = world.shared().metrics.render(Scrape::default());
+        metrics.contains("highwater_authorization_refused_total{")
+    };
+    let expected = [bits(&[8]), bits(&[3, 8, 10, 11]), bits(&[3, 8])];
+    assert_eq!(operations(&world, "alice", true).await, expected);
+    assert!(!has_refused());
+
+    // He may describe none of them.
+    assert_eq!(operations(&world, "bob", true).await, [0, UNTOLD, UNTOLD]);
+    assert!(has_refused());
     world.broker.shutdown().await.unwrap();
 }
