@@ -353,6 +353,7 @@ impl PartitionReader<'_> {
                         End::First => -2,
                         End::Last => -1,
                     },
+                    ..ListOffsetsPartition::default()
                 }],
             }],
             ..ListOffsetsRequest::default()
