@@ -198,10 +198,7 @@ pub(crate) fn of_groups(mutant: GroupMutant) -> &'static [&'static str] {
         GroupMutant::PendingOffsetReplaced => {
             &["groups::tests::offsets::offsets_of_a_transaction_count_when_it_commits"]
         }
-        GroupMutant::OffsetOutlivesTopic => {
-            &["groups::tests::heartbeats::an_offset_in_a_deleted_topic_is_accepted_and_dropped"]
-        }
-        GroupMutant::PresentEpochSuffices => {
+        GroupMutant::PresentEpochIsStale => {
             &["groups::tests::heartbeats::a_member_of_kafka_in_its_present_epoch_is_never_stale"]
         }
         GroupMutant::UnreadableSubscriptionIgnored => {

@@ -67,7 +67,7 @@ use departures::Departures;
 use heartbeat::Client;
 use limits::{GROUPS_MAX, check_group_id};
 use live::LiveGroup;
-use offsets::{Dialect, Scope};
+use offsets::Dialect;
 use rebalances::RebalanceLog;
 use stored::StoredGroup;
 use subscription::TopicsSeen;
@@ -340,15 +340,14 @@ impl Groups {
             }
             (Some(_), None) => false,
         };
-        let scope = match kind {
-            _ if is_allowed => Scope::All,
-            CommitKind::Kafka { .. } if transaction.is_none() => Scope::OwnedOrFree,
-            CommitKind::Kafka { .. } | CommitKind::Own => Scope::Owned,
+        let dialect = match kind {
+            CommitKind::Own => Dialect::Own,
+            CommitKind::Kafka { .. } => Dialect::Kafka,
         };
         let group = self
             .group(&request.group_id)
             .map(|(_, stored, live)| (stored, live));
-        let response = offsets::commit(group, request, removed, scope, turn)?;
+        let response = offsets::commit(group, request, removed, is_allowed, dialect, turn)?;
         if let Some(transaction) = &transaction {
             let stored = |group_id: &GroupId| self.groups.get(group_id).map(|group| &group.stored);
             let checked =

@@ -21,10 +21,8 @@ highwater_protocol::mutants! {
     EarlierOffsetReturns,
     /// A marker that finds no pending offsets is acknowledged without a write, also by a former coordinator that lacks them.
     EmptyMarkerNotWritten,
-    /// The offset that a member of Kafka has in a deleted topic is stored for the new topic of that name.
-    OffsetOutlivesTopic,
-    /// A member of Kafka in its present epoch may commit for the partitions of other members.
-    PresentEpochSuffices,
+    /// A member of Kafka in its present epoch is told that the epoch is stale, and repeats its commit for ever.
+    PresentEpochIsStale,
     /// A classic member whose subscription cannot be read counts as reading nothing, so its offsets can be deleted.
     UnreadableSubscriptionIgnored,
 }

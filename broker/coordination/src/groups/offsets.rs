@@ -1,6 +1,5 @@
 //! Committed offsets: written by the owner of a partition, or while the group has no members.
 
-use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use highwater_protocol::error_code::ErrorCode;
@@ -24,7 +23,7 @@ use super::limits::{
 use super::live::LiveGroup;
 use super::mutant::{self, Mutant};
 use super::origin::{Origin, without_pending};
-use super::stored::{StoredGroup, find, owned_by};
+use super::stored::{StoredGroup, find};
 use super::turn::{GroupId, Turn, refusal};
 use super::{assignment, heartbeat};
 use crate::cluster_image::ClusterImage;
@@ -40,18 +39,8 @@ pub(super) enum Dialect {
     Kafka,
 }
 
-/// The partitions for which the sender of a commit may store offsets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
-    /// Every partition.
-    All,
-    /// Those that it owns.
-    Owned,
-    /// Those that it owns, and in its present epoch also those without an owner.
-    OwnedOrFree,
-}
-
-/// Stores offsets: all of them, or none. Those of the partitions in `removed` are deleted instead.
+/// Stores offsets: all of them, or none. Those of the partitions in `removed` are deleted instead. `is_allowed`: the sender
+/// may commit for every partition.
 ///
 /// # Errors
 /// The reason why the sender may not commit at all.
@@ -59,7 +48,8 @@ pub(super) fn commit(
     group: Option<(&StoredGroup, &mut LiveGroup)>,
     request: OffsetCommitRequest,
     removed: &BTreeSet<TopicPartition>,
-    scope: Scope,
+    is_allowed: bool,
+    dialect: Dialect,
     turn: &mut Turn<'_>,
 ) -> Result<OffsetCommitResponse, ShardRefusal> {
     if request.transaction.is_some() && !removed.is_empty() {
@@ -79,9 +69,9 @@ pub(super) fn commit(
         return Err(refusal(ErrorCode::InvalidRequest, message));
     }
     let stored = group.as_ref().map(|(stored, _)| *stored);
-    let committer = match scope {
-        Scope::All => Committer::Anybody,
-        Scope::Owned | Scope::OwnedOrFree => committer(group, &request, scope)?,
+    let committer = match is_allowed {
+        true => Committer::Anybody,
+        false => committer(group, &request, dialect)?,
     };
     let partitions = request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
@@ -108,12 +98,8 @@ pub(super) fn commit(
                 topic_id,
                 partition: partition.partition,
             };
-            let is_obsolete = committer.means_deleted_topic(at, turn.at.cluster);
             let checked = check_partition(at, turn.at.cluster)
-                .and_then(|()| match is_obsolete {
-                    true => Ok(()),
-                    false => committer.check(at),
-                })
+                .and_then(|()| committer.check(at))
                 .and_then(|()| check_metadata(&partition));
             let (error, message) = match checked {
                 Ok(()) => (ErrorCode::None, None),
@@ -128,10 +114,7 @@ pub(super) fn commit(
                 committer: origin.committer,
                 number: origin.number(at),
             };
-            // It shares the fate of the other offsets of its topic. In the new one, it would skip records.
-            if !is_obsolete {
-                records.push((at, value));
-            }
+            records.push((at, value));
             GroupPartitionResult {
                 partition: at.partition,
                 error,
@@ -175,9 +158,7 @@ pub(super) fn commit(
         .collect();
     let replaced_pending = match (&request.transaction, stored) {
         (None, Some(stored)) if !mutant::is_on(Mutant::EarlierOffsetReturns) => {
-            let mut replaced = partitions;
-            replaced.retain(|at| !committer.means_deleted_topic(*at, turn.at.cluster));
-            without_pending(stored, &replaced, &request.group_id)
+            without_pending(stored, &partitions, &request.group_id)
         }
         _ => Vec::new(),
     };
@@ -223,58 +204,16 @@ pub(super) fn commit(
 enum Committer<'a> {
     /// The group has no members, so nobody owns its partitions.
     Anybody,
-    /// A member, in the epoch that it knows.
-    Member(&'a MemberValue, GroupEpoch),
-    /// A member with Kafka's protocol, in its present epoch and outside a transaction. It must not hear that its epoch is
-    /// stale: librdkafka would repeat the commit for ever, and never give up its partitions.
-    Present {
-        group: &'a StoredGroup,
-        member: &'a MemberValue,
-        /// The numbers of the partitions that it still owns in deleted topics.
-        deleted: OnceCell<BTreeSet<PartitionId>>,
-    },
-}
-
-fn owns(member: &MemberValue, at: TopicPartition) -> bool {
-    find(&member.assigned, at).is_some() || find(&member.revoking, at).is_some()
+    /// A member, in the epoch that it knows, and the error for a partition that it does not own.
+    Member(&'a MemberValue, GroupEpoch, ErrorCode),
 }
 
 impl Committer<'_> {
-    /// Whether the offset is one of a deleted topic. Kafka's clients commit by name, which may be that of a new topic by now.
-    fn means_deleted_topic(&self, at: TopicPartition, cluster: &ClusterImage) -> bool {
-        let Self::Present {
-            member, deleted, ..
-        } = self
-        else {
-            return false;
-        };
-        if owns(member, at) || mutant::is_on(Mutant::OffsetOutlivesTopic) {
-            return false;
-        }
-        let deleted = deleted.get_or_init(|| {
-            owned_by(member)
-                .filter(|owned| cluster.topic_by_id(owned.at.topic_id).is_none())
-                .map(|owned| owned.at.partition)
-                .collect()
-        });
-        deleted.contains(&at.partition)
-    }
-
     /// A member may commit for a partition if it has owned it since the epoch that it knows, or longer. So a commit does
     /// not fail because the epoch has risen since the records were read, and a former owner is refused (KIP-1251).
     fn check(&self, at: TopicPartition) -> Result<(), Problem> {
-        let (member, epoch) = match self {
-            Self::Anybody => return Ok(()),
-            Self::Member(member, epoch) => (member, epoch),
-            Self::Present { group, member, .. } => {
-                let is_taken = group.owner(at).is_some() && !owns(member, at);
-                if is_taken && !mutant::is_on(Mutant::PresentEpochSuffices) {
-                    // Clients report this as a failed commit. They neither repeat it nor leave the group.
-                    let message = "another member owns the partition".to_owned();
-                    return Err((ErrorCode::UnknownMember, message));
-                }
-                return Ok(());
-            }
+        let Self::Member(member, epoch, not_owner) = self else {
+            return Ok(());
         };
         let owned = find(&member.assigned, at).or_else(|| find(&member.revoking, at));
         match owned {
@@ -287,7 +226,7 @@ impl Committer<'_> {
                 ),
             )),
             None => Err((
-                ErrorCode::StaleMemberEpoch,
+                *not_owner,
                 "the member does not own the partition".to_owned(),
             )),
         }
@@ -298,7 +237,7 @@ impl Committer<'_> {
 fn committer<'a>(
     group: Option<(&'a StoredGroup, &mut LiveGroup)>,
     request: &OffsetCommitRequest,
-    scope: Scope,
+    dialect: Dialect,
 ) -> Result<Committer<'a>, ShardRefusal> {
     let Some(sender) = &request.member else {
         let has_members = group.is_some_and(|(stored, live)| live.has_members(stored));
@@ -323,14 +262,17 @@ fn committer<'a>(
         );
         return Err(refusal(ErrorCode::FencedMemberEpoch, message));
     }
-    if scope == Scope::OwnedOrFree && sender.member_epoch == member.epoch {
-        return Ok(Committer::Present {
-            group: stored,
-            member,
-            deleted: OnceCell::new(),
-        });
-    }
-    Ok(Committer::Member(member, sender.member_epoch))
+    // librdkafka repeats a stale commit before it gives up partitions: in the present epoch, for ever. After
+    // `UnknownMember`, Kafka's clients report a failed commit and stay in the group.
+    let is_final = dialect == Dialect::Kafka
+        && request.transaction.is_none()
+        && sender.member_epoch == member.epoch
+        && !mutant::is_on(Mutant::PresentEpochIsStale);
+    let not_owner = match is_final {
+        true => ErrorCode::UnknownMember,
+        false => ErrorCode::StaleMemberEpoch,
+    };
+    Ok(Committer::Member(member, sender.member_epoch, not_owner))
 }
 
 /// Offsets are accepted only for partitions that this broker knows. Only then does a topic that is missing later mean a

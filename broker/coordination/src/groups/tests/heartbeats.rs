@@ -567,7 +567,7 @@ fn a_member_of_kafka_in_its_present_epoch_is_never_stale() {
         (1, at("a", 2), ErrorCode::StaleMemberEpoch),
         (2, at("a", 2), ErrorCode::UnknownMember),
         (2, at("a", 0), ErrorCode::None),
-        (2, at("b", 0), ErrorCode::None),
+        (2, at("b", 0), ErrorCode::UnknownMember),
     ] {
         assert_eq!(commit_of_kafka(&mut host, "x", epoch, at), expected);
         let stored = (expected == ErrorCode::None).then_some(7);
@@ -579,7 +579,7 @@ fn a_member_of_kafka_in_its_present_epoch_is_never_stale() {
 
 /// The member commits by name before it gives the partition up, and must then read the new topic from its start.
 #[test]
-fn an_offset_in_a_deleted_topic_is_accepted_and_dropped() {
+fn an_offset_in_a_deleted_topic_is_not_stored_for_its_successor() {
     let mut host = two_members();
     host.change(&MetadataRecord::TopicDeleted { id: topic("a") });
     host.change(&MetadataRecord::TopicCreated {
@@ -591,7 +591,10 @@ fn an_offset_in_a_deleted_topic_is_accepted_and_dropped() {
         configs: Vec::new(),
     });
     let new = at("new", 0);
-    assert_eq!(commit_of_kafka(&mut host, "x", 2, new), ErrorCode::None);
+    assert_eq!(
+        commit_of_kafka(&mut host, "x", 2, new),
+        ErrorCode::UnknownMember
+    );
     assert_eq!(host.fetch(GROUP, new), None);
 }
 
