@@ -14,8 +14,8 @@
 //! - *Every end changes the epoch.* So no request of an ended transaction can concern the next one.
 //! - *Prepare is the point of no return.* The producer gets its response when this state is committed, and the markers
 //!   are sent only then: they are the response to a request of their own ([`Request::Markers`]).
-//! - *A transaction that timed out does not end its producer.* The producer is told to abort, gets the next epoch, and
-//!   continues. Only another producer with the transactional id stops it.
+//! - *A transaction that timed out does not fence a version 2 producer.* It gets an abortable error and then the next
+//!   epoch, and continues. Only another producer with the transactional id fences it.
 //! - *Held requests* are decided as soon as the transaction has ended, in the order of their arrival. So the producer
 //!   need not ask again and again, and begins its next transaction without a delay.
 //! - *Epochs end.* After the epoch [`Settings::epoch_max`] the producer gets a new producer id. The epoch after it is

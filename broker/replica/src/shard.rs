@@ -274,7 +274,7 @@ impl<M: Machine> Shard<M> {
             return false;
         };
         // A request may have started the sessions before the rival was gone. Decided changes are still answered when they
-        // commit: a repeated deletion would be told that there is nothing to delete.
+        // commit: the retry of a deletion would fail with `GroupNotFound`.
         if had_rival {
             if serving.restart_timeouts(&not_coordinator()).is_err() {
                 end(&mut state);

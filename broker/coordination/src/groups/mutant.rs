@@ -21,7 +21,7 @@ highwater_protocol::mutants! {
     EarlierOffsetReturns,
     /// A marker that finds no pending offsets is acknowledged without a write, also by a former coordinator that lacks them.
     EmptyMarkerNotWritten,
-    /// A member of Kafka in its present epoch is told that the epoch is stale, and repeats its commit for ever.
+    /// A Kafka consumer with the current epoch gets `StaleMemberEpoch`, and retries its commit indefinitely.
     PresentEpochIsStale,
     /// A classic member whose subscription cannot be read counts as reading nothing, so its offsets can be deleted.
     UnreadableSubscriptionIgnored,

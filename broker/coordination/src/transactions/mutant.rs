@@ -29,8 +29,8 @@ highwater_protocol::mutants! {
     OutdatedConnectionCounts,
     /// A new coordinator lets the first request that it sees end a transaction of version 1, however late it is.
     UnknownConnectionCounts,
-    /// A producer of version 1 whose transaction has timed out is told to abort, which it cannot do.
+    /// After a transaction timeout, a version 1 producer gets an abortable error instead of `ProducerFenced`.
     TimeoutDoesNotFence,
-    /// A producer of version 1 with the id of another transactional id is told that it is fenced.
+    /// A version 1 request with a foreign producer id gets `ProducerFenced` instead of `TransactionNotFound`.
     ForeignIdIsFenced,
 }

@@ -30,7 +30,7 @@ const FENCED: &str = "the transaction was aborted after its timeout, or another 
 ///
 /// # Errors
 /// `TransactionNotFound` for a foreign producer id, and `ProducerFenced` for another epoch: Kafka Streams recovers from
-/// that, and shuts down if it is told to abort.
+/// fencing, but shuts down on an abortable error.
 pub(super) fn check_sender(
     transaction: &Transaction,
     request: &ProducerRequest,

@@ -343,7 +343,7 @@ fn list_offsets(shared: &Shared, request: &m::ListOffsetsRequest) -> m::ListOffs
             .iter()
             .any(|(name, topic)| topic.id == id && unheard.contains(name))
         {
-            return Err(Refused::new(ErrorCode::UnknownTopicId, "not heard of yet"));
+            return Err(Refused::new(ErrorCode::UnknownTopicId, "unknown topic id"));
         }
         let log = led_log(shared, &topics, id, asked.partition)?;
         let offset = match asked.spec {
