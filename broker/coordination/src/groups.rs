@@ -126,20 +126,24 @@ struct Group {
     live: LiveGroup,
 }
 
-/// The protocol of a commit.
-#[derive(Debug, Clone, Copy)]
-enum CommitKind<'a> {
+/// The protocol of a commit, and what only Kafka's has: see [`GroupRequest::CommitClassic`].
+#[derive(Debug)]
+struct CommitKind {
+    dialect: Dialect,
+    removed: BTreeSet<TopicPartition>,
+    /// Name of a static member.
+    instance_id: Option<String>,
+    verified_from: Option<Moment>,
+}
+
+impl CommitKind {
     /// Highwater's own.
-    Own,
-    /// Kafka's.
-    Kafka {
-        /// See [`GroupRequest::CommitClassic`].
-        removed: &'a BTreeSet<TopicPartition>,
-        /// Name of a static member.
-        instance_id: Option<&'a str>,
-        /// See [`GroupRequest::CommitClassic`].
-        verified_from: Option<Moment>,
-    },
+    const OWN: Self = Self {
+        dialect: Dialect::Own,
+        removed: BTreeSet::new(),
+        instance_id: None,
+        verified_from: None,
+    };
 }
 
 /// A group whose stored state does not change while a decision is made.
@@ -240,7 +244,7 @@ impl Groups {
                 return self.carry_out(ticket, request, turn);
             }
             GroupRequest::Commit(request) => {
-                GroupReply::Commit(self.commit(request, CommitKind::Own, turn)?)
+                GroupReply::Commit(self.commit(request, &CommitKind::OWN, turn)?)
             }
             GroupRequest::CommitClassic {
                 request,
@@ -248,12 +252,13 @@ impl Groups {
                 instance_id,
                 verified_from,
             } => {
-                let kind = CommitKind::Kafka {
-                    removed: &removed,
-                    instance_id: instance_id.as_deref(),
+                let kind = CommitKind {
+                    dialect: Dialect::Kafka,
+                    removed,
+                    instance_id,
                     verified_from,
                 };
-                GroupReply::Commit(self.commit(request, kind, turn)?)
+                GroupReply::Commit(self.commit(request, &kind, turn)?)
             }
             GroupRequest::Fetch { group, stable_only } => {
                 let stored = self
@@ -319,40 +324,29 @@ impl Groups {
     fn commit(
         &mut self,
         request: OffsetCommitRequest,
-        kind: CommitKind<'_>,
+        kind: &CommitKind,
         turn: &mut Turn<'_>,
     ) -> Result<OffsetCommitResponse, ShardRefusal> {
-        let (removed, instance_id, verified_from) = match kind {
-            CommitKind::Own => (&BTreeSet::new(), None, None),
-            CommitKind::Kafka {
-                removed,
-                instance_id,
-                verified_from,
-            } => (removed, instance_id, verified_from),
-        };
+        let (dialect, instance_id) = (kind.dialect, kind.instance_id.as_deref());
         check_group_id(&request.group_id)?;
         let transaction = request.transaction.clone();
         let is_allowed = match (&request.member, self.group(&request.group_id)) {
             // Older clients do not name a member in a transaction.
-            (None, _) => matches!(kind, CommitKind::Kafka { .. }) && transaction.is_some(),
+            (None, _) => dialect == Dialect::Kafka && transaction.is_some(),
             (Some(member), Some(group)) => {
                 classic::may_commit(group, member, instance_id, transaction.is_some(), turn)?
             }
             (Some(_), None) => false,
         };
-        let dialect = match kind {
-            CommitKind::Own => Dialect::Own,
-            CommitKind::Kafka { .. } => Dialect::Kafka,
-        };
         let group = self
             .group(&request.group_id)
             .map(|(_, stored, live)| (stored, live));
-        let response = offsets::commit(group, request, removed, is_allowed, dialect, turn)?;
+        let response = offsets::commit(group, request, &kind.removed, is_allowed, dialect, turn)?;
         if let Some(transaction) = &transaction {
             let stored = |group_id: &GroupId| self.groups.get(group_id).map(|group| &group.stored);
             let checked =
                 self.producers
-                    .check(transaction, verified_from, turn.records.iter(), stored);
+                    .check(transaction, kind.verified_from, turn.records.iter(), stored);
             if let Err(refusal) = checked {
                 turn.records.clear();
                 return Err(refusal);

@@ -14,6 +14,7 @@ use highwater_protocol::group_record::{ClassicProtocol, GroupValue, MemberValue}
 use highwater_protocol::ids::{GroupEpoch, TopicId};
 use highwater_protocol::messages::{GroupEngine, GroupState};
 
+use super::draft::Draft;
 use super::heartbeat::unknown_member;
 use super::live::{LiveGroup, Session};
 use super::mutant::{self, Mutant};
@@ -75,6 +76,25 @@ pub struct ClassicJoined {
     pub member_id: String,
     /// For the leader: all members.
     pub members: Vec<ClassicMember>,
+}
+
+impl ClassicJoined {
+    /// The response to a member of the generation in a draft.
+    fn of(draft: &Draft<'_>, id: &str) -> Self {
+        let value = &draft.value;
+        Self {
+            generation: value.epoch,
+            protocol_type: value.protocol_type.clone(),
+            protocol: value.assignor.clone(),
+            leader: value.leader.clone(),
+            skip_assignment: false,
+            member_id: id.to_owned(),
+            members: match value.leader == id {
+                true => join::as_leader_sees(draft.members(), &value.assignor),
+                false => Vec::new(),
+            },
+        }
+    }
 }
 
 /// A member, as the leader of its group sees it.
@@ -208,6 +228,12 @@ impl Rebalance {
         }
     }
 
+    /// Whether this member has joined, and still waits for the response.
+    fn has_joined(&self, id: &str) -> bool {
+        let joining = self.joined.get(id);
+        joining.is_some_and(|joining| joining.ticket.is_some())
+    }
+
     /// Whether anybody has joined.
     pub(super) fn has_members(&self) -> bool {
         self.joined.values().any(|joining| joining.ticket.is_some())
@@ -249,6 +275,18 @@ impl<'a, 't> Classic<'a, 't> {
 
     pub(super) fn state(&self) -> ClassicState {
         state(self.stored, self.live)
+    }
+
+    /// The protocol of the stored generation.
+    fn chosen(&self) -> &'a str {
+        let value = self.stored.value.as_ref();
+        value.map_or("", |value| &value.assignor)
+    }
+
+    /// Whether a member leads the stored generation.
+    fn leads(&self, id: &str) -> bool {
+        let value = self.stored.value.as_ref();
+        value.is_some_and(|value| value.leader == id)
     }
 
     /// The topics to which members subscribe, also those that are joining. `None` if a subscription cannot be read.

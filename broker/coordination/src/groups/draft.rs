@@ -10,7 +10,7 @@ use highwater_protocol::group_record::{
 use highwater_protocol::ids::{GroupEpoch, Timestamp};
 use highwater_protocol::messages::GroupEngine;
 
-use super::limits::{member_bytes, target_bytes};
+use super::limits::{ID_BYTES_MAX, member_bytes, shorten, target_bytes};
 use super::rebalances::RebalanceReason;
 use super::stored::{StoredGroup, owned_by};
 use super::subscription::TopicSizes;
@@ -47,6 +47,33 @@ pub(super) const fn new_group() -> GroupValue {
     }
 }
 
+/// A member that has just joined, before it says what it wants.
+pub(super) fn new_member(
+    client_name: &str,
+    client_host: &str,
+    session_timeout_ms: u32,
+    rebalance_timeout_ms: u32,
+) -> MemberValue {
+    MemberValue {
+        instance_id: None,
+        rack: None,
+        client_name: shorten(client_name, ID_BYTES_MAX),
+        client_host: shorten(client_host, ID_BYTES_MAX),
+        session_timeout_ms,
+        rebalance_timeout_ms,
+        epoch: GroupEpoch::ZERO,
+        previous_epoch: GroupEpoch::ZERO,
+        is_away: false,
+        topics: Vec::new(),
+        pattern: None,
+        assignor: None,
+        assigned: Vec::new(),
+        revoking: Vec::new(),
+        protocols: Vec::new(),
+        assignment: bytes::Bytes::new(),
+    }
+}
+
 impl<'a> Draft<'a> {
     pub(super) fn new(group_id: &'a GroupId, stored: &'a StoredGroup) -> Self {
         Self {
@@ -71,9 +98,8 @@ impl<'a> Draft<'a> {
 
     /// All members, in no particular order.
     pub(super) fn members(&self) -> impl Iterator<Item = (&MemberId, &MemberValue)> {
-        let stored = self.stored.members.iter();
+        let stored = self.stored.all_members();
         let unchanged = stored.filter(|(id, _)| !self.members.contains_key(*id));
-        let unchanged = unchanged.map(|(id, member)| (id, &**member));
         let changed = self.members.iter();
         unchanged.chain(changed.filter_map(|(id, member)| Some((id, member.as_deref()?))))
     }

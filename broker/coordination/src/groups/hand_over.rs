@@ -141,17 +141,19 @@ pub(super) fn by_topic(partitions: impl Iterator<Item = TopicPartition>) -> Vec<
     topics
 }
 
+/// The partitions of a topic in a message, in its order.
+pub(super) fn partitions_of(topic: &PartitionsOfTopic) -> impl Iterator<Item = TopicPartition> {
+    let topic_id = topic.topic_id;
+    let partitions = topic.partitions.iter();
+    partitions.map(move |partition| TopicPartition {
+        topic_id,
+        partition: *partition,
+    })
+}
+
 /// Partitions of a message, sorted and without duplicates.
 pub(super) fn flat(topics: &[PartitionsOfTopic]) -> Vec<TopicPartition> {
-    let partitions = topics.iter().flat_map(|topic| {
-        let topic_id = topic.topic_id;
-        let partitions = topic.partitions.iter();
-        partitions.map(move |partition| TopicPartition {
-            topic_id,
-            partition: *partition,
-        })
-    });
-    let mut partitions: Vec<_> = partitions.collect();
+    let mut partitions: Vec<_> = topics.iter().flat_map(partitions_of).collect();
     partitions.sort();
     partitions.dedup();
     partitions

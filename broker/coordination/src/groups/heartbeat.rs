@@ -10,12 +10,9 @@ use highwater_protocol::messages::{
 };
 
 use super::classic::{self, ClassicState};
-use super::draft::Draft;
+use super::draft::{Draft, new_member};
 use super::hand_over::{advance, advance_waiting, flat, release, respond};
-use super::limits::{
-    ID_BYTES_MAX, MEMBERS_MAX, PROFILES_BYTES_MAX, check_name, check_timeouts, profile_bytes,
-    shorten,
-};
+use super::limits::{MEMBERS_MAX, PROFILES_BYTES_MAX, check_name, check_timeouts, profile_bytes};
 use super::live::{LiveGroup, Session};
 use super::mutant::{self, Mutant};
 use super::rebalances::RebalanceReason;
@@ -105,7 +102,8 @@ fn join(
     client: &Client,
     turn: &mut Turn<'_>,
 ) -> Result<(), ShardRefusal> {
-    check_timeouts(request.session_timeout_ms, request.rebalance_timeout_ms)?;
+    let (session_ms, rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
+    check_timeouts(session_ms, rebalance_ms)?;
     for (what, name) in [
         ("instance id", &request.instance_id),
         ("rack", &request.rack),
@@ -113,12 +111,10 @@ fn join(
         name.as_deref()
             .map_or(Ok(()), |name| check_name(what, name))?;
     }
-    let subscription = request.subscription.ok_or_else(|| {
-        refusal(
-            ErrorCode::InvalidRequest,
-            "a member joins with a subscription",
-        )
-    })?;
+    let Some(subscription) = request.subscription else {
+        let message = "a member joins with a subscription";
+        return Err(refusal(ErrorCode::InvalidRequest, message));
+    };
     let id: MemberId = Arc::from(request.member_id);
 
     // The member's own earlier state, or that of the static member whose place it takes.
@@ -145,20 +141,7 @@ fn join(
     let mut member = MemberValue {
         instance_id: request.instance_id,
         rack: request.rack,
-        client_name: shorten(&client.name, ID_BYTES_MAX),
-        client_host: shorten(&client.host, ID_BYTES_MAX),
-        session_timeout_ms: request.session_timeout_ms,
-        rebalance_timeout_ms: request.rebalance_timeout_ms,
-        epoch: GroupEpoch::ZERO,
-        previous_epoch: GroupEpoch::ZERO,
-        is_away: false,
-        topics: Vec::new(),
-        pattern: None,
-        assignor: None,
-        assigned: Vec::new(),
-        revoking: Vec::new(),
-        protocols: Vec::new(),
-        assignment: bytes::Bytes::new(),
+        ..new_member(&client.name, &client.host, session_ms, rebalance_ms)
     };
     let others = draft.members().filter(|(other, _)| **other != id);
     subscribe(&mut member, subscription, others.map(|(_, member)| member))?;

@@ -6,17 +6,16 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::{
     GroupRecord, MemberValue, OffsetValue, PendingOffsetValue, TopicPartition,
 };
-use highwater_protocol::ids::{GroupEpoch, PartitionId, TopicId};
+use highwater_protocol::ids::{GroupEpoch, TopicId};
 use highwater_protocol::messages::{
     CommittedOffset, GroupEngine, GroupPartitionResult, GroupTopicResult, OffsetCommitPartition,
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchPartition, OffsetFetchTopic,
-    PartitionsOfTopic,
 };
 
 use super::classic::{self, Classic, ClassicState};
 use super::draft::Draft;
-use super::hand_over::by_topic;
+use super::hand_over::{by_topic, partitions_of};
 use super::limits::{
     COMMIT_PARTITIONS_MAX, LARGEST_STEP_BYTES, METADATA_BYTES_MAX, offset_bytes, record_bytes,
 };
@@ -314,14 +313,7 @@ pub(super) fn fetch(
     };
     let asked = request.topics.map(|topics| {
         // A partition that is named many times is answered once: each answer has the text of its commit.
-        let partitions = topics.iter().flat_map(|topic| {
-            let at = |partition: &PartitionId| TopicPartition {
-                topic_id: topic.topic_id,
-                partition: *partition,
-            };
-            topic.partitions.iter().map(at)
-        });
-        let once: BTreeSet<TopicPartition> = partitions.collect();
+        let once: BTreeSet<TopicPartition> = topics.iter().flat_map(partitions_of).collect();
         let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
         if once.len() == count {
             topics
@@ -356,7 +348,7 @@ pub(super) fn fetch(
     };
     let topics = topics.into_iter().map(|topic| OffsetFetchTopic {
         topic_id: topic.topic_id,
-        partitions: on_partitions(&topic, read),
+        partitions: partitions_of(&topic).map(read).collect(),
     });
     OffsetFetchGroupResult {
         group_id: request.group_id,
@@ -364,20 +356,6 @@ pub(super) fn fetch(
         message: None,
         topics: topics.collect(),
     }
-}
-
-fn on_partitions<T>(
-    topic: &PartitionsOfTopic,
-    mut result: impl FnMut(TopicPartition) -> T,
-) -> Vec<T> {
-    let partitions = topic.partitions.iter();
-    let partitions = partitions.map(|partition| {
-        result(TopicPartition {
-            topic_id: topic.topic_id,
-            partition: *partition,
-        })
-    });
-    partitions.collect()
 }
 
 /// Deletes offsets, except in topics that members subscribe to.
@@ -430,7 +408,7 @@ pub(super) fn delete(
         };
         GroupTopicResult {
             topic_id: topic.topic_id,
-            partitions: on_partitions(topic, delete),
+            partitions: partitions_of(topic).map(delete).collect(),
         }
     });
     let topics = topics.collect();

@@ -115,6 +115,11 @@ impl StoredGroup {
         known.map_or_else(|| Arc::from(member_id), Arc::clone)
     }
 
+    /// All members, by id.
+    pub(super) fn all_members(&self) -> impl Iterator<Item = (&MemberId, &MemberValue)> {
+        self.members.iter().map(|(id, member)| (id, &**member))
+    }
+
     /// The owner of a partition.
     pub(super) fn owner(&self, at: TopicPartition) -> Option<&MemberId> {
         self.owners.get(&at)
@@ -146,7 +151,7 @@ impl StoredGroup {
         let Some(value) = self.value.as_ref().filter(|_| !self.members.is_empty()) else {
             return GroupState::Empty;
         };
-        let is_settled = |id: &MemberId, member: &MemberValue| {
+        let is_settled = |(id, member): (&MemberId, &MemberValue)| {
             let shall_own = self.targets.get(id).map_or(0, Vec::len);
             member.epoch == value.target_epoch
                 && member.revoking.is_empty()
@@ -154,11 +159,7 @@ impl StoredGroup {
         };
         if value.target_epoch < value.epoch {
             GroupState::Assigning
-        } else if self
-            .members
-            .iter()
-            .all(|(id, member)| is_settled(id, member))
-        {
+        } else if self.all_members().all(is_settled) {
             GroupState::Stable
         } else {
             GroupState::Reconciling

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::group_record::{ClassicProtocol, MemberValue};
-use highwater_protocol::ids::GroupEpoch;
+use highwater_protocol::group_record::MemberValue;
 
+use super::rebalance::{choose, protocol_names, supports};
 use super::{
     Classic, ClassicJoin, ClassicJoined, ClassicMember, ClassicState, Joining, generation, holder,
 };
 use crate::groups::GroupReply;
-use crate::groups::draft::Draft;
+use crate::groups::draft::{Draft, new_member};
 use crate::groups::heartbeat::unknown_member;
 use crate::groups::limits::{
-    ID_BYTES_MAX, MEMBERS_MAX, PROFILES_BYTES_MAX, check_name, check_timeouts, profile_bytes,
-    shorten,
+    MEMBERS_MAX, PROFILES_BYTES_MAX, check_name, check_timeouts, profile_bytes,
 };
 use crate::groups::turn::{MemberId, refusal};
 use crate::shard::{ShardRefusal, Ticket};
@@ -35,26 +34,18 @@ impl Classic<'_, '_> {
         request: ClassicJoin,
     ) -> Result<(), ShardRefusal> {
         check(&request)?;
-        let holder = request.instance_id.as_ref();
-        let holder = holder.and_then(|instance| holder_of(&self, instance));
+        let instance = request.instance_id.as_deref();
+        let holder = instance.and_then(|instance| holder(self.stored, self.live, instance));
+        let holder = holder.map(Arc::clone);
         let is_new = request.member_id.is_empty();
         let id: MemberId = if !is_new {
-            super::check_instance(
-                self.stored,
-                self.live,
-                &request.member_id,
-                request.instance_id.as_deref(),
-            )?;
-            let is_invited = self
-                .live
-                .invited
-                .remove(request.member_id.as_str())
-                .is_some();
-            if !is_invited && !self.knows(&request.member_id) {
+            super::check_instance(self.stored, self.live, &request.member_id, instance)?;
+            let invitation = self.live.invited.remove(request.member_id.as_str());
+            if invitation.is_none() && !self.knows(&request.member_id) {
                 return Err(unknown_member());
             }
             Arc::from(request.member_id.as_str())
-        } else if request.joins_twice && request.instance_id.is_none() {
+        } else if request.joins_twice && instance.is_none() {
             return self.invite(ticket, request.fresh_member_id);
         } else {
             Arc::from(request.fresh_member_id.as_str())
@@ -161,15 +152,8 @@ impl Classic<'_, '_> {
             let message = format!("the group has protocols of type {known_type:?}");
             return Err(refusal(ErrorCode::InconsistentGroupProtocol, message));
         }
-        let is_common = |protocol: &&ClassicProtocol| {
-            others.iter().all(|other| {
-                other
-                    .protocols
-                    .iter()
-                    .any(|known| known.name == protocol.name)
-            })
-        };
-        match member.protocols.iter().any(|protocol| is_common(&protocol)) {
+        let mut names = protocol_names(member);
+        match names.any(|name| others.iter().all(|other| supports(other, name))) {
             true => Ok(()),
             false => Err(refusal(
                 ErrorCode::InconsistentGroupProtocol,
@@ -218,31 +202,23 @@ impl Classic<'_, '_> {
         draft.put_member(replaced, None);
         draft.put_member(id, Some(next));
         let members = draft.members().map(|(_, member)| member);
-        if super::rebalance::choose(members) != draft.value.assignor {
+        if choose(members) != draft.value.assignor {
             return false;
         }
         let led = *draft.value.leader == **replaced;
         if led {
             draft.value.leader = id.to_string();
         }
-        let members = match led && may_skip_assignment {
-            true => as_leader_sees(draft.members(), &draft.value.assignor),
-            false => Vec::new(),
-        };
-        let joined = ClassicJoined {
-            generation: draft.value.epoch,
-            protocol_type: draft.value.protocol_type.clone(),
-            protocol: draft.value.assignor.clone(),
-            // A client that cannot skip the assignment must not take itself for the leader: it would assign partitions,
-            // and nobody would ask for them.
-            leader: match led && !may_skip_assignment {
-                true => replaced.to_string(),
-                false => draft.value.leader.clone(),
-            },
-            skip_assignment: led && may_skip_assignment,
-            member_id: id.to_string(),
-            members,
-        };
+        let mut joined = ClassicJoined::of(&draft, id);
+        joined.skip_assignment = led && may_skip_assignment;
+        if !joined.skip_assignment {
+            joined.members = Vec::new();
+        }
+        // A client that cannot skip the assignment must not take itself for the leader: it would assign partitions,
+        // and nobody would ask for them.
+        if led && !may_skip_assignment {
+            joined.leader = replaced.to_string();
+        }
         draft.write(self.turn);
         let fenced = super::fenced();
         self.live
@@ -259,16 +235,11 @@ impl Classic<'_, '_> {
         let Some(present) = self.stored.members.get(id) else {
             return false;
         };
-        let leads = self
-            .stored
-            .value
-            .as_ref()
-            .is_some_and(|value| *value.leader == **id);
         let is_same = present.protocols == member.protocols;
         match self.state() {
             ClassicState::Completing => is_same,
             // A leader that joins again wants to assign the partitions anew.
-            ClassicState::Stable => is_same && !leads,
+            ClassicState::Stable => is_same && !self.leads(id),
             ClassicState::Empty | ClassicState::Preparing => false,
         }
     }
@@ -277,31 +248,20 @@ impl Classic<'_, '_> {
     fn joined(&self, id: &MemberId) -> ClassicJoined {
         let value = self.stored.value.as_ref();
         let leader = value.map(|value| value.leader.clone()).unwrap_or_default();
-        let protocol = value
-            .map(|value| value.assignor.clone())
-            .unwrap_or_default();
-        let members = self
-            .stored
-            .members
-            .iter()
-            .map(|(id, member)| (id, &**member));
+        let protocol = self.chosen().to_owned();
         ClassicJoined {
             generation: generation(self.stored),
             protocol_type: self.protocol_type().to_owned(),
             skip_assignment: false,
             member_id: id.to_string(),
             members: match *leader == **id {
-                true => as_leader_sees(members, &protocol),
+                true => as_leader_sees(self.stored.all_members(), &protocol),
                 false => Vec::new(),
             },
             protocol,
             leader,
         }
     }
-}
-
-fn holder_of(group: &Classic<'_, '_>, instance: &str) -> Option<MemberId> {
-    holder(group.stored, group.live, instance).map(Arc::clone)
 }
 
 /// All members with their metadata for the chosen protocol.
@@ -355,22 +315,11 @@ fn check(request: &ClassicJoin) -> Result<(), ShardRefusal> {
 }
 
 fn member_of(request: &ClassicJoin) -> MemberValue {
+    let (name, host) = (&request.client_name, &request.client_host);
+    let (session_ms, rebalance_ms) = (request.session_timeout_ms, request.rebalance_timeout_ms);
     MemberValue {
         instance_id: request.instance_id.clone(),
-        rack: None,
-        client_name: shorten(&request.client_name, ID_BYTES_MAX),
-        client_host: shorten(&request.client_host, ID_BYTES_MAX),
-        session_timeout_ms: request.session_timeout_ms,
-        rebalance_timeout_ms: request.rebalance_timeout_ms,
-        epoch: GroupEpoch::ZERO,
-        previous_epoch: GroupEpoch::ZERO,
-        is_away: false,
-        topics: Vec::new(),
-        pattern: None,
-        assignor: None,
-        assigned: Vec::new(),
-        revoking: Vec::new(),
         protocols: request.protocols.clone(),
-        assignment: bytes::Bytes::new(),
+        ..new_member(name, host, session_ms, rebalance_ms)
     }
 }

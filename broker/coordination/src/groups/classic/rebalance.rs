@@ -7,10 +7,7 @@ use highwater_protocol::group_record::MemberValue;
 use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages::GroupEngine;
 
-use super::join::as_leader_sees;
-use super::{
-    Classic, ClassicJoined, ClassicState, Joining, Rebalance, generation, rebalance_in_progress,
-};
+use super::{Classic, ClassicJoined, ClassicState, Rebalance, generation, rebalance_in_progress};
 use crate::groups::GroupReply;
 use crate::groups::draft::Draft;
 use crate::groups::heartbeat::unknown_member;
@@ -35,13 +32,9 @@ impl<'a> Classic<'a, '_> {
             .retain(|id, _| stored.members.contains_key(id));
         let mut gone = Vec::new();
         for (id, member) in &stored.members {
-            let is_joining = self.live.rebalance.as_ref().is_some_and(|rebalance| {
-                rebalance.left.contains(id)
-                    || rebalance
-                        .joined
-                        .get(id)
-                        .is_some_and(|joining| joining.ticket.is_some())
-            });
+            let rebalance = self.live.rebalance.as_ref();
+            let is_joining =
+                rebalance.is_some_and(|next| next.left.contains(id) || next.has_joined(id));
             let is_completing = self.state() == ClassicState::Completing;
             let session = self.live.sessions.entry(Arc::clone(id)).or_insert_with(|| {
                 Session::until(self.turn.after(member.session_timeout_ms.into()))
@@ -54,17 +47,9 @@ impl<'a> Classic<'a, '_> {
                     .wake_at(self.turn.after(u64::from(member.session_timeout_ms) / 2));
                 continue;
             }
-            let overdue = match is_completing {
-                true => {
-                    let timeout = member.rebalance_timeout_ms.into();
-                    Some(
-                        *session
-                            .overdue_at
-                            .get_or_insert_with(|| self.turn.after(timeout)),
-                    )
-                }
-                false => None,
-            };
+            let timeout = member.rebalance_timeout_ms.into();
+            let overdue = session.overdue_at.unwrap_or(self.turn.after(timeout));
+            let overdue = is_completing.then_some(overdue);
             session.overdue_at = overdue;
             if session.until <= now || overdue.is_some_and(|overdue| overdue <= now) {
                 gone.push(Arc::clone(id));
@@ -86,11 +71,7 @@ impl<'a> Classic<'a, '_> {
 
     /// The members of the next generation, as far as they are known.
     pub(super) fn next_members(&self) -> Vec<(&MemberId, &MemberValue)> {
-        let stored = self
-            .stored
-            .members
-            .iter()
-            .map(|(id, member)| (id, &**member));
+        let stored = self.stored.all_members();
         let Some(rebalance) = &self.live.rebalance else {
             return stored.collect();
         };
@@ -106,17 +87,11 @@ impl<'a> Classic<'a, '_> {
     }
 
     pub(super) fn protocol_type(&self) -> &str {
-        let of_next = self
-            .live
-            .rebalance
-            .as_ref()
-            .map(|rebalance| rebalance.protocol_type.as_str());
-        let of_present = self
-            .stored
-            .value
-            .as_ref()
-            .map(|value| value.protocol_type.as_str());
-        of_next.or(of_present).unwrap_or_default()
+        match (&self.live.rebalance, &self.stored.value) {
+            (Some(next), _) => &next.protocol_type,
+            (None, Some(present)) => &present.protocol_type,
+            (None, None) => "",
+        }
     }
 
     /// All members have to join the next generation.
@@ -166,11 +141,8 @@ impl<'a> Classic<'a, '_> {
         let Some(rebalance) = &mut self.live.rebalance else {
             return;
         };
-        if let Some(Joining {
-            ticket: Some(ticket),
-            ..
-        }) = rebalance.joined.remove(id)
-        {
+        let joining = rebalance.joined.remove(id);
+        if let Some(ticket) = joining.and_then(|joining| joining.ticket) {
             self.turn.answer(ticket, GroupReply::Refused(why.clone()));
         }
         if self.stored.members.contains_key(id) {
@@ -188,14 +160,9 @@ impl<'a> Classic<'a, '_> {
             self.live.rebalance = None;
             return;
         }
-        let has_joined = |id: &MemberId| {
-            rebalance
-                .joined
-                .get(id)
-                .is_some_and(|joining| joining.ticket.is_some())
-        };
         let members = self.stored.members.iter();
-        let missing = members.filter(|(id, _)| !rebalance.left.contains(*id) && !has_joined(id));
+        let missing =
+            members.filter(|(id, _)| !rebalance.left.contains(*id) && !rebalance.has_joined(id));
         let missing: Vec<(&MemberId, bool)> = missing
             .map(|(id, member)| (id, member.instance_id.is_some()))
             .collect();
@@ -234,12 +201,8 @@ impl<'a> Classic<'a, '_> {
         }
         // The tickets go with the answers. If those are not written, the members join again.
         let joined = rebalance.joined.iter_mut().filter_map(|(id, joining)| {
-            Some((
-                joining.order,
-                Arc::clone(id),
-                joining.ticket.take()?,
-                &joining.member,
-            ))
+            let ticket = joining.ticket.take()?;
+            Some((joining.order, Arc::clone(id), ticket, &joining.member))
         });
         let mut joined: Vec<_> = joined.collect();
         // They need time for that, also if the time of the rebalance is over.
@@ -280,24 +243,21 @@ impl<'a> Classic<'a, '_> {
             let session = session.or_insert_with(|| Session::until(self.turn.at.now));
             session.renew(Some(member), self.turn);
             session.overdue_at = None;
-            let members = match *draft.value.leader == *id {
-                true => as_leader_sees(draft.members(), &draft.value.assignor),
-                false => Vec::new(),
-            };
-            let joined = ClassicJoined {
-                generation: draft.value.epoch,
-                protocol_type: draft.value.protocol_type.clone(),
-                protocol: draft.value.assignor.clone(),
-                leader: draft.value.leader.clone(),
-                skip_assignment: false,
-                member_id: id.to_string(),
-                members,
-            };
+            let joined = ClassicJoined::of(&draft, &id);
             self.turn.answer(ticket, GroupReply::JoinClassic(joined));
         }
         self.turn.wake_at(self.turn.at.now);
         draft.write(self.turn);
     }
+}
+
+/// The names of a member's protocols, the preferred one first.
+pub(super) fn protocol_names(member: &MemberValue) -> impl Iterator<Item = &str> {
+    member.protocols.iter().map(|known| known.name.as_str())
+}
+
+pub(super) fn supports(member: &MemberValue, protocol: &str) -> bool {
+    protocol_names(member).any(|name| name == protocol)
 }
 
 /// The protocol that all members support and most prefer; among equals the first by name.
@@ -306,24 +266,11 @@ pub(super) fn choose<'a>(members: impl Iterator<Item = &'a MemberValue>) -> Stri
     let Some(first) = members.first() else {
         return String::new();
     };
-    let supports = |member: &MemberValue, name: &str| {
-        member
-            .protocols
-            .iter()
-            .any(|protocol| protocol.name == name)
-    };
-    let names = first
-        .protocols
-        .iter()
-        .map(|protocol| protocol.name.as_str());
-    let common = names.filter(|name| members.iter().all(|member| supports(member, name)));
+    let common =
+        protocol_names(first).filter(|name| members.iter().all(|member| supports(member, name)));
     let mut votes: BTreeMap<&str, usize> = common.map(|name| (name, 0)).collect();
     for member in &members {
-        let mut names = member
-            .protocols
-            .iter()
-            .map(|protocol| protocol.name.as_str());
-        if let Some(name) = names.find(|name| votes.contains_key(name)) {
+        if let Some(name) = protocol_names(member).find(|name| votes.contains_key(name)) {
             *votes.entry(name).or_default() += 1;
         }
     }

@@ -64,11 +64,7 @@ impl Classic<'_, '_> {
         request: ClassicSync,
     ) -> Result<(), ShardRefusal> {
         let member = self.sender(&request.sender)?;
-        let chosen = self
-            .stored
-            .value
-            .as_ref()
-            .map_or("", |value| &value.assignor);
+        let chosen = self.chosen();
         let is_other = |named: &Option<String>, known: &str| {
             named.as_ref().is_some_and(|named| *named != known)
         };
@@ -87,12 +83,7 @@ impl Classic<'_, '_> {
             }
             ClassicState::Completing => {
                 let id: MemberId = Arc::from(request.sender.member_id.as_str());
-                let leads = self
-                    .stored
-                    .value
-                    .as_ref()
-                    .is_some_and(|value| *value.leader == *id);
-                if leads {
+                if self.leads(&id) {
                     return self.assign(ticket, request.assignments);
                 }
                 self.hold(ticket, &id);
@@ -162,12 +153,9 @@ impl Classic<'_, '_> {
     }
 
     fn synced(&self, assignment: Bytes) -> ClassicSynced {
-        let value = self.stored.value.as_ref();
         ClassicSynced {
             protocol_type: self.protocol_type().to_owned(),
-            protocol: value
-                .map(|value| value.assignor.clone())
-                .unwrap_or_default(),
+            protocol: self.chosen().to_owned(),
             assignment,
         }
     }
