@@ -6,13 +6,13 @@ use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::ClassicProtocol;
 use highwater_protocol::ids::GroupEpoch;
-use highwater_protocol::messages::{GroupState, OffsetDeleteRequest};
+use highwater_protocol::messages::GroupState;
 use highwater_protocol::random::Random;
 
 use super::host::{Host, at, code, seeds};
+use super::offsets::deletion;
 use super::readers::{GROUP, commit, joining, member, request};
 use crate::groups::classic::*;
-use crate::groups::hand_over::by_topic;
 use crate::groups::{GroupReply, GroupRequest, limits};
 use crate::shard::Ticket;
 
@@ -79,6 +79,22 @@ impl Host {
         self.ask(GroupRequest::JoinClassic(request))
     }
 
+    fn refused_join(&mut self, request: ClassicJoin) -> ErrorCode {
+        self.code(GroupRequest::JoinClassic(request))
+    }
+
+    /// The generation that a member has joined.
+    fn generation(&mut self, ticket: Ticket) -> u32 {
+        self.joined(ticket).generation.get()
+    }
+
+    fn leave(&mut self, ids: &[&str]) -> GroupReply {
+        self.ask_now(GroupRequest::LeaveClassic(ClassicLeave {
+            group_id: GROUP.to_owned(),
+            members: ids.iter().map(|id| ((*id).to_owned(), None)).collect(),
+        }))
+    }
+
     fn joined(&mut self, ticket: Ticket) -> ClassicJoined {
         match self.answer(ticket) {
             Some(GroupReply::JoinClassic(joined)) => joined,
@@ -94,14 +110,12 @@ impl Host {
     }
 
     fn alive(&mut self, id: &str, generation: u32) -> ErrorCode {
-        let reply = self.ask_now(GroupRequest::HeartbeatClassic(sender(id, generation)));
-        code(&reply)
+        self.code(GroupRequest::HeartbeatClassic(sender(id, generation)))
     }
 
     fn commit_as(&mut self, id: &str, generation: u32) -> ErrorCode {
         let member = member(id, generation, 0);
-        let reply = self.ask_now(GroupRequest::Commit(commit(at("a", 0), 1, Some(member))));
-        code(&reply)
+        self.code(GroupRequest::Commit(commit(at("a", 0), 1, Some(member))))
     }
 }
 
@@ -122,12 +136,8 @@ fn two_members() -> Host {
         (joined.generation.get(), &*joined.leader, &*joined.protocol),
         (1, "x", "range")
     );
-    let ids: Vec<_> = joined
-        .members
-        .iter()
-        .map(|member| member.member_id.as_str())
-        .collect();
-    assert_eq!(ids, ["x", "y"]);
+    let ids = joined.members.iter().map(|member| &*member.member_id);
+    assert_eq!(ids.collect::<Vec<_>>(), ["x", "y"]);
     assert_eq!(joined.members[1].metadata, "y");
     assert!(host.joined(y).members.is_empty());
 
@@ -178,8 +188,8 @@ fn groups_are_shown_with_the_type_of_their_protocols() {
         (simple.state, simple.members.len()),
         (ClassicState::Empty, 0)
     );
-    let unknown = host.ask_now(GroupRequest::DescribeClassic("unknown".to_owned()));
-    assert_eq!(code(&unknown), ErrorCode::GroupNotFound);
+    let unknown = host.code(GroupRequest::DescribeClassic("unknown".to_owned()));
+    assert_eq!(unknown, ErrorCode::GroupNotFound);
 }
 
 /// Clients that join and leave, or are never heard again, a thousand times.
@@ -195,11 +205,7 @@ fn clients_that_join_and_go_use_no_memory() {
         match n % 3 {
             0 => host.forget(ticket),
             1 => {
-                let leave = GroupRequest::LeaveClassic(ClassicLeave {
-                    group_id: GROUP.to_owned(),
-                    members: vec![(id, None)],
-                });
-                host.ask_now(leave);
+                host.leave(&[id.as_str()]);
             }
             _ => {}
         }
@@ -218,7 +224,7 @@ fn a_generation_begins_when_all_have_joined() {
     let mut host = two_members();
     // Lost answers: the same again, without a rebalance.
     let y = host.join(again("y"));
-    assert_eq!(host.joined(y).generation.get(), 1);
+    assert_eq!(host.generation(y), 1);
     let y = host.ask(sync("y", 1, &[]));
     assert_eq!(host.synced(y), "2 3");
 
@@ -233,29 +239,16 @@ fn a_generation_begins_when_all_have_joined() {
     assert_eq!(host.commit_as("y", 2), ErrorCode::IllegalGeneration);
     assert!(host.answer(x).is_none());
     let y = host.join(again("y"));
-    assert_eq!(
-        (
-            host.joined(x).generation.get(),
-            host.joined(y).generation.get()
-        ),
-        (2, 2)
-    );
+    assert_eq!((host.generation(x), host.generation(y)), (2, 2));
     assert_eq!(host.alive("y", 1), ErrorCode::IllegalGeneration);
     assert_eq!(host.alive("y", 2), ErrorCode::None);
     let too_large = "x".repeat(limits::ASSIGNMENTS_BYTES_MAX + 1);
-    let refused = host.ask_now(sync("x", 2, &[("x", &too_large)]));
-    assert_eq!(code(&refused), ErrorCode::InvalidRequest);
+    let refused = host.code(sync("x", 2, &[("x", &too_large)]));
+    assert_eq!(refused, ErrorCode::InvalidRequest);
 
-    let leave = GroupRequest::LeaveClassic(ClassicLeave {
-        group_id: GROUP.to_owned(),
-        members: vec![
-            ("x".to_owned(), None),
-            ("z".to_owned(), None),
-            ("y".to_owned(), None),
-        ],
-    });
+    let left = host.leave(&["x", "z", "y"]);
     let results = vec![ErrorCode::None, ErrorCode::UnknownMember, ErrorCode::None];
-    assert_eq!(host.ask_now(leave), GroupReply::LeaveClassic(results));
+    assert_eq!(left, GroupReply::LeaveClassic(results));
     assert_eq!(host.state(GROUP), GroupState::Empty);
     host.check(&mut Random::new(1));
 }
@@ -269,7 +262,7 @@ fn a_new_coordinator_knows_that_an_assignment_is_missing() {
     for id in ["x", "y"] {
         host.join(again(id));
     }
-    assert_eq!(host.joined(z).generation.get(), 2);
+    assert_eq!(host.generation(z), 2);
     host.fail_over(&mut Random::new(7));
     assert_eq!(host.state(GROUP), GroupState::Assigning);
     let z = host.ask(sync("z", 2, &[]));
@@ -308,15 +301,12 @@ fn a_member_that_waited_for_a_dead_leader_has_time_to_join_again() {
     host.pass(200);
     let y = host.ask(sync("y", 2, &[]));
     host.pass(u64::from(SESSION_MS) + 2000);
-    assert_eq!(
-        code(&host.answer(y).unwrap()),
-        ErrorCode::RebalanceInProgress
-    );
+    assert_eq!(host.code_of(y), ErrorCode::RebalanceInProgress);
     // Another member's request makes the coordinator look at the group.
     host.join(join("z"));
     host.pass(200);
     let y = host.join(again("y"));
-    assert_eq!(host.joined(y).generation.get(), 3);
+    assert_eq!(host.generation(y), 3);
 }
 
 #[test]
@@ -341,26 +331,18 @@ fn a_static_member_can_restart_in_a_full_group() {
         request
     };
     let mut host = Host::new(&[]);
-    let too_large = host.ask_now(GroupRequest::JoinClassic(with_metadata("x", (1 << 20) + 1)));
-    assert_eq!(code(&too_large), ErrorCode::InvalidRequest);
+    let too_large = host.refused_join(with_metadata("x", (1 << 20) + 1));
+    assert_eq!(too_large, ErrorCode::InvalidRequest);
     let large = |id| with_metadata(id, 1_000_000);
-    for request in [
-        large("a"),
-        large("b"),
-        large("c"),
-        large("d"),
-        fixed(large("e")),
-    ] {
-        host.join(request);
+    for id in ["a", "b", "c", "d"] {
+        host.join(large(id));
     }
+    host.join(fixed(large("e")));
     host.pass(1000);
     host.ask(sync("a", 1, &[]));
-    assert_eq!(
-        code(&host.ask_now(GroupRequest::JoinClassic(large("f")))),
-        ErrorCode::GroupFull
-    );
+    assert_eq!(host.refused_join(large("f")), ErrorCode::GroupFull);
     let restarted = host.join(fixed(large("f")));
-    assert_eq!(host.joined(restarted).generation.get(), 1);
+    assert_eq!(host.generation(restarted), 1);
 }
 
 #[test]
@@ -372,8 +354,8 @@ fn new_members_come_back_with_their_id() {
     };
     let required = host.ask_now(GroupRequest::JoinClassic(first));
     assert_eq!(required, GroupReply::MemberIdRequired("x".to_owned()));
-    let stranger = host.ask_now(GroupRequest::JoinClassic(again("z")));
-    assert_eq!(code(&stranger), ErrorCode::UnknownMember);
+    let stranger = host.refused_join(again("z"));
+    assert_eq!(stranger, ErrorCode::UnknownMember);
     let x = host.join(again("x"));
     host.pass(1000);
     assert_eq!(host.joined(x).leader, "x");
@@ -419,10 +401,10 @@ fn a_static_member_takes_over_the_assignment_of_its_predecessor() {
             instance_id: Some("pod-7".to_owned()),
             ..sender("x", 1)
         };
-        let old = host.ask_now(GroupRequest::HeartbeatClassic(old));
-        assert_eq!(code(&old), ErrorCode::FencedInstance);
-        let old = host.ask_now(GroupRequest::JoinClassic(fixed(again("x"))));
-        assert_eq!(code(&old), ErrorCode::FencedInstance);
+        let old = host.code(GroupRequest::HeartbeatClassic(old));
+        assert_eq!(old, ErrorCode::FencedInstance);
+        let old = host.refused_join(fixed(again("x")));
+        assert_eq!(old, ErrorCode::FencedInstance);
 
         // It stays over a rebalance that it misses, until its session ends.
         let mut z = host.join(join("z"));
@@ -462,10 +444,7 @@ fn offsets_are_deleted_only_in_topics_that_no_member_reads() {
             first.protocols[0].metadata = Bytes::from_static(metadata);
             host.join(first);
             host.pass(waited_ms);
-            let request = GroupRequest::DeleteOffsetsClassic(OffsetDeleteRequest {
-                group_id: GROUP.to_owned(),
-                topics: by_topic(both.into_iter()),
-            });
+            let request = GroupRequest::DeleteOffsetsClassic(deletion(&both));
             let errors: Vec<ErrorCode> = match host.ask_now(request) {
                 GroupReply::DeleteOffsets(response) => {
                     let topics = response.topics.iter();
@@ -484,8 +463,8 @@ fn offsets_are_deleted_only_in_topics_that_no_member_reads() {
 fn a_group_has_one_protocol_at_a_time() {
     let mut host = two_members();
     let modern = || request(joining("m", &["a"]));
-    let refused = host.ask_now(modern());
-    assert_eq!(code(&refused), ErrorCode::InconsistentGroupProtocol);
+    let refused = host.code(modern());
+    assert_eq!(refused, ErrorCode::InconsistentGroupProtocol);
     for other in [
         ClassicJoin {
             protocol_type: "connect".to_owned(),
@@ -503,8 +482,8 @@ fn a_group_has_one_protocol_at_a_time() {
             ..join("z")
         },
     ] {
-        let refused = host.ask_now(GroupRequest::JoinClassic(other));
-        assert_eq!(code(&refused), ErrorCode::InconsistentGroupProtocol);
+        let refused = host.refused_join(other);
+        assert_eq!(refused, ErrorCode::InconsistentGroupProtocol);
     }
     assert_eq!(
         host.alive("y", 1),
@@ -514,9 +493,9 @@ fn a_group_has_one_protocol_at_a_time() {
     host.pass(u64::from(SESSION_MS) + 1000);
     host.pass(u64::from(REBALANCE_MS) + 1000);
     assert_eq!(host.state(GROUP), GroupState::Empty);
-    assert_eq!(code(&host.ask_now(modern())), ErrorCode::None);
-    let refused = host.ask_now(GroupRequest::JoinClassic(join("z")));
-    assert_eq!(code(&refused), ErrorCode::InconsistentGroupProtocol);
+    assert_eq!(host.code(modern()), ErrorCode::None);
+    let refused = host.refused_join(join("z"));
+    assert_eq!(refused, ErrorCode::InconsistentGroupProtocol);
     host.check(&mut Random::new(1));
 }
 

@@ -1,10 +1,9 @@
 //! Single histories of members: every rule of `docs/GROUPS.md` that random histories would break too rarely.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::TopicName;
 use highwater_protocol::messages::{
     GroupHeartbeatRequest, GroupHeartbeatResponse, GroupIntent, GroupState, GroupSubscription,
 };
@@ -14,6 +13,7 @@ use highwater_protocol::random::Random;
 use super::host::{Host, at, code, topic};
 use super::readers::{
     GROUP, REBALANCE_MS, SESSION_MS, commit, heartbeat, joining, member, request, subscription,
+    transactional, without,
 };
 use crate::groups::hand_over::{by_topic, flat};
 use crate::groups::{GroupReply, GroupRequest, RebalanceReason, SubscriptionChanges, limits};
@@ -23,12 +23,22 @@ fn join(id: &str) -> GroupHeartbeatRequest {
     joining(id, &["a"])
 }
 
-fn stay(id: &str, epoch: u32, owned: Option<&[u32]>) -> GroupHeartbeatRequest {
-    let partitions = |owned: &[u32]| by_topic(owned.iter().map(|partition| at("a", *partition)));
+/// A heartbeat that does not say what the member owns.
+fn stay(id: &str, epoch: u32) -> GroupHeartbeatRequest {
+    heartbeat(id, GroupIntent::Stay, epoch)
+}
+
+/// A heartbeat that reports these partitions of `a`.
+fn owns(id: &str, epoch: u32, owned: &[u32]) -> GroupHeartbeatRequest {
     GroupHeartbeatRequest {
-        owned: owned.map(partitions),
-        ..heartbeat(id, GroupIntent::Stay, epoch)
+        owned: Some(by_topic(owned.iter().map(|partition| at("a", *partition)))),
+        ..stay(id, epoch)
     }
+}
+
+/// A member leaves in epoch 2.
+fn leave(id: &str) -> GroupHeartbeatRequest {
+    heartbeat(id, GroupIntent::Leave, 2)
 }
 
 fn numbered(number: u32, heartbeat: GroupHeartbeatRequest) -> GroupHeartbeatRequest {
@@ -70,6 +80,12 @@ impl Host {
         told(Some(self.ask_now(request(heartbeat))))
     }
 
+    /// The partitions in the answer, which comes at once and has an assignment.
+    fn assigned(&mut self, heartbeat: GroupHeartbeatRequest) -> Vec<TopicPartition> {
+        let response = response(Some(self.ask_now(request(heartbeat))));
+        flat(&response.assignment.unwrap())
+    }
+
     /// Commits an offset of a partition of `a` as a member.
     fn commit_by(&mut self, id: &str, epoch: u32, number: u32, partition: u32) -> ErrorCode {
         let request = commit(at("a", partition), 7, Some(member(id, epoch, number)));
@@ -77,8 +93,7 @@ impl Host {
     }
 
     fn refused(&mut self, heartbeat: GroupHeartbeatRequest) -> ErrorCode {
-        let reply = self.ask_now(request(heartbeat));
-        code(&reply)
+        self.code(request(heartbeat))
     }
 }
 
@@ -91,18 +106,15 @@ fn two_members() -> Host {
         host.answer(y).is_none(),
         "the join waits for the assignment"
     );
-    let x = host.beat(stay("x", 1, Some(&[0, 1, 2, 3])));
+    let x = host.beat(owns("x", 1, &[0, 1, 2, 3]));
     host.pass(100);
     assert_eq!(told(host.answer(x)), (1, Some(vec![0, 1])));
     assert_eq!(told(host.answer(y)), (2, Some(vec![])));
     assert_eq!(host.state(GROUP), GroupState::Reconciling);
-    let y = host.beat(stay("y", 2, Some(&[])));
+    let y = host.beat(owns("y", 2, &[]));
     host.pass(1000);
     assert!(host.answer(y).is_none(), "x still owns everything");
-    assert_eq!(
-        host.beat_now(stay("x", 1, Some(&[0, 1]))),
-        (2, Some(vec![0, 1]))
-    );
+    assert_eq!(host.beat_now(owns("x", 1, &[0, 1])), (2, Some(vec![0, 1])));
     assert_eq!(
         told(host.answer(y)),
         (2, Some(vec![2, 3])),
@@ -148,7 +160,7 @@ fn members_of_kafka_change_a_part_of_their_subscription() {
         topics: topics(&["b"]),
         ..SubscriptionChanges::default()
     };
-    let (epoch, names, pattern, assignor) = heartbeat(stay("x", epoch, None), other_topics);
+    let (epoch, names, pattern, assignor) = heartbeat(stay("x", epoch), other_topics);
     let expected = ("b".to_owned(), some("b.*"), some("range"));
     assert_eq!((names, pattern, assignor), expected);
     let others = SubscriptionChanges {
@@ -156,20 +168,17 @@ fn members_of_kafka_change_a_part_of_their_subscription() {
         assignor: some("uniform"),
         ..SubscriptionChanges::default()
     };
-    let (_, names, pattern, assignor) = heartbeat(stay("x", epoch, None), others);
+    let (_, names, pattern, assignor) = heartbeat(stay("x", epoch), others);
     assert_eq!((&*names, pattern, assignor), ("b", None, some("uniform")));
 }
 
 #[test]
 fn partitions_are_handed_over_one_owner_after_the_other() {
     let mut host = two_members();
-    let x = host.beat(stay("x", 2, None));
+    let x = host.beat(stay("x", 2));
+    assert_eq!(host.beat_now(leave("y")), (0, None));
     assert_eq!(
-        host.beat_now(heartbeat("y", GroupIntent::Leave, 2)),
-        (0, None)
-    );
-    assert_eq!(
-        host.beat_now(heartbeat("y", GroupIntent::Leave, 2)),
+        host.beat_now(leave("y")),
         (0, None),
         "harmless when repeated"
     );
@@ -187,13 +196,13 @@ fn only_arriving_reports_release_partitions() {
     let y = host.beat(join("y"));
     host.pass(100);
     // Before x has heard of its new assignment, it says that it owns nothing yet: nothing has to be revoked then.
-    let told_x = host.beat_now(stay("x", 1, Some(&[])));
+    let told_x = host.beat_now(owns("x", 1, &[]));
     assert_eq!(told_x, (2, Some(vec![0])));
     assert_eq!(told(host.answer(y)), (2, Some(vec![])));
     // x owns partition 0 from now on. Its report is held while the partition is revoked.
-    let x = host.beat(stay("x", 2, Some(&[0])));
+    let x = host.beat(owns("x", 2, &[0]));
     let z = host.beat(join("y2"));
-    host.beat(heartbeat("x", GroupIntent::Leave, 2));
+    host.beat(leave("x"));
     host.pass(100);
     assert_eq!(response(host.answer(x)).member_epoch.get(), 0);
     assert!(host.answer(z).is_some());
@@ -203,14 +212,14 @@ fn only_arriving_reports_release_partitions() {
 #[test]
 fn a_late_heartbeat_changes_nothing() {
     let mut host = two_members();
-    host.beat(numbered(5, stay("x", 2, Some(&[0, 1]))));
+    host.beat(numbered(5, owns("x", 2, &[0, 1])));
     // One without a number does not let earlier ones through.
-    host.beat(numbered(0, stay("x", 2, None)));
+    host.beat(numbered(0, stay("x", 2)));
     // From before the assignment: believed, it would free partitions that x reads.
     for late in [
-        numbered(4, stay("x", 2, Some(&[]))),
+        numbered(4, owns("x", 2, &[])),
         numbered(3, join("x")),
-        numbered(4, heartbeat("x", GroupIntent::Leave, 2)),
+        numbered(4, leave("x")),
     ] {
         assert_eq!(host.refused(late), ErrorCode::RequestTimedOut);
     }
@@ -232,7 +241,7 @@ fn a_late_heartbeat_does_not_bring_a_member_back() {
     let mut host = two_members();
     // The second one leaves before it has joined.
     for id in ["x", "z"] {
-        host.beat(numbered(5, heartbeat(id, GroupIntent::Leave, 2)));
+        host.beat(numbered(5, leave(id)));
         let late = host.refused(numbered(4, join(id)));
         assert_eq!(late, ErrorCode::RequestTimedOut);
     }
@@ -253,21 +262,18 @@ fn a_member_that_misses_assignments_is_not_fenced() {
         host.beat(join(id));
         host.pass(200);
     }
-    assert_eq!(host.beat_now(stay("x", 2, None)), (2, Some(vec![0])));
+    assert_eq!(host.beat_now(stay("x", 2)), (2, Some(vec![0])));
     // The answer is lost.
-    assert_eq!(
-        host.beat_now(stay("x", 2, Some(&[0, 1]))),
-        (2, Some(vec![0]))
-    );
-    let (epoch, _) = host.beat_now(stay("x", 2, Some(&[0])));
+    assert_eq!(host.beat_now(owns("x", 2, &[0, 1])), (2, Some(vec![0])));
+    let (epoch, _) = host.beat_now(owns("x", 2, &[0]));
     assert_eq!(epoch, 5);
     // This one, too: the previous epoch is still good, and the same is told again.
-    assert_eq!(host.beat_now(stay("x", 2, Some(&[0]))), (5, Some(vec![0])));
+    assert_eq!(host.beat_now(owns("x", 2, &[0])), (5, Some(vec![0])));
     for (heartbeat, error) in [
-        (stay("x", 2, Some(&[0, 3])), ErrorCode::FencedMemberEpoch),
-        (stay("x", 1, None), ErrorCode::FencedMemberEpoch),
-        (stay("x", 6, None), ErrorCode::FencedMemberEpoch),
-        (stay("nobody", 1, None), ErrorCode::UnknownMember),
+        (owns("x", 2, &[0, 3]), ErrorCode::FencedMemberEpoch),
+        (stay("x", 1), ErrorCode::FencedMemberEpoch),
+        (stay("x", 6), ErrorCode::FencedMemberEpoch),
+        (stay("nobody", 1), ErrorCode::UnknownMember),
     ] {
         assert_eq!(host.refused(heartbeat.clone()), error, "{heartbeat:?}");
     }
@@ -280,9 +286,9 @@ fn silent_members_lose_their_partitions() {
     let mut host = two_members();
     for _ in 0..3 {
         host.pass(u64::from(SESSION_MS) / 2);
-        host.beat(stay("x", 2, None));
+        host.beat(stay("x", 2));
     }
-    assert_eq!(host.refused(stay("y", 2, None)), ErrorCode::UnknownMember);
+    assert_eq!(host.refused(stay("y", 2)), ErrorCode::UnknownMember);
     assert_eq!(host.describe(GROUP).members.len(), 1);
 }
 
@@ -293,20 +299,17 @@ fn revoked_partitions_are_free_when_the_time_is_over() {
     let mut y = host.beat(join("y"));
     host.pass(100);
     assert_eq!(told(host.answer(y)), (2, Some(vec![])));
-    assert_eq!(
-        host.beat_now(stay("x", 1, Some(&[0, 1]))),
-        (1, Some(vec![0]))
-    );
+    assert_eq!(host.beat_now(owns("x", 1, &[0, 1])), (1, Some(vec![0])));
     let start = host.now;
-    y = host.beat(stay("y", 2, None));
+    y = host.beat(stay("y", 2));
     let assigned = loop {
-        host.beat(stay("x", 1, None));
+        host.beat(stay("x", 1));
         host.pass(1000);
         if let Some(answer) = host.answer(y) {
             if let (2, Some(assigned)) = told(Some(answer)) {
                 break assigned;
             }
-            y = host.beat(stay("y", 2, None));
+            y = host.beat(stay("y", 2));
         }
     };
     assert_eq!(assigned, [1]);
@@ -314,10 +317,7 @@ fn revoked_partitions_are_free_when_the_time_is_over() {
     assert!((u64::from(REBALANCE_MS)..u64::from(REBALANCE_MS) + 1500).contains(&lasted));
     // It keeps the rest: it may not have heard that anything was revoked.
     assert_eq!(host.describe(GROUP).members.len(), 2);
-    assert_eq!(
-        host.beat_now(stay("x", 2, Some(&[0, 1]))),
-        (2, Some(vec![0]))
-    );
+    assert_eq!(host.beat_now(owns("x", 2, &[0, 1])), (2, Some(vec![0])));
 }
 
 #[test]
@@ -327,8 +327,8 @@ fn a_static_member_comes_back_without_a_rebalance() {
     assert_eq!(host.refused(fixed(join("x2"))), ErrorCode::InstanceInUse);
     host.beat(join("y"));
     host.pass(100);
-    host.beat_now(stay("x", 1, Some(&[0, 1, 2, 3])));
-    host.beat_now(stay("x", 1, Some(&[0, 1])));
+    host.beat_now(owns("x", 1, &[0, 1, 2, 3]));
+    host.beat_now(owns("x", 1, &[0, 1]));
     let epoch = host.describe(GROUP).epoch;
 
     assert_eq!(
@@ -340,13 +340,13 @@ fn a_static_member_comes_back_without_a_rebalance() {
     let mut source = Random::new(1);
     host.fail_over(&mut source);
     assert_eq!(host.beat_now(fixed(join("x2"))), (2, Some(vec![0, 1])));
-    assert_eq!(host.refused(stay("x", 2, None)), ErrorCode::UnknownMember);
+    assert_eq!(host.refused(stay("x", 2)), ErrorCode::UnknownMember);
     assert_eq!(host.describe(GROUP).epoch, epoch);
 
     // Away for too long.
     host.beat_now(heartbeat("x2", GroupIntent::LeaveForNow, 2));
     for _ in 0..3 {
-        host.beat(stay("y", 2, None));
+        host.beat(stay("y", 2));
         host.pass(u64::from(SESSION_MS) / 2);
     }
     assert_eq!(host.describe(GROUP).members.len(), 1);
@@ -372,15 +372,9 @@ fn refused_appends_only_delay() {
     host.refuses = true;
     let z = host.beat(join("z"));
     host.pass(100);
-    assert_eq!(
-        code(&host.answer(z).unwrap()),
-        ErrorCode::CoordinatorUnavailable
-    );
+    assert_eq!(host.code_of(z), ErrorCode::CoordinatorUnavailable);
     host.pass(u64::from(SESSION_MS) + 1000);
-    assert_eq!(
-        host.refused(heartbeat("x", GroupIntent::Leave, 2)),
-        ErrorCode::CoordinatorUnavailable
-    );
+    assert_eq!(host.refused(leave("x")), ErrorCode::CoordinatorUnavailable);
     host.create_topic("b", 3);
     host.pass(1000);
     host.refuses = false;
@@ -390,21 +384,14 @@ fn refused_appends_only_delay() {
         GroupState::Empty,
         "both sessions are over"
     );
-    let both = joining("z", &["a", "b"]);
-    let assigned = response(Some(host.ask_now(request(both.clone()))))
-        .assignment
-        .unwrap();
-    assert_eq!(flat(&assigned).len(), 7);
+    assert_eq!(host.assigned(joining("z", &["a", "b"])).len(), 7);
 
     host.change(&MetadataRecord::TopicDeleted { id: topic("b") });
     host.refuses = true;
     host.pass(1000);
     host.refuses = false;
     host.pass(200);
-    let assigned = response(Some(host.ask_now(request(stay("z", 3, None)))))
-        .assignment
-        .unwrap();
-    assert_eq!(flat(&assigned).len(), 4);
+    assert_eq!(host.assigned(stay("z", 3)).len(), 4);
 }
 
 #[test]
@@ -418,12 +405,11 @@ fn patterns_find_new_topics() {
         }),
         ..join("x")
     };
-    let assigned = response(Some(host.ask_now(request(with_pattern("orders-.*|__.*"))))).assignment;
-    assert_eq!(flat(&assigned.unwrap()), [at("orders-eu", 0)]);
+    let assigned = host.assigned(with_pattern("orders-.*|__.*"));
+    assert_eq!(assigned, [at("orders-eu", 0)]);
     host.create_topic("orders-us", 2);
     host.pass(200);
-    let x = host.ask_now(request(stay("x", 1, None)));
-    assert_eq!(flat(&response(Some(x)).assignment.unwrap()).len(), 3);
+    assert_eq!(host.assigned(stay("x", 1)).len(), 3);
     assert_eq!(host.refused(with_pattern("(")), ErrorCode::InvalidPattern);
     let mut refused = 0;
     for number in 0..2 * limits::PATTERNS_MAX {
@@ -479,20 +465,12 @@ fn invalid_heartbeats_are_refused_and_cost_nothing() {
             InvalidRequest,
         ),
         (damaged(|h| h.rack = Some(String::new())), InvalidRequest),
-        (stay("x", 1, None), ErrorCode::UnknownMember),
+        (stay("x", 1), ErrorCode::UnknownMember),
     ];
     for (heartbeat, error) in invalid {
         assert_eq!(host.refused(heartbeat.clone()), error, "{heartbeat:?}");
     }
-    let assignor = Some("sticky".to_owned());
-    let unknown = GroupSubscription {
-        assignor,
-        ..subscription(&["a"])
-    };
-    let unknown = GroupHeartbeatRequest {
-        subscription: Some(unknown),
-        ..join("x")
-    };
+    let unknown = damaged(|h| h.subscription.as_mut().unwrap().assignor = Some("sticky".into()));
     assert_eq!(host.refused(unknown), ErrorCode::UnsupportedAssignor);
     assert!(host.groups.groups.is_empty() && host.groups.held.is_empty());
     assert_eq!(host.appended, 0);
@@ -502,22 +480,19 @@ fn invalid_heartbeats_are_refused_and_cost_nothing() {
 #[test]
 fn held_heartbeats_end() {
     let mut host = two_members();
-    let first = host.beat(stay("x", 2, None));
-    let second = host.beat(stay("x", 2, None));
-    assert_eq!(
-        code(&host.answer(first).unwrap()),
-        ErrorCode::RequestTimedOut
-    );
+    let first = host.beat(stay("x", 2));
+    let second = host.beat(stay("x", 2));
+    assert_eq!(host.code_of(first), ErrorCode::RequestTimedOut);
     host.pass(u64::from(SESSION_MS) / 3 - 100);
     assert_eq!(host.answer(second), None);
     host.pass(200);
     assert_eq!(told(host.answer(second)), (2, None));
-    let third = host.beat(stay("x", 2, None));
+    let third = host.beat(stay("x", 2));
     host.forget(third);
     assert!(host.groups.held.is_empty());
     let at_once = GroupHeartbeatRequest {
         wait_ms_max: 0,
-        ..stay("x", 2, None)
+        ..stay("x", 2)
     };
     assert_eq!(host.beat_now(at_once), (2, None));
 }
@@ -539,18 +514,13 @@ fn only_the_owner_commits() {
     assert_eq!(host.commit_by("x", 2, 4, 2), ErrorCode::StaleMemberEpoch);
     assert_eq!(host.commit_by("x", 3, 5, 0), ErrorCode::FencedMemberEpoch);
     assert_eq!(host.commit_by("z", 2, 0, 0), ErrorCode::UnknownMember);
-    let memberless = host.ask_now(GroupRequest::Commit(commit(at("a", 0), 9, None)));
-    assert_eq!(code(&memberless), ErrorCode::GroupNotEmpty);
+    let memberless = host.code(GroupRequest::Commit(commit(at("a", 0), 9, None)));
+    assert_eq!(memberless, ErrorCode::GroupNotEmpty);
 }
 
 /// Commits offset 7 with Kafka's protocol.
 fn commit_of_kafka(host: &mut Host, id: &str, epoch: u32, at: TopicPartition) -> ErrorCode {
-    let reply = host.ask_now(GroupRequest::CommitClassic {
-        request: commit(at, 7, Some(member(id, epoch, 0))),
-        removed: BTreeSet::new(),
-        instance_id: None,
-        verified_from: None,
-    });
+    let reply = host.ask_now(without(commit(at, 7, Some(member(id, epoch, 0))), &[]));
     match reply {
         GroupReply::Commit(response) => response.topics[0].partitions[0].error,
         other => code(&other),
@@ -582,14 +552,7 @@ fn a_member_of_kafka_in_its_present_epoch_is_never_stale() {
 fn an_offset_in_a_deleted_topic_is_not_stored_for_its_successor() {
     let mut host = two_members();
     host.change(&MetadataRecord::TopicDeleted { id: topic("a") });
-    host.change(&MetadataRecord::TopicCreated {
-        id: topic("new"),
-        name: TopicName::new("a").unwrap(),
-        partitions: 4,
-        replicas: 1,
-        isr_min: 1,
-        configs: Vec::new(),
-    });
+    host.create_topic_as(topic("new"), "a", 4);
     let new = at("new", 0);
     assert_eq!(
         commit_of_kafka(&mut host, "x", 2, new),
@@ -603,13 +566,8 @@ fn an_offset_in_a_deleted_topic_is_not_stored_for_its_successor() {
 fn a_former_owner_cannot_commit_in_a_transaction() {
     let mut host = two_members();
     let commit_as = |host: &mut Host, id: &str, partition: u32| {
-        let mut request = commit(at("a", partition), 7, Some(member(id, 2, 1)));
-        request.transaction = Some(highwater_protocol::messages::CommitInTransaction {
-            transactional_id: id.to_owned(),
-            producer_id: highwater_protocol::ids::ProducerId::new(7),
-            producer_epoch: highwater_protocol::ids::ProducerEpoch::ZERO,
-        });
-        host.commit_offsets(request)[0]
+        let request = commit(at("a", partition), 7, Some(member(id, 2, 1)));
+        host.commit_offsets(transactional(id, 0, request))[0]
     };
     assert_eq!(commit_as(&mut host, "x", 2), ErrorCode::StaleMemberEpoch);
     let group = &host.groups.groups[GROUP];
@@ -629,12 +587,11 @@ fn rebalances_are_counted_when_they_are_written() {
         "{news:?}"
     );
 
-    let leave = || request(heartbeat("y", GroupIntent::Leave, 2));
     host.refuses = true;
-    host.ask(leave());
+    host.beat(leave("y"));
     assert!(host.groups.take_rebalances().begun.is_empty());
     host.refuses = false;
-    host.ask(leave());
+    host.beat(leave("y"));
     let news = host.groups.take_rebalances();
     assert_eq!(news.begun, BTreeMap::from([(RebalanceReason::Leave, 1)]));
     assert!(news.took_ms.is_empty());

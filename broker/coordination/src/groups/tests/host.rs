@@ -1,13 +1,15 @@
 //! What the host of a shard does, in memory: it appends decisions to a log, applies them, and sends responses when they are
 //! committed. The log can be compacted at any place, lose what was not committed, and refuse appends.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, Timestamp, TopicId, TopicName};
-use highwater_protocol::messages::{GroupDescription, GroupState, OffsetFetchGroup};
+use highwater_protocol::messages::{
+    GroupDescription, GroupState, OffsetFetchGroup, OffsetFetchGroupResult, PartitionsOfTopic,
+};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::random::Random;
 
@@ -24,8 +26,8 @@ pub(super) struct Host {
     log: Vec<Vec<Entry>>,
     /// Batches below the high watermark.
     committed: usize,
-    /// Responses that wait until so many batches are committed.
-    parked: VecDeque<(usize, Ticket, GroupReply)>,
+    /// Responses that wait for the next commit.
+    parked: Vec<(Ticket, GroupReply)>,
     answers: BTreeMap<Ticket, GroupReply>,
     cluster: ClusterImage,
     cluster_index: u64,
@@ -66,7 +68,7 @@ impl Host {
             settings,
             log: Vec::new(),
             committed: 0,
-            parked: VecDeque::new(),
+            parked: Vec::new(),
             answers: BTreeMap::new(),
             cluster: ClusterImage::default(),
             cluster_index: 0,
@@ -86,8 +88,12 @@ impl Host {
     }
 
     pub(super) fn create_topic(&mut self, name: &str, partitions: u32) {
+        self.create_topic_as(topic(name), name, partitions);
+    }
+
+    pub(super) fn create_topic_as(&mut self, id: TopicId, name: &str, partitions: u32) {
         self.change(&MetadataRecord::TopicCreated {
-            id: topic(name),
+            id,
             name: TopicName::new(name).unwrap(),
             partitions,
             replicas: 1,
@@ -139,6 +145,16 @@ impl Host {
         self.answers.remove(&ticket)
     }
 
+    /// The code of the answer to a request that is answered at once.
+    pub(super) fn code(&mut self, request: GroupRequest) -> ErrorCode {
+        code(&self.ask_now(request))
+    }
+
+    /// The code of an answer that has come.
+    pub(super) fn code_of(&mut self, ticket: Ticket) -> ErrorCode {
+        code(&self.answer(ticket).unwrap())
+    }
+
     pub(super) fn forget(&mut self, ticket: Ticket) {
         self.groups.forget(ticket);
     }
@@ -154,9 +170,7 @@ impl Host {
     }
 
     fn append(&mut self, decision: Decision<Groups>) {
-        let Decision {
-            records, replies, ..
-        } = decision;
+        let (records, replies) = (decision.records, decision.replies);
         if self.refuses && !records.is_empty() {
             let tickets: Vec<Ticket> = replies.iter().map(|(ticket, _)| *ticket).collect();
             self.on_machine(|groups, at| groups.refused(&tickets, at));
@@ -178,20 +192,14 @@ impl Host {
             let size = |(key, value): &Entry| key.len() + value.as_ref().map_or(0, Bytes::len);
             let bytes: usize = batch.iter().map(size).sum();
             assert!(bytes <= DECISION_BYTES_MAX, "a decision of {bytes} bytes");
-            for (record, (key, value)) in records.into_iter().zip(&batch) {
-                assert!(
-                    limits::record_bytes(&record)
-                        >= key.len() + value.as_ref().map_or(0, Bytes::len)
-                );
+            for (record, entry) in records.into_iter().zip(&batch) {
+                assert!(limits::record_bytes(&record) >= size(entry));
                 self.groups.apply(record);
             }
             self.appended += batch.len();
             self.log.push(batch);
         }
-        let end = self.log.len();
-        for (ticket, reply) in replies {
-            self.parked.push_back((end, ticket, reply));
-        }
+        self.parked.extend(replies);
         if !self.lags {
             self.commit();
         }
@@ -200,9 +208,7 @@ impl Host {
     /// Moves the high watermark to the end of the log.
     pub(super) fn commit(&mut self) {
         self.committed = self.log.len();
-        for (_, ticket, reply) in self.parked.drain(..) {
-            self.answers.insert(ticket, reply);
-        }
+        self.answers.extend(self.parked.drain(..));
     }
 
     /// Another broker takes over: what was not committed may be lost, and responses that were parked are.
@@ -283,19 +289,25 @@ impl Host {
         Some(stored.offsets.get(&at)?.offset.get())
     }
 
-    /// The committed offset of a partition.
-    pub(super) fn fetch(&mut self, group_id: &str, at: TopicPartition) -> Option<u64> {
+    pub(super) fn fetch_all(
+        &mut self,
+        group_id: &str,
+        topics: Vec<PartitionsOfTopic>,
+        stable_only: bool,
+    ) -> OffsetFetchGroupResult {
         let group = OffsetFetchGroup {
             group_id: group_id.to_owned(),
-            topics: Some(hand_over::by_topic([at].into_iter())),
+            topics: Some(topics),
         };
-        let reply = self.ask_now(GroupRequest::Fetch {
-            group,
-            stable_only: false,
-        });
-        let GroupReply::Fetch(result) = reply else {
-            panic!("{reply:?}");
-        };
+        match self.ask_now(GroupRequest::Fetch { group, stable_only }) {
+            GroupReply::Fetch(result) => result,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The committed offset of a partition.
+    pub(super) fn fetch(&mut self, group_id: &str, at: TopicPartition) -> Option<u64> {
+        let result = self.fetch_all(group_id, hand_over::by_topic([at].into_iter()), false);
         let committed = result.topics[0].partitions[0].committed.as_ref();
         committed.map(|committed| committed.offset.get())
     }

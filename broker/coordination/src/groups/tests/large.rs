@@ -9,13 +9,13 @@ use highwater_protocol::group_record::{GroupRecord, GroupValue, MemberValue};
 use highwater_protocol::ids::{GroupEpoch, TopicName};
 use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
 use highwater_protocol::messages::{
-    GroupEngine, GroupHeartbeatRequest, GroupIntent, GroupState, OffsetFetchGroup,
-    OffsetFetchRequest,
+    GroupHeartbeatRequest, GroupIntent, GroupState, OffsetFetchGroup, OffsetFetchRequest,
 };
 
 use super::host::Host;
 use super::readers::{GROUP, REBALANCE_MS, heartbeat, joining, request, subscription};
 use crate::groups::GroupReply;
+use crate::groups::draft::{new_group, new_member};
 use crate::groups::limits::{MEMBERS_MAX, PARTITIONS_MAX, PROFILES_BYTES_MAX};
 use crate::shard::Machine;
 
@@ -37,22 +37,9 @@ fn member(number: usize, names: &[TopicName], pattern: Option<&str>) -> MemberVa
     topics.sort();
     topics.dedup();
     MemberValue {
-        instance_id: None,
-        rack: None,
-        client_name: String::new(),
-        client_host: String::new(),
-        session_timeout_ms: 3_600_000,
-        rebalance_timeout_ms: REBALANCE_MS,
-        epoch: GroupEpoch::ZERO,
-        previous_epoch: GroupEpoch::ZERO,
-        is_away: false,
         topics,
         pattern: pattern.map(str::to_owned),
-        assignor: None,
-        assigned: Vec::new(),
-        revoking: Vec::new(),
-        protocols: Vec::new(),
-        assignment: Bytes::new(),
+        ..new_member("", "", 3_600_000, REBALANCE_MS)
     }
 }
 
@@ -119,14 +106,8 @@ fn very_different_subscriptions_are_assigned_quickly() {
         host.groups.apply(GroupRecord::Group {
             group_id: group_id(),
             value: Some(GroupValue {
-                engine: GroupEngine::Consumer,
                 epoch: GroupEpoch::new(1),
-                target_epoch: GroupEpoch::ZERO,
-                assignor: String::new(),
-                topics_hash: 0,
-                empty_since: None,
-                protocol_type: String::new(),
-                leader: String::new(),
+                ..new_group()
             }),
         });
         for number in 0..MEMBERS_MAX {

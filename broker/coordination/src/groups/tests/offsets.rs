@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId};
+use highwater_protocol::ids::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId};
 use highwater_protocol::messages::{
-    CommitInTransaction, GroupIntent, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchGroup,
+    GroupIntent, OffsetCommitPartition, OffsetCommitRequest, OffsetDeleteRequest,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::random::Random;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
 use super::host::{Host, at, code, topic};
-use super::readers::{GROUP, commit, heartbeat, joining, member, request};
+use super::readers::{GROUP, commit, heartbeat, joining, member, request, transactional, without};
 use crate::groups::hand_over::by_topic;
 use crate::groups::{GroupReply, GroupRequest, GroupSettings, TransactionEnd, limits};
 use crate::moment::Moment;
@@ -27,15 +27,8 @@ fn a_partition_that_is_named_often_is_answered_once() {
     host.commit_offsets(commit(at("a", 0), 5, None));
     let mut topics = by_topic([at("a", 0)].into_iter());
     topics[0].partitions = vec![at("a", 0).partition; 1000];
-    let group = OffsetFetchGroup {
-        group_id: GROUP.to_owned(),
-        topics: Some(topics),
-    };
-    let stable_only = false;
-    match host.ask_now(GroupRequest::Fetch { group, stable_only }) {
-        GroupReply::Fetch(result) => assert_eq!(result.topics[0].partitions.len(), 1),
-        other => panic!("{other:?}"),
-    }
+    let result = host.fetch_all(GROUP, topics, false);
+    assert_eq!(result.topics[0].partitions.len(), 1);
 }
 
 impl Host {
@@ -53,17 +46,8 @@ impl Host {
     }
 
     fn fetch_stable(&mut self, at: TopicPartition) -> ErrorCode {
-        let group = OffsetFetchGroup {
-            group_id: GROUP.to_owned(),
-            topics: Some(by_topic([at].into_iter())),
-        };
-        match self.ask_now(GroupRequest::Fetch {
-            group,
-            stable_only: true,
-        }) {
-            GroupReply::Fetch(result) => result.topics[0].partitions[0].error,
-            other => panic!("{other:?}"),
-        }
+        let result = self.fetch_all(GROUP, by_topic([at].into_iter()), true);
+        result.topics[0].partitions[0].error
     }
 
     fn delete(&mut self) -> ErrorCode {
@@ -94,33 +78,22 @@ fn end(epoch: u16, is_commit: bool) -> TransactionEnd {
 }
 
 fn in_transaction(epoch: u16, at: TopicPartition, offset: u64) -> OffsetCommitRequest {
-    OffsetCommitRequest {
-        transaction: Some(CommitInTransaction {
-            transactional_id: "t".to_owned(),
-            producer_id: ProducerId::new(7),
-            producer_epoch: ProducerEpoch::new(epoch),
-        }),
-        ..commit(at, offset, None)
-    }
+    transactional("t", epoch, commit(at, offset, None))
 }
 
-/// A commit of a Kafka client that has no position in the `removed` partitions.
-fn without(request: OffsetCommitRequest, removed: &[TopicPartition]) -> GroupRequest {
-    GroupRequest::CommitClassic {
-        request,
-        removed: removed.iter().copied().collect(),
-        instance_id: None,
-        verified_from: None,
+/// Asks to delete the offsets of these partitions.
+pub(super) fn deletion(partitions: &[TopicPartition]) -> OffsetDeleteRequest {
+    OffsetDeleteRequest {
+        group_id: GROUP.to_owned(),
+        topics: by_topic(partitions.iter().copied()),
     }
 }
 
 #[test]
 fn a_commit_stores_all_offsets_or_none() {
     let mut host = Host::new(&[("a", 2)]);
-    assert_eq!(
-        host.commit_offsets(commit(at("a", 0), 5, None)),
-        [ErrorCode::None]
-    );
+    let first = commit(at("a", 0), 5, None);
+    assert_eq!(host.commit_offsets(first), [ErrorCode::None]);
     let mut two = commit(at("a", 0), 6, None);
     two.topics.extend(commit(at("a", 2), 6, None).topics);
     two.topics.extend(commit(at("x", 0), 6, None).topics);
@@ -158,17 +131,17 @@ fn a_commit_without_a_position_removes_the_offset() {
         .partitions
         .extend(commit(at("a", 1), 6, None).topics.remove(0).partitions);
     let request = without(both.clone(), &[at("a", 0)]);
-    assert_eq!(code(&host.ask_now(request)), ErrorCode::None);
+    assert_eq!(host.code(request), ErrorCode::None);
     assert_eq!(host.fetch(GROUP, at("a", 0)), None, "there was none before");
     host.commit_offsets(both.clone());
     assert_eq!(host.fetch(GROUP, at("a", 0)), Some(5));
     let request = without(both, &[at("a", 0)]);
-    assert_eq!(code(&host.ask_now(request)), ErrorCode::None);
+    assert_eq!(host.code(request), ErrorCode::None);
     assert_eq!(host.fetch(GROUP, at("a", 0)), None);
     assert_eq!(host.fetch(GROUP, at("a", 1)), Some(6));
     // The removal would be lost until the transaction ends.
     let request = without(in_transaction(3, at("a", 1), 0), &[at("a", 1)]);
-    assert_eq!(code(&host.ask_now(request)), ErrorCode::InvalidRequest);
+    assert_eq!(host.code(request), ErrorCode::InvalidRequest);
     host.check(&mut Random::new(1));
 }
 
@@ -176,10 +149,8 @@ fn a_commit_without_a_position_removes_the_offset() {
 fn offsets_of_a_transaction_count_when_it_commits() {
     let mut host = Host::new(&[("a", 2)]);
     host.commit_offsets(commit(at("a", 0), 5, None));
-    assert_eq!(
-        host.commit_offsets(in_transaction(3, at("a", 0), 8)),
-        [ErrorCode::None]
-    );
+    let first = in_transaction(3, at("a", 0), 8);
+    assert_eq!(host.commit_offsets(first), [ErrorCode::None]);
     assert_eq!(host.fetch(GROUP, at("a", 0)), Some(5));
     assert_eq!(host.fetch_stable(at("a", 0)), ErrorCode::UnstableOffset);
     assert_eq!(host.fetch_stable(at("a", 1)), ErrorCode::None);
@@ -203,10 +174,8 @@ fn offsets_of_a_transaction_count_when_it_commits() {
     assert_eq!(host.fetch(GROUP, at("a", 0)), Some(8));
     assert_eq!(host.fetch_stable(at("a", 0)), ErrorCode::None);
     // Verified before the marker, and arrived after it: nothing would ever end it.
-    assert_eq!(
-        host.commit_offsets(in_transaction(4, at("a", 0), 9)),
-        [ErrorCode::ProducerFenced]
-    );
+    let late = in_transaction(4, at("a", 0), 9);
+    assert_eq!(host.commit_offsets(late), [ErrorCode::ProducerFenced]);
     host.check(&mut source);
 }
 
@@ -226,10 +195,7 @@ fn a_late_marker_of_an_earlier_coordinator_ends_no_offsets() {
     assert_eq!(host.ask_now(marker(5)), GroupReply::EndTransaction);
     let next = host.commit_offsets(in_transaction(3, at("a", 0), 8));
     assert_eq!(next, [ErrorCode::None]);
-    let GroupReply::Refused(late) = host.ask_now(marker(4)) else {
-        panic!("it was not refused");
-    };
-    assert_eq!(late.code, ErrorCode::CoordinatorFenced);
+    assert_eq!(host.code(marker(4)), ErrorCode::CoordinatorFenced);
     assert_eq!(host.fetch(GROUP, at("a", 0)), Some(5));
     assert_eq!(host.ask_now(marker(5)), GroupReply::EndTransaction);
     assert_eq!(host.fetch(GROUP, at("a", 0)), Some(8));
@@ -328,11 +294,7 @@ fn offsets_that_are_deleted_during_a_transaction_stay_deleted() {
     for partition in [0, 1] {
         host.commit_offsets(in_transaction(3, at("a", partition), 9));
     }
-    let one = OffsetDeleteRequest {
-        group_id: GROUP.to_owned(),
-        topics: by_topic([at("a", 0)].into_iter()),
-    };
-    host.ask_now(GroupRequest::DeleteOffsets(one));
+    host.ask_now(GroupRequest::DeleteOffsets(deletion(&[at("a", 0)])));
     // Kafka's clients can commit that they have no position.
     host.ask_now(without(commit(at("a", 1), 0, None), &[at("a", 1)]));
     host.end(4, true);
@@ -359,12 +321,12 @@ fn offsets_that_arrive_after_their_marker_are_refused() {
         ..end(3, true)
     });
     assert_eq!(host.ask_now(marker.clone()), GroupReply::EndTransaction);
-    assert_eq!(code(&host.ask_now(late)), ErrorCode::Busy);
+    assert_eq!(host.code(late), ErrorCode::Busy);
     assert_eq!(host.fetch_stable(at("a", 0)), ErrorCode::None);
     // The next transaction has the same epoch.
     host.pass(10);
     let next = commit(&host);
-    assert_eq!(code(&host.ask_now(next)), ErrorCode::None);
+    assert_eq!(host.code(next), ErrorCode::None);
     assert_eq!(host.ask_now(marker), GroupReply::EndTransaction);
     assert_eq!(host.fetch(GROUP, at("a", 0)), Some(5));
 }
@@ -451,10 +413,7 @@ fn groups_and_offsets_are_deleted_while_nobody_uses_them() {
     }
     join(&mut host, &["a"]);
     assert_eq!(host.delete(), ErrorCode::GroupNotEmpty);
-    let both = OffsetDeleteRequest {
-        group_id: GROUP.to_owned(),
-        topics: by_topic([at("a", 0), at("b", 0)].into_iter()),
-    };
+    let both = deletion(&[at("a", 0), at("b", 0)]);
     let GroupReply::DeleteOffsets(response) = host.ask_now(GroupRequest::DeleteOffsets(both))
     else {
         panic!();
@@ -480,12 +439,9 @@ fn large_groups_are_deleted_in_steps() {
         let mut many = commit(at("a", first), 1, None);
         let partition = many.topics[0].partitions[0].clone();
         many.topics[0].partitions = (first..first + 5_000)
-            .map(|number| {
-                let partition_id = highwater_protocol::ids::PartitionId::new(number);
-                highwater_protocol::messages::OffsetCommitPartition {
-                    partition: partition_id,
-                    ..partition.clone()
-                }
+            .map(|number| OffsetCommitPartition {
+                partition: PartitionId::new(number),
+                ..partition.clone()
             })
             .collect();
         host.commit_offsets(many);

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::{GroupEpoch, Offset, TopicName};
+use highwater_protocol::ids::{GroupEpoch, Offset, ProducerEpoch, ProducerId, TopicName};
 use highwater_protocol::messages::{
-    GroupHeartbeatRequest, GroupIntent, GroupMember, GroupSubscription, OffsetCommitPartition,
-    OffsetCommitRequest, OffsetCommitTopic,
+    CommitInTransaction, GroupHeartbeatRequest, GroupIntent, GroupMember, GroupSubscription,
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
 
 use super::host::Host;
@@ -92,6 +92,32 @@ pub(super) fn commit(
                 metadata: None,
             }],
         }],
+    }
+}
+
+/// The same commit in a transaction of producer 7.
+pub(super) fn transactional(
+    id: &str,
+    epoch: u16,
+    commit: OffsetCommitRequest,
+) -> OffsetCommitRequest {
+    OffsetCommitRequest {
+        transaction: Some(CommitInTransaction {
+            transactional_id: id.to_owned(),
+            producer_id: ProducerId::new(7),
+            producer_epoch: ProducerEpoch::new(epoch),
+        }),
+        ..commit
+    }
+}
+
+/// A commit of a Kafka client that has no position in the `removed` partitions.
+pub(super) fn without(request: OffsetCommitRequest, removed: &[TopicPartition]) -> GroupRequest {
+    GroupRequest::CommitClassic {
+        request,
+        removed: removed.iter().copied().collect(),
+        instance_id: None,
+        verified_from: None,
     }
 }
 

@@ -1,15 +1,12 @@
 //! A shard whose groups use all of their memory.
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{ProducerEpoch, ProducerId};
-use highwater_protocol::messages::{
-    CommitInTransaction, GroupHeartbeatRequest, GroupIntent, OffsetCommitRequest,
-};
+use highwater_protocol::messages::{GroupHeartbeatRequest, GroupIntent, OffsetCommitRequest};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::random::Random;
 
 use super::host::{Host, at, code, topic};
-use super::readers::{GROUP, commit, heartbeat, member, request, subscription};
+use super::readers::{GROUP, commit, heartbeat, member, request, subscription, transactional};
 use crate::groups::{GroupReply, GroupRequest, GroupSettings, limits};
 
 const ROOM: usize = 256 << 10;
@@ -33,9 +30,7 @@ fn large(group_id: String, partition: u32) -> OffsetCommitRequest {
 /// Strangers commit until there is no room. Returns the number of their groups.
 fn fill(host: &mut Host) -> usize {
     let mut groups = 0;
-    while code(&host.ask_now(GroupRequest::Commit(large(format!("g-{groups}"), 0))))
-        == ErrorCode::None
-    {
+    while host.code(GroupRequest::Commit(large(format!("g-{groups}"), 0))) == ErrorCode::None {
         groups += 1;
     }
     groups
@@ -76,7 +71,7 @@ fn a_full_coordinator_accepts_no_growth_and_its_groups_go_on() {
     let mut epoch = 0;
     assert_eq!(beat(&mut host, "m", &mut epoch, &["a"]), Ok(Some(20)));
     let mut own = commit(at("a", 0), 5, Some(member("m", epoch, 0)));
-    let ask = |host: &mut Host, request| code(&host.ask_now(GroupRequest::Commit(request)));
+    let ask = |host: &mut Host, request| host.code(GroupRequest::Commit(request));
     assert_eq!(ask(&mut host, own.clone()), ErrorCode::None);
 
     let groups = fill(&mut host);
@@ -91,14 +86,7 @@ fn a_full_coordinator_accepts_no_growth_and_its_groups_go_on() {
     assert_eq!(host.fetch(GROUP, at("a", 0)), Some(6));
     assert_eq!(beat(&mut host, "m", &mut epoch, &["a"]), Ok(None));
     // So do transactions.
-    let transaction = OffsetCommitRequest {
-        transaction: Some(CommitInTransaction {
-            transactional_id: "t".to_owned(),
-            producer_id: ProducerId::new(7),
-            producer_epoch: ProducerEpoch::ZERO,
-        }),
-        ..large("g-0".to_owned(), 0)
-    };
+    let transaction = transactional("t", 0, large("g-0".to_owned(), 0));
     assert_eq!(ask(&mut host, transaction), ErrorCode::None);
 
     // The next coordinator has the same limit.
