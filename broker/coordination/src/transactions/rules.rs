@@ -112,22 +112,11 @@ pub(super) fn decide(
     request: &ProducerRequest,
     at: &mut Circumstances<'_>,
 ) -> Outcome {
-    if let ProducerRequest::Initialize {
-        timeout_ms,
-        present,
-    } = request
-    {
-        return match state {
-            None => {
-                let transaction = new(at.take_fresh_id()?, *timeout_ms, at.wall);
-                let identity = identity(&transaction);
-                *state = Some(transaction);
-                Ok(Some(Reply::Identity(identity)))
-            }
-            Some(transaction) => initialize(transaction, *timeout_ms, *present, at),
-        };
-    }
     let Some(transaction) = state else {
+        if let ProducerRequest::Initialize { timeout_ms, .. } = request {
+            let transaction = state.insert(new(at.take_fresh_id()?, *timeout_ms, at.wall));
+            return Ok(Some(Reply::Identity(identity(transaction))));
+        }
         return refusal(
             ErrorCode::TransactionNotFound,
             "no producer has this transactional id, or it has expired: initialize the producer again",
@@ -135,7 +124,10 @@ pub(super) fn decide(
     };
     version_one::check_sender(transaction, request)?;
     match request {
-        ProducerRequest::Initialize { .. } => unreachable!("handled above"),
+        ProducerRequest::Initialize {
+            timeout_ms,
+            present,
+        } => initialize(transaction, *timeout_ms, *present, at),
         ProducerRequest::Add {
             identity,
             version,
