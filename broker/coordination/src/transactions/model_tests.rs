@@ -8,13 +8,13 @@
 
 use std::collections::BTreeMap;
 
-use highwater_protocol::ids::{PartitionId, ProducerEpoch, TopicId, TopicName};
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::ids::{PartitionId, ProducerEpoch};
 use highwater_protocol::random::Random;
 use highwater_protocol::transaction_record::{
     TransactionResult, TransactionState, TransactionVersion,
 };
 
+use super::tests::requests::{add, topic, topic_created, verify};
 use super::{
     Identity, Markers, MarkersWritten, ProducerRequest, Reply, Request, Settings, TopicPartition,
 };
@@ -35,65 +35,44 @@ const EPOCH_MAX: u16 = 8;
 
 /// Each partition has a topic of its own.
 fn topic_partition(number: usize) -> TopicPartition {
-    (TopicId::from_bytes([number as u8; 16]), PartitionId::ZERO)
+    (topic(number as u8), PartitionId::ZERO)
 }
 
 fn create_topic(cluster: &mut ClusterImage, number: usize) {
-    let record = MetadataRecord::TopicCreated {
-        id: topic_partition(number).0,
-        name: TopicName::new(&format!("topic-{number}")).unwrap(),
-        partitions: 1,
-        replicas: 1,
-        isr_min: 1,
-        configs: Vec::new(),
-    };
+    let record = topic_created(number as u8, &format!("topic-{number}"), 1);
     cluster.apply(&record).unwrap();
+}
+
+/// A request of a producer.
+#[derive(Debug, Clone, Copy)]
+struct Call {
+    producer: usize,
+    number: u64,
+}
+
+/// A batch that a leader appends once the coordinator has agreed.
+#[derive(Debug, Clone, Copy)]
+struct Guarded {
+    partition: usize,
+    batch: Batch,
+    guard: u64,
 }
 
 #[derive(Debug, Clone)]
 enum Message {
-    FromProducer {
-        producer: usize,
-        number: u64,
-        sent: Sent,
-    },
-    ToProducer {
-        producer: usize,
-        number: u64,
-        received: Received,
-    },
+    FromProducer(Call, Sent),
+    ToProducer(Call, Received),
     /// The response of the coordinator to a leader that has a batch to append.
-    Verified {
-        producer: usize,
-        number: u64,
-        partition: usize,
-        batch: Batch,
-        guard: u64,
-        reply: Reply,
-    },
-    Marker {
-        marker: Markers,
-        partition: usize,
-    },
-    MarkerWritten {
-        marker: Markers,
-        partition: usize,
-    },
+    Verified(Call, Guarded, Reply),
+    /// A marker on its way to a partition.
+    Marker(Markers, usize),
+    MarkerWritten(Markers, usize),
 }
 
 /// Who waits for a response of the coordinator.
 enum Waits {
-    Producer {
-        producer: usize,
-        number: u64,
-    },
-    Leader {
-        producer: usize,
-        number: u64,
-        partition: usize,
-        batch: Batch,
-        guard: u64,
-    },
+    Producer(Call),
+    Leader(Call, Guarded),
     Sender,
     Nobody,
 }
@@ -158,14 +137,28 @@ impl World {
     }
 
     fn ask_about(&mut self, request: ProducerRequest, waits: Waits) {
-        let transactional_id = ID.to_owned();
-        self.ask(
-            Request::Of {
-                transactional_id,
-                request,
-            },
-            waits,
-        );
+        let request = Request::Of {
+            transactional_id: ID.to_owned(),
+            request,
+        };
+        self.ask(request, waits);
+    }
+
+    fn respond(&mut self, call: Call, received: Received) {
+        self.network.push(Message::ToProducer(call, received));
+    }
+
+    /// The sender asks for the markers that are due.
+    fn poll(&mut self) {
+        self.polls = true;
+        let again = std::mem::take(&mut self.polls_again);
+        self.ask(Request::Markers { again }, Waits::Sender);
+    }
+
+    fn tick(&mut self, after_ms: u64) {
+        self.host.now_ms += after_ms;
+        self.host.tick();
+        self.settle();
     }
 
     /// Follows the log, and the requests that failed.
@@ -204,29 +197,9 @@ impl World {
         self.looked_at = self.host.log.len();
         for (ticket, reply) in self.host.commit() {
             match self.waiting.remove(&ticket) {
-                Some(Waits::Producer { producer, number }) => {
-                    let received = Received::Reply(reply);
-                    self.network.push(Message::ToProducer {
-                        producer,
-                        number,
-                        received,
-                    });
-                }
-                Some(Waits::Leader {
-                    producer,
-                    number,
-                    partition,
-                    batch,
-                    guard,
-                }) => {
-                    self.network.push(Message::Verified {
-                        producer,
-                        number,
-                        partition,
-                        batch,
-                        guard,
-                        reply,
-                    });
+                Some(Waits::Producer(call)) => self.respond(call, Received::Reply(reply)),
+                Some(Waits::Leader(call, guarded)) => {
+                    self.network.push(Message::Verified(call, guarded, reply));
                 }
                 Some(Waits::Sender) => {
                     self.polls = false;
@@ -254,88 +227,43 @@ impl World {
         self.looked_at = self.looked_at.min(self.host.log.len());
     }
 
-    fn produce(
-        &mut self,
-        producer: usize,
-        number: u64,
-        partition: usize,
-        batch: Batch,
-        guard: Option<u64>,
-    ) {
+    fn produce(&mut self, call: Call, partition: usize, batch: Batch, guard: Option<u64>) {
         let received = match self.partitions[partition].produce(&batch, guard) {
             Fate::Appended => Received::Appended,
             Fate::Refused(code) => Received::Refused(code),
             Fate::Unverified(guard) => {
-                let (identity, version) = (batch.identity, batch.version);
-                let partitions = vec![topic_partition(partition)];
-                let request = match version {
-                    TransactionVersion::One => ProducerRequest::Verify {
-                        identity,
-                        partitions,
-                    },
-                    TransactionVersion::Two => ProducerRequest::Add {
-                        identity,
-                        version,
-                        partitions,
-                    },
+                let (identity, number) = (batch.identity, partition as u8);
+                let request = match batch.version {
+                    TransactionVersion::One => verify(identity, number),
+                    TransactionVersion::Two => add(identity, batch.version, number, 0),
                 };
-                self.ask_about(
-                    request,
-                    Waits::Leader {
-                        producer,
-                        number,
-                        partition,
-                        batch,
-                        guard,
-                    },
-                );
+                let guarded = Guarded {
+                    partition,
+                    batch,
+                    guard,
+                };
+                self.ask_about(request, Waits::Leader(call, guarded));
                 return;
             }
         };
-        self.network.push(Message::ToProducer {
-            producer,
-            number,
-            received,
-        });
+        self.respond(call, received);
     }
 
     fn deliver(&mut self, message: Message) {
         match message {
-            Message::FromProducer {
-                producer,
-                number,
-                sent,
-            } => match sent {
-                Sent::ToCoordinator(request) => {
-                    self.ask_about(request, Waits::Producer { producer, number });
-                }
-                Sent::Batch { partition, batch } => {
-                    self.produce(producer, number, partition, batch, None);
-                }
-            },
-            Message::Verified {
-                producer,
-                number,
-                partition,
-                batch,
-                guard,
-                reply,
-            } => match reply {
-                Reply::Refused(refusal) => {
-                    let received = Received::Refused(refusal.code);
-                    self.network.push(Message::ToProducer {
-                        producer,
-                        number,
-                        received,
-                    });
-                }
-                _ => self.produce(producer, number, partition, batch, Some(guard)),
-            },
-            Message::ToProducer {
-                producer,
-                number,
-                received,
-            } => {
+            Message::FromProducer(call, Sent::ToCoordinator(request)) => {
+                self.ask_about(request, Waits::Producer(call));
+            }
+            Message::FromProducer(call, Sent::Batch { partition, batch }) => {
+                self.produce(call, partition, batch, None);
+            }
+            Message::Verified(call, _, Reply::Refused(refusal)) => {
+                self.respond(call, Received::Refused(refusal.code));
+            }
+            Message::Verified(call, guarded, _) => {
+                self.produce(call, guarded.partition, guarded.batch, Some(guarded.guard));
+            }
+            Message::ToProducer(Call { producer, number }, received) => {
                 let is_start = matches!(
                     self.producers[producer].pending,
                     Some((_, Sent::ToCoordinator(ProducerRequest::Initialize { .. })))
@@ -353,13 +281,12 @@ impl World {
                     self.newest = self.newest.max(Some(identity));
                 }
             }
-            Message::Marker { marker, partition } => {
+            Message::Marker(marker, partition) => {
                 if self.partitions[partition].write_marker(&marker).is_ok() {
-                    self.network
-                        .push(Message::MarkerWritten { marker, partition });
+                    self.network.push(Message::MarkerWritten(marker, partition));
                 }
             }
-            Message::MarkerWritten { marker, partition } => {
+            Message::MarkerWritten(marker, partition) => {
                 self.markers
                     .retain(|(sent, to)| sent.number != marker.number || *to != partition);
                 let written = MarkersWritten {
@@ -410,43 +337,32 @@ impl World {
                 // A repetition of version 1 must not arrive after its response.
                 let pending = one.pending.clone();
                 if let Some((number, sent)) = pending.filter(|_| may_repeat || !was_pending) {
-                    self.network.push(Message::FromProducer {
-                        producer,
-                        number,
-                        sent,
-                    });
+                    let call = Call { producer, number };
+                    self.network.push(Message::FromProducer(call, sent));
                 }
             }
             13 | 14 => self.commit(),
             15 => {
-                self.host.now_ms += self.random.below(300) as u64;
-                self.host.tick();
-                self.settle();
+                let millis = self.random.below(300) as u64;
+                self.tick(millis);
             }
             16 => {
                 if !self.polls {
-                    self.polls = true;
-                    let again = std::mem::replace(&mut self.polls_again, false);
-                    if again {
+                    if self.polls_again {
                         self.markers.clear();
                     }
-                    self.ask(Request::Markers { again }, Waits::Sender);
+                    self.poll();
                 } else if !self.markers.is_empty() {
                     let at = self.random.below(self.markers.len());
                     let (marker, partition) = self.markers[at].clone();
                     let is_on_its_way = self.network.iter().any(|message| match message {
-                        Message::Marker {
-                            marker: sent,
-                            partition: to,
+                        Message::Marker(sent, to) | Message::MarkerWritten(sent, to) => {
+                            sent.identity == marker.identity && *to == partition
                         }
-                        | Message::MarkerWritten {
-                            marker: sent,
-                            partition: to,
-                        } => sent.identity == marker.identity && *to == partition,
                         _ => false,
                     });
                     if self.may_reorder() || !is_on_its_way {
-                        self.network.push(Message::Marker { marker, partition });
+                        self.network.push(Message::Marker(marker, partition));
                     }
                 }
             }
@@ -477,7 +393,7 @@ impl World {
         self.host.refuses = false;
         let finished: Vec<_> = self.producers.drain(..).collect();
         self.network
-            .retain(|message| !matches!(message, Message::ToProducer { .. }));
+            .retain(|message| !matches!(message, Message::ToProducer(..)));
         for _ in 0..2_000 {
             if self.random.one_in(4) {
                 self.commit();
@@ -502,25 +418,16 @@ impl World {
         match self.random.below(4) {
             0 if !self.network.is_empty() => {
                 let message = self.network.remove(0);
-                if !matches!(message, Message::ToProducer { .. }) {
+                if !matches!(message, Message::ToProducer(..)) {
                     self.deliver(message);
                 }
             }
-            1 => {
-                self.host.now_ms += 100;
-                self.host.tick();
-                self.settle();
-            }
-            2 if !self.polls => {
-                self.polls = true;
-                let again = std::mem::replace(&mut self.polls_again, false);
-                self.ask(Request::Markers { again }, Waits::Sender);
-            }
+            1 => self.tick(100),
+            2 if !self.polls => self.poll(),
             3 if self.network.is_empty() => {
                 let markers = self.markers.iter().cloned();
-                self.network.extend(
-                    markers.map(|(marker, partition)| Message::Marker { marker, partition }),
-                );
+                self.network
+                    .extend(markers.map(|(marker, partition)| Message::Marker(marker, partition)));
             }
             _ => {}
         }

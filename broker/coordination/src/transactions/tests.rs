@@ -6,17 +6,19 @@ use highwater_protocol::error_code::ErrorCode::{
 };
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, Timestamp};
 use highwater_protocol::transaction_record::{
-    Transaction, TransactionRecord, TransactionResult, TransactionState, TransactionVersion,
+    Transaction, TransactionResult, TransactionState, TransactionVersion,
 };
 
 use super::idle::{IDLE_MS_MIN, INITIALIZED_MS_MIN};
 use super::{IDS_MAX, Identity, ProducerRequest, Reply, Request, Transactions};
 use crate::shard::{Machine, Ticket};
-use coordinator::{Coordinator, topic};
+use coordinator::{Coordinator, about};
+use requests::{add, end, initialize, topic, verify};
 
 mod connections;
 mod coordinator;
 mod partitions;
+pub(super) mod requests;
 
 const ABORT: TransactionResult = TransactionResult::Abort;
 const COMMIT: TransactionResult = TransactionResult::Commit;
@@ -33,9 +35,14 @@ fn code(reply: Option<Reply>) -> ErrorCode {
 
 /// The first request of a new producer.
 fn start(timeout_ms: u32) -> ProducerRequest {
-    ProducerRequest::Initialize {
-        timeout_ms,
-        present: None,
+    initialize(timeout_ms, None)
+}
+
+/// A producer id in its first epoch.
+fn first_of(producer_id: u64) -> Identity {
+    Identity {
+        producer_id: ProducerId::new(producer_id),
+        epoch: ProducerEpoch::ZERO,
     }
 }
 
@@ -46,30 +53,18 @@ fn after(identity: Identity, epochs: u16) -> Identity {
 
 #[test]
 fn every_transaction_has_an_epoch_of_its_own() {
-    let mut coordinator = Coordinator::new();
-    let first = coordinator.initialize(None);
+    let (mut coordinator, first) = Coordinator::with_producer();
     assert_eq!(coordinator.add(first, TWO, 0), Ok(()));
     let second = after(first, 1);
-    assert_eq!(coordinator.end(first, TWO, COMMIT), Ok(second));
-    assert_eq!(
-        coordinator.end(first, TWO, COMMIT),
-        Ok(second),
-        "a repetition"
-    );
-    assert_eq!(
-        coordinator.end(first, TWO, ABORT),
-        Err(InvalidTransactionState)
-    );
+    assert_eq!(coordinator.commit(first), Ok(second));
+    assert_eq!(coordinator.commit(first), Ok(second), "a repetition");
+    assert_eq!(coordinator.abort(first), Err(InvalidTransactionState));
     assert_eq!(coordinator.add(first, TWO, 1), Err(InvalidTransactionState));
     coordinator.write_markers();
     assert_eq!(coordinator.state(), TransactionState::CompleteCommit);
-    assert_eq!(
-        coordinator.end(first, TWO, COMMIT),
-        Ok(second),
-        "a repetition"
-    );
+    assert_eq!(coordinator.commit(first), Ok(second), "a repetition");
     assert_eq!(coordinator.add(second, TWO, 0), Ok(()));
-    assert_eq!(coordinator.end(first, TWO, COMMIT), Err(ProducerFenced));
+    assert_eq!(coordinator.commit(first), Err(ProducerFenced));
     assert_eq!(coordinator.state(), TransactionState::Ongoing);
 }
 
@@ -77,10 +72,9 @@ fn every_transaction_has_an_epoch_of_its_own() {
 /// producer ends.
 #[test]
 fn an_abort_without_a_transaction_begins_another_epoch() {
-    let mut coordinator = Coordinator::new();
-    let first = coordinator.initialize(None);
+    let (mut coordinator, first) = Coordinator::with_producer();
     let second = after(first, 1);
-    assert_eq!(coordinator.end(first, TWO, ABORT), Ok(second));
+    assert_eq!(coordinator.abort(first), Ok(second));
     assert_eq!(coordinator.add(first, TWO, 0), Err(TransactionAbortable));
     assert_eq!(coordinator.add(second, TWO, 0), Ok(()));
 }
@@ -88,26 +82,10 @@ fn an_abort_without_a_transaction_begins_another_epoch() {
 #[test]
 fn the_next_transaction_waits_for_the_markers_of_the_last() {
     let (mut coordinator, first) = Coordinator::with_transaction();
-    coordinator.end(first, TWO, COMMIT).unwrap();
+    coordinator.commit(first).unwrap();
     let second = after(first, 1);
-    let partitions = vec![(topic(1), PartitionId::new(2))];
-    let (identity, version) = (second, TWO);
-    let add = coordinator.send(
-        "t",
-        ProducerRequest::Add {
-            identity,
-            version,
-            partitions,
-        },
-    );
-    let end = coordinator.send(
-        "t",
-        ProducerRequest::End {
-            identity,
-            version,
-            result: ABORT,
-        },
-    );
+    let add = coordinator.send("t", add(second, TWO, 1, 2));
+    let end = coordinator.send("t", end(second, TWO, ABORT));
     assert!(coordinator.replies.is_empty(), "held");
     coordinator.write_markers();
     assert_eq!(coordinator.reply_to(add), Some(Reply::Done));
@@ -135,10 +113,7 @@ fn a_new_producer_aborts_the_transaction_of_the_old_one_with_a_single_epoch() {
         None,
         "held until the transaction has ended"
     );
-    assert_eq!(
-        coordinator.machine.state("t").unwrap().producer_epoch,
-        after(old, 1).epoch
-    );
+    assert_eq!(coordinator.stored().producer_epoch, after(old, 1).epoch);
     coordinator.write_markers();
     let new = after(old, 2);
     assert_eq!(coordinator.reply_to(ticket), Some(Reply::Identity(new)));
@@ -151,16 +126,13 @@ fn a_new_producer_aborts_the_transaction_of_the_old_one_with_a_single_epoch() {
 #[test]
 fn the_result_of_a_replaced_producer_cannot_be_asked_for() {
     let (mut coordinator, old) = Coordinator::with_transaction();
-    coordinator.end(old, TWO, COMMIT).unwrap();
+    coordinator.commit(old).unwrap();
     coordinator.write_markers();
     let new = coordinator.initialize(None);
     assert_eq!(new, after(old, 2));
     // A repetition would return the identity of the new producer.
-    assert_eq!(
-        coordinator.end(after(old, 1), TWO, ABORT),
-        Err(ProducerFenced)
-    );
-    assert_eq!(coordinator.end(old, TWO, COMMIT), Err(ProducerFenced));
+    assert_eq!(coordinator.abort(after(old, 1)), Err(ProducerFenced));
+    assert_eq!(coordinator.commit(old), Err(ProducerFenced));
 }
 
 #[test]
@@ -171,13 +143,10 @@ fn a_producer_goes_on_after_a_timeout() {
     assert_eq!(coordinator.state(), TransactionState::Ongoing);
     coordinator.tick(1);
     assert_eq!(coordinator.state(), TransactionState::PrepareAbort);
-    assert_eq!(
-        coordinator.end(producer, TWO, COMMIT),
-        Err(TransactionAbortable)
-    );
+    assert_eq!(coordinator.commit(producer), Err(TransactionAbortable));
     assert_eq!(coordinator.add(producer, TWO, 1), Err(TransactionAbortable));
     let next = after(producer, 1);
-    assert_eq!(coordinator.end(producer, TWO, ABORT), Ok(next));
+    assert_eq!(coordinator.abort(producer), Ok(next));
     coordinator.write_markers();
     assert_eq!(coordinator.add(next, TWO, 1), Ok(()));
 }
@@ -206,20 +175,13 @@ fn an_end_that_the_log_refuses_is_still_due() {
     let request = || start(60_000);
     let ticket = Ticket(1_000);
     for _ in 0..100 {
-        let transactional_id = "t".to_owned();
-        let request = Request::Of {
-            transactional_id,
-            request: request(),
-        };
+        let request = about("t", request());
         let decision = coordinator.with_at(|machine, at| machine.decide(ticket, request, at));
         assert_eq!(decision.records.len(), 1);
         coordinator.with_at(|machine, at| machine.refused(&[], at));
         coordinator.machine.forget(ticket);
     }
-    assert_eq!(
-        coordinator.machine.state("t").unwrap().producer_epoch,
-        producer.epoch
-    );
+    assert_eq!(coordinator.stored().producer_epoch, producer.epoch);
     let held = coordinator.send("t", request());
     coordinator.write_markers();
     assert_eq!(
@@ -243,15 +205,7 @@ fn an_end_that_the_log_refuses_is_still_due() {
 fn markers_lost_with_a_refused_decision_are_sent_again() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
     let poll = coordinator.ask(Request::Markers { again: false });
-    let end = ProducerRequest::End {
-        identity: producer,
-        version: TWO,
-        result: COMMIT,
-    };
-    let request = || Request::Of {
-        transactional_id: "t".to_owned(),
-        request: end.clone(),
-    };
+    let request = || about("t", end(producer, TWO, COMMIT));
     let decision = coordinator.with_at(|machine, at| machine.decide(Ticket(1_000), request(), at));
     let answered: Vec<_> = decision.replies.iter().map(|(ticket, _)| *ticket).collect();
     assert_eq!(answered, [Ticket(1_000), poll]);
@@ -268,33 +222,25 @@ fn markers_lost_with_a_refused_decision_are_sent_again() {
 
 #[test]
 fn a_producer_gets_another_id_when_its_epochs_are_used_up() {
-    let mut coordinator = Coordinator::new();
-    let mut producer = coordinator.initialize(None);
+    let (mut coordinator, mut producer) = Coordinator::with_producer();
     let first = producer;
     for _ in 0..3 {
         coordinator.add(producer, TWO, 0).unwrap();
-        coordinator.end(producer, TWO, COMMIT).unwrap();
+        coordinator.commit(producer).unwrap();
         coordinator.write_markers();
         producer = after(producer, 1);
     }
     assert_eq!(producer.epoch, ProducerEpoch::new(3), "the last one");
     coordinator.add(producer, TWO, 0).unwrap();
-    let next = Identity {
-        producer_id: ProducerId::new(101),
-        epoch: ProducerEpoch::ZERO,
-    };
-    assert_eq!(coordinator.end(producer, TWO, COMMIT), Ok(next));
+    let next = first_of(101);
+    assert_eq!(coordinator.commit(producer), Ok(next));
     // The new id is in the log before the producer uses it (KAFKA-20310).
     coordinator.fail_over();
-    assert_eq!(coordinator.end(producer, TWO, COMMIT), Ok(next));
+    assert_eq!(coordinator.commit(producer), Ok(next));
     let markers = coordinator.markers(true);
     assert_eq!(markers[0].identity, after(first, 4));
     coordinator.write_markers();
-    assert_eq!(
-        coordinator.end(producer, TWO, COMMIT),
-        Ok(next),
-        "a repetition"
-    );
+    assert_eq!(coordinator.commit(producer), Ok(next), "a repetition");
     assert_eq!(coordinator.add(next, TWO, 0), Ok(()));
 
     // Without a fresh id, the transaction stays as it is.
@@ -305,10 +251,7 @@ fn a_producer_gets_another_id_when_its_epochs_are_used_up() {
         producer = coordinator.initialize(None);
     }
     coordinator.add(producer, TWO, 0).unwrap();
-    assert_eq!(
-        coordinator.end(producer, TWO, COMMIT),
-        Err(CoordinatorUnavailable)
-    );
+    assert_eq!(coordinator.commit(producer), Err(CoordinatorUnavailable));
     coordinator.tick(0);
     coordinator.tick(60_000);
     assert_eq!(coordinator.state(), TransactionState::Ongoing);
@@ -319,17 +262,13 @@ fn a_producer_gets_another_id_when_its_epochs_are_used_up() {
 
 #[test]
 fn a_producer_can_initialize_itself_again_until_another_one_has_started() {
-    let mut coordinator = Coordinator::new();
-    let first = coordinator.initialize(None);
+    let (mut coordinator, first) = Coordinator::with_producer();
     let second = coordinator.initialize(Some(first));
     assert_eq!(second, after(first, 1));
     assert_eq!(coordinator.initialize(Some(first)), second, "a repetition");
     let other = coordinator.initialize(None);
     for present in [first, second] {
-        let request = ProducerRequest::Initialize {
-            timeout_ms: 1,
-            present: Some(present),
-        };
+        let request = initialize(1, Some(present));
         assert_eq!(code(coordinator.request(request)), ProducerFenced);
     }
     assert_eq!(coordinator.initialize(Some(other)), after(other, 1));
@@ -337,30 +276,20 @@ fn a_producer_can_initialize_itself_again_until_another_one_has_started() {
 
 #[test]
 fn a_transaction_of_version_one_keeps_its_epoch() {
-    let mut coordinator = Coordinator::new();
-    let producer = coordinator.initialize(None);
+    let (mut coordinator, producer) = Coordinator::with_producer();
     assert_eq!(
         coordinator.end(producer, ONE, ABORT),
         Err(InvalidTransactionState)
     );
     for _ in 0..3 {
         coordinator.add(producer, ONE, 0).unwrap();
-        let verify = |number| {
-            let partitions = vec![(topic(number), PartitionId::ZERO)];
-            ProducerRequest::Verify {
-                identity: producer,
-                partitions,
-            }
-        };
+        let verify = |number| verify(producer, number);
         assert_eq!(coordinator.request(verify(0)), Some(Reply::Done));
         assert_eq!(
             code(coordinator.request(verify(1))),
             InvalidTransactionState
         );
-        assert_eq!(
-            coordinator.end(producer, TWO, COMMIT),
-            Err(InvalidTransactionState)
-        );
+        assert_eq!(coordinator.commit(producer), Err(InvalidTransactionState));
         assert_eq!(coordinator.end(producer, ONE, COMMIT), Ok(producer));
         assert_eq!(coordinator.end(producer, ONE, COMMIT), Ok(producer));
         assert_eq!(
@@ -380,23 +309,15 @@ fn a_transaction_of_version_one_keeps_its_epoch() {
     assert_eq!(coordinator.end(producer, ONE, ABORT), Err(ProducerFenced));
 }
 
-fn verification(identity: Identity) -> ProducerRequest {
-    ProducerRequest::Verify {
-        identity,
-        partitions: vec![(topic(0), PartitionId::ZERO)],
-    }
-}
-
 #[test]
 fn a_timeout_fences_a_producer_of_version_one() {
-    let mut coordinator = Coordinator::new();
-    let producer = coordinator.initialize(None);
+    let (mut coordinator, producer) = Coordinator::with_producer();
     coordinator.add(producer, ONE, 0).unwrap();
     coordinator.tick(0);
     coordinator.tick(60_000);
     let assert_fenced = |coordinator: &mut Coordinator, state: TransactionState| {
         assert_eq!(coordinator.add(producer, ONE, 1), Err(ProducerFenced));
-        let verified = coordinator.request(verification(producer));
+        let verified = coordinator.request(verify(producer, 0));
         assert_eq!(code(verified), ProducerFenced);
         assert_eq!(coordinator.end(producer, ONE, COMMIT), Err(ProducerFenced));
         assert_eq!(coordinator.state(), state);
@@ -408,8 +329,7 @@ fn a_timeout_fences_a_producer_of_version_one() {
 
 #[test]
 fn version_one_tells_a_foreign_producer_id_from_an_old_epoch() {
-    let mut coordinator = Coordinator::new();
-    let replaced = coordinator.initialize(None);
+    let (mut coordinator, replaced) = Coordinator::with_producer();
     let producer = coordinator.initialize(None);
     coordinator.add(producer, ONE, 0).unwrap();
     let foreign = Identity {
@@ -418,7 +338,7 @@ fn version_one_tells_a_foreign_producer_id_from_an_old_epoch() {
     };
     for (sender, expected) in [(foreign, TransactionNotFound), (replaced, ProducerFenced)] {
         assert_eq!(coordinator.add(sender, ONE, 1), Err(expected));
-        assert_eq!(code(coordinator.request(verification(sender))), expected);
+        assert_eq!(code(coordinator.request(verify(sender, 0))), expected);
         assert_eq!(coordinator.end(sender, ONE, COMMIT), Err(expected));
     }
     assert_eq!(coordinator.state(), TransactionState::Ongoing);
@@ -440,24 +360,15 @@ fn what_cannot_be_right_is_refused() {
             ErrorCode::InvalidTransactionTimeout
         );
     }
-    let stranger = Identity {
-        producer_id: ProducerId::new(1),
-        epoch: ProducerEpoch::ZERO,
-    };
-    assert_eq!(
-        coordinator.end(stranger, TWO, ABORT),
-        Err(TransactionNotFound)
-    );
+    let stranger = first_of(1);
+    assert_eq!(coordinator.abort(stranger), Err(TransactionNotFound));
     assert!(
         coordinator.machine.map.is_empty(),
         "strangers need no memory"
     );
     let producer = coordinator.initialize(None);
-    assert_eq!(coordinator.end(stranger, TWO, ABORT), Err(ProducerFenced));
-    assert_eq!(
-        coordinator.end(producer, TWO, COMMIT),
-        Err(InvalidTransactionState)
-    );
+    assert_eq!(coordinator.abort(stranger), Err(ProducerFenced));
+    assert_eq!(coordinator.commit(producer), Err(InvalidTransactionState));
     let none = ProducerRequest::Add {
         identity: producer,
         version: TWO,
@@ -469,7 +380,7 @@ fn what_cannot_be_right_is_refused() {
 #[test]
 fn held_requests_are_bounded_and_can_be_given_up() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
-    coordinator.end(producer, TWO, COMMIT).unwrap();
+    coordinator.commit(producer).unwrap();
     let request = || start(1);
     let held: Vec<_> = (0..16).map(|_| coordinator.send("t", request())).collect();
     assert!(coordinator.replies.is_empty());
@@ -495,7 +406,7 @@ fn unused_transactional_ids_expire_and_open_ones_do_not() {
     }
     let producer = coordinator.initialize(None);
     coordinator.add(producer, TWO, 0).unwrap();
-    coordinator.end(producer, TWO, COMMIT).unwrap();
+    coordinator.commit(producer).unwrap();
     coordinator.tick(0);
     coordinator.now_ms += 7 * DAY - 1;
     for _ in 0..4 {
@@ -537,9 +448,9 @@ fn a_jump_of_the_wall_clock_does_not_remove_transactional_ids_at_once() {
 #[test]
 fn a_full_coordinator_gives_up_invented_ids_first() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
-    coordinator.end(producer, TWO, COMMIT).unwrap();
+    coordinator.commit(producer).unwrap();
     coordinator.write_markers();
-    let used = coordinator.machine.state("t").unwrap().clone();
+    let used = coordinator.stored().clone();
     let fill = |coordinator: &mut Coordinator, state: TransactionState| {
         for number in 1..IDS_MAX {
             let later = if number == 1 { 1 } else { 2 };
@@ -549,10 +460,7 @@ fn a_full_coordinator_gives_up_invented_ids_first() {
                 state,
                 ..used.clone()
             };
-            coordinator.machine.apply(TransactionRecord {
-                transactional_id: format!("invented-{number}"),
-                transaction: Some(transaction),
-            });
+            coordinator.store(&format!("invented-{number}"), Some(transaction));
         }
     };
     let initialize = |coordinator: &mut Coordinator, id: &str| {
@@ -574,10 +482,7 @@ fn a_full_coordinator_gives_up_invented_ids_first() {
 
     // Ids with transactions give way later.
     fill(&mut coordinator, TransactionState::CompleteCommit);
-    coordinator.machine.apply(TransactionRecord {
-        transactional_id: "new".to_owned(),
-        transaction: None,
-    });
+    coordinator.store("new", None);
     assert_eq!(coordinator.machine.map.len(), IDS_MAX);
     coordinator.now_ms += (IDLE_MS_MIN - INITIALIZED_MS_MIN) as u64 - 3;
     assert_eq!(code(initialize(&mut coordinator, "new")), ErrorCode::Busy);
@@ -594,19 +499,8 @@ fn transactions_are_listed_page_by_page() {
     for id in ["a", "b", "c"] {
         coordinator.send(id, start(60_000));
     }
-    let identity = Identity {
-        producer_id: ProducerId::new(101),
-        epoch: ProducerEpoch::ZERO,
-    };
-    let partitions = vec![(topic(0), PartitionId::ZERO)];
-    coordinator.send(
-        "b",
-        ProducerRequest::Add {
-            identity,
-            version: TWO,
-            partitions,
-        },
-    );
+    let identity = first_of(101);
+    coordinator.send("b", add(identity, TWO, 0, 0));
     let mut listed = |after: Option<&str>, open_since, limit| {
         let after = after.map(str::to_owned);
         let ticket = coordinator.ask(Request::List {
@@ -648,7 +542,7 @@ fn a_transaction_keeps_its_number_over_a_pause() {
     coordinator.fail_over();
     let identity = coordinator.initialize(None);
     coordinator.add(identity, TWO, 0).unwrap();
-    coordinator.end(identity, TWO, COMMIT).unwrap();
+    coordinator.commit(identity).unwrap();
     let before = coordinator.markers(true);
     coordinator.with_at(Transactions::resumed);
     assert_eq!(coordinator.markers(true), before);

@@ -19,8 +19,8 @@ pub(super) struct Host {
     pub(super) log: Vec<Vec<TransactionRecord>>,
     pub(super) committed: usize,
     epoch: u32,
-    /// Responses with the log length that must be committed first.
-    parked: Vec<(usize, Ticket, Reply)>,
+    /// Responses that wait for the next commit.
+    parked: Vec<(Ticket, Reply)>,
     tickets: u64,
     ids: u64,
     /// Appends are refused.
@@ -89,10 +89,7 @@ impl Host {
                 self.machine.apply(record);
             }
         }
-        let length = self.log.len();
-        let replies = decision.replies.into_iter();
-        self.parked
-            .extend(replies.map(|(ticket, reply)| (length, ticket, reply)));
+        self.parked.extend(decision.replies);
     }
 
     pub(super) fn ask(&mut self, request: Request) -> Ticket {
@@ -122,9 +119,6 @@ impl Host {
     pub(super) fn commit(&mut self) -> Vec<(Ticket, Reply)> {
         self.committed = self.log.len();
         std::mem::take(&mut self.parked)
-            .into_iter()
-            .map(|(_, ticket, reply)| (ticket, reply))
-            .collect()
     }
 
     /// Another broker becomes the coordinator. What was not committed may be lost; the log may be compacted.

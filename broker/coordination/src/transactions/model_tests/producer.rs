@@ -7,6 +7,7 @@ use highwater_protocol::transaction_record::{TransactionResult, TransactionVersi
 
 use super::Random;
 use super::partition::Batch;
+use crate::transactions::tests::requests::{add, end, initialize};
 use crate::transactions::{Identity, ProducerRequest, Reply};
 
 /// What a producer requests.
@@ -94,12 +95,7 @@ impl Producer {
             return;
         }
         let ask = |request| Sent::ToCoordinator(request);
-        let initialize = |present| {
-            ask(ProducerRequest::Initialize {
-                timeout_ms: 5_000,
-                present,
-            })
-        };
+        let initialize = |present| ask(initialize(5_000, present));
         let Some(identity) = self.identity else {
             self.send(initialize(None));
             return;
@@ -149,22 +145,9 @@ impl Producer {
                 self.send(Sent::Batch { partition, batch });
             }
             Step::Adding { partition, .. } => {
-                let partitions = vec![super::topic_partition(partition)];
-                let version = self.version;
-                self.send(ask(ProducerRequest::Add {
-                    identity,
-                    version,
-                    partitions,
-                }));
+                self.send(ask(add(identity, self.version, partition as u8, 0)));
             }
-            Step::Ending(result) => {
-                let version = self.version;
-                self.send(ask(ProducerRequest::End {
-                    identity,
-                    version,
-                    result,
-                }));
-            }
+            Step::Ending(result) => self.send(ask(end(identity, self.version, result))),
         }
     }
 

@@ -1,11 +1,10 @@
 //! Requests of version 1 that arrive late, on a connection that their producer has given up.
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::PartitionId;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionState};
 
-use super::coordinator::{Coordinator, topic};
-use super::{ABORT, COMMIT, ONE, code};
+use super::coordinator::Coordinator;
+use super::{ABORT, COMMIT, ONE, code, requests};
 use crate::transactions::{Identity, OUTDATED_CONNECTION, ProducerRequest, Reply, Request};
 
 fn send(coordinator: &mut Coordinator, connection: u64, request: ProducerRequest) -> Option<Reply> {
@@ -18,26 +17,17 @@ fn send(coordinator: &mut Coordinator, connection: u64, request: ProducerRequest
 }
 
 fn add(identity: Identity) -> ProducerRequest {
-    ProducerRequest::Add {
-        identity,
-        version: ONE,
-        partitions: vec![(topic(0), PartitionId::ZERO)],
-    }
+    requests::add(identity, ONE, 0, 0)
 }
 
 fn end(identity: Identity, result: TransactionResult) -> ProducerRequest {
-    ProducerRequest::End {
-        identity,
-        version: ONE,
-        result,
-    }
+    requests::end(identity, ONE, result)
 }
 
 /// A first attempt of a commit that arrives during the next transaction must not commit half of it (KAFKA-17754).
 #[test]
 fn a_late_end_does_not_end_the_next_transaction() {
-    let mut coordinator = Coordinator::new();
-    let producer = coordinator.initialize(None);
+    let (mut coordinator, producer) = Coordinator::with_producer();
     let ended = Some(Reply::Identity(producer));
     assert_eq!(send(&mut coordinator, 1, add(producer)), Some(Reply::Done));
     assert_eq!(send(&mut coordinator, 2, end(producer, COMMIT)), ended);
@@ -56,8 +46,7 @@ fn a_late_end_does_not_end_the_next_transaction() {
 
 #[test]
 fn a_new_coordinator_asks_for_the_end_again() {
-    let mut coordinator = Coordinator::new();
-    let producer = coordinator.initialize(None);
+    let (mut coordinator, producer) = Coordinator::with_producer();
     send(&mut coordinator, 9, add(producer));
     coordinator.fail_over();
     // Nobody reads the response on the first connection.
@@ -75,8 +64,7 @@ fn a_new_coordinator_asks_for_the_end_again() {
 
 #[test]
 fn connections_of_a_replaced_producer_do_not_count() {
-    let mut coordinator = Coordinator::new();
-    let replaced = coordinator.initialize(None);
+    let (mut coordinator, replaced) = Coordinator::with_producer();
     send(&mut coordinator, 5, add(replaced));
     send(&mut coordinator, 5, end(replaced, COMMIT));
     coordinator.write_markers();

@@ -1,15 +1,13 @@
 //! A coordinator whose log accepts and commits everything at once.
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{
-    LeaderEpoch, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId, TopicName,
-};
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Timestamp};
 use highwater_protocol::transaction_record::{
-    TransactionRecord, TransactionResult, TransactionState, TransactionVersion,
+    Transaction, TransactionRecord, TransactionResult, TransactionState, TransactionVersion,
 };
 
-use super::{DAY, TWO, code};
+use super::requests::{add, end, initialize, topic_created};
+use super::{ABORT, COMMIT, DAY, TWO, code};
 use crate::cluster_image::ClusterImage;
 use crate::moment::Moment;
 use crate::shard::{At, Decision, Machine, Ticket};
@@ -17,8 +15,11 @@ use crate::transactions::{
     Identity, Markers, MarkersWritten, ProducerRequest, Reply, Request, Settings, Transactions,
 };
 
-pub(super) fn topic(number: u8) -> TopicId {
-    TopicId::from_bytes([number; 16])
+pub(super) fn about(id: &str, request: ProducerRequest) -> Request {
+    Request::Of {
+        transactional_id: id.to_owned(),
+        request,
+    }
 }
 
 pub(super) struct Coordinator {
@@ -59,23 +60,22 @@ impl Coordinator {
         coordinator
     }
 
-    /// A coordinator, and a producer whose transaction has partition 0 of topic 0.
-    pub(super) fn with_transaction() -> (Self, Identity) {
+    /// A coordinator, and a producer that has just started.
+    pub(super) fn with_producer() -> (Self, Identity) {
         let mut coordinator = Self::new();
         let producer = coordinator.initialize(None);
+        (coordinator, producer)
+    }
+
+    /// A coordinator, and a producer whose transaction has partition 0 of topic 0.
+    pub(super) fn with_transaction() -> (Self, Identity) {
+        let (mut coordinator, producer) = Self::with_producer();
         coordinator.add(producer, TWO, 0).unwrap();
         (coordinator, producer)
     }
 
     pub(super) fn create_topic(&mut self, number: u8, name: &str) {
-        let record = MetadataRecord::TopicCreated {
-            id: topic(number),
-            name: TopicName::new(name).unwrap(),
-            partitions: 4,
-            replicas: 1,
-            isr_min: 1,
-            configs: Vec::new(),
-        };
+        let record = topic_created(number, name, 4);
         self.cluster.apply(&record).unwrap();
     }
 
@@ -118,11 +118,7 @@ impl Coordinator {
     }
 
     pub(super) fn send(&mut self, id: &str, request: ProducerRequest) -> Ticket {
-        let transactional_id = id.to_owned();
-        self.ask(Request::Of {
-            transactional_id,
-            request,
-        })
+        self.ask(about(id, request))
     }
 
     /// The response, `None` if the request is held.
@@ -132,10 +128,7 @@ impl Coordinator {
     }
 
     pub(super) fn initialize(&mut self, present: Option<Identity>) -> Identity {
-        match self.request(ProducerRequest::Initialize {
-            timeout_ms: 60_000,
-            present,
-        }) {
+        match self.request(initialize(60_000, present)) {
             Some(Reply::Identity(identity)) => identity,
             other => panic!("{other:?}"),
         }
@@ -147,12 +140,7 @@ impl Coordinator {
         version: TransactionVersion,
         number: u8,
     ) -> Result<(), ErrorCode> {
-        let partitions = vec![(topic(number), PartitionId::ZERO)];
-        match self.request(ProducerRequest::Add {
-            identity,
-            version,
-            partitions,
-        }) {
+        match self.request(add(identity, version, number, 0)) {
             Some(Reply::Done) => Ok(()),
             other => Err(code(other)),
         }
@@ -164,14 +152,18 @@ impl Coordinator {
         version: TransactionVersion,
         result: TransactionResult,
     ) -> Result<Identity, ErrorCode> {
-        match self.request(ProducerRequest::End {
-            identity,
-            version,
-            result,
-        }) {
+        match self.request(end(identity, version, result)) {
             Some(Reply::Identity(next)) => Ok(next),
             other => Err(code(other)),
         }
+    }
+
+    pub(super) fn commit(&mut self, identity: Identity) -> Result<Identity, ErrorCode> {
+        self.end(identity, TWO, COMMIT)
+    }
+
+    pub(super) fn abort(&mut self, identity: Identity) -> Result<Identity, ErrorCode> {
+        self.end(identity, TWO, ABORT)
     }
 
     pub(super) fn tick(&mut self, after_ms: u64) {
@@ -203,25 +195,28 @@ impl Coordinator {
         self.ask(Request::MarkersWritten(written));
     }
 
+    pub(super) fn stored(&self) -> &Transaction {
+        self.machine.state("t").unwrap()
+    }
+
+    /// Applies a record that no decision has made.
+    pub(super) fn store(&mut self, id: &str, transaction: Option<Transaction>) {
+        self.machine.apply(TransactionRecord {
+            transactional_id: id.to_owned(),
+            transaction,
+        });
+    }
+
     pub(super) fn state(&self) -> TransactionState {
-        self.machine.state("t").unwrap().state
+        self.stored().state
     }
 
     /// Another broker takes over, with the same records.
     pub(super) fn fail_over(&mut self) {
-        let records = self
-            .machine
-            .map
-            .iter()
-            .map(|(id, entry)| TransactionRecord {
-                transactional_id: id.to_string(),
-                transaction: Some(entry.transaction.clone()),
-            });
-        let records: Vec<_> = records.collect();
-        self.machine = Transactions::new(&self.settings);
+        let old = std::mem::replace(&mut self.machine, Transactions::new(&self.settings));
         self.epoch += 1;
-        for record in records {
-            self.machine.apply(record);
+        for (id, entry) in old.map {
+            self.store(&id, Some(entry.transaction));
         }
         self.with_at(Transactions::loaded);
     }

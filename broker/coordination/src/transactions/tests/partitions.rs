@@ -4,39 +4,29 @@ use highwater_protocol::error_code::ErrorCode::{Busy, InvalidTopic, UnknownTopic
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::{ConfigChange, CoordinatorKind, RESTORE_ID};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::transaction_record::{
-    TransactionRecord, TransactionState, TransactionTopic,
-};
+use highwater_protocol::transaction_record::{TransactionState, TransactionTopic};
 
-use super::coordinator::{Coordinator, topic};
-use super::{COMMIT, ONE, TWO, code};
-use crate::shard::Machine;
-use crate::transactions::{PARTITIONS_MAX, ProducerRequest};
+use super::coordinator::Coordinator;
+use super::requests::{add, topic};
+use super::{ONE, TWO, code};
+use crate::transactions::PARTITIONS_MAX;
 
 #[test]
 fn deleted_topics_need_no_marker_and_unknown_ones_are_not_added() {
-    let mut coordinator = Coordinator::new();
-    let producer = coordinator.initialize(None);
+    let (mut coordinator, producer) = Coordinator::with_producer();
     assert_eq!(coordinator.add(producer, TWO, 9), Err(UnknownTopicId));
-    let beyond = vec![(topic(0), PartitionId::new(4))];
-    let request = ProducerRequest::Add {
-        identity: producer,
-        version: TWO,
-        partitions: beyond,
-    };
-    assert_eq!(code(coordinator.request(request)), UnknownTopicId);
+    let beyond = add(producer, TWO, 0, 4);
+    assert_eq!(code(coordinator.request(beyond)), UnknownTopicId);
     assert_eq!(coordinator.state(), TransactionState::Empty);
     coordinator.add(producer, TWO, 0).unwrap();
     coordinator.add(producer, TWO, 1).unwrap();
     coordinator.tick(0);
     for number in [0, 1] {
-        coordinator
-            .cluster
-            .apply(&MetadataRecord::TopicDeleted { id: topic(number) })
-            .unwrap();
+        let deleted = MetadataRecord::TopicDeleted { id: topic(number) };
+        coordinator.cluster.apply(&deleted).unwrap();
         coordinator.cluster_index += 1;
         if number == 0 {
-            coordinator.end(producer, TWO, COMMIT).unwrap();
+            coordinator.commit(producer).unwrap();
         }
         coordinator.tick(0);
         let is_over = coordinator.state() == TransactionState::CompleteCommit;
@@ -49,7 +39,7 @@ fn deleted_topics_need_no_marker_and_unknown_ones_are_not_added() {
 #[test]
 fn a_topic_that_is_newer_than_the_metadata_of_a_tick_still_needs_its_marker() {
     let (mut coordinator, producer) = Coordinator::with_transaction();
-    coordinator.end(producer, TWO, COMMIT).unwrap();
+    coordinator.commit(producer).unwrap();
     let newest = std::mem::take(&mut coordinator.cluster);
     coordinator.cluster_index -= 1;
     coordinator.tick(0);
@@ -81,13 +71,10 @@ fn the_log_of_the_coordinators_cannot_be_part_of_a_transaction() {
     assert_eq!(coordinator.add(producer, TWO, 7), Ok(()));
 
     // An earlier build has added it.
-    let mut stuck = coordinator.machine.state("t").unwrap().clone();
+    let mut stuck = coordinator.stored().clone();
     stuck.add(topic(8), PartitionId::ZERO);
-    coordinator.machine.apply(TransactionRecord {
-        transactional_id: "t".to_owned(),
-        transaction: Some(stuck),
-    });
-    coordinator.end(producer, TWO, COMMIT).unwrap();
+    coordinator.store("t", Some(stuck));
+    coordinator.commit(producer).unwrap();
     coordinator.tick(0);
     assert_eq!(
         coordinator.markers(true)[0].partitions,
@@ -108,8 +95,7 @@ fn a_topic_is_not_added_while_it_is_being_restored() {
             value: value.map(str::to_owned),
         }],
     };
-    let mut coordinator = Coordinator::new();
-    let producer = coordinator.initialize(None);
+    let (mut coordinator, producer) = Coordinator::with_producer();
     coordinator.cluster.apply(&lock(Some("7"))).unwrap();
     for version in [ONE, TWO] {
         let refused = coordinator.add(producer, version, 0).unwrap_err();
@@ -123,19 +109,14 @@ fn a_topic_is_not_added_while_it_is_being_restored() {
 /// The records of all open transactions have to fit into memory, whoever opens them.
 #[test]
 fn the_partitions_of_all_transactions_are_bounded() {
-    let mut coordinator = Coordinator::new();
-    let identity = coordinator.initialize(None);
-    let mut huge = coordinator.machine.state("t").unwrap().clone();
+    let (mut coordinator, identity) = Coordinator::with_producer();
+    let mut huge = coordinator.stored().clone();
     huge.topics.push(TransactionTopic {
         topic_id: topic(0),
         partitions: (0..PARTITIONS_MAX as u32).map(PartitionId::new).collect(),
     });
-    let record = |transaction| TransactionRecord {
-        transactional_id: "huge".to_owned(),
-        transaction,
-    };
-    coordinator.machine.apply(record(Some(huge)));
+    coordinator.store("huge", Some(huge));
     assert_eq!(coordinator.add(identity, TWO, 0), Err(Busy));
-    coordinator.machine.apply(record(None));
+    coordinator.store("huge", None);
     assert_eq!(coordinator.add(identity, TWO, 0), Ok(()));
 }
