@@ -25,9 +25,7 @@ fn carry_out(cluster: &mut Cluster, plan: &BalancePlan, moves_max: usize) -> usi
         if wave.begin.is_empty() && wave.waiting == 0 && wave.under_way == 0 {
             return waves;
         }
-        for target in &wave.begin {
-            cluster.begin(target);
-        }
+        cluster.begin_all(&wave.begin);
         assert!(moves_in_flight(&cluster.image) <= moves_max);
         cluster.catch_up();
         assert!(waves <= plan.moves.len(), "a plan that does not end");
@@ -75,9 +73,7 @@ fn another_order_is_enough_where_only_leaders_are_uneven() {
     // Moves that copy nothing do not count against the limit.
     let wave = next_wave(&plan, &cluster.image, 0);
     assert_eq!((wave.begin.len(), wave.waiting), (6, 0));
-    for target in &wave.begin {
-        cluster.begin(target);
-    }
+    cluster.begin_all(&wave.begin);
     assert!(cluster.counts().values().all(|counts| *counts == (9, 3)));
 }
 
@@ -143,9 +139,7 @@ fn no_disk_is_overfilled_and_what_is_not_settled_stays() {
 
     let mut cluster = Cluster::without_racks(2);
     cluster.topic("a", &[nodes(&[1]), nodes(&[1]), nodes(&[1]), nodes(&[1])]);
-    let mut leaderless = cluster.partition("a", 0);
-    leaderless.leader = None;
-    cluster.put("a", 0, leaderless);
+    cluster.edit("a", 0, |now| now.leader = None);
     let one = plan(&cluster).moves;
     assert_eq!(one.len(), 2);
     assert!(one.iter().all(|one| one.target.partition.get() != 0));
@@ -190,9 +184,7 @@ fn a_plan_drops_what_has_become_impossible() {
     });
     cluster.catch_up();
     let index = plan.moves[2].target.partition.get();
-    let mut leaderless = cluster.partition("a", index);
-    leaderless.leader = None;
-    cluster.put("a", index, leaderless);
+    cluster.edit("a", index, |now| now.leader = None);
     let wave = next_wave(&plan, &cluster.image, 9);
     assert_eq!(wave.begin, [plan.moves[3].target.clone()]);
     assert_eq!((wave.waiting, wave.under_way), (0, 0));
@@ -220,9 +212,7 @@ fn leaderships_go_back_to_first_replicas_that_are_settled() {
     assert_eq!(preferred(&cluster, 9), both);
     assert_eq!(preferred(&cluster, 1), both[..1]);
     assert!(preferred_leaders(&cluster.image, |id| id != node(1), 9).is_empty());
-    let mut moving = cluster.partition("a", 0);
-    moving.removing = nodes(&[2]);
-    cluster.put("a", 0, moving);
+    cluster.edit("a", 0, |now| now.removing = nodes(&[2]));
     assert_eq!(preferred(&cluster, 9), both[1..]);
     cluster.set(1, DRAINING);
     assert!(preferred(&cluster, 9).is_empty());

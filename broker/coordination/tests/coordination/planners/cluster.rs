@@ -25,7 +25,7 @@ pub(crate) fn nodes(ids: &[u32]) -> Vec<NodeId> {
 }
 
 /// Flags of a broker.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(crate) struct Flags {
     pub(crate) fenced: bool,
     pub(crate) shutting_down: bool,
@@ -38,11 +38,16 @@ pub(crate) const UP: Flags = Flags {
     draining: false,
 };
 pub(crate) const FENCED: Flags = Flags { fenced: true, ..UP };
+pub(crate) const STOPPING: Flags = Flags {
+    shutting_down: true,
+    ..UP
+};
 pub(crate) const DRAINING: Flags = Flags {
     draining: true,
     ..UP
 };
 
+#[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) image: ClusterImage,
     pub(crate) loads: NodeLoads,
@@ -189,7 +194,13 @@ impl Cluster {
         self.image.topic(topic).unwrap().partitions[index as usize].clone()
     }
 
-    pub(crate) fn put(&mut self, topic: &str, index: u32, mut partition: PartitionImage) {
+    pub(crate) fn edit(&mut self, topic: &str, index: u32, edit: fn(&mut PartitionImage)) {
+        let mut partition = self.partition(topic, index);
+        edit(&mut partition);
+        self.put(topic, index, partition);
+    }
+
+    fn put(&mut self, topic: &str, index: u32, mut partition: PartitionImage) {
         partition.partition_epoch += 1;
         let id = self.image.topic(topic).unwrap().id;
         self.apply(&partition.record(id, PartitionId::new(index)));
@@ -200,6 +211,12 @@ impl Cluster {
         let decision = set_replicas(&self.image, topic, partition, &target.replicas).unwrap();
         for record in &decision.records {
             self.apply(record);
+        }
+    }
+
+    pub(crate) fn begin_all(&mut self, targets: &[ReplicaTarget]) {
+        for target in targets {
+            self.begin(target);
         }
     }
 

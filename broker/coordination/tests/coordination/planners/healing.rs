@@ -17,21 +17,19 @@ const SETTINGS: HealingSettings = HealingSettings {
     disk_percent_max: 85,
 };
 
+const NEVER: HealingSettings = HealingSettings {
+    after_ms: None,
+    ..SETTINGS
+};
+
 const DRAINED_AND_GONE: Flags = Flags {
     draining: true,
     ..FENCED
 };
 
 fn plan(cluster: &Cluster, settings: &HealingSettings, now_ms: u64) -> HealingPlan {
-    let none = MovesBegun::new();
-    plan_healing(
-        &cluster.image,
-        &cluster.loads,
-        &none,
-        settings,
-        now_ms,
-        None,
-    )
+    let (image, loads) = (&cluster.image, &cluster.loads);
+    plan_healing(image, loads, &MovesBegun::new(), settings, now_ms, None)
 }
 
 fn targets(plan: &HealingPlan) -> Vec<Vec<NodeId>> {
@@ -42,6 +40,13 @@ fn targets(plan: &HealingPlan) -> Vec<Vec<NodeId>> {
 fn one_partition(count: usize) -> Cluster {
     let mut cluster = Cluster::without_racks(count);
     cluster.topic("a", &[nodes(&[1, 2, 3])]);
+    cluster
+}
+
+/// The same, after node 1 was lost at time 0.
+fn one_lost(count: usize) -> Cluster {
+    let mut cluster = one_partition(count);
+    cluster.lose(1, 0);
     cluster
 }
 
@@ -62,11 +67,7 @@ fn a_node_is_replaced_when_it_is_absent_for_long_enough_and_not_before() {
     assert_eq!(due.begin[0].reason, MoveReason::Heal);
     assert_eq!(due.absent[0].heals_in_ms, Some(0));
 
-    let never = HealingSettings {
-        after_ms: None,
-        ..SETTINGS
-    };
-    let never = plan(&cluster, &never, u64::MAX);
+    let never = plan(&cluster, &NEVER, u64::MAX);
     assert!(never.begin.is_empty());
     assert_eq!(never.absent[0].heals_in_ms, None);
 }
@@ -105,8 +106,7 @@ fn an_outage_pauses_healing_only_if_a_partition_waits() {
 
 #[test]
 fn many_lost_nodes_are_an_outage() {
-    let mut cluster = one_partition(5);
-    cluster.lose(1, 0);
+    let mut cluster = one_lost(5);
     assert_eq!(plan(&cluster, &SETTINGS, AFTER_MS).begin.len(), 1);
     cluster.lose(2, 0);
     let paused = plan(&cluster, &SETTINGS, AFTER_MS);
@@ -117,8 +117,7 @@ fn many_lost_nodes_are_an_outage() {
     );
 
     // A node that is being drained does not count towards an outage: the operator expects to lose it.
-    let mut drained = one_partition(5);
-    drained.lose(1, 0);
+    let mut drained = one_lost(5);
     drained.lose(2, 0);
     drained.set(2, DRAINED_AND_GONE);
     assert_eq!(
@@ -153,8 +152,7 @@ fn a_partition_without_a_leader_waits() {
 
 #[test]
 fn without_another_node_it_is_said_why_nothing_happens() {
-    let mut cluster = one_partition(3);
-    cluster.lose(1, 0);
+    let cluster = one_lost(3);
     let none = plan(&cluster, &SETTINGS, AFTER_MS);
     assert_eq!((none.begin.len(), none.waiting), (0, 1));
     assert_eq!(
@@ -162,8 +160,7 @@ fn without_another_node_it_is_said_why_nothing_happens() {
         Some("1 partitions have to move, and every broker that is up holds them already")
     );
 
-    let mut cluster = one_partition(4);
-    cluster.lose(1, 0);
+    let mut cluster = one_lost(4);
     // The disk has 86 of 100 bytes in use; further below, its size is unknown.
     *cluster.load(4) = highwater_coordination::node_loads::NodeLoad {
         disk_total_bytes: 100,
@@ -182,8 +179,7 @@ fn without_another_node_it_is_said_why_nothing_happens() {
 
 #[test]
 fn a_disk_that_is_not_reported_is_not_called_full() {
-    let mut cluster = one_partition(4);
-    cluster.lose(1, 0);
+    let mut cluster = one_lost(4);
     cluster.load(4).disk_total_bytes = 0;
     let reason = plan(&cluster, &SETTINGS, AFTER_MS).paused.unwrap();
     assert!(
@@ -206,9 +202,7 @@ fn no_disk_is_filled_by_what_comes_together() {
     assert_eq!(first.begin.len(), 3);
     assert_eq!(first.waiting, 7);
     // Moves under way still need their space.
-    for target in &first.begin {
-        cluster.begin(target);
-    }
+    cluster.begin_all(&first.begin);
     assert!(plan(&cluster, &SETTINGS, AFTER_MS).begin.is_empty());
 }
 
@@ -243,20 +237,12 @@ fn the_fewest_copies_come_first_and_a_wave_has_its_limit() {
 
 #[test]
 fn a_node_that_returns_keeps_its_replicas() {
-    let mut cluster = one_partition(4);
-    cluster.lose(1, 0);
+    let mut cluster = one_lost(4);
     let target = plan(&cluster, &SETTINGS, AFTER_MS).begin.remove(0);
     let key = (target.topic_id, target.partition);
-    let begun = |reason| MovesBegun::from([(key, reason)]);
-    let replan = |cluster: &Cluster, reason| {
-        plan_healing(
-            &cluster.image,
-            &cluster.loads,
-            &begun(reason),
-            &SETTINGS,
-            AFTER_MS,
-            None,
-        )
+    let replan = |Cluster { image, loads }: &Cluster, reason| {
+        let begun = MovesBegun::from([(key, reason)]);
+        plan_healing(image, loads, &begun, &SETTINGS, AFTER_MS, None)
     };
     cluster.begin(&target);
     assert!(replan(&cluster, MoveReason::Heal).cancel.is_empty());
@@ -268,17 +254,12 @@ fn a_node_that_returns_keeps_its_replicas() {
     assert_eq!(cancel.into_iter().collect::<Vec<_>>(), [key]);
 
     // The old node must be active now. That it was back for a while is not enough.
-    let mut gone_again = Cluster {
-        image: cluster.image.clone(),
-        loads: cluster.loads.clone(),
-    };
+    let mut gone_again = cluster.clone();
     gone_again.lose(1, AFTER_MS);
     assert!(replan(&gone_again, MoveReason::Heal).cancel.is_empty());
 
     // The new replica is in sync, so the move completes before it could be cancelled.
-    let mut done = cluster.partition("a", 0);
-    done.isr.push(node(4));
-    cluster.put("a", 0, done);
+    cluster.edit("a", 0, |now| now.isr.push(node(4)));
     assert!(replan(&cluster, MoveReason::Heal).cancel.is_empty());
 
     cluster.cancel("a", 0);
@@ -287,8 +268,7 @@ fn a_node_that_returns_keeps_its_replicas() {
 
 #[test]
 fn a_move_to_a_node_that_is_lost_goes_elsewhere() {
-    let mut cluster = one_partition(6);
-    cluster.lose(1, 0);
+    let mut cluster = one_lost(6);
     let settings = HealingSettings {
         moves_max: 1,
         ..SETTINGS
@@ -330,20 +310,14 @@ fn replicas_of_a_removed_node_are_rebuilt_at_once() {
     cluster.topic("a", &[nodes(&[1, 2, 3])]);
     cluster.lose(1, 0);
     // Removing a node by force also removes its replicas from the partitions.
-    let mut without = cluster.partition("a", 0);
-    without.replicas = nodes(&[2, 3]);
-    cluster.put("a", 0, without);
+    cluster.edit("a", 0, |now| now.replicas = nodes(&[2, 3]));
     cluster.apply(&MetadataRecord::NodeRemoved { node_id: node(1) });
     cluster.loads.remove(&node(1));
-    let never = HealingSettings {
-        after_ms: None,
-        ..SETTINGS
-    };
-    let plan = plan(&cluster, &never, 0);
+    let plan = plan(&cluster, &NEVER, 0);
     assert_eq!(targets(&plan), [nodes(&[2, 3, 4])]);
     assert_eq!(plan.begin[0].reason, MoveReason::Heal);
     cluster.begin(&plan.begin[0]);
-    assert_eq!(self::plan(&cluster, &never, 0), HealingPlan::default());
+    assert_eq!(self::plan(&cluster, &NEVER, 0), HealingPlan::default());
 }
 
 #[test]
@@ -353,9 +327,7 @@ fn what_is_missing_is_added_as_far_as_there_are_nodes() {
         cluster.lose(id, 0);
         cluster.apply(&MetadataRecord::NodeRemoved { node_id: node(id) });
     }
-    let mut left = cluster.partition("a", 0);
-    left.replicas = nodes(&[3]);
-    cluster.put("a", 0, left);
+    cluster.edit("a", 0, |now| now.replicas = nodes(&[3]));
     // Two copies are better than one, and a third one is still wanted.
     let first = plan(&cluster, &SETTINGS, 0);
     assert_eq!(targets(&first), [nodes(&[3, 4])]);
@@ -379,17 +351,12 @@ fn a_drained_node_gives_its_leaderships_away_and_then_its_replicas() {
     assert_eq!(first.leaders[0].to, node(2));
     // The partition of topic b has no other replica that could lead before it is copied.
     assert_eq!(targets(&first), [nodes(&[3]), nodes(&[2, 3])]);
-    assert!(
-        first
-            .begin
-            .iter()
-            .all(|one| one.reason == MoveReason::Drain)
-    );
+    for one in &first.begin {
+        assert_eq!(one.reason, MoveReason::Drain);
+    }
     assert_eq!(first.waiting, 1);
     cluster.lead(&first.leaders[0]);
-    for target in &first.begin {
-        cluster.begin(target);
-    }
+    cluster.begin_all(&first.begin);
     let second = plan(&cluster, &SETTINGS, 0);
     assert!(second.leaders.is_empty());
     assert_eq!(targets(&second), [nodes(&[3, 2])]);
@@ -401,8 +368,7 @@ fn a_drained_node_gives_its_leaderships_away_and_then_its_replicas() {
 
 #[test]
 fn a_drained_node_that_stops_is_still_emptied() {
-    let mut cluster = one_partition(4);
-    cluster.lose(1, 0);
+    let mut cluster = one_lost(4);
     cluster.set(1, DRAINED_AND_GONE);
     let plan = plan(&cluster, &SETTINGS, 0);
     assert_eq!(targets(&plan), [nodes(&[4, 2, 3])]);

@@ -8,15 +8,8 @@ use super::cluster::*;
 #[test]
 fn too_few_candidates_or_no_replicas_is_no_placement() {
     let cluster = Cluster::without_racks(2);
-    let place = |candidates: &[u32], replicas| {
-        place(
-            &cluster.image,
-            &cluster.loads,
-            &nodes(candidates),
-            1,
-            replicas,
-        )
-    };
+    let (image, loads) = (&cluster.image, &cluster.loads);
+    let place = |candidates: &[u32], replicas| place(image, loads, &nodes(candidates), 1, replicas);
     assert_eq!(place(&[1, 2], 3), None);
     assert_eq!(place(&[1, 2], 0), None);
     assert_eq!(place(&[], 1), None);
@@ -31,13 +24,7 @@ fn only_active_brokers_that_are_not_drained_are_candidates() {
     let mut cluster = Cluster::without_racks(4);
     cluster.set(1, FENCED);
     cluster.set(2, DRAINING);
-    cluster.set(
-        3,
-        Flags {
-            shutting_down: true,
-            ..UP
-        },
-    );
+    cluster.set(3, STOPPING);
     assert_eq!(candidates(&cluster.image), nodes(&[4]));
 }
 

@@ -31,6 +31,14 @@ fn four_nodes() -> Cluster {
     cluster
 }
 
+/// The partition moves from node 1 to node 3.
+fn moving() -> Cluster {
+    let mut cluster = four_nodes();
+    let target = check(&cluster, &[3, 2], Factor::MayGrow).unwrap();
+    cluster.begin(&target);
+    cluster
+}
+
 #[test]
 fn a_wish_is_checked() {
     let mut cluster = four_nodes();
@@ -99,9 +107,7 @@ fn replicas_may_stay_where_they_are_whatever_the_node_is_like() {
 
 #[test]
 fn a_replica_that_a_move_adds_is_not_there_yet() {
-    let mut cluster = four_nodes();
-    let target = check(&cluster, &[3, 2], Factor::MayGrow).unwrap();
-    cluster.begin(&target);
+    let mut cluster = moving();
     cluster.lose(3, 0);
     // Only the two replicas of the target count, although three nodes hold the partition during the move.
     assert!(check(&cluster, &[1, 2], Factor::MayGrow).is_ok());
@@ -142,9 +148,7 @@ fn progress_is_told_until_the_move_ends() {
 #[test]
 fn a_new_controller_guesses_why_a_move_was_begun() {
     let reason = |change: &dyn Fn(&mut Cluster)| {
-        let mut cluster = four_nodes();
-        let target = check(&cluster, &[3, 2], Factor::MayGrow).unwrap();
-        cluster.begin(&target);
+        let mut cluster = moving();
         change(&mut cluster);
         under_way(&cluster.image, &MovesBegun::new())[0].reason
     };

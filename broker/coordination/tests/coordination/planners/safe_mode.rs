@@ -90,19 +90,13 @@ fn brokers_that_stop_in_order_are_no_outage() {
     let mut cluster = Cluster::without_racks(3);
     let mut mode = settled(&cluster);
     for id in 1..=3 {
-        let stopping = Flags {
-            shutting_down: true,
-            ..UP
-        };
-        cluster.set(id, stopping);
+        cluster.set(id, STOPPING);
         mode.observe(&cluster.image, &cluster.loads, 20_000);
-        cluster.set(
-            id,
-            Flags {
-                fenced: true,
-                ..stopping
-            },
-        );
+        let stopped = Flags {
+            fenced: true,
+            ..STOPPING
+        };
+        cluster.set(id, stopped);
         mode.observe(&cluster.image, &cluster.loads, 20_001);
     }
     assert_eq!(mode.reason(), None);

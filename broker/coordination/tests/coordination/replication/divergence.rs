@@ -67,12 +67,9 @@ fn follow(
             clean_end: None,
             is_report: false,
         };
-        let answer = match leader.on_fetch(
-            &fetch,
-            Offset::ZERO,
-            |epoch| leader_log.epoch_end(epoch),
-            Moment::from_millis(1),
-        ) {
+        let epoch_end = |epoch| leader_log.epoch_end(epoch);
+        let answer = match leader.on_fetch(&fetch, Offset::ZERO, epoch_end, Moment::from_millis(1))
+        {
             Ok(FetchAnswer::Records) => FollowedAnswer::Agrees,
             Ok(FetchAnswer::Diverging(end)) => FollowedAnswer::Diverges(end),
             Err(FetchRefusal::OutOfRange) => FollowedAnswer::OutOfRange {
@@ -109,6 +106,12 @@ fn follow(
         }
     }
     unreachable!()
+}
+
+fn one_record(epoch: u32) -> ModelLog {
+    let mut log = ModelLog::default();
+    log.append(Record { epoch, value: 1 });
+    log
 }
 
 /// Two logs with alternating leaders. From some point on, neither gets the records of the other.
@@ -173,8 +176,7 @@ proptest! {
 fn a_follower_of_a_later_time_than_its_leader_is_put_aside() {
     let mut leader_log = ModelLog::default();
     leader_log.assign(3);
-    let mut log = ModelLog::default();
-    log.append(Record { epoch: 7, value: 1 });
+    let mut log = one_record(7);
     let why = follow(&leader_log, &mut log, 3, Offset::ZERO, false).unwrap_err();
     let expected = Quarantine::EpochAhead {
         last_epoch: LeaderEpoch::new(7),
@@ -185,8 +187,7 @@ fn a_follower_of_a_later_time_than_its_leader_is_put_aside() {
 
 #[test]
 fn an_own_epoch_without_records_is_forgotten() {
-    let mut leader_log = ModelLog::default();
-    leader_log.append(Record { epoch: 1, value: 1 });
+    let mut leader_log = one_record(1);
     let mut log = leader_log.clone();
     log.assign(2);
     leader_log.assign(3);
@@ -221,14 +222,8 @@ fn the_high_watermark_is_believed_only_from_an_answer_that_agrees_and_never_past
 
     let mut agrees = |high_watermark| {
         let ask = follower.ask(log.position());
-        let answer = FollowedAnswer::Agrees;
-        let step = follower.on_answer(
-            &ask,
-            answer,
-            Offset::new(high_watermark),
-            log.position(),
-            |_| None,
-        );
+        let (answer, told) = (FollowedAnswer::Agrees, Offset::new(high_watermark));
+        let step = follower.on_answer(&ask, answer, told, log.position(), |_| None);
         assert_eq!(step, FollowerStep::Append);
         follower.on_appended(log.end());
         follower.high_watermark()
@@ -239,8 +234,7 @@ fn the_high_watermark_is_believed_only_from_an_answer_that_agrees_and_never_past
 
 #[test]
 fn an_answer_to_an_earlier_question_is_dropped() {
-    let mut log = ModelLog::default();
-    log.append(Record { epoch: 1, value: 1 });
+    let mut log = one_record(1);
     let mut follower = PartitionFollower::new(LEADER, LeaderEpoch::new(4), false, Offset::ZERO);
     let ask = follower.ask(log.position());
     let mut later = PartitionFollower::new(FOLLOWER, LeaderEpoch::new(5), false, Offset::ZERO);
@@ -257,8 +251,7 @@ fn an_answer_to_an_earlier_question_is_dropped() {
 
 #[test]
 fn a_log_that_the_leader_has_trimmed_away_begins_anew() {
-    let mut log = ModelLog::default();
-    log.append(Record { epoch: 1, value: 1 });
+    let log = one_record(1);
     let mut follower = PartitionFollower::new(LEADER, LeaderEpoch::new(4), false, Offset::new(1));
     let ask = follower.ask(log.position());
     let trimmed = FollowedAnswer::OutOfRange {

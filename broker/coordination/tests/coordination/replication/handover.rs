@@ -5,25 +5,20 @@ use highwater_coordination::partition_leader::{
 };
 use highwater_protocol::ids::{Offset, PartitionId};
 
-use super::leader::{EPOCH, LAG_MS, at, fetched, leader, node, view};
+use super::leader::{LAG_MS, at, fetched, leader, node, take_over, view};
 
 const SESSION_MS: u64 = 3 * LAG_MS;
 
 /// Node 1 takes over at offset 10, with three in-sync replicas.
 fn successor(departure: Departure) -> PartitionLeader {
+    let view = PartitionView {
+        departure,
+        ..view(5, &[1, 2, 3], 3)
+    };
     PartitionLeader::new(TakeOver {
-        node: node(1),
-        epoch: EPOCH,
-        view: PartitionView {
-            departure,
-            ..view(5, &[1, 2, 3], 3)
-        },
-        lag_ms_max: LAG_MS,
         session_ms: SESSION_MS,
-        log_end: Offset::new(10),
-        durable_end: Offset::new(10),
         high_watermark: Offset::new(10),
-        now: at(0),
+        ..take_over(view)
     })
 }
 

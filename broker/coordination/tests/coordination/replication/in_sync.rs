@@ -1,19 +1,27 @@
 //! Proposals for the in-sync replicas.
 
 use highwater_coordination::partition_leader::{
-    AlterOutcome, FollowerFetch, PartitionLeader, PartitionView, WrittenMeans,
+    AlterOutcome, FollowerFetch, PartitionLeader, WrittenMeans,
 };
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, NodeId, Offset, PartitionId};
 use highwater_protocol::messages::{Acks, IsrDecision, IsrProposal};
 
-use super::leader::{EPOCH, LAG_MS, at, deliver, fetch, fetched, leader, node, view};
+use super::leader::{EPOCH, LAG_MS, at, deliver, fetch, fetched, leader, node, view, with_min};
 
 fn proposed(leader: &mut PartitionLeader) -> Option<(IsrProposal, Vec<u32>)> {
     let proposal = leader.take_proposal(PartitionId::new(0))?;
     let members = proposal.isr.iter().map(|member| member.node_id.get());
     let members = members.collect();
     Some((proposal, members))
+}
+
+/// A leader that is alone in sync, and its proposal that node 2 joins.
+fn proposing() -> (PartitionLeader, IsrProposal) {
+    let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
+    fetched(&mut leader, 2, 10, 1);
+    let (proposal, _) = proposed(&mut leader).unwrap();
+    (leader, proposal)
 }
 
 fn changed(partition_epoch: u32, isr: &[u32]) -> AlterOutcome {
@@ -156,7 +164,6 @@ fn a_follower_that_keeps_up_with_a_slow_disk_stays() {
 #[test]
 fn a_report_or_a_fetch_that_was_overtaken_is_no_log_that_was_begun_anew() {
     let report = |end, durable| FollowerFetch {
-        clean_end: None,
         is_report: true,
         ..fetch(2, end, durable)
     };
@@ -216,20 +223,14 @@ fn an_outcome_that_nobody_knows_changes_nothing_and_the_same_is_asked_again() {
     // The controller had applied the first copy, and the metadata shows it.
     leader.on_alter_outcome(&again, AlterOutcome::Behind, at(4000));
     assert_eq!(maximal(&leader), [node(1), node(2), node(3)]);
-    let joined = PartitionView {
-        isr_min: 2,
-        ..view(6, &[1, 2, 3], 3)
-    };
-    leader.on_image(&joined, at(4001));
+    leader.on_image(&with_min(2, view(6, &[1, 2, 3], 3)), at(4001));
     assert_eq!(leader.isr().len(), 3);
     assert_eq!(leader.partition_epoch(), 6);
 }
 
 #[test]
 fn metadata_and_answer_may_come_in_either_order() {
-    let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
-    fetched(&mut leader, 2, 10, 1);
-    let (proposal, _) = proposed(&mut leader).unwrap();
+    let (mut leader, proposal) = proposing();
     leader.on_image(&view(6, &[1, 2], 2), at(2));
     assert_eq!(leader.isr().len(), 2);
     // The metadata is at partition epoch 7 already when the answer about epoch 6 arrives.
@@ -245,9 +246,7 @@ fn metadata_and_answer_may_come_in_either_order() {
 
 #[test]
 fn a_definite_no_is_rolled_back_and_not_repeated_at_once() {
-    let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
-    fetched(&mut leader, 2, 10, 1);
-    let (proposal, _) = proposed(&mut leader).unwrap();
+    let (mut leader, proposal) = proposing();
     leader.on_alter_outcome(&proposal, AlterOutcome::Ineligible, at(2));
     assert_eq!(maximal(&leader), [node(1)]);
     fetched(&mut leader, 2, 10, 3);
@@ -258,9 +257,7 @@ fn a_definite_no_is_rolled_back_and_not_repeated_at_once() {
 
 #[test]
 fn a_no_to_what_may_still_be_under_way_is_made_sure_of() {
-    let mut leader = leader(WrittenMeans::Appended, 1, &[1], 2);
-    fetched(&mut leader, 2, 10, 1);
-    let (proposal, _) = proposed(&mut leader).unwrap();
+    let (mut leader, proposal) = proposing();
     leader.on_alter_outcome(&proposal, AlterOutcome::Unknown, at(2));
     let (again, _) = proposed(&mut leader).unwrap();
     leader.on_alter_outcome(&again, AlterOutcome::Ineligible, at(3));
@@ -306,11 +303,7 @@ fn who_was_put_out_joins_again_only_with_a_new_fetch() {
     fetched(&mut leader, 3, 10, 2);
     leader.on_appended(Offset::new(12), Acks::All);
     fetched(&mut leader, 2, 12, 3);
-    let left = PartitionView {
-        isr_min: 2,
-        ..view(6, &[1, 2], 3)
-    };
-    leader.on_image(&left, at(4));
+    leader.on_image(&with_min(2, view(6, &[1, 2], 3)), at(4));
     assert!(
         !leader.has_proposal(),
         "3 was caught up when it was last heard"

@@ -43,6 +43,10 @@ pub(crate) fn view(partition_epoch: u32, isr: &[u32], replicas: u32) -> Partitio
     }
 }
 
+pub(crate) fn with_min(isr_min: usize, view: PartitionView) -> PartitionView {
+    PartitionView { isr_min, ..view }
+}
+
 /// Node 1 leads from offset 10. All its records are durable, and 4 of them are known to be committed.
 pub(crate) fn leader(
     written_means: WrittenMeans,
@@ -50,21 +54,25 @@ pub(crate) fn leader(
     isr: &[u32],
     replicas: u32,
 ) -> PartitionLeader {
-    PartitionLeader::new(TakeOver {
+    PartitionLeader::new(take_over(PartitionView {
+        written_means,
+        ..with_min(isr_min, view(5, isr, replicas))
+    }))
+}
+
+/// How [`leader`] begins, with any view.
+pub(crate) fn take_over(view: PartitionView) -> TakeOver {
+    TakeOver {
         node: node(1),
         epoch: EPOCH,
-        view: PartitionView {
-            isr_min,
-            written_means,
-            ..view(5, isr, replicas)
-        },
+        view,
         lag_ms_max: LAG_MS,
         session_ms: 0,
         log_end: Offset::new(10),
         durable_end: Offset::new(10),
         high_watermark: Offset::new(4),
         now: at(0),
-    })
+    }
 }
 
 pub(crate) fn fetch(follower: u32, end: u64, durable: u64) -> FollowerFetch {
@@ -149,11 +157,7 @@ fn a_lower_minimum_commits_only_with_the_in_sync_replicas_decided_under_it() {
     leader.on_appended(Offset::new(22), Acks::Leader);
     fetched(&mut leader, 2, 22, 2);
     assert_eq!(leader.high_watermark(), Offset::new(4), "two of three");
-    let lower = PartitionView {
-        isr_min: 2,
-        ..view(7, &[1], 3)
-    };
-    leader.on_image(&lower, at(3));
+    leader.on_image(&with_min(2, view(7, &[1], 3)), at(3));
     assert_eq!(leader.high_watermark(), Offset::new(4), "one of two");
 }
 
@@ -166,11 +170,7 @@ fn another_durability_commits_only_with_the_in_sync_replicas_decided_under_it() 
     leader.on_durable(Offset::new(12));
     deliver(&mut leader, &fetch(2, 12, 10), 1).unwrap();
     assert_eq!(leader.high_watermark(), Offset::new(10));
-    let replicated = PartitionView {
-        isr_min: 2,
-        ..view(6, &[1], 2)
-    };
-    leader.on_image(&replicated, at(2));
+    leader.on_image(&with_min(2, view(6, &[1], 2)), at(2));
     assert_eq!(leader.high_watermark(), Offset::new(10));
     // Only the durability changes: records in memory count from now on.
     leader.on_image(&view(7, &[1], 2), at(3));
@@ -228,8 +228,7 @@ fn too_few_after_the_append_is_told_and_what_was_committed_stays_so() {
     let mut leader = leader(WrittenMeans::Appended, 2, &[1, 2], 2);
     fetched(&mut leader, 2, 10, 1);
     leader.on_appended(Offset::new(12), Acks::All);
-    let mut fenced = view(6, &[1], 2);
-    fenced.isr_min = 2;
+    let mut fenced = with_min(2, view(6, &[1], 2));
     fenced.replicas.get_mut(&node(2)).unwrap().is_active = false;
     leader.on_image(&fenced, at(2));
     let waits = AckWhen::Committed(Offset::new(12));
