@@ -92,10 +92,7 @@ pub fn next_wave(plan: &BalancePlan, image: &ClusterImage, moves_max: usize) -> 
     let mut wave = BalanceWave::default();
     for one in &plan.moves {
         let target = &one.target;
-        let Some(now) = image
-            .topic_by_id(target.topic_id)
-            .and_then(|topic| topic.partition(target.partition))
-        else {
+        let Some(now) = image.partition_of(target.topic_id, target.partition) else {
             continue;
         };
         if now.is_moving() {

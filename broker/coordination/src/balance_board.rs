@@ -10,7 +10,7 @@ use highwater_protocol::ids::{NodeId, PartitionId};
 
 use crate::cluster_image::{ClusterImage, TopicImage};
 use crate::failure_domains::FailureDomains;
-use crate::leader_spread::{LeaderCounts, even_out};
+use crate::leader_spread::{LeaderCounts, even_out, path_to};
 use crate::node_loads::NodeLoads;
 use crate::reassignment::partitions_of;
 use crate::replica_sizes::ReplicaSizes;
@@ -76,7 +76,7 @@ impl<'a> Board<'a> {
                 Node {
                     id,
                     domain: domains.domain(id).unwrap_or_default(),
-                    open: broker.is_active() && !broker.draining,
+                    open: broker.takes_replicas(),
                     replicas: 0,
                     leaders: 0,
                     bytes: load.log_bytes.saturating_add(coming),
@@ -353,11 +353,14 @@ impl<'a> Board<'a> {
         (crowd(from) >= crowd(to) + 2).then_some((from, to))
     }
 
+    fn open_nodes(&self) -> Vec<usize> {
+        let nodes = 0..self.nodes.len();
+        nodes.filter(|node| self.nodes[*node].open).collect()
+    }
+
     /// Open nodes, those with the most replicas first.
     fn by_load(&self) -> Vec<usize> {
-        let mut nodes: Vec<usize> = (0..self.nodes.len())
-            .filter(|node| self.nodes[*node].open)
-            .collect();
+        let mut nodes = self.open_nodes();
         nodes.sort_by_key(|node| {
             let held = &self.nodes[*node];
             (Reverse((held.replicas, held.bytes)), *node)
@@ -409,14 +412,7 @@ impl<'a> Board<'a> {
         let mut queue = VecDeque::from([giver]);
         while let Some(node) = queue.pop_front() {
             if self.nodes[node].replicas <= fewer {
-                let mut path = vec![node];
-                let mut at = node;
-                while at != giver {
-                    at = before[&at];
-                    path.push(at);
-                }
-                path.reverse();
-                return Some(path);
+                return Some(path_to(node, &before));
             }
             for next in 0..self.nodes.len() {
                 if !before.contains_key(&next) && self.find(node, next).is_some() {
@@ -434,18 +430,14 @@ impl<'a> Board<'a> {
         let mut done = Vec::new();
         for step in path.windows(2) {
             let [from, to] = [step[0], step[1]];
-            match self.find(from, to) {
-                Some(partition) => {
-                    self.shift(partition, from, to);
-                    done.push((partition, from, to));
+            let Some(partition) = self.find(from, to) else {
+                for (partition, from, to) in done.into_iter().rev() {
+                    self.shift(partition, to, from);
                 }
-                None => {
-                    for (partition, from, to) in done.into_iter().rev() {
-                        self.shift(partition, to, from);
-                    }
-                    return false;
-                }
-            }
+                return false;
+            };
+            self.shift(partition, from, to);
+            done.push((partition, from, to));
         }
         true
     }
@@ -485,9 +477,7 @@ impl<'a> Board<'a> {
     }
 
     fn leader_trade(&self) -> Option<Vec<(usize, usize, usize)>> {
-        let mut nodes: Vec<usize> = (0..self.nodes.len())
-            .filter(|node| self.nodes[*node].open)
-            .collect();
+        let mut nodes = self.open_nodes();
         nodes.sort_by_key(|node| (Reverse(self.nodes[*node].leaders), *node));
         for from in &nodes {
             for to in nodes.iter().rev() {

@@ -140,7 +140,7 @@ impl BrokerRegistry {
         let Some(vitals) = self.brokers.get_mut(&node).filter(|_| is_leaving) else {
             return applied_index;
         };
-        let partitions = image.topics().flat_map(|topic| &topic.partitions);
+        let partitions = image.all_partitions();
         let leads = partitions.filter(|one| one.leader == Some(node)).count();
         vitals.led.take_if(|(known, _)| *known != leads);
         vitals.led.get_or_insert((leads, applied_index)).1
@@ -161,11 +161,7 @@ impl BrokerRegistry {
             .partitions
             .iter()
             .flat_map(|partition| &partition.replicas);
-        let have_applied = holders.all(|node| {
-            self.brokers
-                .get(node)
-                .is_some_and(|vitals| vitals.metadata_index >= index)
-        });
+        let have_applied = holders.all(|node| self.has_applied(*node, index));
         if have_applied {
             self.to_settle.remove(&topic.id);
         }
@@ -307,11 +303,13 @@ impl BrokerRegistry {
         image
             .brokers()
             .filter(|(id, broker)| *id != leaving && broker.is_active())
-            .all(|(id, _)| {
-                self.brokers
-                    .get(&id)
-                    .is_some_and(|vitals| vitals.metadata_index >= left_at)
-            })
+            .all(|(id, _)| self.has_applied(id, left_at))
+    }
+
+    /// Whether a broker has reported that it has applied the metadata log up to `index`.
+    fn has_applied(&self, node: NodeId, index: u64) -> bool {
+        let vitals = self.vitals(node);
+        vitals.is_some_and(|vitals| vitals.metadata_index >= index)
     }
 }
 

@@ -36,8 +36,8 @@ pub fn check_caught_up(
     voters: &BTreeSet<NodeId>,
     voters_wanted: usize,
 ) -> Result<(), Behind> {
-    let partitions = || image.topics().flat_map(|topic| &topic.partitions);
-    let mut lacking = partitions().filter(|one| lacks(one, node)).count();
+    let partitions = image.all_partitions();
+    let mut lacking = partitions.filter(|one| lacks(one, node)).count();
     for topic in image.topics() {
         // Healing has yet to replace the replica of a removed node, and may choose this one.
         let vacant = topic.partitions.iter().filter(|one| {
@@ -56,7 +56,7 @@ pub fn check_caught_up(
         if other != node
             && !broker.is_active()
             && address(other) == address(node)
-            && (voters.contains(&other) || partitions().any(|one| lacks(one, other)))
+            && (voters.contains(&other) || image.all_partitions().any(|one| lacks(one, other)))
         {
             return Err(Behind::Predecessor(other));
         }

@@ -16,7 +16,7 @@ use highwater_protocol::ids::{
     PartitionId, ProducerId, StartNumber, TopicId, TopicName,
 };
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
-use highwater_protocol::messages::{BrokerEndpoint, ConfigEntry, Listener};
+use highwater_protocol::messages::{BrokerEndpoint, ConfigEntry, Listener, ListenerSecurity};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
@@ -195,9 +195,7 @@ impl BrokerImage {
     #[must_use]
     pub fn for_brokers(&self) -> Option<&Listener> {
         let mut listeners = self.listeners.iter();
-        listeners.find(|listener| {
-            listener.security == highwater_protocol::messages::ListenerSecurity::MutualTls
-        })
+        listeners.find(|listener| listener.security == ListenerSecurity::MutualTls)
     }
 
     /// The broker's address for clients.
@@ -216,6 +214,11 @@ impl BrokerImage {
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.registration.is_some() && !self.fenced && !self.shutting_down
+    }
+
+    /// Whether the broker may take new replicas: active, and not being drained.
+    pub(crate) fn takes_replicas(&self) -> bool {
+        self.is_active() && !self.draining
     }
 }
 
@@ -280,16 +283,12 @@ impl ClusterImage {
         let is_used = |id: &NodeId| self.brokers.contains_key(id) || self.removed.contains(id);
         let highest = self.brokers.keys().chain(&self.removed).max();
         let after = highest.map_or(Some(1), |id| id.get().checked_add(1));
-        after.map_or_else(
-            // An operator assigned the largest possible id.
-            || {
-                (1..=u32::MAX)
-                    .map(NodeId::new)
-                    .find(|id| !is_used(id))
-                    .unwrap_or_default()
-            },
-            NodeId::new,
-        )
+        // If an operator assigned the largest possible id, the first free one is taken.
+        let first_free = || (1..=u32::MAX).map(NodeId::new).find(|id| !is_used(id));
+        after
+            .map(NodeId::new)
+            .or_else(first_free)
+            .unwrap_or_default()
     }
 
     /// The topic of this name.
@@ -307,6 +306,16 @@ impl ClusterImage {
     /// All topics by name.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &Arc<TopicImage>> {
         self.topics.values()
+    }
+
+    /// The partitions of all topics.
+    pub(crate) fn all_partitions(&self) -> impl Iterator<Item = &PartitionImage> {
+        self.topics().flat_map(|topic| &topic.partitions)
+    }
+
+    /// A partition of the topic with this id.
+    pub(crate) fn partition_of(&self, id: TopicId, index: PartitionId) -> Option<&PartitionImage> {
+        self.topic_by_id(id)?.partition(index)
     }
 
     /// All nodes by id, registered or not.
@@ -342,7 +351,7 @@ impl ClusterImage {
                 replicas,
                 isr_min,
                 configs,
-            } => self.apply_created(*id, name, *partitions, *replicas, *isr_min, configs),
+            } => self.apply_created(*id, name, *partitions, *replicas, *isr_min, configs)?,
             MetadataRecord::TopicDeleted { id } => {
                 if let Some(name) = self.names.remove(id) {
                     self.topics.remove(&name);
@@ -350,9 +359,8 @@ impl ClusterImage {
                 if !self.deleted.known.contains(id) {
                     Arc::make_mut(&mut self.deleted).note(*id);
                 }
-                Ok(())
             }
-            MetadataRecord::PartitionsAdded { id, total } => self.apply_added(*id, *total),
+            MetadataRecord::PartitionsAdded { id, total } => self.apply_added(*id, *total)?,
             MetadataRecord::TopicConfigChanged {
                 id,
                 isr_min,
@@ -366,7 +374,6 @@ impl ClusterImage {
                         None => topic.configs.remove(&change.key),
                     };
                 }
-                Ok(())
             }
             MetadataRecord::BrokerRegistered {
                 node_id,
@@ -407,13 +414,9 @@ impl ClusterImage {
                     last_active,
                 };
                 self.brokers.insert(*node_id, broker);
-                Ok(())
             }
-            MetadataRecord::PartitionChanged { .. } => self.apply_partition(record),
-            MetadataRecord::ClusterCreated { cluster_id } => {
-                self.cluster_id = Some(*cluster_id);
-                Ok(())
-            }
+            MetadataRecord::PartitionChanged { .. } => self.apply_partition(record)?,
+            MetadataRecord::ClusterCreated { cluster_id } => self.cluster_id = Some(*cluster_id),
             MetadataRecord::NodeJoined {
                 node_id,
                 directory,
@@ -434,7 +437,6 @@ impl ClusterImage {
                     draining: false,
                     last_active: None,
                 });
-                Ok(())
             }
             MetadataRecord::NewcomerRemoved { node_id, directory } => {
                 let is_newcomer = self.brokers.get(node_id).is_some_and(|broker| {
@@ -443,12 +445,10 @@ impl ClusterImage {
                 if is_newcomer {
                     self.brokers.remove(node_id);
                 }
-                Ok(())
             }
             MetadataRecord::NodeRemoved { node_id } => {
                 self.brokers.remove(node_id);
                 self.removed.insert(*node_id);
-                Ok(())
             }
             MetadataRecord::BrokerChanged {
                 node_id,
@@ -473,15 +473,12 @@ impl ClusterImage {
                 node.draining = *draining;
                 let active_now = (!fenced).then_some(*broker_epoch);
                 node.last_active = node.last_active.max(*last_active).max(active_now);
-                Ok(())
             }
             MetadataRecord::ProducerIdsAllocated { next } => {
                 self.producer_id_next = self.producer_id_next.max(*next);
-                Ok(())
             }
             MetadataRecord::TopicSettled { id, settled } => {
                 self.topic_mut(*id)?.is_settled = *settled;
-                Ok(())
             }
             MetadataRecord::TopicReplicasChanged {
                 id,
@@ -490,36 +487,26 @@ impl ClusterImage {
             } => {
                 let topic = self.topic_mut(*id)?;
                 (topic.replicas, topic.isr_min) = (*replicas, *isr_min);
-                Ok(())
             }
             MetadataRecord::UserChanged { .. }
             | MetadataRecord::UserDeleted { .. }
             | MetadataRecord::TokenChanged { .. }
             | MetadataRecord::LoginSecretChosen { .. } => {
                 self.security.apply_identity(record);
-                Ok(())
             }
-            MetadataRecord::AclAdded { acl } => {
-                self.security.acls.insert(acl);
-                Ok(())
-            }
-            MetadataRecord::AclRemoved { acl } => {
-                self.security.acls.remove(acl);
-                Ok(())
-            }
+            MetadataRecord::AclAdded { acl } => self.security.acls.insert(acl),
+            MetadataRecord::AclRemoved { acl } => self.security.acls.remove(acl),
             MetadataRecord::QuotaChanged { quota } => {
                 Arc::make_mut(&mut self.security.quotas).set(quota);
-                Ok(())
             }
             MetadataRecord::StorageQuotaReached { prefix, reached } => {
                 Arc::make_mut(&mut self.security.quotas).set_full(prefix, *reached);
-                Ok(())
             }
             MetadataRecord::MetadataVersionRaised { version } => {
                 self.metadata_version = self.metadata_version.max(*version);
-                Ok(())
             }
         }
+        Ok(())
     }
 
     /// Records that rebuild this image from nothing. The metadata version comes first: a build that does not
@@ -539,10 +526,7 @@ impl ClusterImage {
             .removed
             .iter()
             .map(|node_id| MetadataRecord::NodeRemoved { node_id: *node_id });
-        let brokers = self
-            .brokers
-            .iter()
-            .flat_map(|(node_id, broker)| broker.records(*node_id));
+        let brokers = self.brokers().flat_map(|(id, broker)| broker.records(id));
         let topics = self.topics.values().flat_map(|topic| {
             let created = MetadataRecord::TopicCreated {
                 id: topic.id,
@@ -757,11 +741,14 @@ impl TopicImage {
         self.partitions.get(partition.get() as usize)
     }
 
+    /// The partitions, each with its number.
+    pub(crate) fn numbered(&self) -> impl Iterator<Item = (PartitionId, &PartitionImage)> {
+        (0u32..).map(PartitionId::new).zip(&self.partitions)
+    }
+
     fn partition_records(&self) -> impl Iterator<Item = MetadataRecord> + '_ {
-        self.partitions
-            .iter()
-            .zip(0u32..)
-            .map(|(partition, index)| partition.record(self.id, PartitionId::new(index)))
+        self.numbered()
+            .map(|(index, partition)| partition.record(self.id, index))
     }
 }
 

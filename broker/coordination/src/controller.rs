@@ -23,6 +23,7 @@ use highwater_protocol::ids::{BrokerEpoch, NodeId, PartitionId, TopicId};
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
+use crate::reassignment::partitions_of;
 
 pub mod acls;
 pub mod brokers;
@@ -87,6 +88,12 @@ impl<R> Decision<R> {
         }
     }
 
+    /// A decision with a single record.
+    pub(crate) fn one(record: MetadataRecord, reply: R) -> Self {
+        let records = vec![record];
+        Self { records, reply }
+    }
+
     /// The same decision with another reply.
     #[must_use]
     pub fn map<S>(self, reply: impl FnOnce(R) -> S) -> Decision<S> {
@@ -103,12 +110,9 @@ fn changes_of(
     mut change: impl FnMut(&TopicImage, PartitionId, &PartitionImage) -> Option<PartitionImage>,
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
-    for topic in image.topics() {
-        for (partition, index) in topic.partitions.iter().zip(0u32..) {
-            let index = PartitionId::new(index);
-            if let Some(after) = change(topic, index, partition) {
-                records.push(after.record(topic.id, index));
-            }
+    for (topic, index, partition) in partitions_of(image) {
+        if let Some(after) = change(topic, index, partition) {
+            records.push(after.record(topic.id, index));
         }
     }
     records

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{AbsentNode, MoveReason};
 
-use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::node_loads::NodeLoads;
 use crate::outage::outage;
 use crate::placement::{Spread, candidates};
@@ -182,16 +182,13 @@ fn no_longer_needed(
         .iter()
         .filter(|(_, reason)| **reason == MoveReason::Heal)
         .filter(|((topic, partition), _)| {
-            image
-                .topic_by_id(*topic)
-                .and_then(|topic| topic.partition(*partition))
-                .is_some_and(|now| {
-                    !now.removing.is_empty()
-                        && !now.adding.is_empty()
-                        && now.removing.iter().all(|node| can_hold(image, *node))
-                        && !now.adding.iter().any(|node| now.isr.contains(node))
-                        && !origin_of(now).any(|node| must_leave(image, lost, node).is_some())
-                })
+            image.partition_of(*topic, *partition).is_some_and(|now| {
+                !now.removing.is_empty()
+                    && !now.adding.is_empty()
+                    && now.removing.iter().all(|node| can_hold(image, *node))
+                    && !now.adding.iter().any(|node| now.isr.contains(node))
+                    && !origin_of(now).any(|node| must_leave(image, lost, node).is_some())
+            })
         })
         .map(|(key, _)| *key)
         .collect()
@@ -199,9 +196,7 @@ fn no_longer_needed(
 
 /// Whether the node can keep a replica permanently.
 fn can_hold(image: &ClusterImage, node: NodeId) -> bool {
-    image
-        .broker(node)
-        .is_some_and(|broker| broker.is_active() && !broker.draining)
+    image.broker(node).is_some_and(BrokerImage::takes_replicas)
 }
 
 /// Why a replica must leave the node; `None` if it may stay. An operator who removes a node by force accepts

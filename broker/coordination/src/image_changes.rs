@@ -79,11 +79,11 @@ pub fn local_changes(
         if after.topic_by_id(old.id).is_some() {
             continue;
         }
-        for (index, _) in held(old, node) {
-            changes.push(LocalChange::Delete {
-                topic: Arc::clone(old),
-                partition: index,
-            });
+        for (partition, was) in old.numbered() {
+            if was.replicas.contains(&node) {
+                let topic = Arc::clone(old);
+                changes.push(LocalChange::Delete { topic, partition });
+            }
         }
     }
     let brokers = changed_brokers(before, after);
@@ -96,11 +96,10 @@ pub fn local_changes(
         let old = before.topic_by_id(new.id);
         let is_reconfigured =
             old.is_some_and(|old| old.configs != new.configs || old.isr_min != new.isr_min);
-        for (partition, index) in new.partitions.iter().zip(0u32..) {
-            let was = old.and_then(|old| old.partitions.get(index as usize));
+        for (index, partition) in new.numbered() {
+            let was = old.and_then(|old| old.partition(index));
             let held_before = was.is_some_and(|was| was.replicas.contains(&node));
             let holds = partition.replicas.contains(&node);
-            let index = PartitionId::new(index);
             if held_before && !holds {
                 changes.push(LocalChange::Release {
                     topic: Arc::clone(new),
@@ -135,12 +134,10 @@ pub fn led_elsewhere(
 ) -> Vec<(TopicId, PartitionId, LeaderEpoch)> {
     changed_topics(before, after)
         .flat_map(|topic| {
-            let numbered = topic.partitions.iter().zip(0u32..);
-            numbered
-                .filter(|(partition, _)| partition.leader != Some(node))
-                .map(|(partition, index)| {
-                    (topic.id, PartitionId::new(index), partition.leader_epoch)
-                })
+            topic
+                .numbered()
+                .filter(|(_, partition)| partition.leader != Some(node))
+                .map(|(index, partition)| (topic.id, index, partition.leader_epoch))
         })
         .collect()
 }
@@ -160,17 +157,6 @@ pub(crate) fn changed_topics<'a>(
         }
         true
     })
-}
-
-/// The partitions of a topic that have a replica on a node.
-fn held(
-    topic: &TopicImage,
-    node: NodeId,
-) -> impl Iterator<Item = (PartitionId, &PartitionImage)> + '_ {
-    let numbered = topic.partitions.iter().zip(0u32..);
-    numbered
-        .filter(move |(partition, _)| partition.replicas.contains(&node))
-        .map(|(partition, index)| (PartitionId::new(index), partition))
 }
 
 /// Brokers whose eligibility to be in sync may have changed.

@@ -42,6 +42,14 @@ fn is_fairer(giver: LeaderCounts, taker: LeaderCounts) -> bool {
     giver[0] >= taker[0] + 2 || (giver[0] == taker[0] + 1 && giver[1] >= taker[1] + 2)
 }
 
+/// The path on which a search has reached `end`. `before` has the predecessor of each node; the start is its own.
+pub(crate) fn path_to(end: usize, before: &BTreeMap<usize, usize>) -> Vec<usize> {
+    let back = |node: &usize| Some(before[node]).filter(|previous| previous != node);
+    let mut path: Vec<usize> = std::iter::successors(Some(end), back).collect();
+    path.reverse();
+    path
+}
+
 /// The sets that one node leads and another one could lead, by (leader, other).
 struct Handovers {
     sets: BTreeMap<(usize, usize), BTreeSet<usize>>,
@@ -81,14 +89,7 @@ impl Handovers {
         let mut queue = VecDeque::from([giver]);
         while let Some(node) = queue.pop_front() {
             if is_fairer(counts[giver], counts[node]) {
-                let mut path = vec![node];
-                let mut at = node;
-                while at != giver {
-                    at = before[&at];
-                    path.push(at);
-                }
-                path.reverse();
-                return Some(path);
+                return Some(path_to(node, &before));
             }
             for ((_, other), led) in self.sets.range((node, 0)..(node + 1, 0)) {
                 if !led.is_empty() && !before.contains_key(other) {

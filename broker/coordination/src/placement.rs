@@ -18,7 +18,7 @@ use crate::node_loads::NodeLoads;
 pub fn candidates(image: &ClusterImage) -> Vec<NodeId> {
     image
         .brokers()
-        .filter(|(_, broker)| broker.is_active() && !broker.draining)
+        .filter(|(_, broker)| broker.takes_replicas())
         .map(|(id, _)| id)
         .collect()
 }
@@ -125,7 +125,7 @@ impl Spread {
             holdings,
             in_domain,
         };
-        for partition in image.topics().flat_map(|topic| &topic.partitions) {
+        for partition in image.all_partitions() {
             for (position, node) in partition.target().into_iter().enumerate() {
                 if let Some(holding) = spread.holdings.get_mut(&node) {
                     holding.replicas += 1;

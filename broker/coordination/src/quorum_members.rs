@@ -60,27 +60,21 @@ pub fn plan_members(
         .filter(|node| !is_removed(node) && !is_lost(*node))
         .collect();
     // Nodes that can become voters: they are up, and have the log.
-    let mut candidates = image
+    let candidates = image
         .brokers()
         .filter(|(node, broker)| {
-            broker.is_active()
-                && !broker.draining
+            broker.takes_replicas()
                 && known.contains(node)
                 && !wanted.contains(node)
                 && !kept_from_voting.contains(node)
                 && keeps_up(*node)
         })
         .map(|(node, _)| node)
-        .collect::<Vec<_>>()
-        .into_iter();
+        .collect::<Vec<_>>();
     let reachable = wanted.len() + candidates.len();
     let target = voters_of(reachable, voters_wanted);
-    while wanted.len() < target {
-        let Some(node) = candidates.next() else {
-            break;
-        };
-        wanted.insert(node);
-    }
+    let vacant = target.saturating_sub(wanted.len());
+    wanted.extend(candidates.into_iter().take(vacant));
     // A lost voter that cannot be replaced stays a voter, because fewer voters would be no safer. A removed
     // node cannot stay.
     for node in voters {

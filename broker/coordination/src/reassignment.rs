@@ -242,8 +242,7 @@ pub type MovesBegun = BTreeMap<(TopicId, PartitionId), MoveReason>;
 pub fn forget_ended(begun: &mut MovesBegun, image: &ClusterImage) {
     begun.retain(|(topic, partition), _| {
         image
-            .topic_by_id(*topic)
-            .and_then(|topic| topic.partition(*partition))
+            .partition_of(*topic, *partition)
             .is_some_and(PartitionImage::is_moving)
     });
 }
@@ -308,11 +307,8 @@ pub(crate) fn partitions_of(
     image: &ClusterImage,
 ) -> impl Iterator<Item = (&TopicImage, PartitionId, &PartitionImage)> {
     image.topics().flat_map(|topic| {
-        topic
-            .partitions
-            .iter()
-            .zip(0u32..)
-            .map(move |(now, index)| (topic.as_ref(), PartitionId::new(index), now))
+        let numbered = topic.numbered();
+        numbered.map(move |(index, now)| (topic.as_ref(), index, now))
     })
 }
 

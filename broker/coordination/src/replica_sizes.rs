@@ -16,7 +16,7 @@ pub(crate) struct ReplicaSizes {
 impl ReplicaSizes {
     pub(crate) fn of(image: &ClusterImage, loads: &NodeLoads) -> Self {
         let mut replicas: BTreeMap<NodeId, u64> = BTreeMap::new();
-        for partition in image.topics().flat_map(|topic| &topic.partitions) {
+        for partition in image.all_partitions() {
             for node in &partition.replicas {
                 *replicas.entry(*node).or_default() += 1;
             }
@@ -41,7 +41,7 @@ impl ReplicaSizes {
     /// to place too little on a disk than too much.
     pub(crate) fn coming(&self, image: &ClusterImage) -> BTreeMap<NodeId, u64> {
         let mut coming = BTreeMap::new();
-        for partition in image.topics().flat_map(|topic| &topic.partitions) {
+        for partition in image.all_partitions() {
             for node in &partition.adding {
                 if !partition.isr.contains(node) {
                     *coming.entry(*node).or_default() += self.of_partition(partition);

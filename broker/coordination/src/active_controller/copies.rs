@@ -59,10 +59,7 @@ impl ActiveController {
             claims.remove(0);
         }
         claims.push(claim);
-        Ok(Decision {
-            records: vec![broker.changed(node, |_| {})],
-            reply: (),
-        })
+        Ok(Decision::one(broker.changed(node, |_| {}), ()))
     }
 
     /// The answer to a process that is known to run on a copy; `None` for any other. It is first told that its start is

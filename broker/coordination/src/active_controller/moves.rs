@@ -16,6 +16,7 @@ use crate::cluster_image::ClusterImage;
 use crate::controller::{ControllerError, Decision, cancel_move, elect_nodes, set_replicas};
 use crate::healing::{HealingPlan, plan_healing};
 use crate::mutant::{self, Mutant};
+use crate::placement::candidates;
 use crate::reassignment::{LeaderTarget, ReplicaTarget, under_way};
 
 /// How long a broker must be active again before it gets its leaderships back, in ms.
@@ -150,16 +151,11 @@ impl ActiveController {
             return;
         }
         self.memory.empty_looked_at_ms = now.now_ms;
-        let has_replicas = |node: &NodeId| {
-            let mut partitions = now.image.topics().flat_map(|topic| &topic.partitions);
-            partitions.any(|partition| partition.replicas.contains(node))
-        };
-        let added: Vec<NodeId> = now
-            .image
-            .brokers()
-            .filter(|(node, broker)| broker.is_active() && !broker.draining && !has_replicas(node))
-            .map(|(node, _)| node)
-            .collect();
+        let mut added = candidates(now.image);
+        added.retain(|node| {
+            let mut partitions = now.image.all_partitions();
+            !partitions.any(|partition| partition.replicas.contains(node))
+        });
         if added.is_empty() {
             return;
         }

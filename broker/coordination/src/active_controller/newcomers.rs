@@ -40,10 +40,7 @@ impl ActiveController {
             .min();
         match longest_known {
             Some((since, node)) if now.now_ms.saturating_sub(since) >= self.settings.session_ms => {
-                Ok(Decision {
-                    records: remove_newcomer(now.image, node).records,
-                    reply: Some(node),
-                })
+                Ok(remove_newcomer(now.image, node).map(|_| Some(node)))
             }
             _ => Ok(Decision::nothing(None)),
         }

@@ -9,6 +9,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::SECURITY;
 use highwater_protocol::principal::ANONYMOUS;
 
+use super::metadata_version::check_in_force;
 use super::{ControllerError, Decision};
 use crate::cluster_image::ClusterImage;
 
@@ -28,21 +29,6 @@ pub(super) fn invalid(problem: impl Into<String>) -> ControllerError {
     ControllerError::InvalidRule {
         problem: problem.into(),
     }
-}
-
-pub(super) fn check_in_force(
-    image: &ClusterImage,
-    what: &'static str,
-) -> Result<(), ControllerError> {
-    let (since, in_force) = (SECURITY, image.metadata_version());
-    if in_force < since {
-        return Err(ControllerError::NotInForce {
-            what,
-            since,
-            in_force,
-        });
-    }
-    Ok(())
 }
 
 /// Refuses a rule that could never apply, or that does not mean what it seems to.
@@ -110,7 +96,7 @@ pub fn create_acls(
     image: &ClusterImage,
     wanted: &[Acl],
 ) -> Result<Decision<CreateAclsResponse>, ControllerError> {
-    check_in_force(image, "rules")?;
+    check_in_force(image, SECURITY, "rules")?;
     if wanted.len() > CHANGED_MAX {
         return Err(invalid(format!(
             "more than {CHANGED_MAX} rules: send several requests"

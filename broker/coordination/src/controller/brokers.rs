@@ -15,6 +15,7 @@ use highwater_protocol::metadata_record::MetadataRecord;
 use crate::cluster_image::{BrokerImage, ClusterImage, PartitionImage, TopicImage};
 use crate::mutant::{self, Mutant};
 use crate::partition_change::{Election, PartitionChange, Standings};
+use crate::reassignment::{origin_of, partitions_of};
 
 use super::listeners::{check_listeners, check_security};
 use super::metadata_version::check_build;
@@ -183,18 +184,9 @@ pub fn register_broker(
 /// Whether `node` is the only replica that was known to be complete since the partition last had enough
 /// in-sync replicas, and the only one at all except replicas that a move is still filling.
 fn is_only_copy(partition: &PartitionImage, node: NodeId) -> bool {
-    let is_other = |id: &NodeId| *id != node;
-    !partition
-        .replicas
-        .iter()
-        .filter(|id| is_other(id))
-        .any(|id| !partition.adding.contains(id))
-        && !partition
-            .isr
-            .iter()
-            .chain(&partition.elr)
-            .chain(&partition.last_known_elr)
-            .any(is_other)
+    let complete = [&partition.isr, &partition.elr, &partition.last_known_elr];
+    origin_of(partition).all(|id| id == node)
+        && complete.into_iter().flatten().all(|id| *id == node)
 }
 
 /// The outcome of a heartbeat.
@@ -411,13 +403,12 @@ impl<'a> Step<'a> {
             return records;
         }
         for (topic_id, index) in &self.offline {
-            let Some(topic) = self.image.topic_by_id(*topic_id) else {
-                continue;
-            };
-            let after = topic
-                .partition(*index)
-                .and_then(|partition| self.changed(topic, *index, partition));
-            records.extend(after.map(|after| after.record(*topic_id, *index)));
+            if let Some(topic) = self.image.topic_by_id(*topic_id)
+                && let Some(partition) = topic.partition(*index)
+                && let Some(after) = self.changed(topic, *index, partition)
+            {
+                records.push(after.record(*topic_id, *index));
+            }
         }
         records
     }
@@ -481,21 +472,19 @@ impl<'a> Step<'a> {
             })
             .collect();
         let (mut leads, mut awaited) = (0, 0);
-        for topic in self.image.topics() {
-            for (partition, index) in topic.partitions.iter().zip(0u32..) {
-                let after = changed.get(&(topic.id, PartitionId::new(index)));
-                let (leader, isr) = after.copied().unwrap_or((partition.leader, &partition.isr));
-                if leader != Some(self.node) {
-                    awaited += u32::from(leader.is_some() && isr.contains(&self.node));
-                    continue;
-                }
-                leads += 1;
-                let has_heir = partition
-                    .replicas
-                    .iter()
-                    .any(|id| *id != self.node && self.standings.is_active(*id));
-                awaited += u32::from(has_heir);
+        for (topic, index, partition) in partitions_of(self.image) {
+            let after = changed.get(&(topic.id, index));
+            let (leader, isr) = after.copied().unwrap_or((partition.leader, &partition.isr));
+            if leader != Some(self.node) {
+                awaited += u32::from(leader.is_some() && isr.contains(&self.node));
+                continue;
             }
+            leads += 1;
+            let has_heir = partition
+                .replicas
+                .iter()
+                .any(|id| *id != self.node && self.standings.is_active(*id));
+            awaited += u32::from(has_heir);
         }
         (leads, awaited)
     }

@@ -72,13 +72,7 @@ pub fn elect_leaders(
             let after = elected(topic, index, partition, elect, &standings)?;
             Ok(after.map(|after| after.record(topic.id, index)))
         });
-        let error = match outcome {
-            Ok(record) => {
-                records.extend(record);
-                None
-            }
-            Err(error) => Some(error),
-        };
+        let error = outcome.map(|record| records.extend(record)).err();
         results.push(result(&asked.topic, index, error));
     }
     Ok(Decision {
@@ -97,14 +91,10 @@ pub fn elect_nodes(
     let standings = Standings::of(image);
     let mut records = Vec::new();
     for ((topic_id, index), node) in chosen {
-        let Some(topic) = image.topic_by_id(*topic_id) else {
-            continue;
-        };
-        let Some(partition) = topic.partition(*index) else {
-            continue;
-        };
-        let after = elected(topic, *index, partition, Elect::Node(*node), &standings);
-        if let Ok(Some(after)) = after {
+        if let Some(topic) = image.topic_by_id(*topic_id)
+            && let Some(now) = topic.partition(*index)
+            && let Ok(Some(after)) = elected(topic, *index, now, Elect::Node(*node), &standings)
+        {
             records.push(after.record(*topic_id, *index));
         }
     }
@@ -153,7 +143,12 @@ fn elected(
         .ok_or(ControllerError::CannotLead { node_id: wanted })
 }
 
-fn result(topic: &str, partition: PartitionId, error: Option<ControllerError>) -> TopicResult {
+/// The entry about a partition in a reply.
+pub(super) fn result(
+    topic: &str,
+    partition: PartitionId,
+    error: Option<ControllerError>,
+) -> TopicResult {
     TopicResult {
         name: format!("{topic}/{partition}"),
         error: error

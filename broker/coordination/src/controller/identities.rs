@@ -11,6 +11,7 @@ use highwater_protocol::metadata_version::SECURITY;
 use highwater_protocol::principal::is_user_name;
 use thiserror::Error;
 
+use super::metadata_version::check_in_force;
 use super::{ControllerError, Decision};
 use crate::cluster_image::ClusterImage;
 use crate::identities::{Identities, Token, User};
@@ -163,10 +164,8 @@ pub fn delete_user(image: &ClusterImage, name: &str) -> Result<Decision<usize>, 
     check_not_last_administrator(identities, name)?;
     let tokens = identities.tokens().filter(|(_, one)| *one.user == *name);
     let name = name.to_owned();
-    Ok(Decision {
-        reply: tokens.count(),
-        records: vec![MetadataRecord::UserDeleted { name }],
-    })
+    let deleted = MetadataRecord::UserDeleted { name };
+    Ok(Decision::one(deleted, tokens.count()))
 }
 
 /// Refuses to delete or demote an administrator, or to remove its last password, unless some administrator can still log in.
@@ -230,12 +229,7 @@ pub fn create_token(
             IdentityError::Credential("another token has this digest")
         }
         None if identities.tokens().len() >= ENTRIES_MAX => IdentityError::TooMany("token"),
-        None => {
-            return Ok(Decision {
-                records: vec![token.record(name)],
-                reply: token,
-            });
-        }
+        None => return Ok(Decision::one(token.record(name), token)),
     };
     Err(refusal.into())
 }
@@ -253,10 +247,7 @@ pub fn revoke_token(image: &ClusterImage, name: &str) -> Result<Decision<Token>,
         digest: None,
         expires: token.expires,
     };
-    Ok(Decision {
-        records: vec![revoked],
-        reply: token.clone(),
-    })
+    Ok(Decision::one(revoked, token.clone()))
 }
 
 /// The identities, if the cluster can have a user or token of this name.
@@ -265,13 +256,7 @@ fn identities_for<'a>(
     kind: &'static str,
     name: &str,
 ) -> Result<&'a Identities, ControllerError> {
-    if image.metadata_version() < SECURITY {
-        return Err(ControllerError::NotInForce {
-            what: "users and tokens",
-            since: SECURITY,
-            in_force: image.metadata_version(),
-        });
-    }
+    check_in_force(image, SECURITY, "users and tokens")?;
     if !is_user_name(name) {
         return Err(IdentityError::Name(kind).into());
     }

@@ -13,6 +13,7 @@ use highwater_protocol::metadata_version::COORDINATORS;
 use crate::cluster_image::{ClusterImage, TopicImage};
 use crate::placement::candidates;
 
+use super::metadata_version::check_in_force;
 use super::topics::{CreateTopic, create, with_minimum};
 use super::{ControllerError, Decision};
 
@@ -80,13 +81,8 @@ pub fn create_internal_topic(
         // Cannot truncate: at most PARTITIONS_PER_TOPIC_MAX.
         return Ok(Decision::nothing(topic.partitions.len() as u32));
     }
-    if image.metadata_version() < COORDINATORS {
-        return Err(ControllerError::NotInForce {
-            what: "coordinators of groups and transactions",
-            since: COORDINATORS,
-            in_force: image.metadata_version(),
-        });
-    }
+    let what = "coordinators of groups and transactions";
+    check_in_force(image, COORDINATORS, what)?;
     let replicas = replicas_wanted(image).max(1);
     let topic = CreateTopic {
         id: command.id,

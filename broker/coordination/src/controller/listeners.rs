@@ -7,6 +7,7 @@ use highwater_protocol::messages::{Listener, ListenerSecurity, RegisterBrokerReq
 use highwater_protocol::metadata_version::SECURITY;
 
 use super::ControllerError;
+use super::metadata_version::check_in_force;
 use crate::cluster_image::ClusterImage;
 
 /// Most listeners of a broker.
@@ -43,17 +44,12 @@ pub(super) fn check_security(
     image: &ClusterImage,
     listeners: &[Listener],
 ) -> Result<(), ControllerError> {
-    let in_force = image.metadata_version();
     let is_plain = |listener: &Listener| listener.security == ListenerSecurity::Plaintext;
     // A new cluster gets the newest version with its first node.
-    if in_force >= SECURITY || image.cluster_id().is_none() || listeners.iter().all(is_plain) {
+    if image.cluster_id().is_none() || listeners.iter().all(is_plain) {
         return Ok(());
     }
-    Err(ControllerError::NotInForce {
-        what: "brokers whose security.mode is not off",
-        since: SECURITY,
-        in_force,
-    })
+    check_in_force(image, SECURITY, "brokers whose security.mode is not off")
 }
 
 /// The unfenced brokers other than `except` that have registered with `security.mode = off`. A broker with `on` cannot talk to them.

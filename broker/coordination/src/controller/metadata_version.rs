@@ -1,6 +1,6 @@
 //! Raising the version of the metadata.
 
-use highwater_protocol::ids::NodeId;
+use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::messages::{RaiseMetadataVersionRequest, RaiseMetadataVersionResponse};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -49,10 +49,24 @@ pub fn raise_metadata_version(
     }
     check_names_are_free(image)?;
     let raised = MetadataRecord::MetadataVersionRaised { version: wanted };
-    Ok(Decision {
-        records: vec![raised],
-        reply,
-    })
+    Ok(Decision::one(raised, reply))
+}
+
+/// Refuses `what` while the version that introduces it is not in force.
+pub(super) fn check_in_force(
+    image: &ClusterImage,
+    since: MetadataVersion,
+    what: &'static str,
+) -> Result<(), ControllerError> {
+    let in_force = image.metadata_version();
+    if in_force < since {
+        return Err(ControllerError::NotInForce {
+            what,
+            since,
+            in_force,
+        });
+    }
+    Ok(())
 }
 
 /// Refuses a node whose build does not know the version in force.
@@ -66,7 +80,7 @@ pub(super) fn check_build(
 #[cfg(test)]
 mod tests {
     use highwater_protocol::error_code::ErrorCode;
-    use highwater_protocol::ids::{ClusterId, MetadataVersion};
+    use highwater_protocol::ids::ClusterId;
     use highwater_protocol::messages::SessionEnd;
 
     use super::super::test_cluster::{TestCluster, is_synced, join, replay};

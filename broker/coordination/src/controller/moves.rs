@@ -3,15 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{MoveReason, ReplicaMove, TopicResult};
-use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
 use crate::partition_change::{PartitionChange, Standings};
 use crate::reassignment::{Factor, check_target, origin_of};
 
+use super::election::result;
 use super::replication_factor::TopicChange;
 use super::{ControllerError, Decision, partition_of, topic, topic_by_id};
 
@@ -87,14 +86,7 @@ pub fn move_replicas(
                 }
             }
         });
-        let error = moved.err();
-        results.push(TopicResult {
-            name: format!("{}/{index}", wanted.topic),
-            error: error
-                .as_ref()
-                .map_or(ErrorCode::None, ControllerError::code),
-            message: error.map(|error| error.to_string()),
-        });
+        results.push(result(&wanted.topic, index, moved.err()));
     }
     let changes = changes.into_values();
     Decision {
@@ -109,13 +101,9 @@ fn decision(
     now: &PartitionImage,
     after: Option<PartitionImage>,
 ) -> Decision<PartitionImage> {
-    let records: Vec<MetadataRecord> = after
-        .iter()
-        .map(|after| after.record(topic.id, partition))
-        .collect();
-    Decision {
-        records,
-        reply: after.unwrap_or_else(|| now.clone()),
+    match after {
+        Some(after) => Decision::one(after.record(topic.id, partition), after),
+        None => Decision::nothing(now.clone()),
     }
 }
 
@@ -222,7 +210,7 @@ pub(super) fn replicas_without_move(
     Some(origin_of(partition).collect())
 }
 
-fn difference(list: &[NodeId], gone: &[NodeId]) -> Vec<NodeId> {
+pub(super) fn difference(list: &[NodeId], gone: &[NodeId]) -> Vec<NodeId> {
     list.iter()
         .copied()
         .filter(|node| !gone.contains(node))

@@ -10,12 +10,13 @@ use highwater_protocol::messages::{
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use crate::cluster_image::{ClusterImage, PartitionImage, TopicImage};
+use crate::healing::replicas_left;
 use crate::mutant::{self, Mutant};
 use crate::partition_change::{PartitionChange, Standings};
 
 use super::listeners::{check_listeners, check_security};
 use super::metadata_version::check_build;
-use super::moves::replicas_without_move;
+use super::moves::{difference, replicas_without_move};
 use super::{ControllerError, Decision, changes_of};
 
 /// Maximum number of nodes that have joined but never registered. An attacker who can reach a
@@ -94,6 +95,10 @@ fn joined(
     request: &JoinClusterRequest,
 ) -> Result<Decision<JoinClusterResponse>, ControllerError> {
     let directory = request.directory;
+    let reply = |node_id| JoinClusterResponse {
+        cluster_id,
+        node_id,
+    };
     let known = image
         .brokers()
         .find(|(_, broker)| broker.directory == directory)
@@ -105,10 +110,7 @@ fn joined(
                 node_id,
                 wanted,
             }),
-            _ => Ok(Decision::nothing(JoinClusterResponse {
-                cluster_id,
-                node_id,
-            })),
+            _ => Ok(Decision::nothing(reply(node_id))),
         };
     }
     if newcomers(image).count() >= NEWCOMERS_MAX {
@@ -133,24 +135,13 @@ fn joined(
         listeners: request.listeners.clone(),
         metadata_versions: request.metadata_versions.clone(),
     };
-    Ok(Decision {
-        records: vec![joined],
-        reply: JoinClusterResponse {
-            cluster_id,
-            node_id,
-        },
-    })
+    Ok(Decision::one(joined, reply(node_id)))
 }
 
 /// Number of replicas on a node, including those that a move is adding or removing.
 #[must_use]
 pub fn replicas_on(image: &ClusterImage, node: NodeId) -> u32 {
-    let held = image
-        .topics()
-        .flat_map(|topic| &topic.partitions)
-        .filter(|partition| partition.replicas.contains(&node))
-        .count();
-    u32::try_from(held).unwrap_or(u32::MAX)
+    replicas_left(image, node)
 }
 
 /// Starts or ends the draining of a node. This only sets a flag: no new replicas are placed on a node with
@@ -173,10 +164,7 @@ pub fn drain_node(
         return Ok(Decision::nothing(reply));
     }
     let changed = broker.changed(node_id, |flags| flags.draining = request.drain);
-    Ok(Decision {
-        records: vec![changed],
-        reply,
-    })
+    Ok(Decision::one(changed, reply))
 }
 
 /// Removes a node from the cluster. `is_alive`: the node has a session. An unfenced node counts as running,
@@ -226,18 +214,12 @@ pub fn remove_node(
 /// stranger who joins nodes that do not exist must not use up ids, and the node may join again.
 #[must_use]
 pub fn remove_newcomer(image: &ClusterImage, node_id: NodeId) -> Decision<bool> {
-    let newcomer = image
-        .broker(node_id)
-        .filter(|broker| broker.registration.is_none());
-    Decision {
-        reply: newcomer.is_some(),
-        records: newcomer
-            .map(|broker| MetadataRecord::NewcomerRemoved {
-                node_id,
-                directory: broker.directory,
-            })
-            .into_iter()
-            .collect(),
+    match image.broker(node_id) {
+        Some(broker) if broker.registration.is_none() => {
+            let directory = broker.directory;
+            Decision::one(MetadataRecord::NewcomerRemoved { node_id, directory }, true)
+        }
+        _ => Decision::nothing(false),
     }
 }
 
@@ -247,9 +229,7 @@ fn without_replica(
     standings: &Standings,
     node: NodeId,
 ) -> Option<PartitionImage> {
-    let others = |list: &[NodeId]| -> Vec<NodeId> {
-        list.iter().copied().filter(|id| *id != node).collect()
-    };
+    let others = |list: &[NodeId]| difference(list, &[node]);
     if !partition.replicas.contains(&node) || others(&partition.replicas).is_empty() {
         return None;
     }

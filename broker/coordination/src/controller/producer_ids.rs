@@ -30,13 +30,10 @@ pub fn allocate_producer_ids(
         .filter(|next| i64::try_from(*next).is_ok())
         .map(ProducerId::new)
         .ok_or(ControllerError::ProducerIdsExhausted)?;
-    Ok(Decision {
-        records: vec![MetadataRecord::ProducerIdsAllocated { next }],
-        reply: AllocateProducerIdsResponse {
-            first,
-            count: PRODUCER_IDS_PER_BLOCK,
-        },
-    })
+    let count = PRODUCER_IDS_PER_BLOCK;
+    let allocated = MetadataRecord::ProducerIdsAllocated { next };
+    let reply = AllocateProducerIdsResponse { first, count };
+    Ok(Decision::one(allocated, reply))
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ use crate::reassignment::Factor;
 use crate::surplus::Surplus;
 
 use super::internal_topics::{ISR_MIN_KEY, has_own_minimum};
+use super::metadata_version::check_in_force;
 use super::moves::with_target;
 use super::topics::check_room;
 use super::{ControllerError, Decision, topic};
@@ -78,7 +79,7 @@ pub fn set_replication_factor(
     let count = usize::from(replicas);
     let mut surplus = Surplus::of(image, topic, silent);
     let mut partitions = 0;
-    for (now, index) in topic.partitions.iter().zip(0u32..) {
+    for (index, now) in topic.numbered() {
         partitions += u32::from(!now.has_exactly(count));
         let kept = now.target();
         // An earlier lowering would wait for a replica that has failed since it was chosen.
@@ -89,7 +90,6 @@ pub fn set_replication_factor(
                 .iter()
                 .any(|node| !now.isr.contains(node) || silent.contains(node));
         if kept.len() > count || chooses_again {
-            let index = PartitionId::new(index);
             let target = surplus.keep(now, count);
             let (factor, isr_min) = (Factor::MayChange, change.isr_min);
             let after = with_target(image, topic, index, now, &target, factor, isr_min)?;
@@ -253,15 +253,11 @@ impl<'a> TopicChange<'a> {
 
     /// Checks that this number can be stored.
     fn check_in_force(&self, image: &ClusterImage, replicas: u16) -> Result<(), ControllerError> {
-        let in_force = image.metadata_version();
-        if replicas != self.topic.replicas && in_force < REPLICATION_FACTOR {
-            return Err(ControllerError::NotInForce {
-                what: "changes of the replication factor",
-                since: REPLICATION_FACTOR,
-                in_force,
-            });
+        if replicas == self.topic.replicas {
+            return Ok(());
         }
-        Ok(())
+        let what = "changes of the replication factor";
+        check_in_force(image, REPLICATION_FACTOR, what)
     }
 
     /// The records, at most one for a partition. With another minimum every partition changes, as in
@@ -284,8 +280,7 @@ impl<'a> TopicChange<'a> {
         }
         if isr_min != topic.isr_min {
             let standings = Standings::of(image);
-            for (now, index) in topic.partitions.iter().zip(0u32..) {
-                let index = PartitionId::new(index);
+            for (index, now) in topic.numbered() {
                 let moved = self.partitions.get(&index).unwrap_or(now);
                 let change = PartitionChange::new(moved, isr_min, &standings).forced();
                 let after = change.build().map(|after| PartitionImage {

@@ -105,11 +105,8 @@ pub fn delete_topic(
     if image.metadata_version() >= COORDINATORS {
         check_not_internal(name)?;
     }
-    let topic = topic(image, name)?;
-    Ok(Decision {
-        records: vec![MetadataRecord::TopicDeleted { id: topic.id }],
-        reply: topic.id,
-    })
+    let id = topic(image, name)?.id;
+    Ok(Decision::one(MetadataRecord::TopicDeleted { id }, id))
 }
 
 /// Adds partitions to a topic. The current number changes nothing and is not an error, so that a
@@ -234,16 +231,14 @@ pub(super) fn with_minimum(
     begins_leader_epoch: bool,
 ) -> Vec<MetadataRecord> {
     let standings = Standings::of(image);
-    let changed = topic.partitions.iter().zip(0u32..);
-    let changed = changed.filter_map(|(partition, index)| {
+    let changed = topic.numbered().filter_map(|(index, partition)| {
         let change = PartitionChange::new(partition, isr_min, &standings).forced();
         let change = if begins_leader_epoch {
             change.new_leader_epoch()
         } else {
             change
         };
-        let after = change.build()?;
-        Some(after.record(topic.id, PartitionId::new(index)))
+        Some(change.build()?.record(topic.id, index))
     });
     changed.collect()
 }
@@ -275,8 +270,7 @@ pub(super) fn check_room(
     image: &ClusterImage,
     placed: &[Vec<NodeId>],
 ) -> Result<(), ControllerError> {
-    let held = image.topics().flat_map(|topic| &topic.partitions);
-    let held = held.flat_map(|partition| &partition.replicas);
+    let held = image.all_partitions().flat_map(|one| &one.replicas);
     let mut replicas: BTreeMap<NodeId, usize> = BTreeMap::new();
     for node in placed.iter().flatten().chain(held) {
         *replicas.entry(*node).or_default() += 1;
