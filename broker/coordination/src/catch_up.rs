@@ -93,8 +93,7 @@ mod tests {
 
     #[test]
     fn only_the_broker_whose_replica_is_missing_is_behind() {
-        let mut cluster = TestCluster::of(3);
-        cluster.topic("t", &[1, 2, 3], 2);
+        let mut cluster = TestCluster::of(3).with_topic("t", &[1, 2, 3], 2);
         assert_eq!(check(&cluster.image, 3, &[1, 2, 3]), Ok(()));
         cluster.fence(3);
         cluster.unfence(3);
@@ -140,8 +139,8 @@ mod tests {
     #[test]
     fn a_replacement_is_behind_while_its_predecessor_has_a_vote_or_a_replica() {
         for has_replica in [false, true] {
-            let mut cluster = TestCluster::of(3);
-            cluster.topic("t", &[1, if has_replica { 3 } else { 2 }], 1);
+            let mut cluster =
+                TestCluster::of(3).with_topic("t", &[1, if has_replica { 3 } else { 2 }], 1);
             cluster.fence(3);
             let replacement = MetadataRecord::BrokerRegistered {
                 node_id: node(4),

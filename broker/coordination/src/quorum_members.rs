@@ -120,11 +120,7 @@ mod tests {
     fn image(active: &[u32], fenced: &[u32], removed: &[u32]) -> ClusterImage {
         let mut image = ClusterImage::default();
         let mut apply = |record: MetadataRecord| image.apply(&record).unwrap();
-        for (number, is_fenced) in active
-            .iter()
-            .map(|number| (*number, false))
-            .chain(fenced.iter().map(|number| (*number, true)))
-        {
+        for &number in active.iter().chain(fenced) {
             let node_id = NodeId::new(number);
             apply(MetadataRecord::BrokerRegistered {
                 node_id,
@@ -140,7 +136,7 @@ mod tests {
             apply(MetadataRecord::BrokerChanged {
                 node_id,
                 broker_epoch: BrokerEpoch::new(number.into()),
-                fenced: is_fenced,
+                fenced: fenced.contains(&number),
                 shutting_down: false,
                 draining: false,
                 last_active: None,
@@ -167,14 +163,8 @@ mod tests {
     }
 
     fn plan(image: &ClusterImage, members: &Members, lost: &[u32]) -> MembersPlan {
-        plan_members(
-            image,
-            members,
-            3,
-            &BTreeSet::new(),
-            |node| lost.contains(&node.get()),
-            |_| true,
-        )
+        let is_lost = |node: NodeId| lost.contains(&node.get());
+        plan_members(image, members, 3, &BTreeSet::new(), is_lost, |_| true)
     }
 
     #[test]
@@ -183,11 +173,8 @@ mod tests {
         assert_eq!(two, MembersPlan::default());
         let three = plan(&image(&[1, 2, 3], &[], &[]), &members(&[1], &[2, 3]), &[]);
         assert_eq!(three.voters, set(&[1, 2, 3]));
-        let more = plan(
-            &image(&[1, 2, 3, 4, 5], &[], &[]),
-            &members(&[1, 2, 3], &[4, 5]),
-            &[],
-        );
+        let five = image(&[1, 2, 3, 4, 5], &[], &[]);
+        let more = plan(&five, &members(&[1, 2, 3], &[4, 5]), &[]);
         assert_eq!(more, MembersPlan::default());
     }
 

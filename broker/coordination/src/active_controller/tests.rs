@@ -2,13 +2,13 @@ use std::collections::BTreeSet;
 
 use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, MoveReason, RemoveNodeRequest, SessionEnd,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, MoveReason, SessionEnd,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::*;
 use crate::controller::Decision;
-use crate::controller::test_cluster::{TestCluster, directory, is_synced, node, nodes};
+use crate::controller::test_cluster::{TestCluster, directory, is_synced, node, nodes, removal};
 
 mod copies;
 mod deaths;
@@ -54,6 +54,13 @@ impl Bed {
             idle_since_ms: None,
             alive: (1..=brokers).collect(),
         }
+    }
+
+    /// Three brokers, after their first heartbeats and the first round of upkeep.
+    fn running() -> Self {
+        let mut bed = Self::new(3, settings());
+        bed.pass(TICK);
+        bed
     }
 
     fn ask<R>(&mut self, ask: impl FnOnce(&mut ActiveController, &Situation<'_>) -> R) -> R {
@@ -155,8 +162,7 @@ impl Bed {
 
 #[test]
 fn a_heartbeat_of_a_stale_incarnation_changes_nothing() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     let stale = bed.heartbeat(2);
     // The next incarnation is registered and fenced.
     bed.cluster.register(2, SessionEnd::Unclean, &[]);
@@ -180,17 +186,13 @@ fn a_heartbeat_of_a_stale_incarnation_changes_nothing() {
 
 #[test]
 fn nothing_is_decided_on_an_image_that_may_lack_a_change() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     bed.alive.remove(&3);
     bed.now_ms += 2 * SESSION;
     let before = bed.state();
     let register = bed.cluster.register_request(2, SessionEnd::Unclean, &[]);
     let heartbeat = bed.heartbeat(2);
-    let remove = RemoveNodeRequest {
-        node_id: node(3),
-        force: true,
-    };
+    let remove = removal(3, true);
     let tick = bed.begin_tick();
     // The outcome of a change is unknown, or this is an old image of an earlier term.
     for term in [None, Some(0)] {
@@ -211,8 +213,7 @@ fn nothing_is_decided_on_an_image_that_may_lack_a_change() {
 
 #[test]
 fn a_broker_that_is_being_fenced_gets_no_answer_before_that_is_done() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     bed.alive.remove(&3);
     bed.pass(SESSION - TICK);
     bed.now_ms += TICK;
@@ -233,8 +234,7 @@ fn a_broker_that_is_being_fenced_gets_no_answer_before_that_is_done() {
 /// Broker 2 is fenced in term 1, comes back under another controller, and is fenced again there.
 #[test]
 fn a_new_term_does_not_take_an_old_fencing_for_the_last_one() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     bed.cluster.fence(2);
     let behind = BrokerHeartbeatRequest {
         metadata_index: 1,
@@ -348,8 +348,7 @@ fn a_drained_broker_gives_its_leaderships_away_before_its_replicas() {
 
 #[test]
 fn a_controller_that_was_suspended_fences_nobody_for_it() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     bed.now_ms += 5 * SESSION;
     let gap_ms = 5 * SESSION;
     assert_eq!(bed.tick(), [[Event::Suspended { gap_ms }]]);
@@ -374,8 +373,7 @@ fn a_controller_that_was_suspended_fences_nobody_for_it() {
 /// While a change is in doubt, heartbeats are refused. After that, all brokers seem silent.
 #[test]
 fn a_controller_that_decides_again_in_the_same_term_gives_everybody_a_full_session() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     bed.now_ms += 3 * SESSION;
     bed.idle_since_ms = None;
     let fenced = |event: &Event| matches!(event, Event::Fenced { .. });

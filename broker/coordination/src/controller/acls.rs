@@ -174,14 +174,10 @@ mod tests {
             rule("*"),
             rule("b"),
         ];
-        assert_eq!(
-            cluster.apply(create_acls(&cluster.image, &rules)).created,
-            4
-        );
-        assert_eq!(
-            cluster.apply(create_acls(&cluster.image, &rules)).created,
-            0
-        );
+        for created in [4, 0] {
+            let reply = cluster.apply(create_acls(&cluster.image, &rules));
+            assert_eq!(reply.created, created);
+        }
         let covering = AclFilter {
             name: Some("ab".to_owned()),
             covering: true,

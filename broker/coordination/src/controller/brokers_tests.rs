@@ -1,10 +1,10 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, DirectoryId, PartitionId, StartNumber};
+use highwater_protocol::messages::SessionEnd::{Clean, ProcessCrash, Unclean};
 use highwater_protocol::messages::{ConfigChange, ReplicaToRebuild, SessionEnd};
 
 use super::super::test_cluster::{TestCluster, is_synced, join, node, nodes};
 use super::super::*;
-use crate::cluster_image::BrokerImage;
 use crate::partition_change::check_image;
 
 fn code<R: std::fmt::Debug>(result: Result<Decision<R>, ControllerError>) -> ErrorCode {
@@ -14,12 +14,12 @@ fn code<R: std::fmt::Debug>(result: Result<Decision<R>, ControllerError>) -> Err
 #[test]
 fn the_same_incarnation_gets_the_same_answer_and_another_waits_for_the_session() {
     let mut cluster = TestCluster::of(1);
-    let request = cluster.register_request(1, SessionEnd::Clean, &[]);
+    let request = cluster.register_request(1, Clean, &[]);
     let epoch = cluster.new_epoch();
     let refused = register_broker(&cluster.image, &request, epoch, true, &is_synced);
     assert_eq!(code(refused), ErrorCode::DuplicateBroker);
 
-    let taken = register_broker(&cluster.image, &request, epoch, false, &is_synced);
+    let taken = cluster.registration(&request, epoch);
     assert_eq!(cluster.apply(taken), Registered::As(epoch));
     cluster.unfence(1);
     let later = cluster.new_epoch();
@@ -29,8 +29,8 @@ fn the_same_incarnation_gets_the_same_answer_and_another_waits_for_the_session()
         (Registered::As(epoch), 0)
     );
 
-    let other = cluster.register_request(1, SessionEnd::Clean, &[]);
-    let used = register_broker(&cluster.image, &other, epoch, false, &is_synced);
+    let other = cluster.register_request(1, Clean, &[]);
+    let used = cluster.registration(&other, epoch);
     assert_eq!(code(used), ErrorCode::Internal);
 }
 
@@ -39,21 +39,20 @@ fn the_same_incarnation_gets_the_same_answer_and_another_waits_for_the_session()
 #[test]
 fn a_registration_of_an_earlier_start_changes_nothing() {
     let mut cluster = TestCluster::of(2);
-    let late = cluster.register_request(1, SessionEnd::Clean, &[]);
-    cluster.register(1, SessionEnd::Clean, &[]);
-    cluster.unfence(1);
+    let late = cluster.register_request(1, Clean, &[]);
+    cluster.start(1, Clean);
     cluster.fence(1);
     let (living, before) = (cluster.epoch(1), cluster.image.clone());
     let epoch = cluster.new_epoch();
     let by = late.start.next();
-    let refused = register_broker(&cluster.image, &late, epoch, false, &is_synced);
+    let refused = cluster.registration(&late, epoch);
     assert_eq!(cluster.apply(refused), Registered::Outdated { by });
     assert_eq!((cluster.epoch(1), &cluster.image), (living, &before));
 
     // A process that still runs, on a copy of the directory, registers with the next number.
     let mut copy = late;
     copy.start = by.next();
-    let taken = register_broker(&cluster.image, &copy, epoch, false, &is_synced);
+    let taken = cluster.registration(&copy, epoch);
     assert_eq!(cluster.apply(taken), Registered::As(epoch));
 }
 
@@ -63,23 +62,23 @@ fn no_start_number_locks_a_node_out() {
     let mut cluster = TestCluster::of(1);
     let half = u64::MAX / 2;
     for ahead in [half, half, half, 1, half] {
-        let mut forged = cluster.register_request(1, SessionEnd::Clean, &[]);
+        let mut forged = cluster.register_request(1, Clean, &[]);
         let registered = cluster.image.broker(node(1)).unwrap().registration.clone();
         let number = registered.unwrap().start.get().wrapping_add(ahead);
         forged.start = StartNumber::new(number);
         let epoch = cluster.new_epoch();
-        let taken = register_broker(&cluster.image, &forged, epoch, false, &is_synced);
+        let taken = cluster.registration(&forged, epoch);
         assert_eq!(cluster.apply(taken), Registered::As(epoch));
 
-        let mut honest = cluster.register_request(1, SessionEnd::Clean, &[]);
+        let mut honest = cluster.register_request(1, Clean, &[]);
         honest.start = forged.start;
         let epoch = cluster.new_epoch();
-        let refused = register_broker(&cluster.image, &honest, epoch, false, &is_synced);
+        let refused = cluster.registration(&honest, epoch);
         let Registered::Outdated { by } = cluster.apply(refused) else {
             panic!("an equal number was taken");
         };
         honest.start = by.next();
-        let taken = register_broker(&cluster.image, &honest, epoch, false, &is_synced);
+        let taken = cluster.registration(&honest, epoch);
         assert_eq!(cluster.apply(taken), Registered::As(epoch));
     }
 }
@@ -88,10 +87,9 @@ fn no_start_number_locks_a_node_out() {
 fn who_does_not_belong_is_refused_with_the_remedy() {
     let mut cluster = TestCluster::of(2);
     let epoch = cluster.new_epoch();
-    let good = cluster.register_request(2, SessionEnd::Clean, &[]);
+    let good = cluster.register_request(2, Clean, &[]);
     let refusal = |cluster: &TestCluster, request| {
-        let refused = register_broker(&cluster.image, request, epoch, false, &is_synced);
-        let error = refused.unwrap_err();
+        let error = cluster.registration(request, epoch).unwrap_err();
         assert_eq!(error.code(), ErrorCode::NodeRefused);
         error.to_string()
     };
@@ -112,7 +110,7 @@ fn a_new_life_begins_fenced_and_out_of_everything() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("synced", &[1, 2, 3], 2);
     cluster.topic("fast", &[1, 2], 2);
-    cluster.register(1, SessionEnd::Clean, &[]);
+    cluster.register(1, Clean, &[]);
     assert!(cluster.image.broker(node(1)).unwrap().fenced);
     let synced = cluster.partition("synced");
     assert_eq!(synced.leader, Some(node(2)));
@@ -126,12 +124,11 @@ fn a_new_life_begins_fenced_and_out_of_everything() {
 /// incarnation had ended, not the registered one, so the replica lost its eligibility.
 #[test]
 fn a_start_that_never_served_takes_no_eligibility_away() {
-    let mut cluster = TestCluster::of(2);
-    cluster.topic("fast", &[1, 2], 2);
-    let registered = cluster.image.broker(node(1)).and_then(BrokerImage::epoch);
-    let killed = cluster.register_request(1, SessionEnd::ProcessCrash, &[]);
+    let mut cluster = TestCluster::of(2).with_topic("fast", &[1, 2], 2);
+    let registered = Some(cluster.epoch(1));
+    let killed = cluster.register_request(1, ProcessCrash, &[]);
     cluster.register_with(&killed);
-    let mut next = cluster.register_request(1, SessionEnd::ProcessCrash, &[]);
+    let mut next = cluster.register_request(1, ProcessCrash, &[]);
     next.last_broker_epoch = registered;
     assert!(!proves_end_of_last_life(&cluster.image, &next));
     next.abandoned_starts = vec![next.incarnation, killed.incarnation];
@@ -139,7 +136,7 @@ fn a_start_that_never_served_takes_no_eligibility_away() {
     cluster.register_with(&next);
     assert_eq!(cluster.partition("fast").elr, nodes(&[1]));
     // Without a proof, it does not matter which incarnation is registered.
-    let mut unclean = cluster.register_request(1, SessionEnd::Unclean, &[]);
+    let mut unclean = cluster.register_request(1, Unclean, &[]);
     unclean.abandoned_starts = vec![next.incarnation];
     assert!(!proves_end_of_last_life(&cluster.image, &unclean));
 }
@@ -149,8 +146,7 @@ fn a_start_that_never_served_takes_no_eligibility_away() {
 #[test]
 fn only_a_proven_end_or_a_synced_topic_keeps_eligibility() {
     let kept = |topic: &str, end: SessionEnd, other_epoch: Option<u64>, is_damaged: bool| {
-        let mut cluster = TestCluster::of(2);
-        cluster.topic(topic, &[1, 2], 2);
+        let mut cluster = TestCluster::of(2).with_topic(topic, &[1, 2], 2);
         let damaged: &[(&str, u32)] = if is_damaged { &[(topic, 0)] } else { &[] };
         let mut request = cluster.register_request(1, end, damaged);
         if let Some(other) = other_epoch {
@@ -163,22 +159,18 @@ fn only_a_proven_end_or_a_synced_topic_keeps_eligibility() {
         assert_eq!(partition.last_known_elr == nodes(&[1]), !is_kept);
         is_kept
     };
-    assert!(kept("fast", SessionEnd::Clean, None, false));
-    assert!(kept("fast", SessionEnd::ProcessCrash, None, false));
-    assert!(!kept("fast", SessionEnd::Unclean, None, false));
+    assert!(kept("fast", Clean, None, false));
+    assert!(kept("fast", ProcessCrash, None, false));
+    assert!(!kept("fast", Unclean, None, false));
     for other in [1, 1_000] {
         // The disk was rolled back, or comes from elsewhere.
-        assert!(!kept("fast", SessionEnd::Clean, Some(other), false));
-        assert!(!kept("fast", SessionEnd::ProcessCrash, Some(other), false));
+        assert!(!kept("fast", Clean, Some(other), false));
+        assert!(!kept("fast", ProcessCrash, Some(other), false));
     }
-    assert!(kept("synced", SessionEnd::ProcessCrash, Some(1_000), false));
-    assert!(!kept("synced", SessionEnd::ProcessCrash, Some(1), false));
-    assert!(kept("synced", SessionEnd::Unclean, None, false));
-    for end in [
-        SessionEnd::Clean,
-        SessionEnd::ProcessCrash,
-        SessionEnd::Unclean,
-    ] {
+    assert!(kept("synced", ProcessCrash, Some(1_000), false));
+    assert!(!kept("synced", ProcessCrash, Some(1), false));
+    assert!(kept("synced", Unclean, None, false));
+    for end in [Clean, ProcessCrash, Unclean] {
         assert!(!kept("fast", end, None, true));
         assert!(!kept("synced", end, None, true));
     }
@@ -199,15 +191,14 @@ fn a_restored_directory_is_eligible_only_where_it_is_the_only_copy() {
 fn restored_directory(is_later_start: bool, was_abandoned: bool) {
     let mut cluster = TestCluster::of(2);
     let in_snapshot = cluster.epoch(1);
-    cluster.register(1, SessionEnd::Clean, &[]);
-    cluster.unfence(1);
+    cluster.start(1, Clean);
     cluster.topic("synced", &[1, 2], 2);
     cluster.topic("synced-alone", &[1], 1);
     if was_abandoned {
         // The last start on the disk as it was ended before it was active.
-        cluster.register(1, SessionEnd::Clean, &[]);
+        cluster.register(1, Clean, &[]);
     }
-    let mut request = cluster.register_request(1, SessionEnd::Clean, &[]);
+    let mut request = cluster.register_request(1, Clean, &[]);
     if is_later_start {
         request.last_broker_epoch = Some(in_snapshot);
     } else {
@@ -227,8 +218,7 @@ fn restored_directory(is_later_start: bool, was_abandoned: bool) {
 #[test]
 fn a_topic_that_becomes_synced_is_judged_as_replicated_until_it_has_settled() {
     for has_settled in [false, true] {
-        let mut cluster = TestCluster::of(2);
-        cluster.topic("synced-later", &[1, 2], 2);
+        let mut cluster = TestCluster::of(2).with_topic("synced-later", &[1, 2], 2);
         let before = cluster.partition("synced-later").leader_epoch;
         let change = ConfigChange {
             key: "durability".to_owned(),
@@ -247,7 +237,7 @@ fn a_topic_that_becomes_synced_is_judged_as_replicated_until_it_has_settled() {
         );
         let settled = settle_topics(&cluster.image, |_| has_settled);
         assert_eq!(cluster.apply(Ok(settled)), usize::from(has_settled));
-        cluster.register(1, SessionEnd::Unclean, &[]);
+        cluster.register(1, Unclean, &[]);
         let partition = cluster.partition("synced-later");
         assert_eq!(partition.elr == nodes(&[1]), has_settled);
     }
@@ -255,11 +245,10 @@ fn a_topic_that_becomes_synced_is_judged_as_replicated_until_it_has_settled() {
 
 #[test]
 fn the_last_in_sync_replica_comes_back_as_leader_in_a_new_epoch() {
-    let mut cluster = TestCluster::of(3);
-    cluster.topic("fast", &[1, 2, 3], 1);
+    let mut cluster = TestCluster::of(3).with_topic("fast", &[1, 2, 3], 1);
     cluster.alter("fast", &[1]);
     let before = cluster.partition("fast").leader_epoch;
-    cluster.register(1, SessionEnd::ProcessCrash, &[]);
+    cluster.register(1, ProcessCrash, &[]);
     let waiting = cluster.partition("fast");
     assert_eq!(
         (waiting.leader, &waiting.elr),
@@ -272,21 +261,15 @@ fn the_last_in_sync_replica_comes_back_as_leader_in_a_new_epoch() {
     assert!(back.leader_epoch > before && !back.recovering);
 
     // After an unproven end, other replicas may be as good as this one: none of them leads by itself.
-    cluster.register(1, SessionEnd::Unclean, &[]);
-    cluster.unfence(1);
+    cluster.start(1, Unclean);
     assert_eq!(cluster.partition("fast").leader, None);
     assert_eq!(cluster.partition("fast").last_known_elr, nodes(&[1]));
 }
 
 #[test]
 fn the_only_copy_comes_back_after_any_end_unless_it_is_damaged() {
-    let mut cluster = TestCluster::of(2);
-    cluster.topic("fast", &[1], 1);
-    for end in [
-        SessionEnd::Unclean,
-        SessionEnd::ProcessCrash,
-        SessionEnd::Clean,
-    ] {
+    let mut cluster = TestCluster::of(2).with_topic("fast", &[1], 1);
+    for end in [Unclean, ProcessCrash, Clean] {
         let before = cluster.partition("fast").leader_epoch;
         cluster.register(1, end, &[]);
         assert_eq!(cluster.partition("fast").leader, None);
@@ -295,30 +278,27 @@ fn the_only_copy_comes_back_after_any_end_unless_it_is_damaged() {
         assert_eq!(partition.leader, Some(node(1)));
         assert!(partition.leader_epoch > before);
     }
-    cluster.register(1, SessionEnd::Clean, &[("fast", 0)]);
+    cluster.register(1, Clean, &[("fast", 0)]);
     cluster.unfence(1);
     assert_eq!(cluster.partition("fast").leader, None, "damaged");
 
     // The directory is back.
-    cluster.register(1, SessionEnd::Unclean, &[]);
-    cluster.unfence(1);
+    cluster.start(1, Unclean);
     assert_eq!(cluster.partition("fast").leader, Some(node(1)));
 }
 
 #[test]
 fn replicas_that_a_move_still_fills_are_no_other_copy() {
-    let mut cluster = TestCluster::of(3);
-    let id = cluster.topic("fast", &[1], 1);
-    cluster.move_to(id, &[2, 3]);
-    cluster.register(1, SessionEnd::Unclean, &[]);
-    cluster.unfence(1);
+    let mut cluster = TestCluster::of(3).with_topic("fast", &[1], 1);
+    cluster.move_to("fast", &[2, 3]);
+    cluster.start(1, Unclean);
     assert_eq!(cluster.partition("fast").leader, Some(node(1)));
 
     // Broker 2 was the last in-sync replica, and broker 1 is not a copy that a move was filling: neither
     // leads by itself.
     cluster.alter("fast", &[1, 2]);
-    cluster.register(1, SessionEnd::Unclean, &[]);
-    cluster.register(2, SessionEnd::Unclean, &[]);
+    cluster.register(1, Unclean, &[]);
+    cluster.register(2, Unclean, &[]);
     cluster.unfence(1);
     cluster.unfence(2);
     let partition = cluster.partition("fast");
@@ -328,13 +308,12 @@ fn replicas_that_a_move_still_fills_are_no_other_copy() {
 
 #[test]
 fn a_replica_that_a_move_has_filled_is_a_better_copy_than_one_that_may_have_lost_data() {
-    let mut cluster = TestCluster::of(4);
-    let id = cluster.topic("fast", &[1, 4], 2);
+    let mut cluster = TestCluster::of(4).with_topic("fast", &[1, 4], 2);
     cluster.fence(4);
     cluster.remove(4, true);
-    cluster.move_to(id, &[1, 2, 3]);
+    cluster.move_to("fast", &[1, 2, 3]);
     cluster.alter("fast", &[1, 2]);
-    cluster.register(1, SessionEnd::Unclean, &[]);
+    cluster.register(1, Unclean, &[]);
     let partition = cluster.partition("fast");
     assert_eq!((partition.leader, &partition.elr), (Some(node(2)), &vec![]));
     assert_eq!(partition.last_known_elr, nodes(&[1]));
@@ -342,9 +321,8 @@ fn a_replica_that_a_move_has_filled_is_a_better_copy_than_one_that_may_have_lost
 
 #[test]
 fn a_heartbeat_unfences_only_who_is_ready_and_has_its_registration() {
-    let mut cluster = TestCluster::of(2);
-    cluster.topic("synced", &[1], 1);
-    cluster.register(1, SessionEnd::Clean, &[]);
+    let mut cluster = TestCluster::of(2).with_topic("synced", &[1], 1);
+    cluster.register(1, Clean, &[]);
     let mut beat = cluster.beat(1);
     beat.metadata_index = cluster.epoch(1).get() - 1;
     let early = heartbeat(&cluster.image, &beat, 0).unwrap();
@@ -368,21 +346,16 @@ fn a_heartbeat_unfences_only_who_is_ready_and_has_its_registration() {
     assert_eq!(cluster.partition("synced").leader, None);
 
     beat.broker_epoch = BrokerEpoch::new(1);
-    assert_eq!(
-        code(heartbeat(&cluster.image, &beat, 0)),
-        ErrorCode::StaleBrokerEpoch
-    );
+    let refused = heartbeat(&cluster.image, &beat, 0);
+    assert_eq!(code(refused), ErrorCode::StaleBrokerEpoch);
     beat.node_id = node(7);
-    assert_eq!(
-        code(heartbeat(&cluster.image, &beat, 0)),
-        ErrorCode::UnknownNode
-    );
+    let refused = heartbeat(&cluster.image, &beat, 0);
+    assert_eq!(code(refused), ErrorCode::UnknownNode);
 }
 
 #[test]
 fn fencing_moves_leaderships_and_the_same_life_comes_back() {
-    let mut cluster = TestCluster::of(3);
-    cluster.topic("synced", &[1, 2, 3], 2);
+    let mut cluster = TestCluster::of(3).with_topic("synced", &[1, 2, 3], 2);
     let epoch = cluster.epoch(1);
     cluster.fence(1);
     assert_eq!(cluster.partition("synced").leader, Some(node(2)));
@@ -442,8 +415,7 @@ fn a_shutdown_hands_over_and_waits_for_an_heir() {
 
 #[test]
 fn a_broker_that_is_alone_may_stop_and_leads_to_the_end() {
-    let mut cluster = TestCluster::of(2);
-    cluster.topic("synced", &[1, 2], 2);
+    let mut cluster = TestCluster::of(2).with_topic("synced", &[1, 2], 2);
     cluster.fence(2);
     let mut beat = cluster.beat(1);
     beat.wants_shutdown = true;
@@ -453,16 +425,14 @@ fn a_broker_that_is_alone_may_stop_and_leads_to_the_end() {
     cluster.fence(1);
     assert_eq!(cluster.partition("synced").elr, nodes(&[1, 2]));
     // The next incarnation begins without the flag.
-    cluster.register(1, SessionEnd::Clean, &[]);
-    cluster.unfence(1);
+    cluster.start(1, Clean);
     assert!(cluster.image.broker(node(1)).unwrap().is_active());
     assert_eq!(cluster.partition("synced").leader, Some(node(1)));
 }
 
 #[test]
 fn an_eligible_replica_takes_over_from_the_last_in_sync_one_that_stops() {
-    let mut cluster = TestCluster::of(2);
-    cluster.topic("synced", &[1, 2], 2);
+    let mut cluster = TestCluster::of(2).with_topic("synced", &[1, 2], 2);
     cluster.alter("synced", &[1]);
     assert_eq!(cluster.partition("synced").elr, nodes(&[2]));
     cluster.apply(shut_down_broker(&cluster.image, node(1), cluster.epoch(1)));
@@ -498,12 +468,8 @@ fn a_damaged_log_leaves_isr_elr_and_leadership() {
     cluster.alter("synced-a", &[2]);
     assert_eq!(cluster.partition("synced-a").elr, nodes(&[3]));
     let lost = cluster.partitions(&[("synced-a", 0), ("synced-a", 99)]);
-    cluster.apply(take_offline(
-        &cluster.image,
-        node(3),
-        cluster.epoch(3),
-        &lost,
-    ));
+    let offline = take_offline(&cluster.image, node(3), cluster.epoch(3), &lost);
+    cluster.apply(offline);
     assert!(cluster.partition("synced-a").elr.is_empty());
     assert_eq!(cluster.partition("synced-a").last_known_elr, nodes(&[1, 3]));
 
@@ -548,11 +514,8 @@ fn a_node_that_joined_and_never_started_is_no_obstacle() {
     check_image(&cluster.image).unwrap();
     let mut beat = cluster.beat(1);
     beat.node_id = node(2);
-    assert_eq!(
-        code(heartbeat(&cluster.image, &beat, 0)),
-        ErrorCode::StaleBrokerEpoch
-    );
-    cluster.register(2, SessionEnd::Unclean, &[]);
-    cluster.unfence(2);
+    let refused = heartbeat(&cluster.image, &beat, 0);
+    assert_eq!(code(refused), ErrorCode::StaleBrokerEpoch);
+    cluster.start(2, Unclean);
     cluster.topic("synced", &[2, 1], 2);
 }

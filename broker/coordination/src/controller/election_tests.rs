@@ -25,11 +25,8 @@ fn preferred_leaders_return_where_they_are_in_sync() {
     cluster.alter("a", &[1, 2]);
 
     let asked = [named("b"), named("c"), named("x"), named("a"), named("a")];
-    let results = cluster.apply(elect_leaders(
-        &cluster.image,
-        Elect::Preferred,
-        Some(&asked),
-    ));
+    let decision = elect_leaders(&cluster.image, Elect::Preferred, Some(&asked));
+    let results = cluster.apply(decision);
     assert_eq!(
         errors(&results),
         [

@@ -5,13 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
-use highwater_protocol::messages::{
-    AllocateProducerIdsRequest, DrainNodeRequest, RemoveNodeRequest, ReplicaMove, SessionEnd,
-};
+use highwater_protocol::messages::{AllocateProducerIdsRequest, SessionEnd};
 use proptest::prelude::*;
 
-use super::test_cluster::{TestCluster, is_synced, join, named, node, nodes, replay};
+use super::test_cluster::{
+    TestCluster, draining, is_synced, join, named, node, plain_topic, removal, replay, wanted,
+};
 use super::*;
+use crate::reassignment::partitions_of;
 
 const TOPICS: [&str; 4] = ["fast-a", "fast-b", "synced-a", "synced-b"];
 
@@ -138,10 +139,8 @@ impl History {
     }
 
     fn has_life(&self, id: u32) -> bool {
-        self.cluster
-            .image
-            .broker(node(id))
-            .is_some_and(|broker| broker.registration.is_some())
+        let broker = self.cluster.image.broker(node(id));
+        broker.is_some_and(|broker| broker.registration.is_some())
     }
 
     fn is_active(&self, id: NodeId) -> bool {
@@ -181,24 +180,15 @@ impl History {
             } => {
                 self.created += 1;
                 let command = CreateTopic {
-                    id: TopicId::from_bytes([self.created; 16]),
-                    name: TOPICS[*topic],
-                    partitions: 1,
-                    replicas: *replicas,
                     isr_min: *isr_min,
-                    configs: Vec::new(),
-                    assigned: Vec::new(),
+                    ..plain_topic(self.created, TOPICS[*topic], 1, *replicas)
                 };
                 let decision = create_topic(&self.cluster.image, &command);
                 self.apply(decision);
             }
             Step::Move { topic, target } => {
-                let wanted = ReplicaMove {
-                    topic: TOPICS[*topic].to_owned(),
-                    partition: PartitionId::ZERO,
-                    replicas: target.as_deref().map(nodes),
-                };
-                let decision = move_replicas(&self.cluster.image, &[wanted], None);
+                let moves = [wanted(TOPICS[*topic], 0, target.as_deref())];
+                let decision = move_replicas(&self.cluster.image, &moves, None);
                 self.apply(Ok(decision));
             }
             Step::Elect(id) => {
@@ -238,19 +228,11 @@ impl History {
                 self.apply(decision);
             }
             Step::Drain(id, drain) => {
-                let request = DrainNodeRequest {
-                    node_id: node(*id),
-                    drain: *drain,
-                };
-                let decision = drain_node(image, &request);
+                let decision = drain_node(image, &draining(*id, *drain));
                 self.apply(decision);
             }
             Step::Remove { node: id, force } => {
-                let request = RemoveNodeRequest {
-                    node_id: node(*id),
-                    force: *force,
-                };
-                let decision = remove_node(image, &request, false);
+                let decision = remove_node(image, &removal(*id, *force), false);
                 effects.is_declared = *force;
                 self.apply(decision);
             }
@@ -292,7 +274,7 @@ impl History {
         }
         let is_proven = end != SessionEnd::Unclean && !is_rolled_back;
         let epoch = self.cluster.new_epoch();
-        let decision = register_broker(&self.cluster.image, &request, epoch, false, &is_synced);
+        let decision = self.cluster.registration(&request, epoch);
         if self.apply(decision).is_some() {
             effects.lost_memory = (!is_proven).then_some(node(id));
             for (topic, index) in damaged {
@@ -326,11 +308,7 @@ impl History {
         let broker = self.cluster.image.broker(node(*id)).unwrap();
         assert_eq!(outcome.fenced, broker.fenced);
         if broker.shutting_down {
-            let partitions = self
-                .cluster
-                .image
-                .topics()
-                .flat_map(|topic| &topic.partitions);
+            let partitions = self.cluster.image.all_partitions();
             let (led, followed): (Vec<_>, Vec<_>) = partitions
                 .filter(|one| one.leader.is_some() && one.isr.contains(&node(*id)))
                 .partition(|one| one.leader == Some(node(*id)));
@@ -383,78 +361,68 @@ impl History {
         let image = &self.cluster.image;
         self.complete
             .retain(|(id, _), _| image.topic_by_id(*id).is_some());
-        for topic in image.topics() {
-            for (partition, index) in topic.partitions.iter().zip(0u32..) {
-                let key = (topic.id, PartitionId::new(index));
-                let old = before
-                    .topic_by_id(topic.id)
-                    .and_then(|topic| topic.partition(key.1));
-                let Some(old) = old else {
-                    let all = partition.isr.iter().copied().collect();
-                    self.complete.insert(key, all);
-                    continue;
-                };
-                let complete = self.complete.get_mut(&key).unwrap();
-                let changed = old != partition;
-                if changed && effects.is_declared {
-                    self.tainted.insert(key);
-                }
-                if changed {
-                    let joined = effects.caught_up.iter();
-                    complete.extend(joined.filter(|id| partition.isr.contains(id)));
-                }
-                let is_unclean = effects.is_unclean
-                    && partition
-                        .leader
-                        .is_some_and(|leader| changed && !old.elr.contains(&leader));
-                if is_unclean {
-                    *complete = partition.isr.iter().copied().collect();
-                }
-                if let Some(lost) = effects.lost_memory.filter(|_| !is_synced(topic)) {
-                    complete.remove(&lost);
-                }
-                for (_, lost) in effects.lost_log.iter().filter(|(of, _)| *of == key) {
-                    complete.remove(lost);
-                }
-                complete.retain(|id| partition.replicas.contains(id));
-                let has_left = |id: &NodeId| !partition.replicas.contains(id);
-                if old.last_known_elr.iter().any(has_left) {
-                    self.tainted.insert(key);
-                }
-                only_copy(partition, complete);
+        for (topic, index, partition) in partitions_of(image) {
+            let key = (topic.id, index);
+            let Some(old) = before.partition_of(topic.id, index) else {
+                let all = partition.isr.iter().copied().collect();
+                self.complete.insert(key, all);
+                continue;
+            };
+            let complete = self.complete.get_mut(&key).unwrap();
+            let changed = old != partition;
+            if changed && effects.is_declared {
+                self.tainted.insert(key);
             }
+            if changed {
+                let joined = effects.caught_up.iter();
+                complete.extend(joined.filter(|id| partition.isr.contains(id)));
+            }
+            let is_unclean = effects.is_unclean
+                && partition
+                    .leader
+                    .is_some_and(|leader| changed && !old.elr.contains(&leader));
+            if is_unclean {
+                *complete = partition.isr.iter().copied().collect();
+            }
+            if let Some(lost) = effects.lost_memory.filter(|_| !is_synced(topic)) {
+                complete.remove(&lost);
+            }
+            for (_, lost) in effects.lost_log.iter().filter(|(of, _)| *of == key) {
+                complete.remove(lost);
+            }
+            complete.retain(|id| partition.replicas.contains(id));
+            let has_left = |id: &NodeId| !partition.replicas.contains(id);
+            if old.last_known_elr.iter().any(has_left) {
+                self.tainted.insert(key);
+            }
+            only_copy(partition, complete);
         }
     }
 
     fn check(&self) {
-        for topic in self.cluster.image.topics() {
-            for (partition, index) in topic.partitions.iter().zip(0u32..) {
-                let key = (topic.id, PartitionId::new(index));
-                let complete = &self.complete[&key];
-                for id in partition.isr.iter().chain(&partition.elr) {
-                    assert!(complete.contains(id), "{id} of {complete:?}: {partition:?}");
-                }
-                // The committed records are on some replica, or were until a broker lost them.
-                let known =
-                    partition.isr.len() + partition.elr.len() + partition.last_known_elr.len();
-                assert!(
-                    known >= usize::from(topic.isr_min) || self.tainted.contains(&key),
-                    "{partition:?}"
-                );
+        for (topic, index, partition) in partitions_of(&self.cluster.image) {
+            let key = (topic.id, index);
+            let complete = &self.complete[&key];
+            for id in partition.isr.iter().chain(&partition.elr) {
+                assert!(complete.contains(id), "{id} of {complete:?}: {partition:?}");
             }
+            // The committed records are on some replica, or were until a broker lost them.
+            let known = partition.isr.len() + partition.elr.len() + partition.last_known_elr.len();
+            assert!(
+                known >= usize::from(topic.isr_min) || self.tainted.contains(&key),
+                "{partition:?}"
+            );
         }
     }
 
     /// Commits as much as possible in every partition: only the in-sync replicas have it.
     fn commit(&mut self) {
-        for topic in self.cluster.image.topics() {
-            for (partition, index) in topic.partitions.iter().zip(0u32..) {
-                let may = partition.isr.len() >= usize::from(topic.isr_min);
-                if may && partition.leader.is_some() {
-                    let key = (topic.id, PartitionId::new(index));
-                    let all = partition.isr.iter().copied().collect();
-                    self.complete.insert(key, all);
-                }
+        for (topic, index, partition) in partitions_of(&self.cluster.image) {
+            let may = partition.isr.len() >= usize::from(topic.isr_min);
+            if may && partition.leader.is_some() {
+                let key = (topic.id, index);
+                let all = partition.isr.iter().copied().collect();
+                self.complete.insert(key, all);
             }
         }
     }

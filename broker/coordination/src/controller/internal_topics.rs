@@ -180,11 +180,10 @@ fn may_raise_minimum(topic: &TopicImage) -> bool {
 #[cfg(test)]
 mod tests {
     use highwater_protocol::error_code::ErrorCode;
-    use highwater_protocol::ids::MetadataVersion;
-    use highwater_protocol::ids::PartitionId;
-    use highwater_protocol::messages::SessionEnd;
+    use highwater_protocol::ids::{MetadataVersion, PartitionId};
+    use highwater_protocol::messages::{RaiseMetadataVersionRequest, SessionEnd};
 
-    use super::super::test_cluster::{TestCluster, join, nodes};
+    use super::super::test_cluster::{TestCluster, join, nodes, plain_topic};
     use super::super::*;
     use super::*;
 
@@ -224,19 +223,7 @@ mod tests {
         let refused = [
             delete_topic(&cluster.image, OFFSETS).map(|_| ()),
             add_partitions(&cluster.image, OFFSETS, 5, &[]).map(|_| ()),
-            create_topic(
-                &TestCluster::of(1).image,
-                &CreateTopic {
-                    id: TopicId::from_bytes([8; 16]),
-                    name: OFFSETS,
-                    partitions: 1,
-                    replicas: 1,
-                    isr_min: 1,
-                    configs: Vec::new(),
-                    assigned: Vec::new(),
-                },
-            )
-            .map(|_| ()),
+            create_topic(&TestCluster::of(1).image, &plain_topic(8, OFFSETS, 1, 1)).map(|_| ()),
         ];
         for refused in refused {
             assert_eq!(refused.unwrap_err().code(), ErrorCode::InvalidTopic);
@@ -250,13 +237,7 @@ mod tests {
 
     #[test]
     fn no_coordinator_exists_before_its_metadata_version() {
-        let cluster = TestCluster::of(1);
-        let mut image = ClusterImage::default();
-        for record in cluster.log {
-            if !matches!(record, MetadataRecord::MetadataVersionRaised { .. }) {
-                image.apply(&record).unwrap();
-            }
-        }
+        let image = TestCluster::of(1).image_in_first_version();
         assert_eq!(image.metadata_version(), MetadataVersion::FIRST);
         let refused = create_internal_topic(&image, &new_offsets()).unwrap_err();
         assert_eq!(refused.code(), ErrorCode::Unsupported);
@@ -270,8 +251,7 @@ mod tests {
         assert_eq!((grow(&mut cluster), shape(&cluster)), (0, (1, 1)));
         for id in [2, 3] {
             cluster.apply(join_cluster(&cluster.image, &join(id, Some(id))));
-            cluster.register(id, SessionEnd::Unclean, &[]);
-            cluster.unfence(id);
+            cluster.start(id, SessionEnd::Unclean);
             cluster.drain(id, true);
             assert_eq!(grow(&mut cluster), 0, "a node is drained");
             cluster.drain(id, false);
@@ -291,10 +271,7 @@ mod tests {
             partition.isr = targets;
             partition.adding.clear();
             let record = partition.record(topic, index);
-            cluster.apply(Ok(Decision {
-                records: vec![record],
-                reply: (),
-            }));
+            cluster.apply_records(vec![record]);
         }
         assert_eq!((grow(&mut cluster), shape(&cluster)), (1, (3, 2)));
         assert_eq!(grow(&mut cluster), 0);
@@ -308,8 +285,6 @@ mod tests {
 
     #[test]
     fn a_users_topic_with_an_internal_name_holds_the_upgrade_back_until_it_is_deleted() {
-        use highwater_protocol::messages::RaiseMetadataVersionRequest;
-
         let mut image = ClusterImage::default();
         let created = MetadataRecord::TopicCreated {
             id: TopicId::from_bytes([9; 16]),

@@ -1,6 +1,6 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, PartitionId, TopicId};
-use highwater_protocol::messages::{AlterPartitionRequest, IsrMember, IsrProposal, SessionEnd};
+use highwater_protocol::messages::{AlterPartitionRequest, IsrProposal, SessionEnd};
 
 use super::super::test_cluster::{TestCluster, node, nodes};
 use super::super::*;
@@ -15,8 +15,7 @@ fn change(
 
 #[test]
 fn a_proposal_on_the_present_state_is_taken_and_answered_with_the_state_after_it() {
-    let mut cluster = TestCluster::of(3);
-    cluster.topic("a", &[1, 2, 3], 2);
+    let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
     let proposal = cluster.proposal("a", &[3, 1]);
     let answer = cluster.send(&proposal);
     assert_eq!(answer.error, ErrorCode::None);
@@ -42,8 +41,7 @@ fn a_proposal_on_the_present_state_is_taken_and_answered_with_the_state_after_it
 
 #[test]
 fn the_checks_come_in_their_order() {
-    let mut cluster = TestCluster::of(4);
-    cluster.topic("a", &[1, 2, 3], 1);
+    let mut cluster = TestCluster::of(4).with_topic("a", &[1, 2, 3], 1);
     cluster.fence(3);
     cluster.unfence(3);
     let good = cluster.proposal("a", &[1, 2]);
@@ -83,13 +81,10 @@ fn the_checks_come_in_their_order() {
     let older = change(good.clone(), |p| p.partition_epoch -= 1);
     assert_eq!(error(&cluster, &older), ErrorCode::StalePartitionEpoch);
 
-    let members = |ids: &[u32]| -> Vec<IsrMember> {
-        ids.iter()
-            .map(|id| IsrMember {
-                node_id: node(*id),
-                broker_epoch: cluster.epoch(*id),
-            })
-            .collect()
+    let members = |ids: &[u32]| {
+        cluster.proposal("a", ids).topics[0].partitions[0]
+            .isr
+            .clone()
     };
     for isr in [&[1, 2, 4][..], &[2], &[], &[1, 2, 2]] {
         let odd = change(good.clone(), |p| p.isr = members(isr));
@@ -116,12 +111,10 @@ fn the_checks_come_in_their_order() {
 
 #[test]
 fn a_replica_that_began_a_new_life_is_not_taken_in_on_the_proof_of_the_old_one() {
-    let mut cluster = TestCluster::of(2);
-    cluster.topic("a", &[1, 2], 1);
+    let mut cluster = TestCluster::of(2).with_topic("a", &[1, 2], 1);
     cluster.alter("a", &[1]);
     let proposal = cluster.proposal("a", &[1, 2]);
-    cluster.register(2, SessionEnd::Clean, &[]);
-    cluster.unfence(2);
+    cluster.start(2, SessionEnd::Clean);
     assert_eq!(cluster.send(&proposal).error, ErrorCode::IneligibleReplica);
     cluster.alter("a", &[1, 2]);
 }
@@ -156,9 +149,8 @@ fn a_batch_is_one_decision_and_a_partition_named_twice_is_stale_the_second_time(
 
 #[test]
 fn the_proposal_that_completes_a_move_ends_it() {
-    let mut cluster = TestCluster::of(3);
-    let id = cluster.topic("a", &[1, 2], 2);
-    cluster.move_to(id, &[3, 2]);
+    let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2], 2);
+    cluster.move_to("a", &[3, 2]);
     assert_eq!(cluster.partition("a").replicas, nodes(&[3, 2, 1]));
     let proposal = cluster.proposal("a", &[1, 2, 3]);
     let answer = cluster.send(&proposal);
@@ -174,8 +166,7 @@ fn the_proposal_that_completes_a_move_ends_it() {
 
 #[test]
 fn while_it_recovers_a_partition_is_led_alone_until_its_leader_says_otherwise() {
-    let mut cluster = TestCluster::of(2);
-    cluster.topic("fast", &[1, 2], 1);
+    let mut cluster = TestCluster::of(2).with_topic("fast", &[1, 2], 1);
     cluster.alter("fast", &[1]);
     cluster.fence(1);
     cluster.elect_unclean("fast", 2);
@@ -195,8 +186,7 @@ fn while_it_recovers_a_partition_is_led_alone_until_its_leader_says_otherwise() 
 
 #[test]
 fn a_leader_with_an_old_minimum_is_refused_by_its_partition_epoch() {
-    let mut cluster = TestCluster::of(3);
-    cluster.topic("a", &[1, 2, 3], 2);
+    let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
     let old = cluster.proposal("a", &[1, 3]);
     cluster.apply(cluster.config_change("a", 3, &[]));
     assert_eq!(cluster.send(&old).error, ErrorCode::StalePartitionEpoch);

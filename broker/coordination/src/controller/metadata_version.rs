@@ -83,7 +83,7 @@ mod tests {
     use highwater_protocol::ids::ClusterId;
     use highwater_protocol::messages::SessionEnd;
 
-    use super::super::test_cluster::{TestCluster, is_synced, join, replay};
+    use super::super::test_cluster::{TestCluster, join, replay};
     use super::super::*;
     use super::*;
 
@@ -99,7 +99,7 @@ mod tests {
         let mut request = cluster.register_request(id, SessionEnd::Clean, &[]);
         request.metadata_versions = knows(highest);
         let epoch = cluster.new_epoch();
-        let decision = register_broker(&cluster.image, &request, epoch, false, &is_synced)?;
+        let decision = cluster.registration(&request, epoch)?;
         cluster.apply(Ok(decision));
         Ok(())
     }

@@ -1,8 +1,8 @@
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::PartitionId;
-use highwater_protocol::messages::{ReplicaMove, SessionEnd};
+use highwater_protocol::messages::SessionEnd;
 
-use super::super::test_cluster::{TestCluster, node, nodes};
+use super::super::test_cluster::{TestCluster, node, nodes, wanted};
 use super::super::*;
 
 const ZERO: PartitionId = PartitionId::ZERO;
@@ -36,9 +36,8 @@ fn a_move_grows_first_and_shrinks_when_the_new_replicas_are_in_sync() {
 
 #[test]
 fn a_move_that_adds_nothing_is_done_at_once_if_enough_is_in_sync() {
-    let mut cluster = TestCluster::of(3);
-    let id = cluster.topic("a", &[1, 2, 3], 2);
-    cluster.move_to(id, &[3, 2, 1]);
+    let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
+    cluster.move_to("a", &[3, 2, 1]);
     let reordered = cluster.partition("a");
     assert_eq!(reordered.replicas, nodes(&[3, 2, 1]));
     assert_eq!(
@@ -50,13 +49,12 @@ fn a_move_that_adds_nothing_is_done_at_once_if_enough_is_in_sync() {
 
 #[test]
 fn a_move_that_only_removes_waits_until_enough_of_the_rest_is_in_sync() {
-    let mut cluster = TestCluster::of(3);
-    let id = cluster.topic("a", &[1, 2], 2);
-    cluster.move_to(id, &[3, 2, 1]);
+    let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2], 2);
+    cluster.move_to("a", &[3, 2, 1]);
     cluster.alter("a", &[1, 2, 3]);
     assert_eq!(cluster.partition("a").replicas, nodes(&[3, 2, 1]));
     cluster.alter("a", &[1, 2]);
-    cluster.move_to(id, &[3, 2]);
+    cluster.move_to("a", &[3, 2]);
     assert_eq!(cluster.partition("a").removing, nodes(&[1]));
     cluster.alter("a", &[1, 2, 3]);
     cluster.confirm("a");
@@ -70,7 +68,7 @@ fn a_move_is_given_up_unless_its_replicas_are_needed() {
     let id = cluster.topic("a", &[1, 2], 2);
     let nothing = cancel_move(&cluster.image, id, ZERO).unwrap_err();
     assert_eq!(nothing.code(), ErrorCode::PreconditionFailed);
-    cluster.move_to(id, &[3, 4]);
+    cluster.move_to("a", &[3, 4]);
     cluster.alter("a", &[1, 2, 3]);
     let before = cluster.partition("a").leader_epoch;
     cluster.apply(cancel_move(&cluster.image, id, ZERO));
@@ -85,7 +83,7 @@ fn a_move_is_given_up_unless_its_replicas_are_needed() {
     );
     assert!(!back.is_moving() && back.leader_epoch > before);
 
-    cluster.move_to(id, &[3, 4]);
+    cluster.move_to("a", &[3, 4]);
     cluster.alter("a", &[1, 2, 3]);
     cluster.alter("a", &[1, 3]);
     let needed = cancel_move(&cluster.image, id, ZERO).unwrap_err();
@@ -104,7 +102,7 @@ fn a_move_is_given_up_unless_its_replicas_are_needed() {
 fn a_move_is_not_cancelled_while_its_new_replica_may_be_the_best_one() {
     let mut cluster = TestCluster::of(4);
     let id = cluster.topic("a", &[1, 2], 1);
-    cluster.move_to(id, &[3, 4]);
+    cluster.move_to("a", &[3, 4]);
     cluster.alter("a", &[1, 3]);
     cluster.fence(1);
     cluster.register(3, SessionEnd::Unclean, &[]);
@@ -117,7 +115,7 @@ fn a_move_is_not_cancelled_while_its_new_replica_may_be_the_best_one() {
 fn a_move_that_never_got_anywhere_is_given_up_even_below_the_minimum() {
     let mut cluster = TestCluster::of(4);
     let id = cluster.topic("a", &[1, 2], 2);
-    cluster.move_to(id, &[3, 4]);
+    cluster.move_to("a", &[3, 4]);
     cluster.fence(2);
     cluster.apply(cancel_move(&cluster.image, id, ZERO));
     let back = cluster.partition("a");
@@ -126,19 +124,18 @@ fn a_move_that_never_got_anywhere_is_given_up_even_below_the_minimum() {
 
 #[test]
 fn another_target_takes_over_what_it_shares_with_the_old_one() {
-    let mut cluster = TestCluster::of(4);
-    let id = cluster.topic("a", &[1, 2], 1);
-    cluster.move_to(id, &[3, 4]);
+    let mut cluster = TestCluster::of(4).with_topic("a", &[1, 2], 1);
+    cluster.move_to("a", &[3, 4]);
     cluster.alter("a", &[1, 2, 4]);
-    cluster.move_to(id, &[4, 2]);
+    cluster.move_to("a", &[4, 2]);
     cluster.confirm("a");
     let moved = cluster.partition("a");
     assert_eq!(moved.replicas, nodes(&[4, 2]), "4 is in sync already");
     assert_eq!(moved.isr, nodes(&[4, 2]));
     assert_eq!(moved.leader, Some(node(4)));
 
-    cluster.move_to(id, &[3, 1]);
-    cluster.move_to(id, &[3, 2]);
+    cluster.move_to("a", &[3, 1]);
+    cluster.move_to("a", &[3, 2]);
     let moved = cluster.partition("a");
     assert_eq!(moved.replicas, nodes(&[3, 2, 4]));
     assert_eq!(
@@ -152,18 +149,15 @@ fn targets_that_make_no_sense_are_refused_one_by_one() {
     let mut cluster = TestCluster::of(3);
     cluster.topic("a", &[1, 2], 2);
     cluster.topic("b", &[1], 1);
-    let wanted = |topic: &str, replicas: Option<&[u32]>| ReplicaMove {
-        topic: topic.to_owned(),
-        partition: ZERO,
-        replicas: replicas.map(nodes),
-    };
+    let wrong_number = ErrorCode::InvalidReplicationFactor;
+    let unknown = ErrorCode::UnknownTopicOrPartition;
     let bad = [
-        (wanted("a", Some(&[])), ErrorCode::InvalidReplicationFactor),
-        (wanted("a", Some(&[1, 1])), ErrorCode::InvalidRequest),
-        (wanted("a", Some(&[3])), ErrorCode::InvalidReplicationFactor),
-        (wanted("a", Some(&[1, 9])), ErrorCode::UnknownNode),
-        (wanted("a", None), ErrorCode::PreconditionFailed),
-        (wanted("x", Some(&[1])), ErrorCode::UnknownTopicOrPartition),
+        (wanted("a", 0, Some(&[])), wrong_number),
+        (wanted("a", 0, Some(&[1, 1])), ErrorCode::InvalidRequest),
+        (wanted("a", 0, Some(&[3])), wrong_number),
+        (wanted("a", 0, Some(&[1, 9])), ErrorCode::UnknownNode),
+        (wanted("a", 0, None), ErrorCode::PreconditionFailed),
+        (wanted("x", 0, Some(&[1])), unknown),
     ];
     for (one, code) in bad {
         let decision = move_replicas(&cluster.image, std::slice::from_ref(&one), Some(2));
@@ -171,17 +165,17 @@ fn targets_that_make_no_sense_are_refused_one_by_one() {
         assert_eq!(decision.reply[0].error, code, "{one:?}");
     }
     let moves = [
-        wanted("x", None),
-        wanted("b", Some(&[2, 1])),
-        wanted("b", Some(&[3])),
-        wanted("a", Some(&[3, 2])),
+        wanted("x", 0, None),
+        wanted("b", 0, Some(&[2, 1])),
+        wanted("b", 0, Some(&[3])),
+        wanted("a", 0, Some(&[3, 2])),
     ];
     let results = cluster.apply(Ok(move_replicas(&cluster.image, &moves, None)));
     let errors: Vec<ErrorCode> = results.iter().map(|result| result.error).collect();
     assert_eq!(
         errors,
         [
-            ErrorCode::UnknownTopicOrPartition,
+            unknown,
             ErrorCode::None,
             ErrorCode::InvalidRequest,
             ErrorCode::None

@@ -2,19 +2,12 @@ use std::collections::BTreeSet;
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::ClusterId;
-use highwater_protocol::messages::{
-    DrainNodeRequest, JoinClusterRequest, RemoveNodeRequest, SessionEnd,
+use highwater_protocol::messages::{JoinClusterRequest, SessionEnd};
+
+use super::super::test_cluster::{
+    TestCluster, directory, draining, join, node, nodes, removal, replay,
 };
-
-use super::super::test_cluster::{TestCluster, directory, join, node, nodes, replay};
 use super::super::*;
-
-fn remove(id: u32, force: bool) -> RemoveNodeRequest {
-    RemoveNodeRequest {
-        node_id: node(id),
-        force,
-    }
-}
 
 #[test]
 fn a_cluster_is_created_once_and_joined_by_its_first_node() {
@@ -84,7 +77,7 @@ fn a_directory_keeps_its_id_and_an_id_its_directory() {
     assert!(refusal(join(5, Some(4))).contains("set node.id to 3"));
     assert!(refusal(join(6, Some(2))).contains("another node.id"));
     cluster.fence(2);
-    cluster.apply(remove_node(&cluster.image, &remove(2, false), false));
+    cluster.remove(2, false);
     let error = join_cluster(&cluster.image, &join(6, Some(2))).unwrap_err();
     assert_eq!(error.code(), ErrorCode::NodeRefused);
     assert!(error.to_string().contains("cannot be used again"));
@@ -99,46 +92,41 @@ fn a_drain_is_a_mark_and_tells_what_is_left() {
     let mut cluster = TestCluster::of(2);
     cluster.topic("a", &[1, 2], 1);
     cluster.topic("b", &[2], 1);
-    let drain = |id, drain| DrainNodeRequest {
-        node_id: node(id),
-        drain,
-    };
-    let reply = cluster.apply(drain_node(&cluster.image, &drain(2, true)));
+    let reply = cluster.apply(drain_node(&cluster.image, &draining(2, true)));
     assert_eq!(reply.replicas_left, 2);
     assert!(cluster.image.broker(node(2)).unwrap().draining);
     assert!(cluster.image.broker(node(2)).unwrap().is_active());
-    let again = drain_node(&cluster.image, &drain(2, true)).unwrap();
+    let again = drain_node(&cluster.image, &draining(2, true)).unwrap();
     assert!(again.records.is_empty());
     // A new incarnation is still being drained.
     cluster.register(2, SessionEnd::Clean, &[]);
     assert!(cluster.image.broker(node(2)).unwrap().draining);
-    cluster.apply(drain_node(&cluster.image, &drain(2, false)));
+    cluster.apply(drain_node(&cluster.image, &draining(2, false)));
     assert!(!cluster.image.broker(node(2)).unwrap().draining);
-    let unknown = drain_node(&cluster.image, &drain(9, true)).unwrap_err();
+    let unknown = drain_node(&cluster.image, &draining(9, true)).unwrap_err();
     assert_eq!(unknown.code(), ErrorCode::UnknownNode);
 }
 
 #[test]
 fn a_node_is_removed_only_when_it_is_gone_and_empty() {
-    let mut cluster = TestCluster::of(3);
-    cluster.topic("a", &[1, 2], 1);
+    let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2], 1);
     let refused = |cluster: &TestCluster, request, is_alive| {
         let error = remove_node(&cluster.image, &request, is_alive).unwrap_err();
         assert_eq!(error.code(), ErrorCode::PreconditionFailed);
         error.to_string()
     };
-    assert!(refused(&cluster, remove(3, true), false).contains("stop it first"));
+    assert!(refused(&cluster, removal(3, true), false).contains("stop it first"));
     cluster.fence(3);
-    assert!(refused(&cluster, remove(3, true), true).contains("stop it first"));
+    assert!(refused(&cluster, removal(3, true), true).contains("stop it first"));
     cluster.fence(2);
-    assert!(refused(&cluster, remove(2, false), false).contains("drain it first"));
-    let unknown = remove_node(&cluster.image, &remove(9, true), false).unwrap_err();
+    assert!(refused(&cluster, removal(2, false), false).contains("drain it first"));
+    let unknown = remove_node(&cluster.image, &removal(9, true), false).unwrap_err();
     assert_eq!(unknown.code(), ErrorCode::UnknownNode);
 
-    let reply = cluster.apply(remove_node(&cluster.image, &remove(3, false), false));
+    let reply = cluster.apply(remove_node(&cluster.image, &removal(3, false), false));
     assert_eq!(reply.replicas_lost, 0);
     assert!(cluster.image.broker(node(3)).is_none());
-    let again = remove_node(&cluster.image, &remove(3, false), false).unwrap();
+    let again = remove_node(&cluster.image, &removal(3, false), false).unwrap();
     assert!(again.records.is_empty(), "a retry succeeds");
 }
 
@@ -151,7 +139,7 @@ fn by_force_it_loses_its_replicas_where_others_hold_them() {
     cluster.fence(3);
     assert_eq!(cluster.partition("c").elr, nodes(&[3]));
     let before = cluster.partition("a").leader_epoch;
-    let reply = cluster.apply(remove_node(&cluster.image, &remove(3, true), false));
+    let reply = cluster.apply(remove_node(&cluster.image, &removal(3, true), false));
     assert_eq!(reply.replicas_lost, 3);
     let a = cluster.partition("a");
     assert_eq!((&a.replicas, &a.isr), (&nodes(&[1, 2]), &nodes(&[1, 2])));
@@ -166,21 +154,20 @@ fn by_force_it_loses_its_replicas_where_others_hold_them() {
 
 #[test]
 fn a_removed_node_ends_the_moves_that_it_was_to_be_part_of() {
-    let mut cluster = TestCluster::of(4);
-    let id = cluster.topic("joins", &[1, 2], 1);
-    cluster.move_to(id, &[4, 2]);
-    let id = cluster.topic("stays", &[1, 4], 1);
-    cluster.move_to(id, &[3, 4]);
-    let id = cluster.topic("leaves", &[1, 4], 1);
-    cluster.move_to(id, &[1, 3]);
-    let id = cluster.topic("alone", &[4], 1);
-    cluster.move_to(id, &[4, 3]);
-    let id = cluster.topic("needed", &[1, 2], 2);
-    cluster.move_to(id, &[2, 3, 4]);
+    let mut cluster = TestCluster::of(4).with_topic("joins", &[1, 2], 1);
+    cluster.move_to("joins", &[4, 2]);
+    cluster.topic("stays", &[1, 4], 1);
+    cluster.move_to("stays", &[3, 4]);
+    cluster.topic("leaves", &[1, 4], 1);
+    cluster.move_to("leaves", &[1, 3]);
+    cluster.topic("alone", &[4], 1);
+    cluster.move_to("alone", &[4, 3]);
+    cluster.topic("needed", &[1, 2], 2);
+    cluster.move_to("needed", &[2, 3, 4]);
     cluster.alter("needed", &[1, 3]);
     cluster.fence(1);
     cluster.fence(4);
-    cluster.apply(remove_node(&cluster.image, &remove(4, true), false));
+    cluster.remove(4, true);
 
     let of = |topic: &str| {
         let partition = cluster.partition(topic);

@@ -28,10 +28,7 @@ fn blocks_never_overlap_and_end_where_the_batch_format_ends() {
     let last = MetadataRecord::ProducerIdsAllocated {
         next: ProducerId::new(i64::MAX as u64 - 10),
     };
-    cluster.apply(Ok(Decision {
-        records: vec![last],
-        reply: (),
-    }));
+    cluster.apply_records(vec![last]);
     let none = allocate_producer_ids(&cluster.image, &request(&cluster, 1)).unwrap_err();
     assert_eq!(none, ControllerError::ProducerIdsExhausted);
 }

@@ -116,8 +116,7 @@ mod tests {
     use highwater_protocol::messages::SessionEnd;
 
     use super::*;
-    use crate::controller::register_broker;
-    use crate::controller::test_cluster::{TestCluster, is_synced, node};
+    use crate::controller::test_cluster::{TestCluster, node};
     use crate::partition_change::check_image;
 
     #[test]
@@ -145,8 +144,7 @@ mod tests {
         // Even a clean shutdown of this node proves nothing about the logs of the others.
         let request = cluster.register_request(1, SessionEnd::Clean, &[]);
         let epoch = BrokerEpoch::new(1 << 40);
-        let registered = register_broker(&cluster.image, &request, epoch, false, &is_synced);
-        cluster.apply(registered);
+        cluster.apply(cluster.registration(&request, epoch));
         cluster.unfence(1);
         assert_eq!(cluster.partition("many").leader, None);
         assert_eq!(cluster.partition("single").leader, Some(node(1)));
@@ -159,8 +157,7 @@ mod tests {
     /// A follower tells the logs of two leaders apart only by their epochs.
     #[test]
     fn two_independent_recoveries_use_different_numbers() {
-        let mut cluster = TestCluster::of(1);
-        cluster.topic("t", &[1], 1);
+        let cluster = TestCluster::of(1).with_topic("t", &[1], 1);
         let recovered = |random| {
             let generation = QuorumGeneration::ZERO.next(random);
             let image = recovered_image(&cluster.image, generation).unwrap();

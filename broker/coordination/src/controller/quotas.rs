@@ -151,14 +151,10 @@ mod tests {
             quota(User, Some("alice"), Requests, 20),
             quota(Address, Some("2001:db8::7"), Requests, 1),
         ];
-        assert_eq!(
-            cluster.apply(alter_quotas(&cluster.image, &wanted)).changed,
-            4
-        );
-        assert_eq!(
-            cluster.apply(alter_quotas(&cluster.image, &wanted)).changed,
-            0
-        );
+        for changed in [4, 0] {
+            let reply = cluster.apply(alter_quotas(&cluster.image, &wanted));
+            assert_eq!(reply.changed, changed);
+        }
         let of = |entity, name| {
             let limits = cluster.image.security().quotas().limits(entity, name);
             (limits[Requests as usize], limits[Connections as usize])
@@ -191,10 +187,8 @@ mod tests {
     #[test]
     fn a_prefix_stays_full_while_a_broker_does_not_answer() {
         let mut cluster = TestCluster::of(1);
-        cluster.apply(alter_quotas(
-            &cluster.image,
-            &[quota(TopicPrefix, Some("a."), StorageBytes, 100)],
-        ));
+        let storage = quota(TopicPrefix, Some("a."), StorageBytes, 100);
+        cluster.apply(alter_quotas(&cluster.image, &[storage]));
         let measured = |cluster: &mut TestCluster, bytes, is_complete| {
             let used = BTreeMap::from([("a.".to_owned(), bytes)]);
             cluster.apply(Ok(judge_storage(&cluster.image, &used, is_complete)));

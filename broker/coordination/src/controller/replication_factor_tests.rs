@@ -1,18 +1,15 @@
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
-use highwater_protocol::messages::{CoordinatorKind, ReplicaMove, SessionEnd};
-use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_protocol::ids::{PartitionId, TopicId};
+use highwater_protocol::messages::{CoordinatorKind, SessionEnd};
 
-use super::super::test_cluster::{TestCluster, node, nodes};
+use super::super::test_cluster::{TestCluster, node, nodes, plain_topic, wanted};
 use super::super::*;
-use crate::cluster_image::{ClusterImage, PartitionImage};
+use crate::cluster_image::PartitionImage;
 use crate::healing::{HealingSettings, plan_healing};
 use crate::node_loads::{NodeLoad, NodeLoads};
 use crate::partition_change::{PartitionChange, Standings};
 use crate::partition_health::PartitionHealth;
 use crate::reassignment::MovesBegun;
-
-const ID: TopicId = TopicId::from_bytes([9; 16]);
 
 /// Brokers, and the topic `t` with the minimum of `auto`.
 fn with_topic(brokers: u32, partitions: u32, replicas: u16) -> TestCluster {
@@ -23,13 +20,8 @@ fn with_topic(brokers: u32, partitions: u32, replicas: u16) -> TestCluster {
 
 fn create(cluster: &mut TestCluster, partitions: u32, replicas: u16) {
     let command = CreateTopic {
-        id: ID,
-        name: "t",
-        partitions,
-        replicas,
         isr_min: if replicas >= 3 { 2 } else { 1 },
-        configs: Vec::new(),
-        assigned: Vec::new(),
+        ..plain_topic(9, "t", partitions, replicas)
     };
     cluster.apply(create_topic(&cluster.image, &command));
 }
@@ -54,25 +46,12 @@ fn shape(cluster: &TestCluster) -> (u16, u16) {
 }
 
 fn set(cluster: &mut TestCluster, replicas: u16) -> FactorSet {
-    cluster.apply(set_replication_factor(
-        &cluster.image,
-        "t",
-        replicas,
-        None,
-        &[],
-    ))
-}
-
-fn wanted(topic: &str, partition: u32, replicas: Option<Vec<NodeId>>) -> ReplicaMove {
-    ReplicaMove {
-        topic: topic.to_owned(),
-        partition: PartitionId::new(partition),
-        replicas,
-    }
+    let decision = set_replication_factor(&cluster.image, "t", replicas, None, &[]);
+    cluster.apply(decision)
 }
 
 fn reassign(cluster: &mut TestCluster, partition: u32, replicas: Option<&[u32]>) {
-    let moves = [wanted("t", partition, replicas.map(nodes))];
+    let moves = [wanted("t", partition, replicas)];
     let results = cluster.apply(Ok(move_replicas(&cluster.image, &moves, None)));
     assert_eq!(results[0].message, None);
 }
@@ -86,9 +65,8 @@ fn catch_up(cluster: &mut TestCluster) {
         let isr = replicas.filter(|id| standings.is_active(*id));
         let after = PartitionChange::new(now, isr_min, &standings).isr(isr);
         let after = after.confirmed().build();
-        let record = after.map(|after| after.record(ID, PartitionId::new(index)));
-        let records = record.into_iter().collect();
-        cluster.apply(Ok(Decision { records, reply: () }));
+        let record = after.map(|after| after.record(cluster.id("t"), PartitionId::new(index)));
+        cluster.apply_records(record.into_iter().collect());
     }
 }
 
@@ -106,22 +84,11 @@ fn keep_up(cluster: &mut TestCluster) -> usize {
         ..NodeLoad::default()
     };
     let loads: NodeLoads = cluster.image.brokers().map(|(id, _)| (id, load)).collect();
-    let plan = plan_healing(
-        &cluster.image,
-        &loads,
-        &MovesBegun::new(),
-        &settings,
-        0,
-        None,
-    );
+    let begun = MovesBegun::new();
+    let plan = plan_healing(&cluster.image, &loads, &begun, &settings, 0, None);
     for one in &plan.begin {
-        let (topic, partition) = (one.topic_id, one.partition);
-        cluster.apply(set_replicas(
-            &cluster.image,
-            topic,
-            partition,
-            &one.replicas,
-        ));
+        let decision = set_replicas(&cluster.image, one.topic_id, one.partition, &one.replicas);
+        cluster.apply(decision);
     }
     plan.begin.len()
 }
@@ -254,6 +221,7 @@ fn a_bad_number_is_refused_with_its_cause() {
         (error.code(), error.to_string())
     };
     let invalid = ErrorCode::InvalidReplicationFactor;
+    let unknown = ErrorCode::UnknownTopicOrPartition;
     for (name, replicas, default, code, cause) in [
         ("t", 0, None, invalid, "at least 1"),
         ("t", 4, None, invalid, "only 3 can take"),
@@ -265,13 +233,7 @@ fn a_bad_number_is_refused_with_its_cause() {
             invalid,
             "min.insync.replicas of topic t is 2",
         ),
-        (
-            "x",
-            1,
-            None,
-            ErrorCode::UnknownTopicOrPartition,
-            "does not exist",
-        ),
+        ("x", 1, None, unknown, "does not exist"),
         ("__offsets", 1, None, ErrorCode::InvalidTopic, "internal"),
     ] {
         let error = refused(&cluster, name, replicas, default);
@@ -279,7 +241,7 @@ fn a_bad_number_is_refused_with_its_cause() {
     }
     cluster.apply(set_minimum(&cluster, 2));
     assert_eq!(refused(&cluster, "t", 1, None).0, invalid);
-    let moves = [wanted("t", 0, Some(nodes(&[1])))];
+    let moves = [wanted("t", 0, Some(&[1]))];
     let moved = move_replicas(&cluster.image, &moves, None);
     assert_eq!((moved.records.len(), moved.reply[0].error), (0, invalid));
     set(&mut cluster, 2);
@@ -366,20 +328,15 @@ fn moving_a_partition_that_lacks_a_replica_does_not_lower_the_number() {
     let mut cluster = with_topic(3, 1, 3);
     remove(&mut cluster, 3);
     assert_eq!(under_replicated(&cluster), 1);
-    let mut reversed: Vec<u32> = partitions(&cluster)[0]
-        .replicas
-        .iter()
-        .map(|id| id.get())
-        .collect();
-    reversed.reverse();
+    let replicas = cluster.partition("t").replicas.iter();
+    let reversed: Vec<u32> = replicas.rev().map(|id| id.get()).collect();
     reassign(&mut cluster, 0, Some(&reversed));
     assert_eq!(shape(&cluster), (3, 2));
 }
 
 #[test]
 fn a_move_that_loses_a_node_does_not_raise_the_number() {
-    let mut cluster = TestCluster::of(6);
-    cluster.topic("t", &[1, 2, 3], 2);
+    let mut cluster = TestCluster::of(6).with_topic("t", &[1, 2, 3], 2);
     reassign(&mut cluster, 0, Some(&[4, 5, 6]));
     cluster.alter("t", &[1, 4]);
     remove(&mut cluster, 6);
@@ -393,13 +350,13 @@ fn an_internal_topic_is_not_lowered_by_a_move() {
     let mut cluster = TestCluster::of(3);
     let kind = CoordinatorKind::Group;
     let command = CreateInternalTopic {
-        id: ID,
+        id: TopicId::from_bytes([9; 16]),
         kind,
         partitions: 1,
         configs: Vec::new(),
     };
     cluster.apply(create_internal_topic(&cluster.image, &command));
-    let moves = [wanted(kind.topic(), 0, Some(nodes(&[1, 2])))];
+    let moves = [wanted(kind.topic(), 0, Some(&[1, 2]))];
     let moved = move_replicas(&cluster.image, &moves, None);
     let invalid = ErrorCode::InvalidReplicationFactor;
     assert_eq!((moved.records.len(), moved.reply[0].error), (0, invalid));
@@ -408,13 +365,7 @@ fn an_internal_topic_is_not_lowered_by_a_move() {
 #[test]
 fn the_first_metadata_version_keeps_a_raised_topic_without_storing_the_number() {
     let mut cluster = with_topic(4, 1, 1);
-    let mut image = ClusterImage::default();
-    for record in &cluster.log {
-        if !matches!(record, MetadataRecord::MetadataVersionRaised { .. }) {
-            image.apply(record).unwrap();
-        }
-    }
-    cluster.image = image;
+    cluster.image = cluster.image_in_first_version();
     let refused = set_replication_factor(&cluster.image, "t", 3, None, &[]).unwrap_err();
     assert!(refused.to_string().contains("cluster upgrade"), "{refused}");
     reassign(&mut cluster, 0, Some(&[1, 2, 3]));

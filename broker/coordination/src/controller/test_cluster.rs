@@ -10,13 +10,15 @@ use highwater_protocol::ids::{
 use highwater_protocol::messages::{
     AlterPartitionRequest, AlterPartitionTopic, BrokerHeartbeatRequest, ConfigChange,
     DrainNodeRequest, IsrDecision, IsrMember, IsrProposal, JoinClusterRequest, Listener,
-    PartitionsOfTopic, RegisterBrokerRequest, RemoveNodeRequest, SessionEnd, TopicPartition,
+    PartitionsOfTopic, RegisterBrokerRequest, RemoveNodeRequest, ReplicaMove, SessionEnd,
+    TopicPartition,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 
 use crate::cluster_image::{ClusterImage, PartitionImage};
 use crate::partition_change::check_image;
+use crate::reassignment::partitions_of;
 
 use super::*;
 
@@ -47,6 +49,38 @@ pub(crate) fn named(topic: &str) -> TopicPartition {
         topic: topic.to_owned(),
         partition: PartitionId::ZERO,
     }
+}
+
+/// A topic without settings, whose replicas the controller places. Its id repeats the byte `id`.
+pub(crate) fn plain_topic(id: u8, name: &str, partitions: u32, replicas: u16) -> CreateTopic<'_> {
+    CreateTopic {
+        id: TopicId::from_bytes([id; 16]),
+        name,
+        partitions,
+        replicas,
+        isr_min: 1,
+        configs: Vec::new(),
+        assigned: Vec::new(),
+    }
+}
+
+/// A request to move a partition; without `replicas`, to cancel its move.
+pub(crate) fn wanted(topic: &str, partition: u32, replicas: Option<&[u32]>) -> ReplicaMove {
+    ReplicaMove {
+        topic: topic.to_owned(),
+        partition: PartitionId::new(partition),
+        replicas: replicas.map(nodes),
+    }
+}
+
+pub(crate) fn draining(id: u32, drain: bool) -> DrainNodeRequest {
+    let node_id = node(id);
+    DrainNodeRequest { node_id, drain }
+}
+
+pub(crate) fn removal(id: u32, force: bool) -> RemoveNodeRequest {
+    let node_id = node(id);
+    RemoveNodeRequest { node_id, force }
 }
 
 /// The image that consists of these records.
@@ -82,10 +116,27 @@ impl TestCluster {
         cluster.apply(create_cluster(&cluster.image, id, &join(1, Some(1))));
         for id in 1..=count {
             cluster.apply(join_cluster(&cluster.image, &join(id, Some(id))));
-            cluster.register(id, SessionEnd::Unclean, &[]);
-            cluster.unfence(id);
+            cluster.start(id, SessionEnd::Unclean);
         }
         cluster
+    }
+
+    /// The same cluster with another [`topic`](Self::topic).
+    pub(crate) fn with_topic(mut self, name: &str, replicas: &[u32], isr_min: u16) -> Self {
+        self.topic(name, replicas, isr_min);
+        self
+    }
+
+    /// Applies records as one decision.
+    pub(crate) fn apply_records(&mut self, records: Vec<MetadataRecord>) {
+        self.apply(Ok(Decision { records, reply: () }));
+    }
+
+    /// The image that the log would give if the metadata version had never been raised.
+    pub(crate) fn image_in_first_version(&self) -> ClusterImage {
+        let mut log = self.log.clone();
+        log.retain(|record| !matches!(record, MetadataRecord::MetadataVersionRaised { .. }));
+        replay(&log)
     }
 
     /// Applies a decision, and checks the rules that hold after every decision.
@@ -104,40 +155,34 @@ impl TestCluster {
     /// Epochs never go back and grow with every change, an epoch has one leader, a registration is newer than
     /// all earlier ones and fenced, and a partition has a leader if any replica can lead.
     fn check_step(&mut self, before: &ClusterImage) {
-        for topic in self.image.topics() {
-            for (partition, index) in topic.partitions.iter().zip(0u32..) {
-                let index = PartitionId::new(index);
-                if let Some(leader) = partition.leader {
-                    let key = (topic.id, index, partition.leader_epoch);
-                    assert_eq!(*self.leaders.entry(key).or_insert(leader), leader);
+        for (topic, index, partition) in partitions_of(&self.image) {
+            if let Some(leader) = partition.leader {
+                let key = (topic.id, index, partition.leader_epoch);
+                assert_eq!(*self.leaders.entry(key).or_insert(leader), leader);
+            } else {
+                let candidates = if partition.isr.is_empty() {
+                    &partition.elr
                 } else {
-                    let candidates = if partition.isr.is_empty() {
-                        &partition.elr
-                    } else {
-                        &partition.isr
-                    };
-                    let can_lead = |id: &NodeId| self.image.broker(*id).unwrap().is_active();
-                    let known = candidates
-                        .iter()
-                        .filter(|id| self.image.broker(**id).is_some());
-                    assert!(!known.clone().any(can_lead), "{partition:?} could be led");
-                }
-                let Some(old) = before
-                    .topic_by_id(topic.id)
-                    .and_then(|old| old.partition(index))
-                else {
-                    continue;
+                    &partition.isr
                 };
-                assert!(partition == old || partition.partition_epoch == old.partition_epoch + 1);
-                assert!(partition.leader_epoch >= old.leader_epoch);
-                let is_same = partition.leader_epoch == old.leader_epoch;
-                assert!(!is_same || partition.leader == old.leader);
-                let shrinks = old
-                    .replicas
+                let can_lead = |id: &NodeId| self.image.broker(*id).unwrap().is_active();
+                let known = candidates
                     .iter()
-                    .any(|id| !partition.replicas.contains(id));
-                assert!(!(is_same && shrinks), "a removal begins a leader epoch");
+                    .filter(|id| self.image.broker(**id).is_some());
+                assert!(!known.clone().any(can_lead), "{partition:?} could be led");
             }
+            let Some(old) = before.partition_of(topic.id, index) else {
+                continue;
+            };
+            assert!(partition == old || partition.partition_epoch == old.partition_epoch + 1);
+            assert!(partition.leader_epoch >= old.leader_epoch);
+            let is_same = partition.leader_epoch == old.leader_epoch;
+            assert!(!is_same || partition.leader == old.leader);
+            let shrinks = old
+                .replicas
+                .iter()
+                .any(|id| !partition.replicas.contains(id));
+            assert!(!(is_same && shrinks), "a removal begins a leader epoch");
         }
         let highest = before.brokers().filter_map(|(_, old)| old.epoch()).max();
         for (id, broker) in self.image.brokers() {
@@ -185,8 +230,22 @@ impl TestCluster {
 
     pub(crate) fn register_with(&mut self, request: &RegisterBrokerRequest) {
         let epoch = self.new_epoch();
-        let decision = register_broker(&self.image, request, epoch, false, &is_synced);
-        self.apply(decision);
+        self.apply(self.registration(request, epoch));
+    }
+
+    /// The decision about a registration while the node has no session. It is not applied.
+    pub(crate) fn registration(
+        &self,
+        request: &RegisterBrokerRequest,
+        epoch: BrokerEpoch,
+    ) -> Result<Decision<Registered>, ControllerError> {
+        register_broker(&self.image, request, epoch, false, &is_synced)
+    }
+
+    /// Registers a new incarnation of a broker that has no damaged log, and unfences it.
+    pub(crate) fn start(&mut self, id: u32, end: SessionEnd) {
+        self.register(id, end, &[]);
+        self.unfence(id);
     }
 
     pub(crate) fn epoch(&self, id: u32) -> BrokerEpoch {
@@ -202,16 +261,12 @@ impl TestCluster {
     }
 
     pub(crate) fn drain(&mut self, id: u32, drain: bool) {
-        let node_id = node(id);
-        let request = DrainNodeRequest { node_id, drain };
-        self.apply(drain_node(&self.image, &request));
+        self.apply(drain_node(&self.image, &draining(id, drain)));
     }
 
     /// Removes a node that has no session.
     pub(crate) fn remove(&mut self, id: u32, force: bool) {
-        let node_id = node(id);
-        let request = RemoveNodeRequest { node_id, force };
-        self.apply(remove_node(&self.image, &request, false));
+        self.apply(remove_node(&self.image, &removal(id, force), false));
     }
 
     /// A heartbeat of a broker that is ready and has no requests.
@@ -237,23 +292,19 @@ impl TestCluster {
         let id = TopicId::from_bytes(bytes);
         let command = CreateTopic {
             id,
-            name,
-            partitions: 1,
-            replicas: replicas.len() as u16,
             isr_min,
-            configs: Vec::new(),
-            assigned: Vec::new(),
+            ..plain_topic(0, name, 1, replicas.len() as u16)
         };
-        let mut decision = create_topic(&self.image, &command).unwrap();
-        decision.records.truncate(1);
+        let mut records = create_topic(&self.image, &command).unwrap().records;
+        records.truncate(1);
         let placed = PartitionImage {
             leader: Some(node(replicas[0])),
             replicas: nodes(replicas),
             isr: nodes(replicas),
             ..PartitionImage::default()
         };
-        decision.records.push(placed.record(id, PartitionId::ZERO));
-        self.apply(Ok(decision));
+        records.push(placed.record(id, PartitionId::ZERO));
+        self.apply_records(records);
         id
     }
 
@@ -273,8 +324,9 @@ impl TestCluster {
     }
 
     /// Begins a move of partition 0.
-    pub(crate) fn move_to(&mut self, topic: TopicId, replicas: &[u32]) {
-        let decision = set_replicas(&self.image, topic, PartitionId::ZERO, &nodes(replicas));
+    pub(crate) fn move_to(&mut self, topic: &str, replicas: &[u32]) {
+        let id = self.id(topic);
+        let decision = set_replicas(&self.image, id, PartitionId::ZERO, &nodes(replicas));
         self.apply(decision);
     }
 
@@ -308,13 +360,12 @@ impl TestCluster {
     pub(crate) fn proposal(&self, topic: &str, isr: &[u32]) -> AlterPartitionRequest {
         let partition = self.partition(topic);
         let leader = partition.leader.unwrap();
-        let member = |id: &u32| IsrMember {
-            node_id: node(*id),
-            broker_epoch: self
-                .image
-                .broker(node(*id))
-                .and_then(BrokerImage::epoch)
-                .unwrap_or_default(),
+        let member = |id: &u32| {
+            let epoch = self.image.broker(node(*id)).and_then(BrokerImage::epoch);
+            IsrMember {
+                node_id: node(*id),
+                broker_epoch: epoch.unwrap_or_default(),
+            }
         };
         AlterPartitionRequest {
             node_id: leader,
@@ -345,12 +396,8 @@ impl TestCluster {
 
     /// The leader confirms a handover: it proposes the present in-sync replicas.
     pub(crate) fn confirm(&mut self, topic: &str) {
-        let isr: Vec<u32> = self
-            .partition(topic)
-            .isr
-            .iter()
-            .map(|node| node.get())
-            .collect();
+        let isr = &self.partition(topic).isr;
+        let isr: Vec<u32> = isr.iter().map(|node| node.get()).collect();
         self.alter(topic, &isr);
     }
 }

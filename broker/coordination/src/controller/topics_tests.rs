@@ -3,22 +3,17 @@ use highwater_protocol::ids::{LeaderEpoch, QuorumGeneration, TopicId};
 use highwater_protocol::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_protocol::messages::{ConfigEntry, SessionEnd};
 
-use super::super::test_cluster::{TestCluster, node, nodes};
+use super::super::test_cluster::{TestCluster, node, nodes, plain_topic};
 use super::super::*;
 use super::PartitionImage;
 
 fn new_topic(id: u8, name: &str, partitions: u32, replicas: u16) -> CreateTopic<'_> {
     CreateTopic {
-        id: TopicId::from_bytes([id; 16]),
-        name,
-        partitions,
-        replicas,
-        isr_min: 1,
         configs: vec![ConfigEntry {
             key: "retention.ms".to_owned(),
             value: "1000".to_owned(),
         }],
-        assigned: Vec::new(),
+        ..plain_topic(id, name, partitions, replicas)
     }
 }
 
@@ -166,8 +161,7 @@ fn more_partitions_begin_in_an_epoch_that_no_lost_partition_had() {
     cluster.apply(create_topic(&cluster.image, &new_topic(1, "a", 2, 1)));
     cluster.image = recovered_image(&cluster.image, QuorumGeneration::ZERO.next(3)).unwrap();
     for id in 1..=2 {
-        cluster.register(id, SessionEnd::Clean, &[]);
-        cluster.unfence(id);
+        cluster.start(id, SessionEnd::Clean);
     }
     cluster.apply(add_partitions(&cluster.image, "a", 3, &[]));
     let partitions = &cluster.image.topic("a").unwrap().partitions;
@@ -179,8 +173,7 @@ fn more_partitions_begin_in_an_epoch_that_no_lost_partition_had() {
 
 #[test]
 fn settings_change_and_the_minimum_takes_the_elr_along_in_one_decision() {
-    let mut cluster = TestCluster::of(3);
-    cluster.topic("a", &[1, 2, 3], 2);
+    let mut cluster = TestCluster::of(3).with_topic("a", &[1, 2, 3], 2);
     cluster.alter("a", &[1]);
     assert_eq!(cluster.partition("a").elr, nodes(&[2, 3]));
     let before = cluster.partition("a").clone();
@@ -204,8 +197,7 @@ fn settings_change_and_the_minimum_takes_the_elr_along_in_one_decision() {
 
 #[test]
 fn a_partition_that_waits_for_an_eligible_replica_still_finds_it_after_another_minimum() {
-    let mut cluster = TestCluster::of(2);
-    cluster.topic("a", &[1, 2], 2);
+    let mut cluster = TestCluster::of(2).with_topic("a", &[1, 2], 2);
     cluster.fence(1);
     cluster.fence(2);
     cluster.apply(cluster.config_change("a", 1, &[]));

@@ -22,8 +22,7 @@ impl Bed {
 
 #[test]
 fn a_copy_of_a_running_broker_never_takes_over() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     let mut copy = bed.cluster.register_request(2, SessionEnd::Unclean, &[]);
     assert_eq!(bed.answer_to(&copy), Err(ErrorCode::DuplicateBroker));
     let index = bed.index();
@@ -44,8 +43,7 @@ fn a_copy_of_a_running_broker_never_takes_over() {
 
 #[test]
 fn late_heartbeats_do_not_turn_a_restart_into_a_copy() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     let late = bed.heartbeat(2);
     bed.alive.remove(&2);
     let restarted = bed.cluster.register_request(2, SessionEnd::Unclean, &[]);

@@ -30,8 +30,7 @@ impl Bed {
 
 #[test]
 fn a_reported_death_fences_that_broker_at_once_and_no_other() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     let (report, late) = (bed.death_of(2), bed.heartbeat(2));
     let decision = bed.ask(|policy, now| policy.decide_death(now, &report));
     assert_eq!(bed.hear(&late), Ok(None), "no lease while it is fenced");
@@ -45,8 +44,7 @@ fn a_reported_death_fences_that_broker_at_once_and_no_other() {
 
 #[test]
 fn a_report_about_another_incarnation_or_directory_changes_nothing() {
-    let mut bed = Bed::new(3, settings());
-    bed.pass(TICK);
+    let mut bed = Bed::running();
     let right = bed.death_of(2);
     let with_epoch = |epoch| ReportDeathRequest {
         broker_epoch: BrokerEpoch::new(epoch),
