@@ -114,36 +114,27 @@ impl Checkpoint {
 
     fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
         let mut fields = Fields::new(small_file::unwrap(KIND, VERSION, bytes)?);
-        let sequence = fields.u64()?;
-        let mut offset = || match fields.u64() {
-            Ok(value) if value <= Offset::MAX.get() => Ok(Offset::new(value)),
-            _ => Err(SmallFileError::Content),
+        let checkpoint = Self {
+            sequence: fields.u64()?,
+            log_start: fields.offset()?,
+            high_watermark: fields.offset()?,
+            recovery_point: RecoveryPoint {
+                offset: fields.offset()?,
+                segment: fields.offset()?,
+                position: fields.u64()?,
+                max_timestamp_ms: Some(fields.i64()?).filter(|newest| *newest != i64::MIN),
+                index_entries: fields.u32()?,
+                time_entries: fields.u32()?,
+            },
+            index_crc: fields.u32()?,
+            time_index_crc: fields.u32()?,
         };
-        let (log_start, high_watermark, point, segment) =
-            (offset()?, offset()?, offset()?, offset()?);
-        let position = fields.u64()?;
-        let max_timestamp_ms = Some(fields.i64()?).filter(|newest| *newest != i64::MIN);
-        let recovery_point = RecoveryPoint {
-            offset: point,
-            segment,
-            position,
-            max_timestamp_ms,
-            index_entries: fields.u32()?,
-            time_entries: fields.u32()?,
-        };
-        let (index_crc, time_index_crc) = (fields.u32()?, fields.u32()?);
         fields.finish()?;
-        if segment > point || log_start > point {
+        let point = checkpoint.recovery_point;
+        if point.segment > point.offset || checkpoint.log_start > point.offset {
             return Err(SmallFileError::Content);
         }
-        Ok(Self {
-            sequence,
-            log_start,
-            high_watermark,
-            recovery_point,
-            index_crc,
-            time_index_crc,
-        })
+        Ok(checkpoint)
     }
 }
 
@@ -201,8 +192,7 @@ pub(crate) fn write_both(
     write(disk, path, checkpoint)?;
     checkpoint.sequence += 1;
     write(disk, path, checkpoint)?;
-    let dir = small_file::parent(path);
-    disk.sync_dir(dir).map_err(IoError::on("sync", dir))
+    disk.sync_names(small_file::parent(path))
 }
 
 #[cfg(test)]

@@ -105,12 +105,9 @@ impl Engine {
         let disk = self.disk();
         self.try_each(dirs, |(meta, dir)| write_files(disk, meta, dir))?;
         if !is_on(Mutant::NewLogNotSynced) {
-            self.try_each(dirs, |(_, dir)| {
-                disk.sync_dir(dir).map_err(IoError::on("sync", dir))
-            })?;
+            self.try_each(dirs, |(_, dir)| disk.sync_names(dir))?;
         }
-        disk.sync_dir(self.dir())
-            .map_err(IoError::on("sync", self.dir()))?;
+        disk.sync_names(self.dir())?;
         self.know_logs(dirs.iter().map(|(meta, _)| key(meta)))
     }
 

@@ -41,9 +41,7 @@ impl Engine {
         let renamed = partitions.iter().map(|meta| self.rename_log(meta, unique));
         let renamed: Vec<_> = renamed.collect();
         if renamed.iter().any(Result::is_ok) {
-            self.disk()
-                .sync_dir(self.dir())
-                .map_err(IoError::on("sync", self.dir()))?;
+            self.disk().sync_names(self.dir())?;
         }
         let mut dirs = Vec::new();
         let deleted = partitions.iter().zip(renamed).map(|(meta, renamed)| {

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::FallocateFlags;
 
+use crate::error::IoError;
 use crate::map::{Map, MapWriter};
 use crate::mutant::{Mutant, is_on};
 
@@ -102,6 +103,22 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// cache. `None` if unknown.
     fn mount(&self, _dir: &Path) -> Option<NonZeroU64> {
         None
+    }
+}
+
+/// Frequent operations, with errors that name the action and the path.
+impl dyn Disk + '_ {
+    pub(crate) fn open_to_write(&self, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
+        self.open(path).map_err(IoError::on("open", path))
+    }
+
+    pub(crate) fn open_to_read(&self, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
+        self.open_read_only(path).map_err(IoError::on("open", path))
+    }
+
+    /// Makes the names in a directory durable.
+    pub(crate) fn sync_names(&self, dir: &Path) -> Result<(), IoError> {
+        self.sync_dir(dir).map_err(IoError::on("sync", dir))
     }
 }
 

@@ -115,8 +115,7 @@ pub fn replace(
 /// The disk fails: the file may or may not exist.
 pub fn remove(disk: &dyn Disk, path: &Path) -> Result<(), DurableFileError> {
     crate::trim::remove_if_there(disk, path)?;
-    let dir = small_file::parent(path);
-    disk.sync_dir(dir).map_err(IoError::on("sync", dir))?;
+    disk.sync_names(small_file::parent(path))?;
     Ok(())
 }
 

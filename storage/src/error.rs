@@ -43,9 +43,7 @@ impl IoError {
     pub fn is_disk_full(&self) -> bool {
         is_disk_full(&self.source)
     }
-}
 
-impl IoError {
     /// Whether the process or the machine lacked some resource while a file was being opened. The operation was not
     /// attempted, so it is not known to have failed.
     pub(crate) fn is_shortage(&self) -> bool {

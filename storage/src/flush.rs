@@ -179,8 +179,7 @@ impl Log {
     fn sync_data(&self, dirty: &Dirty) -> Result<u64, IoError> {
         let disk = self.shared.disk();
         if dirty.names && !is_on(Mutant::DirectoryNotSynced) {
-            disk.sync_dir(&self.dir)
-                .map_err(IoError::on("sync", &self.dir))?;
+            disk.sync_names(&self.dir)?;
         }
         let mut bytes = 0;
         for (segment, to) in &dirty.segments {
@@ -196,7 +195,7 @@ impl Log {
                 }
                 None => {
                     // Recovered, and not written since.
-                    let file = disk.open(&path).map_err(IoError::on("open", &path))?;
+                    let file = disk.open_to_write(&path)?;
                     file.sync_data().map_err(IoError::on("sync", &path))?;
                 }
             }
@@ -303,10 +302,7 @@ impl Log {
         sync.checkpoint.high_watermark = self.high_watermark_checkpoint();
         checkpoint::write(self.shared.disk(), &path, &sync.checkpoint)?;
         if !sync.is_checkpoint_named {
-            self.shared
-                .disk()
-                .sync_dir(&self.dir)
-                .map_err(IoError::on("sync", &self.dir))?;
+            self.shared.disk().sync_names(&self.dir)?;
         }
         sync.checkpoint_dirty = false;
         sync.is_checkpoint_named = true;
@@ -471,11 +467,7 @@ impl Log {
         let path = segment.path(SegmentFileKind::Log);
         let failed = |error| match error {
             ReadError::Io(error) => StorageError::Io(error),
-            other => StorageError::Io(IoError {
-                action: "read",
-                path: path.clone(),
-                source: io::Error::other(other.to_string()),
-            }),
+            other => StorageError::Io(segment.read_failed(io::Error::other(other.to_string()))),
         };
         let map = self.map_of(segment).map_err(failed)?;
         if self.shared.format() >= COMPACTION_FORMAT {

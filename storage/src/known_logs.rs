@@ -166,9 +166,7 @@ impl Engine {
         });
         let found: Vec<_> = found.collect();
         let known = self
-            .try_each(&found, |(_, dir)| {
-                self.disk().sync_dir(dir).map_err(IoError::on("sync", dir))
-            })
+            .try_each(&found, |(_, dir)| self.disk().sync_names(dir))
             .and_then(|()| self.know_logs(found.iter().map(|(key, _)| *key)));
         if let Err(error) = known {
             tracing::warn!(%error, "it cannot be noted which logs exist here");

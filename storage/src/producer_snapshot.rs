@@ -109,10 +109,10 @@ impl ProducerSnapshot {
         has_checksums: bool,
     ) -> Result<Self, SmallFileError> {
         let mut fields = Fields::new(payload);
-        let offset = offset(&mut fields)?;
+        let offset = fields.offset()?;
         let mut snapshot = Self {
             offset,
-            segment: self::offset(&mut fields)?,
+            segment: fields.offset()?,
             position: fields.u64()?,
             producers: Producers::default(),
             transactions: None,
@@ -152,14 +152,6 @@ impl ProducerSnapshot {
     }
 }
 
-fn offset(fields: &mut Fields<'_>) -> Result<Offset, SmallFileError> {
-    let offset = Offset::new(fields.u64()?);
-    if offset > Offset::MAX {
-        return Err(SmallFileError::Content);
-    }
-    Ok(offset)
-}
-
 fn sequence(fields: &mut Fields<'_>) -> Result<Sequence, SmallFileError> {
     let number = fields.u32()?;
     i32::try_from(number).map_err(|_| SmallFileError::Content)?;
@@ -179,14 +171,13 @@ fn decode_transactions(
     end: Offset,
 ) -> Result<SavedTransactions, SmallFileError> {
     let mut transactions = SavedTransactions {
-        complete_from: offset(fields)?,
+        complete_from: fields.offset()?,
         ..SavedTransactions::default()
     };
     let count = fields.u32()?;
     for _ in 0..count {
-        transactions
-            .decided
-            .push((offset(fields)?, offset(fields)?));
+        let (first, marker) = (fields.offset()?, fields.offset()?);
+        transactions.decided.push((first, marker));
     }
     let aborted = AbortedTransaction::decode(fields.rest());
     transactions.aborted = aborted.ok_or(SmallFileError::Content)?;
@@ -212,7 +203,7 @@ fn decode_producer(
     let epoch = fields.u32()?;
     let in_range = i64::try_from(id).is_ok() && i16::try_from(epoch).is_ok();
     let accepted = fields.u64()?;
-    let last_offset = offset(fields)?;
+    let last_offset = fields.offset()?;
     let kept = fields.u32()?;
     if !in_range || kept as usize > BATCHES_KEPT {
         return Err(SmallFileError::Content);
@@ -222,8 +213,8 @@ fn decode_producer(
         let batch = KnownBatch {
             first_sequence: sequence(fields)?,
             last_sequence: sequence(fields)?,
-            first_offset: offset(fields)?,
-            last_offset: offset(fields)?,
+            first_offset: fields.offset()?,
+            last_offset: fields.offset()?,
             timestamp: Timestamp::from_millis(fields.i64()?),
             records_crc: if has_checksums {
                 records_crc(fields)?

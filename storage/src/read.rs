@@ -14,7 +14,6 @@ use highwater_protocol::record_batch::BatchHeader;
 
 use crate::error::{IoError, ReadError};
 use crate::file_range::FileRange;
-use crate::layout::SegmentFileKind;
 use crate::log::Log;
 use crate::map::Map;
 use crate::offset_index;
@@ -196,22 +195,12 @@ impl Log {
         else {
             return Ok(());
         };
-        map.will_need(
-            range.end
-                ..range
-                    .end
-                    .saturating_add(READ_AHEAD_BYTES)
-                    .min(map.published()),
-        );
+        let ahead = range.end.saturating_add(READ_AHEAD_BYTES);
+        map.will_need(range.end..ahead.min(map.published()));
         map.populate_read(range.clone()).map_err(|source| {
-            let path = match segment.upgrade() {
-                Some(segment) => segment.path(SegmentFileKind::Log),
-                None => self.dir().to_owned(),
-            };
-            ReadError::Io(IoError {
-                action: "read",
-                path,
-                source,
+            ReadError::Io(match segment.upgrade() {
+                Some(segment) => segment.read_failed(source),
+                None => IoError::on("read", self.dir())(source),
             })
         })
     }
@@ -375,14 +364,8 @@ impl Log {
                 continue;
             }
             let range = to_usize(place.position)..to_usize(place.end_position());
-            map.populate_read(range).map_err(|source| {
-                let path = segment.path(SegmentFileKind::Log);
-                IoError {
-                    action: "read",
-                    path,
-                    source,
-                }
-            })?;
+            map.populate_read(range)
+                .map_err(|source| segment.read_failed(source))?;
             let batch = Segment::slice(&map, place.position, place.end_position());
             if let Some(found) = record_at_time(&place, batch, timestamp, start, bytes_left) {
                 return Ok(Some(found));

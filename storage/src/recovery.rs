@@ -196,9 +196,7 @@ impl Recovery<'_> {
         }
         self.remove_trimmed(&mut found, log_start)?;
         if let Some(first) = found.first().filter(|first| first.name.base > log_start) {
-            return Err(self
-                .missing(log_start, first.name.base, point.offset)
-                .into());
+            return Err(self.missing(log_start, first.name.base, point.offset));
         }
         let epochs = if found.is_empty() {
             Some(epochs.unwrap_or_default())
@@ -229,7 +227,7 @@ impl Recovery<'_> {
         self.take_segments(&found, &known, &mut progress)?;
         if progress.expected < point.offset || progress.expected < log_start {
             let at = progress.expected;
-            return Err(self.missing(at, at, point.offset.max(log_start)).into());
+            return Err(self.missing(at, at, point.offset.max(log_start)));
         }
         let cleaned = if has_cleaned {
             Cleaned::read(disk, self.dir)?
@@ -294,10 +292,7 @@ impl Recovery<'_> {
     fn distrust_cache(&self, found: &[Found]) -> Result<(), OpenError> {
         for segment in found.iter().filter(|segment| segment.seal.is_none()) {
             let path = self.path(segment.name, SegmentFileKind::Log);
-            let file = self
-                .disk()
-                .open(&path)
-                .map_err(IoError::on("open", &path))?;
+            let file = self.disk().open_to_write(&path)?;
             file.drop_cache()
                 .map_err(IoError::on("drop the cache of", &path))?;
         }
@@ -348,9 +343,7 @@ impl Recovery<'_> {
         for (n, segment) in found.iter().enumerate() {
             if segment.name.base != progress.expected || progress.cut {
                 if progress.expected < point.offset {
-                    return Err(self
-                        .missing(progress.expected, segment.name.base, point.offset)
-                        .into());
+                    return Err(self.missing(progress.expected, segment.name.base, point.offset));
                 }
                 self.remove_rest(&found[n..], progress)?;
                 break;
@@ -391,20 +384,18 @@ impl Recovery<'_> {
             progress.report.cut_beyond_one_batch = true;
             self.remove_segment(segment.name)?;
         }
-        self.disk()
-            .sync_dir(self.dir)
-            .map_err(IoError::on("sync", self.dir))?;
+        self.disk().sync_names(self.dir)?;
         Ok(())
     }
 
-    fn missing(&self, expected: Offset, at: Offset, recovery_point: Offset) -> Damage {
-        Damage {
+    fn missing(&self, expected: Offset, at: Offset, recovery_point: Offset) -> OpenError {
+        OpenError::Damaged(Damage {
             file: self.path(at, SegmentFileKind::Log),
             position: 0,
             offset: expected,
             recovery_point,
             kind: DamageKind::SegmentMissing { expected },
-        }
+        })
     }
 
     /// Assembles the log and makes durable what must be.
@@ -506,9 +497,7 @@ impl Recovery<'_> {
         if saved.last().is_some_and(|newest| *newest > end) {
             // Left by an interrupted truncation. The snapshot must not reappear when other batches have taken those
             // offsets.
-            self.disk()
-                .sync_dir(self.dir)
-                .map_err(IoError::on("sync", self.dir))?;
+            self.disk().sync_names(self.dir)?;
         }
         let rebuilt = rebuild(self.disk(), self.dir, segments, fitting, end);
         let rebuilt = rebuilt.and_then(|mut rebuilt| {
@@ -528,10 +517,7 @@ impl Recovery<'_> {
             return Ok(true);
         };
         let path = last.path(SegmentFileKind::Log);
-        let file = self
-            .disk()
-            .open_read_only(&path)
-            .map_err(IoError::on("open", &path))?;
+        let file = self.disk().open_to_read(&path)?;
         let log_bytes = last.log_bytes();
         let Some((offsets, _)) = last.index_since(0, 0) else {
             return Ok(true);
@@ -552,14 +538,12 @@ impl Recovery<'_> {
             expected: log_bytes,
             found: end.position,
         });
-        let (position, offset) = (end.position, end.offset);
-        Err(Damage {
+        Err(OpenError::Damaged(Damage {
             file: path,
-            position,
-            offset,
+            position: end.position,
+            offset: end.offset,
             recovery_point: last.end(),
             kind,
-        }
-        .into())
+        }))
     }
 }

@@ -39,11 +39,8 @@ pub(crate) fn encode(offset: Offset) -> Vec<u8> {
 /// Decodes the offset from a `restart` file.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Offset, SmallFileError> {
     let mut fields = Fields::new(small_file::unwrap(KIND, VERSION, bytes)?);
-    let offset = Offset::new(fields.u64()?);
+    let offset = fields.offset()?;
     fields.finish()?;
-    if offset > Offset::MAX {
-        return Err(SmallFileError::Content);
-    }
     Ok(offset)
 }
 
@@ -87,7 +84,7 @@ fn carry_out(
     // This also syncs the directory, so removed files stay removed.
     checkpoint::write_both(disk, &dir.join(layout::CHECKPOINT), &mut checkpoint)?;
     remove_if_there(disk, &dir.join(layout::RESTART))?;
-    disk.sync_dir(dir).map_err(IoError::on("sync", dir))?;
+    disk.sync_names(dir)?;
     Ok(checkpoint)
 }
 

@@ -29,6 +29,19 @@ pub(crate) struct ScanStart {
     pub(crate) end_position: u64,
 }
 
+impl ScanStart {
+    /// The first `bytes` of a segment with this base offset.
+    pub(crate) const fn of_segment(base: Offset, bytes: u64) -> Self {
+        Self {
+            position: 0,
+            offset: base,
+            epoch: None,
+            end_offset: None,
+            end_position: bytes,
+        }
+    }
+}
+
 /// The result of a scan.
 #[derive(Debug)]
 pub(crate) struct ScanEnd {

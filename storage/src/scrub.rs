@@ -227,11 +227,8 @@ impl SegmentScrub {
         if matches!(kind, DamageKind::SealChecksum { .. }) {
             // Find the exact position, if the batches show it.
             let start = ScanStart {
-                position: 0,
-                offset: self.segment.base,
-                epoch: None,
                 end_offset: Some(self.seal.end_offset),
-                end_position: self.seal.log_bytes,
+                ..ScanStart::of_segment(self.segment.base, self.seal.log_bytes)
             };
             let end = scan(&*self.file, start, |_, _| {});
             if let Some(found) = end.stopped_by {

@@ -371,9 +371,7 @@ impl Segment {
                 return Ok(Arc::clone(map));
             }
             let path = self.path(SegmentFileKind::Log);
-            let file = disk
-                .open_read_only(&path)
-                .map_err(IoError::on("open", &path))?;
+            let file = disk.open_to_read(&path)?;
             if self.is_gone() {
                 // The file may be another segment's that has the same name by now.
                 let gone = std::io::ErrorKind::NotFound.into();
@@ -525,6 +523,11 @@ impl Segment {
         Ok(builder)
     }
 
+    /// Describes a failed read of the batches.
+    pub(crate) fn read_failed(&self, source: std::io::Error) -> IoError {
+        IoError::on("read", &self.path(SegmentFileKind::Log))(source)
+    }
+
     /// Describes damage at a position in this segment.
     pub(crate) fn damage(&self, position: u64, offset: Offset, kind: DamageKind) -> Damage {
         Damage {
@@ -570,11 +573,8 @@ impl<'a> Walk<'a> {
     /// Like [`Walk::new`], for bytes that are in memory.
     pub(crate) const fn hot(segment: &'a Segment, map: &'a Map, position: u64, end: u64) -> Self {
         Self {
-            segment,
-            map,
-            position,
-            end,
             present_to: end,
+            ..Self::new(segment, map, position, end)
         }
     }
 
@@ -588,14 +588,7 @@ impl<'a> Walk<'a> {
             let to = (self.position + WALK_STEP).min(self.end);
             self.map
                 .populate_read(to_usize(self.position)..to_usize(to))
-                .map_err(|source| {
-                    let path = self.segment.path(SegmentFileKind::Log);
-                    IoError {
-                        action: "read",
-                        path,
-                        source,
-                    }
-                })?;
+                .map_err(|source| self.segment.read_failed(source))?;
             self.present_to = to;
         }
         let bytes = self

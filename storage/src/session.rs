@@ -625,8 +625,7 @@ impl Engine {
             // The old failure was reported, and the logs have been checked since.
             let note = self.dir().join(layout::DIR_DIED);
             crate::trim::remove_if_there(disk, &note)?;
-            disk.sync_dir(self.dir())
-                .map_err(IoError::on("sync", self.dir()))?;
+            disk.sync_names(self.dir())?;
         }
         Ok(())
     }

@@ -48,8 +48,7 @@ impl Engine {
                 IoError::on("rename", &path)(error).into()
             }
         })?;
-        disk.sync_dir(self.dir())
-            .map_err(IoError::on("sync", self.dir()))?;
+        disk.sync_names(self.dir())?;
         if !older.is_empty() {
             self.shared.maintain.push(Maintenance::ReviewSetAside(path));
         }
@@ -124,16 +123,8 @@ fn records_in(shared: &Shared, dir: &Path) -> Result<u64, IoError> {
         return Ok(0);
     };
     let path = layout::segment_path(dir, *last, SegmentFileKind::Log);
-    let file = disk
-        .open_read_only(&path)
-        .map_err(IoError::on("open", &path))?;
-    let start = ScanStart {
-        position: 0,
-        offset: last.base,
-        epoch: None,
-        end_offset: None,
-        end_position: file.size().map_err(IoError::on("stat", &path))?,
-    };
+    let file = disk.open_to_read(&path)?;
+    let start = ScanStart::of_segment(last.base, file.size().map_err(IoError::on("stat", &path))?);
     let end = scan(&*file, start, |_, _| {}).offset;
     Ok(end.records_since(first.base))
 }

@@ -12,6 +12,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use highwater_protocol::ids::Offset;
+
 use crate::disk::Disk;
 use crate::error::IoError;
 use crate::layout::TMP_SUFFIX;
@@ -120,8 +122,7 @@ const BLOCK_BYTES: usize = 4096;
 /// Replaces a file atomically: writes a temporary file, syncs and renames it, and syncs the directory.
 pub(crate) fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), IoError> {
     replace_unsynced_name(disk, path, bytes)?;
-    let dir = parent(path);
-    disk.sync_dir(dir).map_err(IoError::on("sync", dir))
+    disk.sync_names(parent(path))
 }
 
 /// Like [`replace`], for a file that a start must be able to write on a full disk: reserves space for the next write,
@@ -233,6 +234,15 @@ impl<'a> Fields<'a> {
 
     pub(crate) fn i64(&mut self) -> Result<i64, SmallFileError> {
         self.take().map(i64::from_le_bytes)
+    }
+
+    /// An offset that is not above [`Offset::MAX`].
+    pub(crate) fn offset(&mut self) -> Result<Offset, SmallFileError> {
+        let offset = Offset::new(self.u64()?);
+        if offset > Offset::MAX {
+            return Err(SmallFileError::Content);
+        }
+        Ok(offset)
     }
 
     /// Takes all bytes that are left.

@@ -86,7 +86,7 @@ impl Tail {
         published: u64,
         sizes: Sizes,
     ) -> Result<Self, IoError> {
-        let file = disk.open(path).map_err(IoError::on("open", path))?;
+        let file = disk.open_to_write(path)?;
         Self::over(file, path, capacity, published, sizes, false)
     }
 

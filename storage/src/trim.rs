@@ -136,10 +136,7 @@ impl Log {
             Err(StorageError::Io(error)) if error.is_disk_full() => {
                 let disk = self.shared.disk();
                 remove_if_there(disk, &self.dir.join(layout::LEADER_EPOCHS))
-                    .and_then(|()| {
-                        disk.sync_dir(&self.dir)
-                            .map_err(IoError::on("sync", &self.dir))
-                    })
+                    .and_then(|()| disk.sync_names(&self.dir))
                     .map_err(|error| self.failed(error))
             }
             written => written,
@@ -193,12 +190,10 @@ impl Log {
         // The batches first: a truncated segment without its seal would expose the truncated records again.
         for kind in SegmentFileKind::ALL {
             let path = segment.path(kind);
-            match self.shared.disk().remove_file(&path) {
-                Ok(()) => {}
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => {
-                    tracing::warn!(path = %path.display(), %error, "cannot remove; the next start tries again");
-                }
+            if let Err(error) = self.shared.disk().remove_file(&path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                tracing::warn!(path = %path.display(), %error, "cannot remove; the next start tries again");
             }
         }
         segment.detach_tail();
@@ -215,12 +210,13 @@ impl Log {
         let mut sync = self.sync.lock();
         self.check_online().map_err(StorageError::Offline)?;
         let (start, end) = (self.log_start(), self.end());
+        let out_of_range = StorageError::OutOfRange {
+            requested: to,
+            start,
+            end,
+        };
         if to < start {
-            return Err(StorageError::OutOfRange {
-                requested: to,
-                start,
-                end,
-            });
+            return Err(out_of_range);
         }
         if to >= end {
             // Removes an epoch that begins at the log end and has no records.
@@ -233,11 +229,7 @@ impl Log {
         let cut_min = self.cleaned.lock().cut_min();
         let loses_both = cut.end < cut_min && !is_on(Mutant::CutBelowCleanEnd);
         if cut.end < start || loses_both {
-            return Err(StorageError::OutOfRange {
-                requested: to,
-                start,
-                end,
-            });
+            return Err(out_of_range);
         }
         let producers = self
             .producers_before(cut.end)
@@ -361,14 +353,13 @@ impl Log {
         // The next segment may reuse the name of a removed one, and has no index files yet.
         sync.index_written = IndexWritten::default();
         let disk = self.shared.disk();
-        disk.sync_dir(&self.dir)
-            .map_err(IoError::on("sync", &self.dir))?;
+        disk.sync_names(&self.dir)?;
         if let Some(kept) = &cut.kept {
             self.seal_segment(&kept.segment)?;
             if kept.segment.release_map() {
                 // No reader uses the truncated bytes, so their space can be freed now.
                 let path = kept.segment.path(SegmentFileKind::Log);
-                let file = disk.open(&path).map_err(IoError::on("open", &path))?;
+                let file = disk.open_to_write(&path)?;
                 file.set_len(kept.log_bytes)
                     .map_err(IoError::on("cut", &path))?;
             }

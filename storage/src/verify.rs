@@ -20,13 +20,7 @@ impl Log {
         let Ok(file) = self.shared.disk().open_read_only(&path) else {
             return;
         };
-        let start = ScanStart {
-            position: 0,
-            offset: segment.base,
-            epoch: None,
-            end_offset: None,
-            end_position,
-        };
+        let start = ScanStart::of_segment(segment.base, end_position);
         let end = scan(&*file, start, |_, _| {});
         // The segment was truncated or removed in the meantime: missing data is not damage.
         let is_shorter = segment.log_bytes() < end_position

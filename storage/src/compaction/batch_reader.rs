@@ -64,9 +64,7 @@ impl BatchReader {
     ) -> Result<Self, IoError> {
         let path = source.segment.path(SegmentFileKind::Log);
         Ok(Self {
-            file: disk
-                .open_read_only(&path)
-                .map_err(IoError::on("open", &path))?,
+            file: disk.open_to_read(&path)?,
             source: source.clone(),
             buffer: Vec::new(),
             buffer_at: position,

@@ -209,8 +209,7 @@ impl NewSegment {
         }
         let path = self.path(SegmentFileKind::Aborted);
         let (aborted_bytes, aborted_crc) = write_aborted(disk, &path, aborted)?;
-        disk.sync_dir(&self.dir)
-            .map_err(IoError::on("sync", &self.dir))?;
+        disk.sync_names(&self.dir)?;
         let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("an index is small");
         Ok(Seal {
             base_offset: self.name.base,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::append::Unfinished;
-use crate::error::{IoError, OfflineReason, StorageError};
+use crate::error::{OfflineReason, StorageError};
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
 use crate::mutant::{Mutant, is_on};
@@ -96,10 +96,7 @@ impl Log {
         };
         // The seal may be there all the same. If the log went on with the old segments, the next start would undo
         // whatever happens to them from now on.
-        let undone = remove_if_there(disk, &path).and_then(|()| {
-            disk.sync_dir(&self.dir)
-                .map_err(IoError::on("sync", &self.dir))
-        });
+        let undone = remove_if_there(disk, &path).and_then(|()| disk.sync_names(&self.dir));
         match undone {
             Ok(()) => Err(self.failed(error)),
             Err(_) => Err(StorageError::Offline(

@@ -9,7 +9,7 @@ use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader};
 
 use crate::checkpoint::RecoveryPoint;
 use crate::disk::{Disk, DiskFile};
-use crate::error::{DamageKind, IoError, ReadError};
+use crate::error::{DamageKind, ReadError};
 use crate::layout::SegmentFileKind;
 use crate::producer_snapshot;
 use crate::producer_state::Producers;
@@ -73,7 +73,7 @@ pub(super) fn saved_state(
 ) -> Result<(Rebuilt, RecoveryPoint), ReadError> {
     let mut rebuilt = Rebuilt::default();
     let saved = fitting(saved, segments, end);
-    let Some(snapshot) = producer_snapshot::newest(disk, dir, saved).map_err(ReadError::Io)? else {
+    let Some(snapshot) = producer_snapshot::newest(disk, dir, saved)? else {
         let start = segments.first().map_or(end, |first| first.base.min(end));
         return Ok((rebuilt, RecoveryPoint::at_start(start)));
     };
@@ -150,10 +150,7 @@ impl Headers {
         hint: &RecoveryPoint,
     ) -> Result<Self, ReadError> {
         let path = segment.path(SegmentFileKind::Log);
-        let file = disk
-            .open_read_only(&path)
-            .map_err(IoError::on("open", &path))
-            .map_err(ReadError::Io)?;
+        let file = disk.open_to_read(&path)?;
         let mut headers = Self {
             segment: Arc::clone(segment),
             file,

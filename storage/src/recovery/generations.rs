@@ -10,7 +10,7 @@
 use highwater_protocol::ids::Offset;
 
 use super::{Found, Recovery};
-use crate::error::{IoError, OpenError};
+use crate::error::OpenError;
 use crate::layout::SegmentFileKind;
 use crate::mutant::{Mutant, is_on};
 use crate::scan::{ScanStart, scan};
@@ -88,17 +88,8 @@ impl Recovery<'_> {
             return self.remove_segment(found.name);
         }
         let path = self.path(found.name, SegmentFileKind::Log);
-        let file = self
-            .disk()
-            .open_read_only(&path)
-            .map_err(IoError::on("open", &path))?;
-        let start = ScanStart {
-            position: 0,
-            offset: base,
-            epoch: None,
-            end_offset: None,
-            end_position: found.file_bytes,
-        };
+        let file = self.disk().open_to_read(&path)?;
+        let start = ScanStart::of_segment(base, found.file_bytes);
         let scanned = scan(&*file, start, |_, _| {});
         (self.on_scanned)(scanned.scanned_bytes);
         let is_whole = scanned.position == found.file_bytes;

@@ -46,10 +46,7 @@ impl Recovery<'_> {
         }
         if found.file_bytes > seal.log_bytes {
             // Frees the space of a truncated suffix, which no reader uses any more.
-            let file = self
-                .disk()
-                .open(&path)
-                .map_err(IoError::on("open", &path))?;
+            let file = self.disk().open_to_write(&path)?;
             file.set_len(seal.log_bytes)
                 .map_err(IoError::on("cut", &path))?;
         }
@@ -76,21 +73,15 @@ impl Recovery<'_> {
     /// Usually there is only one.
     fn epochs_of_sealed(&self, seal: &Seal, progress: &mut Progress) -> Result<(), OpenError> {
         let path = self.path(seal.name(), SegmentFileKind::Log);
-        let file = self
-            .disk()
-            .open_read_only(&path)
-            .map_err(IoError::on("open", &path))?;
+        let file = self.disk().open_to_read(&path)?;
         let first = first_header(&*file).map_err(IoError::on("read", &path))?;
         if let Some(first) = first.filter(|first| first.leader_epoch == Some(seal.last_epoch)) {
             progress.epochs.assign(seal.last_epoch, first.base_offset);
             return Ok(());
         }
         let start = ScanStart {
-            position: 0,
-            offset: seal.base_offset,
-            epoch: None,
             end_offset: Some(seal.end_offset),
-            end_position: seal.log_bytes,
+            ..ScanStart::of_segment(seal.base_offset, seal.log_bytes)
         };
         let end = scan(&*file, start, |_, header| {
             progress
@@ -98,21 +89,16 @@ impl Recovery<'_> {
                 .assign(header.leader_epoch.unwrap_or_default(), header.base_offset);
         });
         (self.on_scanned)(end.scanned_bytes);
-        match end.stopped_by {
-            None => Ok(()),
-            Some(kind) => {
-                let (position, offset) = (end.position, end.offset);
-                let recovery_point = seal.end_offset;
-                Err(Damage {
-                    file: path,
-                    position,
-                    offset,
-                    recovery_point,
-                    kind,
-                }
-                .into())
-            }
-        }
+        let Some(kind) = end.stopped_by else {
+            return Ok(());
+        };
+        Err(OpenError::Damaged(Damage {
+            file: path,
+            position: end.position,
+            offset: end.offset,
+            recovery_point: seal.end_offset,
+            kind,
+        }))
     }
 
     /// Verifies an unsealed segment from the recovery point on.
@@ -125,25 +111,17 @@ impl Recovery<'_> {
     ) -> Result<(), OpenError> {
         let point = &known.point;
         let path = self.path(found.name, SegmentFileKind::Log);
-        let file = self
-            .disk()
-            .open(&path)
-            .map_err(IoError::on("open", &path))?;
+        let file = self.disk().open_to_write(&path)?;
         let resumed = known.epochs.as_ref().and_then(|epochs| {
             self.resume_point(found, &known.checkpoint, point)
                 .map(|index| (index, epochs))
         });
-        let (mut index, mut newest, mut start) = (
-            IndexBuilder::default(),
-            None,
-            ScanStart {
-                position: 0,
-                offset: found.name.base,
-                epoch: progress.epoch,
-                end_offset: next_base,
-                end_position: found.file_bytes,
-            },
-        );
+        let (mut index, mut newest) = (IndexBuilder::default(), None);
+        let mut start = ScanStart {
+            epoch: progress.epoch,
+            end_offset: next_base,
+            ..ScanStart::of_segment(found.name.base, found.file_bytes)
+        };
         match resumed {
             Some((resumed, epochs)) => {
                 start.position = point.position;
@@ -186,16 +164,13 @@ impl Recovery<'_> {
                 expected: point.position.max(end.position + 1),
                 found: end.position,
             });
-            let (position, offset) = (end.position, end.offset);
-            let recovery_point = point.offset;
-            return Err(Damage {
+            return Err(OpenError::Damaged(Damage {
                 file: path,
-                position,
-                offset,
-                recovery_point,
+                position: end.position,
+                offset: end.offset,
+                recovery_point: point.offset,
                 kind,
-            }
-            .into());
+            }));
         }
         progress.cut |= next_base.is_some_and(|next| end.offset != next);
         if next_base.is_none() || progress.cut {
@@ -213,9 +188,7 @@ impl Recovery<'_> {
             drop(file);
             self.remove_segment(found.name)?;
             // Otherwise the name may reappear and hide records that are appended to the previous segment.
-            self.disk()
-                .sync_dir(self.dir)
-                .map_err(IoError::on("sync", self.dir))?;
+            self.disk().sync_names(self.dir)?;
             return Ok(());
         }
         let first = first_header(&*file).map_err(IoError::on("read", &path))?;
