@@ -255,17 +255,12 @@ mod tests {
 
     #[test]
     fn values_that_contradict_each_other_are_refused() {
-        let mut bad = checkpoint(1);
-        bad.recovery_point.segment = Offset::new(1000);
-        assert_eq!(
-            Checkpoint::decode(&bad.encode()),
-            Err(SmallFileError::Content)
-        );
-        let mut bad = checkpoint(1);
-        bad.log_start = Offset::new(1000);
-        assert_eq!(
-            Checkpoint::decode(&bad.encode()),
-            Err(SmallFileError::Content)
-        );
+        let (mut late_segment, mut late_start) = (checkpoint(1), checkpoint(1));
+        late_segment.recovery_point.segment = Offset::new(1000);
+        late_start.log_start = Offset::new(1000);
+        for bad in [late_segment, late_start] {
+            let decoded = Checkpoint::decode(&bad.encode());
+            assert_eq!(decoded, Err(SmallFileError::Content));
+        }
     }
 }

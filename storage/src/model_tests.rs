@@ -35,6 +35,7 @@ use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
+use highwater_protocol::record::{Record, RecordIter};
 use highwater_protocol::record_batch::{BatchHeader, Batches, ProducerStamp, stamp, verify_batch};
 use proptest::prelude::*;
 
@@ -43,9 +44,9 @@ use crate::error::{DamageKind, OpenError};
 use crate::layout::SegmentFileKind;
 use crate::producer_state::Producers;
 use crate::sim_disk::{Dice, SimDisk};
-use crate::testing::{self, meta};
+use crate::testing::{self, meta, ms};
 use crate::{
-    AppendError, Durability, Engine, EngineOptions, IdempotentAppend, Log, LogOptions,
+    AppendError, Appended, Durability, Engine, EngineOptions, IdempotentAppend, Log, LogOptions,
     OfflineReason, PartitionMeta, RecoveryReport, StorageError,
 };
 
@@ -80,7 +81,7 @@ fn batch_of(
     for n in 0..records {
         let mut value = format!("{tag}:{n}:").into_bytes();
         value.resize(bytes.max(value.len()), u8::try_from(tag % 250).unwrap());
-        builder.push(Timestamp::from_millis(timestamp), None, Some(&value), &[]);
+        builder.push(ms(timestamp), None, Some(&value), &[]);
     }
     builder.build().to_vec()
 }
@@ -90,6 +91,51 @@ fn producer_stamp(id: u64, epoch: u16, sequence: u32) -> ProducerStamp {
         id: ProducerId::new(id),
         epoch: ProducerEpoch::new(epoch),
         base_sequence: Some(Sequence::new(sequence)),
+    }
+}
+
+/// Appends batches in the first epoch, at time 0.
+fn append_to(log: &Log, batches: &[u8]) -> Result<Appended, AppendError> {
+    log.append(batches, LeaderEpoch::new(1), ms(0))
+}
+
+/// All batches of a log, read in slices of about `bytes_max`.
+fn read_batches(log: &Log, bytes_max: usize, context: &str) -> Vec<(BatchHeader, Vec<u8>)> {
+    let mut from = log.log_start();
+    let mut found = Vec::new();
+    while from < log.end() {
+        let slice = log.read(from, log.end(), bytes_max).unwrap();
+        log.bring_in(&slice).unwrap();
+        for item in Batches::new(&slice.records) {
+            let (header, bytes) = item.unwrap();
+            verify_batch(bytes).unwrap();
+            found.push((header, bytes.to_vec()));
+        }
+        assert!(slice.next > from, "{context}: a read goes on");
+        from = slice.next;
+    }
+    found
+}
+
+fn records_of(batch: &[u8]) -> Vec<Record> {
+    let records = RecordIter::new(bytes::Bytes::copy_from_slice(batch), Default::default());
+    records.unwrap().map(Result::unwrap).collect()
+}
+
+/// Flips bits in one of the log's files that are not empty. Returns the name of that file.
+fn corrupt_any_file(disk: &SimDisk, file: u32, place: u32, flip: u8) -> String {
+    let mut files = disk.files();
+    files.retain(|path| path.starts_with(dir()) && !disk.content(path).unwrap().is_empty());
+    let path = &files[file as usize % files.len()];
+    let length = disk.content(path).unwrap().len();
+    disk.corrupt(path, place as usize % length, flip).unwrap();
+    path.file_name().unwrap().to_str().unwrap().to_owned()
+}
+
+fn without_persistence() -> ProptestConfig {
+    ProptestConfig {
+        failure_persistence: None,
+        ..ProptestConfig::default()
     }
 }
 
@@ -171,6 +217,13 @@ impl Harness {
         harness
     }
 
+    /// A log with these batches, all of them durable.
+    fn with_flushed(batches: usize, records: usize, bytes: usize) -> Self {
+        let mut harness = Self::new();
+        harness.append_flushed(batches, records, bytes);
+        harness
+    }
+
     fn stopped(disk: SimDisk) -> Self {
         Self {
             disk,
@@ -227,6 +280,26 @@ impl Harness {
         self.disk.restart();
     }
 
+    /// Kills the process and opens the log.
+    #[track_caller]
+    fn restart(&mut self) -> RecoveryReport {
+        self.kill();
+        self.open().unwrap()
+    }
+
+    /// Loses power and opens the log.
+    #[track_caller]
+    fn reboot(&mut self, seed: u64) -> RecoveryReport {
+        self.crash(&mut Dice::new(seed));
+        self.open().unwrap()
+    }
+
+    /// Finishes the active segment and seals it.
+    fn seal(&self) {
+        self.log().roll().unwrap();
+        self.engine().run_pending();
+    }
+
     /// Fills the disk except for these bytes.
     fn leave_free(&self, bytes: u64) {
         self.disk.set_capacity(Some(self.disk.used_bytes() + bytes));
@@ -262,6 +335,23 @@ impl Harness {
         self.append_written(&input, written)
     }
 
+    #[track_caller]
+    fn append_flushed(&mut self, batches: usize, records: usize, bytes: usize) {
+        self.append(batches, records, bytes).unwrap();
+        self.flush().unwrap();
+    }
+
+    /// The epoch in which the next batch is appended.
+    fn epoch(&self) -> LeaderEpoch {
+        LeaderEpoch::new(self.model.epoch)
+    }
+
+    /// Begins the next epoch without a record.
+    fn assign_next_epoch(&mut self) -> Result<(), StorageError> {
+        self.model.epoch += 1;
+        self.log().assign_epoch(self.epoch())
+    }
+
     /// A batch as it must be in the log if it is appended at `base`.
     fn written(&self, mut bytes: Vec<u8>, base: u64) -> Written {
         let epoch = self.model.epoch;
@@ -276,13 +366,13 @@ impl Harness {
     }
 
     fn now(&self) -> Timestamp {
-        Timestamp::from_millis(i64::try_from(self.model.tag).unwrap())
+        ms(i64::try_from(self.model.tag).unwrap())
     }
 
     /// Appends batches; `written` has them as they must be in the log.
     fn append_written(&mut self, input: &[u8], written: Vec<Written>) -> Result<(), AppendError> {
         let next = written.last().map_or(self.model.end(), |last| last.next);
-        let epoch = LeaderEpoch::new(self.model.epoch);
+        let epoch = self.epoch();
         let appended = match self.log().append_idempotent(input, epoch, self.now())? {
             IdempotentAppend::Appended(appended) => appended,
             duplicate => panic!("{duplicate:?}"),
@@ -357,27 +447,19 @@ impl Harness {
             assert_eq!(log.latest_epoch(), None, "{context}");
             self.model.restart_at(to);
         }
-        assert!(
-            end >= self.model.durable,
-            "{context}: S1 {end} >= {}",
-            self.model.durable
-        );
+        let (durable, model_start) = (self.model.durable, self.model.start);
+        assert!(end >= durable, "{context}: S1 {end} >= {durable}");
         assert!(
             end <= self.model.end(),
             "{context}: nothing that was cut comes back"
         );
         assert!(
-            start >= self.model.start,
-            "{context}: S8 {start} >= {}",
-            self.model.start
+            start >= model_start,
+            "{context}: S8 {start} >= {model_start}"
         );
         self.model.start = start;
-        let written: Vec<_> = self
-            .model
-            .batches
-            .iter()
-            .map(|written| (written.base, written.next))
-            .collect();
+        let batches = self.model.batches.iter();
+        let written: Vec<_> = batches.map(|one| (one.base, one.next)).collect();
         self.model.cut(end);
         assert_eq!(
             end,
@@ -396,23 +478,12 @@ impl Harness {
         assert_eq!(log.end().get(), model.end(), "{context}");
         assert!(log.durable_end() <= log.end());
         let expected = expected_batches(model);
-        let mut from = log.log_start();
-        let mut found = Vec::new();
-        while from < log.end() {
-            let slice = log.read(from, log.end(), 3000).unwrap();
-            log.bring_in(&slice).unwrap();
-            for item in Batches::new(&slice.records) {
-                let (header, bytes) = item.unwrap();
-                verify_batch(bytes).unwrap();
-                found.push((header.base_offset.get(), bytes.to_vec()));
-            }
-            assert!(slice.next > from, "{context}: a read goes on");
-            from = slice.next;
-        }
+        let found = read_batches(log, 3000, context);
         assert_eq!(found.len(), expected.len(), "{context}");
-        for (found, expected) in found.iter().zip(&expected) {
-            assert_eq!(found.0, expected.base, "{context}");
-            assert!(found.1 == expected.bytes, "{context}: bytes at {}", found.0);
+        for ((header, bytes), expected) in found.iter().zip(&expected) {
+            let base = header.base_offset.get();
+            assert_eq!(base, expected.base, "{context}");
+            assert!(*bytes == expected.bytes, "{context}: bytes at {base}");
         }
         self.check_derived(context);
         self.check_producers(context);
@@ -460,10 +531,8 @@ impl Harness {
         for epoch in 0..=self.model.epoch {
             let epoch = LeaderEpoch::new(epoch);
             if naive.latest().is_some_and(|latest| epoch <= latest) {
-                let (found, expected) = (
-                    log.end_offset_for(epoch),
-                    naive.end_offset_for(epoch, log.end()),
-                );
+                let found = log.end_offset_for(epoch);
+                let expected = naive.end_offset_for(epoch, log.end());
                 assert_eq!(found, expected, "{context}: S3 epoch {epoch}");
             }
         }

@@ -122,16 +122,10 @@ mod tests {
 
     #[test]
     fn disorder_ends_what_is_believed() {
-        assert_eq!(
-            sane_entries(&index(&[(1, 1), (2, 2), (0, 0), (4, 4)]), 100),
-            2
-        );
-        assert_eq!(sane_entries(&index(&[(1, 1), (2, 100)]), 100), 1);
-        assert_eq!(
-            sane_entries(&index(&[(0, 5)]), 100),
-            0,
-            "the start has no entry"
-        );
+        let sane = |entries: &[(u32, u32)]| sane_entries(&index(entries), 100);
+        assert_eq!(sane(&[(1, 1), (2, 2), (0, 0), (4, 4)]), 2);
+        assert_eq!(sane(&[(1, 1), (2, 100)]), 1);
+        assert_eq!(sane(&[(0, 5)]), 0, "the start has no entry");
         let mut torn = index(&[(1, 1), (2, 2)]);
         torn.truncate(13);
         assert_eq!(sane_entries(&torn, 100), 1);

@@ -411,30 +411,20 @@ mod tests {
 
     #[test]
     fn a_snapshot_without_checksums_of_the_records_is_read() {
-        let (long, short) = (
-            |n: u64| n.to_le_bytes().to_vec(),
-            |n: u32| n.to_le_bytes().to_vec(),
-        );
+        let long = |n: u64| n.to_le_bytes().to_vec();
+        let short = |n: u32| n.to_le_bytes().to_vec();
         let mut fields = vec![long(20), long(0), long(900), short(1)];
         fields.extend([long(4), short(0), long(20), long(19), short(2)]);
         for first in [0u32, 10] {
             let last = first + 9;
-            fields.extend([
-                short(first),
-                short(last),
-                long(first.into()),
-                long(last.into()),
-                long(77),
-            ]);
+            fields.extend([first, last].map(short));
+            fields.extend([first.into(), last.into(), 77].map(long));
         }
         let bytes = small_file::wrap(KIND, 1, &fields.concat());
         let snapshot = ProducerSnapshot::decode(&bytes).unwrap();
-        let batches = snapshot
-            .producers
-            .get(ProducerId::new(4))
-            .unwrap()
-            .batches();
-        let found: Vec<_> = batches
+        let producer = snapshot.producers.get(ProducerId::new(4)).unwrap();
+        let found: Vec<_> = producer
+            .batches()
             .iter()
             .map(|batch| (batch.last_offset.get(), batch.records_crc))
             .collect();

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use highwater_protocol::batch_builder::BatchBuilder;
-use highwater_protocol::compression::Compression;
 use highwater_protocol::control_batch::Marker;
 use highwater_protocol::ids::ProducerId;
 use highwater_protocol::transaction_record::TransactionResult;
@@ -12,14 +10,13 @@ use proptest::prelude::*;
 use super::table::Entry;
 use super::*;
 use crate::producer_budget::{ProducerBudget, SILENT_MS_MIN};
+use crate::testing::{ms, one_record};
 
 /// Sequence number 0 on the wire, with room to look back.
 const ZERO: u64 = 5 * SEQUENCES;
 
 fn header(id: u64, epoch: u16, sequence: u64, records: u64, offset: u64) -> BatchHeader {
-    let mut builder = BatchBuilder::new(Compression::None, None);
-    builder.push(Timestamp::from_millis(1), None, None, &[]);
-    let mut header = BatchHeader::parse(&builder.build()).unwrap();
+    let mut header = BatchHeader::parse(&one_record(1, None, None)).unwrap();
     header.base_offset = Offset::new(offset);
     header.last_offset_delta = (records - 1) as u32;
     header.record_count = records as u32;
@@ -29,10 +26,6 @@ fn header(id: u64, epoch: u16, sequence: u64, records: u64, offset: u64) -> Batc
         base_sequence: Some(Sequence::new((sequence % SEQUENCES) as u32)),
     });
     header
-}
-
-fn at(millis: i64) -> Timestamp {
-    Timestamp::from_millis(millis)
 }
 
 /// A producer model that remembers everything, with sequence numbers that never wrap.
@@ -241,8 +234,7 @@ proptest! {
             producers.record(&header(id, 0, ZERO, 1, offset as u64), None);
             let mut expected = order.clone();
             expected.sort_unstable();
-            let known: Vec<_> = producers.sorted().iter().map(|(id, _)| id.get()).collect();
-            prop_assert_eq!(known, expected);
+            prop_assert_eq!(known(&producers), expected);
         }
     }
 }
@@ -293,24 +285,24 @@ fn producers_are_forgotten_after_a_day_of_silence_by_a_steady_clock() {
     const HOUR: i64 = 3600 * 1000;
     let mut producers = Producers::default();
     producers.record(&header(1, 0, ZERO, 1, 0), None);
-    producers.record(&header(2, 0, ZERO, 1, 1), Some(at(HOUR)));
+    producers.record(&header(2, 0, ZERO, 1, 1), Some(ms(HOUR)));
     for hour in 1..=24 {
-        producers.forget_idle(at(hour * HOUR));
+        producers.forget_idle(ms(hour * HOUR));
         assert_eq!(producers.len(), 2, "hour {hour}");
     }
-    producers.record(&header(2, 0, ZERO + 1, 1, 2), Some(at(24 * HOUR)));
-    producers.forget_idle(at(25 * HOUR));
-    producers.forget_idle(at(25 * HOUR + 1));
+    producers.record(&header(2, 0, ZERO + 1, 1, 2), Some(ms(24 * HOUR)));
+    producers.forget_idle(ms(25 * HOUR));
+    producers.forget_idle(ms(25 * HOUR + 1));
     assert_eq!(producers.len(), 1, "active at hour 1, silent since");
     assert!(producers.get(ProducerId::new(2)).is_some());
     // A clock that jumps, forward or back, does not make producers silent.
-    producers.forget_idle(at(1000 * HOUR));
-    producers.forget_idle(at(1001 * HOUR));
-    producers.forget_idle(at(-1000 * HOUR));
-    producers.forget_idle(at(-999 * HOUR));
+    producers.forget_idle(ms(1000 * HOUR));
+    producers.forget_idle(ms(1001 * HOUR));
+    producers.forget_idle(ms(-1000 * HOUR));
+    producers.forget_idle(ms(-999 * HOUR));
     assert_eq!(producers.len(), 1);
     for hour in -998..=-975 {
-        producers.forget_idle(at(hour * HOUR));
+        producers.forget_idle(ms(hour * HOUR));
     }
     assert_eq!(producers.len(), 0);
 }
@@ -342,6 +334,10 @@ fn the_same_numbers_with_other_records_are_no_repetition() {
     assert!(matches!(producers.check(&own), Verdict::Duplicate { .. }));
 }
 
+fn id_range(range: std::ops::Range<u64>) -> Vec<u64> {
+    range.collect()
+}
+
 fn known(producers: &Producers) -> Vec<u64> {
     producers.sorted().iter().map(|(id, _)| id.get()).collect()
 }
@@ -369,8 +365,8 @@ fn invented_ids_push_out_each_other() {
         producers.record(&header(id, 0, ZERO, 1, 10_000 + id), None);
     }
     let allocated = known(&producers);
-    assert_eq!(allocated[..45], (0..45).collect::<Vec<_>>());
-    assert_eq!(allocated[45..], (1_004_990..1_004_995).collect::<Vec<_>>());
+    assert_eq!(allocated[..45], id_range(0..45));
+    assert_eq!(allocated[45..], id_range(1_004_990..1_004_995));
 }
 
 /// Otherwise the first batch of a transaction would be reported as written, and be lost.
@@ -412,7 +408,7 @@ fn open_transactions_leave_room_for_other_producers() {
     for id in 50..100 {
         producers.record(&header(id, 0, ZERO, 1, id), None);
     }
-    assert_eq!(known(&producers), (0..100).collect::<Vec<_>>());
+    assert_eq!(known(&producers), id_range(0..100));
     producers.record(&header(100, 0, ZERO, 1, 100), None);
     assert_eq!(producers.len(), 100, "the others are still bounded");
 }
@@ -434,9 +430,9 @@ fn all_partitions_together_remember_a_bounded_number_of_producers() {
         }
         assert!(budget.held() <= 2000, "{}", budget.held());
     }
-    assert_eq!(known(&logs[0]), (0..few).collect::<Vec<_>>());
+    assert_eq!(known(&logs[0]), id_range(0..few));
     // Most of them were active within the last minutes, until they fall silent.
-    for now in [at(0), at(SILENT_MS_MIN)] {
+    for now in [ms(0), ms(SILENT_MS_MIN)] {
         for log in &mut logs {
             log.forget_idle(now);
         }
@@ -466,12 +462,12 @@ fn producers_that_write_to_many_partitions_are_all_remembered() {
             for id in 0..8 {
                 let batch = header(id, 0, ZERO + round, 1, round * 8 + id);
                 for log in &mut logs {
-                    log.record(&batch, Some(at(1)));
+                    log.record(&batch, Some(ms(1)));
                 }
             }
         }
         for log in &mut logs {
-            log.forget_idle(at(2));
+            log.forget_idle(ms(2));
         }
         for id in 0..8 {
             let retry = header(id, 0, ZERO + 1, 1, 100);
@@ -494,7 +490,7 @@ fn an_active_producer_is_forgotten_last() {
     let mut offset = 0;
     let mut write = |log: &mut Producers, ids: std::ops::Range<u64>, now: i64| {
         for id in ids {
-            log.record(&header(id, 0, ZERO, 1, offset), Some(at(now)));
+            log.record(&header(id, 0, ZERO, 1, offset), Some(ms(now)));
             offset += 1;
         }
     };
@@ -505,24 +501,16 @@ fn an_active_producer_is_forgotten_last() {
     write(&mut log, 80..100, SILENT_MS_MIN);
     assert_eq!(
         known(&log),
-        (0..100).collect::<Vec<_>>(),
+        id_range(0..100),
         "the unallocated id was removed"
     );
     write(&mut log, 100..140, SILENT_MS_MIN);
-    assert_eq!(
-        known(&log),
-        (40..140).collect::<Vec<_>>(),
-        "silent ones went"
-    );
+    assert_eq!(known(&log), id_range(40..140), "silent ones went");
     write(&mut log, 140..190, SILENT_MS_MIN);
-    assert_eq!(
-        known(&log),
-        (40..190).collect::<Vec<_>>(),
-        "active ones stay"
-    );
+    assert_eq!(known(&log), id_range(40..190), "active ones stay");
     assert_eq!(budget.active_removed(), 0);
     write(&mut log, 190..200, SILENT_MS_MIN);
-    assert_eq!(known(&log), (50..200).collect::<Vec<_>>(), "the hard limit");
+    assert_eq!(known(&log), id_range(50..200), "the hard limit");
     assert_eq!(budget.active_removed(), 10);
 }
 

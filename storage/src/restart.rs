@@ -205,19 +205,15 @@ impl Log {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::batch_builder::BatchBuilder;
-    use highwater_protocol::compression::Compression;
     use highwater_protocol::ids::{LeaderEpoch, Timestamp};
     use highwater_protocol::record_batch::stamp;
 
     use super::*;
-    use crate::testing::{partition, start_in};
+    use crate::testing::{one_record, partition, start_in};
     use crate::{AppendError, LogOptions};
 
     fn replicated(base: u64, epoch: u32) -> Vec<u8> {
-        let mut builder = BatchBuilder::new(Compression::None, None);
-        builder.push(Timestamp::from_millis(5), None, Some(b"value"), &[]);
-        let mut batch = builder.build().to_vec();
+        let mut batch = one_record(5, None, Some(b"value"));
         stamp(&mut batch, Offset::new(base), LeaderEpoch::new(epoch));
         batch
     }

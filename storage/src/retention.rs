@@ -106,32 +106,19 @@ mod tests {
             ..KEEP_ALL
         };
         assert_eq!(at(KEEP_ALL, &list, 1000, 40), None);
-        assert_eq!(at(by_time, &list, 60, 40), None);
-        assert_eq!(at(by_time, &list, 61, 40), Some(10));
-        assert_eq!(
-            at(by_time, &list, 75, 40),
-            Some(10),
-            "the second holds newer records"
-        );
-        assert_eq!(at(by_time, &list, 1000, 40), Some(40), "the last one too");
-        assert_eq!(
-            at(by_time, &list, 1000, 25),
-            Some(20),
-            "the high watermark holds"
-        );
-        let by_size = Policy {
-            retention_bytes: Some(250),
+        let timed = |now, high_watermark| at(by_time, &list, now, high_watermark);
+        assert_eq!(timed(60, 40), None);
+        assert_eq!(timed(61, 40), Some(10));
+        assert_eq!(timed(75, 40), Some(10), "the second holds newer records");
+        assert_eq!(timed(1000, 40), Some(40), "the last one too");
+        assert_eq!(timed(1000, 25), Some(20), "the high watermark holds");
+        let of_size = |bytes| Policy {
+            retention_bytes: Some(bytes),
             ..KEEP_ALL
         };
-        assert_eq!(
-            at(by_size, &list, 0, 40),
-            Some(10),
-            "what is left is at least the size"
-        );
-        let by_size = Policy {
-            retention_bytes: Some(0),
-            ..KEEP_ALL
-        };
+        let start = at(of_size(250), &list, 0, 40);
+        assert_eq!(start, Some(10), "what is left is at least the size");
+        let by_size = of_size(0);
         assert_eq!(at(by_size, &list, 0, 40), Some(40));
         assert_eq!(at(by_size, &list, 0, 39), Some(30));
         assert_eq!(at(by_size, &[], 0, 40), None);

@@ -2,20 +2,14 @@
 
 use std::path::Path;
 
-use highwater_protocol::batch_builder::BatchBuilder;
-use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::LeaderEpoch;
 use proptest::prelude::*;
 
 use super::ScrubNext::{Scrub, WaitUntil};
 use super::*;
 use crate::sim_disk::SimDisk;
-use crate::testing::{self, meta};
+use crate::testing::{self, meta, ms, one_record};
 use crate::{LogHealth, LogOptions};
-
-fn ms(millis: i64) -> Timestamp {
-    Timestamp::from_millis(millis)
-}
 
 fn sealed(partition: u32, base: u64, bytes: u64) -> SealedSegment {
     SealedSegment {
@@ -103,10 +97,8 @@ fn old_log(disk: &SimDisk) -> (Arc<Engine>, Arc<Log>) {
     let log = engine.create_log(meta(), LogOptions::default()).unwrap();
     for n in 0..4u8 {
         for m in 0..5 {
-            let mut builder = BatchBuilder::new(Compression::None, None);
-            builder.push(ms(m), None, Some(&[n; 400]), &[]);
-            log.append(&builder.build(), LeaderEpoch::new(3), ms(m))
-                .unwrap();
+            let batch = one_record(m, None, Some(&[n; 400]));
+            log.append(&batch, LeaderEpoch::new(3), ms(m)).unwrap();
         }
         if n < 3 {
             log.roll().unwrap();

@@ -3,14 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use highwater_protocol::batch_builder::BatchBuilder;
-use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, StartNumber, Timestamp};
+use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, StartNumber};
 
 use super::*;
 use crate::disk::FsDisk;
 use crate::sim_disk::{Dice, SimDisk};
-use crate::testing::{meta, simulated, start, start_in};
+use crate::testing::{meta, ms, one_record, simulated, start, start_in};
 use crate::{Durability, Engine, Log, LogOptions, RecoveryReport};
 
 fn data() -> &'static Path {
@@ -31,15 +29,22 @@ fn look(engine: &Engine) -> (SessionEvidence, Option<(Arc<Log>, RecoveryReport)>
     (engine.session_evidence(), log)
 }
 
+fn start_and_look(disk: &SimDisk) -> SessionEvidence {
+    look(&start(disk)).0
+}
+
+/// The same after a kill.
+fn restart_and_look(disk: &SimDisk) -> SessionEvidence {
+    disk.restart();
+    start_and_look(disk)
+}
+
 fn batch(tag: u8) -> Vec<u8> {
-    let mut builder = BatchBuilder::new(Compression::None, None);
-    builder.push(Timestamp::from_millis(5), None, Some(&[tag; 700]), &[]);
-    builder.build().to_vec()
+    one_record(5, None, Some(&[tag; 700]))
 }
 
 fn append(log: &Log, tag: u8) {
-    let now = Timestamp::from_millis(7);
-    log.append(&batch(tag), LeaderEpoch::new(1), now).unwrap();
+    log.append(&batch(tag), LeaderEpoch::new(1), ms(7)).unwrap();
 }
 
 fn epoch(number: u64) -> Option<BrokerEpoch> {
@@ -119,8 +124,7 @@ fn the_first_start_has_nothing_to_tell() {
 fn an_orderly_close_is_clean() {
     let disk = left_closed();
     disk.crash(&mut Dice::new(1));
-    let engine = start(&disk);
-    let (evidence, _) = look(&engine);
+    let evidence = start_and_look(&disk);
     assert_eq!(evidence.end, SessionEnd::Clean, "{evidence:?}");
     assert_eq!(evidence.last_broker_epoch, epoch(7));
     assert_eq!(evidence.doubt, None);
@@ -183,8 +187,7 @@ fn a_power_loss_is_unclean() {
     for seed in 0..20 {
         let disk = left_open();
         disk.crash(&mut Dice::new(seed));
-        let engine = start(&disk);
-        let (evidence, _) = look(&engine);
+        let evidence = start_and_look(&disk);
         assert_eq!(evidence.end, SessionEnd::Unclean);
         assert_eq!(evidence.last_broker_epoch, epoch(7));
         assert_eq!(evidence.doubt, Some(Doubt::OtherBoot));
@@ -247,7 +250,7 @@ fn a_marker_of_an_earlier_close_proves_nothing_about_a_later_life() {
         // With some seeds the log is now exactly as it was when it was closed.
         disk.crash(&mut Dice::new(seed));
         disk.plant(&marker, &old);
-        let (evidence, _) = look(&start(&disk));
+        let evidence = start_and_look(&disk);
         assert_eq!(evidence.end, SessionEnd::Unclean, "seed {seed}");
         assert_eq!(evidence.last_broker_epoch, epoch(8));
     }
@@ -259,10 +262,8 @@ fn a_marker_of_an_earlier_close_proves_nothing_about_a_later_life() {
 fn a_start_without_a_life_passes_on_what_it_found_and_nothing_better() {
     for clean in [true, false] {
         let disk = if clean { left_closed() } else { left_open() };
-        disk.restart();
-        let first = look(&start(&disk)).0.end;
-        disk.restart();
-        let (second, _) = look(&start(&disk));
+        let first = restart_and_look(&disk).end;
+        let second = restart_and_look(&disk);
         assert_eq!(first == SessionEnd::Clean, clean);
         assert_eq!(second.end, SessionEnd::ProcessCrash, "{second:?}");
         assert_eq!(second.last_broker_epoch, epoch(7));
@@ -272,8 +273,7 @@ fn a_start_without_a_life_passes_on_what_it_found_and_nothing_better() {
         let engine = start(&disk);
         engine.close().unwrap();
         drop(engine);
-        disk.restart();
-        let (third, _) = look(&start(&disk));
+        let third = restart_and_look(&disk);
         assert_eq!(third.end, SessionEnd::ProcessCrash, "{third:?}");
         assert_eq!(third.last_broker_epoch, epoch(7));
     }
@@ -283,8 +283,7 @@ fn a_start_without_a_life_passes_on_what_it_found_and_nothing_better() {
     assert_eq!(look(&engine).0.end, SessionEnd::Unclean);
     engine.close().unwrap();
     drop(engine);
-    disk.restart();
-    let (again, _) = look(&start(&disk));
+    let again = restart_and_look(&disk);
     assert_eq!(again.end, SessionEnd::Unclean, "closed in order since");
     assert_eq!(again.doubt, Some(Doubt::OtherBoot));
 }
@@ -390,17 +389,11 @@ fn registrations_that_never_led_to_a_life_are_named() {
     look(&engine);
     engine.begin_life(BrokerEpoch::new(8)).unwrap();
     drop(engine);
-    disk.restart();
-    drop(start_and_look(&disk));
-    disk.restart();
-    assert_eq!(start_and_look(&disk).abandoned_starts.len(), 1);
+    drop(restart_and_look(&disk));
+    assert_eq!(restart_and_look(&disk).abandoned_starts.len(), 1);
     // The start may have called `begin_life`, and the disk or a copy of it does not know.
     disk.crash(&mut Dice::new(1));
     assert_eq!(start_and_look(&disk).abandoned_starts, []);
-}
-
-fn start_and_look(disk: &SimDisk) -> SessionEvidence {
-    look(&start(disk)).0
 }
 
 #[test]
@@ -419,8 +412,7 @@ fn a_failed_sync_is_remembered_until_the_next_life() {
     assert!(matches!(evidence.doubt, Some(Doubt::Noted(_))));
     engine.begin_life(BrokerEpoch::new(8)).unwrap();
     drop(engine);
-    disk.restart();
-    let (evidence, _) = look(&start(&disk));
+    let evidence = restart_and_look(&disk);
     assert_eq!(evidence.end, SessionEnd::ProcessCrash, "{evidence:?}");
     assert_eq!(evidence.last_broker_epoch, epoch(8));
 }
@@ -438,8 +430,7 @@ fn a_failure_that_cannot_be_noted_takes_the_proof_away() {
             note(&disk, data(), &"a failed sync");
         }
         drop((log, engine));
-        disk.restart();
-        let (evidence, _) = look(&start(&disk));
+        let evidence = restart_and_look(&disk);
         assert_eq!(evidence.end, SessionEnd::Unclean);
         // On a disk that is only full, the registration is still known, and so is what was synced.
         let known = if is_dying {
@@ -498,7 +489,7 @@ fn a_log_that_cannot_be_opened_or_is_gone_is_no_orderly_end() {
     let disk = left_closed();
     disk.restart();
     disk.rename(&dir, Path::new("/data/elsewhere")).unwrap();
-    let (evidence, _) = look(&start(&disk));
+    let evidence = start_and_look(&disk);
     assert_eq!(evidence.doubt, Some(Doubt::NotAsClosed));
 }
 

@@ -131,15 +131,12 @@ fn records_in(shared: &Shared, dir: &Path) -> Result<u64, IoError> {
 
 #[cfg(test)]
 mod tests {
-
-    use highwater_protocol::batch_builder::BatchBuilder;
-    use highwater_protocol::compression::Compression;
-    use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+    use highwater_protocol::ids::{LeaderEpoch, Offset};
 
     use super::*;
     use crate::disk::Disk;
     use crate::sim_disk::{Dice, SimDisk};
-    use crate::testing::{partition, start};
+    use crate::testing::{ms, one_record, partition, start};
     use crate::{Log, LogHealth, LogOptions, OpenError};
 
     fn meta() -> PartitionMeta {
@@ -147,11 +144,8 @@ mod tests {
     }
 
     fn append(log: &Log, tag: u8) {
-        let mut builder = BatchBuilder::new(Compression::None, None);
-        builder.push(Timestamp::from_millis(1), None, Some(&[tag; 50]), &[]);
-        let now = Timestamp::from_millis(2);
-        log.append(&builder.build(), LeaderEpoch::new(1), now)
-            .unwrap();
+        let batch = one_record(1, None, Some(&[tag; 50]));
+        log.append(&batch, LeaderEpoch::new(1), ms(2)).unwrap();
         log.flush().unwrap();
     }
 

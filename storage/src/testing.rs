@@ -1,9 +1,11 @@
-//! Engines and partitions for the tests of this crate.
+//! Engines, partitions and batches for the tests of this crate.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
+use highwater_protocol::batch_builder::BatchBuilder;
+use highwater_protocol::compression::Compression;
+use highwater_protocol::ids::{PartitionId, Timestamp, TopicId, TopicName};
 
 use crate::sim_disk::SimDisk;
 use crate::{Background, Engine, EngineOptions, PartitionMeta};
@@ -21,6 +23,17 @@ pub(crate) fn partition(number: u32) -> PartitionMeta {
 /// The partition of a test that has only one.
 pub(crate) fn meta() -> PartitionMeta {
     partition(0)
+}
+
+pub(crate) fn ms(millis: i64) -> Timestamp {
+    Timestamp::from_millis(millis)
+}
+
+/// An uncompressed batch of one record.
+pub(crate) fn one_record(millis: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(Compression::None, None);
+    builder.push(ms(millis), key, value, &[]);
+    builder.build().to_vec()
 }
 
 fn manual() -> EngineOptions {

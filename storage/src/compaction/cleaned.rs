@@ -270,25 +270,22 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::ms;
 
     const DAY: i64 = 24 * 3600 * 1000;
-
-    fn at(millis: i64) -> Timestamp {
-        Timestamp::from_millis(millis)
-    }
 
     #[test]
     fn tombstones_wait_for_the_time_and_for_all_replicas() {
         let mut cleaned = Cleaned::default();
-        cleaned.on_pass(Offset::new(100), at(0), DAY);
-        cleaned.on_pass(Offset::new(200), at(1000), DAY);
+        cleaned.on_pass(Offset::new(100), ms(0), DAY);
+        cleaned.on_pass(Offset::new(200), ms(1000), DAY);
         assert_eq!(cleaned.clean_end().get(), 200);
-        assert_eq!(cleaned.tombstones_end(at(DAY), DAY).get(), 0, "not settled");
+        assert_eq!(cleaned.tombstones_end(ms(DAY), DAY).get(), 0, "not settled");
         assert!(cleaned.settle(Offset::new(150)));
         assert!(!cleaned.settle(Offset::new(120)), "never back");
-        assert_eq!(cleaned.tombstones_end(at(DAY - 1), DAY).get(), 0);
-        assert_eq!(cleaned.tombstones_end(at(DAY), DAY).get(), 100);
-        assert_eq!(cleaned.tombstones_end(at(DAY + 1000), DAY).get(), 150);
+        assert_eq!(cleaned.tombstones_end(ms(DAY - 1), DAY).get(), 0);
+        assert_eq!(cleaned.tombstones_end(ms(DAY), DAY).get(), 100);
+        assert_eq!(cleaned.tombstones_end(ms(DAY + 1000), DAY).get(), 150);
         assert_eq!(Cleaned::decode(&cleaned.encode()), Ok(cleaned));
     }
 
@@ -297,10 +294,10 @@ mod tests {
         let mut cleaned = Cleaned::default();
         assert_eq!(cleaned.settled_at(), None);
         for n in 1..=20 {
-            cleaned.on_pass(Offset::new(n * 100), at(n as i64), 0);
+            cleaned.on_pass(Offset::new(n * 100), ms(n as i64), 0);
             // The others are two passes behind.
             cleaned.settle(Offset::new((n * 100).saturating_sub(150)));
-            let settled = (n > 2).then(|| at(n as i64 - 2));
+            let settled = (n > 2).then(|| ms(n as i64 - 2));
             assert_eq!(cleaned.settled_at(), settled, "pass {n}");
         }
     }
@@ -312,7 +309,7 @@ mod tests {
         cleaned.settle(Offset::MAX);
         let every = DAY / 1000;
         for n in 1..=5000 {
-            let now = at(n * every);
+            let now = ms(n * every);
             cleaned.on_pass(Offset::new(n as u64), now, DAY);
             assert!(cleaned.passes.len() <= PASSES_MAX);
             let end = cleaned.tombstones_end(now, DAY).get() as i64;

@@ -189,12 +189,9 @@ impl Rules {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::batch_builder::BatchBuilder;
-    use highwater_protocol::compression::Compression;
-    use highwater_protocol::ids::Timestamp;
-
     use super::*;
     use crate::compaction::key_map::ENTRY_BYTES;
+    use crate::testing::one_record;
 
     #[test]
     fn the_keys_of_one_batch_take_bounded_memory() {
@@ -203,9 +200,7 @@ mod tests {
         assert!(keys.has_room(BATCH_RECORDS_MAX as usize));
         assert!(keys.entries() * ENTRY_BYTES <= 64 << 20);
 
-        let mut builder = BatchBuilder::new(Compression::None, None);
-        builder.push(Timestamp::from_millis(0), Some(b"key"), None, &[]);
-        let batch = builder.build();
+        let batch = one_record(0, Some(b"key"), None);
         let mut header = BatchHeader::parse(&batch).unwrap();
         assert!(open(&header, &batch).is_some());
         header.record_count = BATCH_RECORDS_MAX + 1;

@@ -86,11 +86,7 @@ fn run(ops: &[Op]) {
             Op::Sync => online = or_offline(harness.sync(), &log),
             Op::Roll => online = or_offline(log.roll(), &log),
             Op::Epoch => harness.model.epoch += 1,
-            Op::AssignEpoch => {
-                harness.model.epoch += 1;
-                let epoch = LeaderEpoch::new(harness.model.epoch);
-                online = or_offline(log.assign_epoch(epoch), &log);
-            }
+            Op::AssignEpoch => online = or_offline(harness.assign_next_epoch(), &log),
             Op::Truncate(percent) => {
                 let (start, end) = (harness.model.start, harness.model.end());
                 let to = start + (end - start) * percent / 100;
@@ -159,8 +155,7 @@ fn run(ops: &[Op]) {
             // S5: after a failure nothing becomes durable, and nothing is appended.
             let durable = log.durable_end();
             let epoch = LeaderEpoch::new(1000);
-            let now = Timestamp::from_millis(0);
-            let refused = log.append(&batch(1, 1, 0, 0), epoch, now).unwrap_err();
+            let refused = log.append(&batch(1, 1, 0, 0), epoch, ms(0)).unwrap_err();
             assert!(matches!(refused, AppendError::Offline { .. }));
             assert!(log.flush().is_err());
             assert_eq!(log.durable_end(), durable);
@@ -174,8 +169,7 @@ fn run(ops: &[Op]) {
 proptest! {
     #![proptest_config(ProptestConfig {
         max_shrink_iters: 2000,
-        failure_persistence: None,
-        ..ProptestConfig::default()
+        ..without_persistence()
     })]
 
     #[test]

@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 
 use highwater_protocol::control_batch::Control;
-use highwater_protocol::record::RecordIter;
 
 use super::compacted_transactions::Transactions;
 use super::*;
@@ -88,15 +87,20 @@ pub(super) struct Keyed {
     pub(super) pass: Option<Compaction>,
 }
 
+/// Every record is due for compaction at once.
+pub(super) fn eager(tombstone_retention_ms: i64) -> CompactionOptions {
+    CompactionOptions {
+        lag_min_ms: 0,
+        lag_max_ms: None,
+        dirty_millionths_min: 0,
+        tombstone_retention_ms,
+    }
+}
+
 fn keyed_options() -> LogOptions {
     LogOptions {
         segment_bytes: 4096,
-        compaction: Some(CompactionOptions {
-            lag_min_ms: 0,
-            lag_max_ms: None,
-            dirty_millionths_min: 0,
-            tombstone_retention_ms: RETENTION_MS,
-        }),
+        compaction: Some(eager(RETENTION_MS)),
         ..options()
     }
 }
@@ -131,6 +135,27 @@ impl Keyed {
         self.harness.log()
     }
 
+    pub(super) fn epoch(&self) -> LeaderEpoch {
+        LeaderEpoch::new(self.truth.epoch)
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        ms(self.truth.now)
+    }
+
+    /// Appends batches with these keys, and seals their segment.
+    #[track_caller]
+    pub(super) fn append_sealed(&mut self, batches: &[Vec<u64>]) {
+        self.append(batches).unwrap();
+        self.seal().unwrap();
+    }
+
+    #[track_caller]
+    pub(super) fn trim(&mut self, to: Offset) {
+        self.log().trim_prefix(to).unwrap();
+        self.truth.start = to.get();
+    }
+
     /// Appends batches with these keys; every third record is a tombstone.
     pub(super) fn append(&mut self, batches: &[Vec<u64>]) -> Result<(), AppendError> {
         for keys in batches {
@@ -138,8 +163,7 @@ impl Keyed {
             let stamp = producer_stamp(7, 0, self.truth.sequence);
             let producer = base.is_multiple_of(2).then_some(stamp);
             let batch = self.batch(producer, keys);
-            let epoch = LeaderEpoch::new(self.truth.epoch);
-            let now = Timestamp::from_millis(self.truth.now);
+            let (epoch, now) = (self.epoch(), self.now());
             let appended = self.log().append_idempotent(&batch, epoch, now)?;
             if producer.is_some() {
                 self.truth.sequence += keys.len() as u32;
@@ -155,8 +179,7 @@ impl Keyed {
         builder.set_producer(producer);
         for (key, offset) in keys.iter().zip(self.truth.end..) {
             let bytes = value_at(offset).map(|value| value.to_le_bytes().repeat(12));
-            let time = Timestamp::from_millis(self.truth.now);
-            builder.push(time, Some(&key.to_le_bytes()), bytes.as_deref(), &[]);
+            builder.push(self.now(), Some(&key.to_le_bytes()), bytes.as_deref(), &[]);
         }
         builder.build().to_vec()
     }
@@ -194,7 +217,7 @@ impl Keyed {
 
     fn input(&self, memory_bytes: usize) -> CompactionInput {
         CompactionInput {
-            now: Timestamp::from_millis(self.truth.now),
+            now: self.now(),
             stable_end: self.log().last_stable(self.log().durable_end()),
             high_watermark: self.log().durable_end(),
             memory_bytes,
@@ -218,7 +241,7 @@ impl Keyed {
         // A pass that is interrupted while it completes may have done so.
         let now = self.truth.now;
         self.truth.passes.push((u64::MAX, now));
-        let step = pass.step(bytes_max, Timestamp::from_millis(now))?;
+        let step = pass.step(bytes_max, ms(now))?;
         self.truth.passes.pop();
         match step {
             CompactionStep::Working { .. } => Ok(None),
@@ -292,35 +315,24 @@ impl Keyed {
         let (log, truth) = (self.log(), &self.truth);
         assert_eq!(log.end().get(), truth.end, "{context}");
         assert_eq!(log.log_start().get(), truth.start, "{context}");
-        let mut at = truth.start;
         let mut found = BTreeMap::new();
         let mut producers = Producers::default();
-        while at < truth.end {
-            let slice = log.read(Offset::new(at), log.end(), 3000).unwrap();
-            log.bring_in(&slice).unwrap();
-            for batch in Batches::new(&slice.records) {
-                let (header, bytes) = batch.unwrap();
-                verify_batch(bytes).unwrap();
-                self.check_place(&header, context);
-                if header.is_control {
-                    let Control::Marker(marker) = Control::parse(bytes).unwrap() else {
-                        panic!("only markers are written");
-                    };
-                    producers.end_transaction(&marker, header.base_offset, None);
-                    continue;
-                }
-                producers.record(&header, None);
-                let bytes = bytes::Bytes::copy_from_slice(bytes);
-                for record in RecordIter::new(bytes, Default::default()).unwrap() {
-                    let record = record.unwrap();
-                    let key = u64::from_le_bytes(record.key.unwrap()[..].try_into().unwrap());
-                    let number =
-                        |value: bytes::Bytes| u64::from_le_bytes(value[..8].try_into().unwrap());
-                    found.insert(record.offset.get(), (key, record.value.map(number)));
-                }
+        for (header, bytes) in read_batches(log, 3000, context) {
+            self.check_place(&header, context);
+            if header.is_control {
+                let Control::Marker(marker) = Control::parse(&bytes).unwrap() else {
+                    panic!("only markers are written");
+                };
+                producers.end_transaction(&marker, header.base_offset, None);
+                continue;
             }
-            assert!(slice.next.get() > at, "{context}: a read goes on");
-            at = slice.next.get();
+            producers.record(&header, None);
+            for record in records_of(&bytes) {
+                let key = u64::from_le_bytes(record.key.unwrap()[..].try_into().unwrap());
+                let number =
+                    |value: bytes::Bytes| u64::from_le_bytes(value[..8].try_into().unwrap());
+                found.insert(record.offset.get(), (key, record.value.map(number)));
+            }
         }
         found = found.split_off(&truth.start);
         let newest = truth.newest(truth.start);
@@ -360,11 +372,8 @@ impl Keyed {
     /// L4: a batch takes the place of whole batches of its epoch.
     fn check_place(&self, header: &BatchHeader, context: &str) {
         let (base, next) = (header.base_offset.get(), header.next_offset().get());
-        let covered = self
-            .truth
-            .batches
-            .iter()
-            .filter(|sent| sent.next > base && sent.base < next);
+        let batches = self.truth.batches.iter();
+        let covered = batches.filter(|sent| sent.next > base && sent.base < next);
         let covered: Vec<_> = covered.collect();
         let (first, last) = (covered.first().unwrap(), covered.last().unwrap());
         assert_eq!((first.base, last.next), (base, next), "{context}: L4");
@@ -377,7 +386,7 @@ impl Keyed {
 
     /// L4: a replica that is rebuilt from this log recognizes the same retries.
     fn check_last_batches(&self, rebuilt: &Producers, context: &str) {
-        let state = self.log().writer.lock().producers.state.clone();
+        let state = self.harness.state();
         let places = |producers: &Producers| -> Vec<_> {
             let known = producers.get(ProducerId::new(7));
             let batches = known.map_or(&[][..], |known| known.batches());
@@ -470,8 +479,7 @@ fn run(ops: &[Op]) {
             Op::Trim(percent) => {
                 let (start, end) = (keyed.truth.start, keyed.truth.end);
                 let to = start + (end - start) * percent / 99;
-                keyed.log().trim_prefix(Offset::new(to.min(end))).unwrap();
-                keyed.truth.start = to.min(end);
+                keyed.trim(Offset::new(to.min(end)));
                 keyed.note_durable();
             }
             Op::Truncate(percent) => {
@@ -518,8 +526,7 @@ fn run(ops: &[Op]) {
 proptest! {
     #![proptest_config(ProptestConfig {
         max_shrink_iters: 4000,
-        failure_persistence: None,
-        ..ProptestConfig::default()
+        ..without_persistence()
     })]
 
     #[test]

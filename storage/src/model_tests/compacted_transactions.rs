@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_protocol::control_batch::{Control, Marker};
-use highwater_protocol::record::RecordIter;
+use highwater_protocol::control_batch::Control;
 use highwater_protocol::record_batch::set_transactional;
-use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
+use highwater_protocol::transaction_record::TransactionVersion;
 
 use super::compacted::{Keyed, RETENTION_MS};
+use super::transactions::{ABORT, COMMIT, marker};
 use super::*;
 use crate::Permission;
 
@@ -62,8 +62,7 @@ impl Keyed {
         let stamp = producer_stamp(FIRST_ID + producer, epoch, sequence);
         let mut batch = self.batch(Some(stamp), keys);
         set_transactional(&mut batch);
-        let epoch = LeaderEpoch::new(self.truth.epoch);
-        let now = Timestamp::from_millis(self.truth.now);
+        let (epoch, now) = (self.epoch(), self.now());
         let log = self.log();
         let send = |permission| log.append_in_transaction(&batch, epoch, now, permission);
         let appended = match send(None) {
@@ -86,18 +85,9 @@ impl Keyed {
         let Some(known) = known.filter(|known| known.transaction().is_some()) else {
             return Ok(());
         };
-        let marker = Marker {
-            producer: ProducerId::new(FIRST_ID + producer),
-            epoch: ProducerEpoch::new(known.epoch().get() + 1),
-            result: if commits {
-                TransactionResult::Commit
-            } else {
-                TransactionResult::Abort
-            },
-            coordinator_epoch: LeaderEpoch::new(1),
-        };
-        let epoch = LeaderEpoch::new(self.truth.epoch);
-        let now = Timestamp::from_millis(self.truth.now);
+        let result = if commits { COMMIT } else { ABORT };
+        let marker = marker(FIRST_ID + producer, known.epoch().get() + 1, result);
+        let (epoch, now) = (self.epoch(), self.now());
         let version = TransactionVersion::Two;
         let appended = self.log().append_marker(&marker, version, epoch, now)?;
         let at = self.truth.end;
@@ -137,14 +127,12 @@ impl Keyed {
                 let is_out = producer.is_some_and(|id| left_out.contains(&id));
                 if header.is_control {
                     if let Control::Marker(marker) = Control::parse(bytes).unwrap()
-                        && marker.result == TransactionResult::Abort
+                        && marker.result == ABORT
                     {
                         left_out.remove(&marker.producer);
                     }
                 } else if !(header.is_transactional && is_out) {
-                    let bytes = bytes::Bytes::copy_from_slice(bytes);
-                    let records = RecordIter::new(bytes, Default::default()).unwrap();
-                    read.extend(records.map(|record| record.unwrap().offset.get()));
+                    read.extend(records_of(bytes).iter().map(|record| record.offset.get()));
                 }
             }
             at = slice.next.get();
@@ -174,9 +162,7 @@ impl Keyed {
 
     /// More records, and a pass over the finished segment.
     fn pass(&mut self, key: u64) {
-        self.append(&[vec![key], vec![key + 1], vec![key + 2]])
-            .unwrap();
-        self.seal().unwrap();
+        self.append_sealed(&[vec![key], vec![key + 1], vec![key + 2]]);
         self.truth.now += RETENTION_MS;
         self.compact().unwrap();
         self.check("after a pass");
@@ -190,18 +176,11 @@ impl Keyed {
 
     /// Offsets of the markers in the log.
     fn markers(&self) -> Vec<u64> {
-        let log = self.log();
-        let mut at = log.log_start();
-        let mut markers = Vec::new();
-        while at < log.end() {
-            let slice = log.read(at, log.end(), 1 << 20).unwrap();
-            for batch in Batches::new(&slice.records) {
-                let (header, _) = batch.unwrap();
-                markers.extend(header.is_control.then_some(header.base_offset.get()));
-            }
-            at = slice.next;
-        }
+        let batches = read_batches(self.log(), 1 << 20, "markers");
+        let markers = batches.iter().filter(|(header, _)| header.is_control);
         markers
+            .map(|(header, _)| header.base_offset.get())
+            .collect()
     }
 }
 
@@ -211,8 +190,7 @@ fn an_aborted_record_replaces_nothing() {
     let mut keyed = Keyed::new();
     keyed.append(&[vec![1, 2, 3]]).unwrap();
     keyed.write(0, &[1, 3, 2]).unwrap();
-    keyed.append(&[vec![4]]).unwrap();
-    keyed.seal().unwrap();
+    keyed.append_sealed(&[vec![4]]);
     assert!(!keyed.begin(1 << 20).unwrap(), "it is not decided");
     keyed.end(0, false).unwrap();
     keyed.flush().unwrap();

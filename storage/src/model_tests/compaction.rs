@@ -2,15 +2,14 @@
 
 use highwater_protocol::record_batch::set_producer;
 
-use super::compacted::{Keyed, RETENTION_MS, Truth};
+use super::compacted::{Keyed, RETENTION_MS, Truth, eager};
 use super::*;
 use crate::{CompactionStep, layout};
 
 /// Appends more records, finishes their segment and compacts the log. Tombstones that were compacted before expire.
 pub(super) fn go_on(keyed: &mut Keyed, keys: &[u64]) {
     let batches: Vec<_> = keys.iter().map(|key| vec![*key]).collect();
-    keyed.append(&batches).unwrap();
-    keyed.seal().unwrap();
+    keyed.append_sealed(&batches);
     keyed.truth.now += RETENTION_MS;
     keyed.compact().unwrap().unwrap();
     keyed.settle();
@@ -31,10 +30,7 @@ fn value_and_tombstone(key: u64) -> Vec<u64> {
 #[test]
 fn a_value_beside_its_tombstone_stays_deleted() {
     let mut keyed = Keyed::new();
-    keyed
-        .append(&[vec![8, 8, 8], value_and_tombstone(5)])
-        .unwrap();
-    keyed.seal().unwrap();
+    keyed.append_sealed(&[vec![8, 8, 8], value_and_tombstone(5)]);
     let report = keyed.compact().unwrap().unwrap();
     assert_eq!((report.clean_end.get(), report.records_removed), (6, 3));
     keyed.settle();
@@ -50,8 +46,7 @@ fn tombstones_wait_for_the_slowest_replica() {
     let mut keyed = Keyed::new();
     keyed.append(&[value_and_tombstone(5)]).unwrap();
     for round in 0..4 {
-        keyed.append(&[vec![99, 98, 97]]).unwrap();
-        keyed.seal().unwrap();
+        keyed.append_sealed(&[vec![99, 98, 97]]);
         keyed.truth.now += RETENTION_MS;
         keyed.compact().unwrap();
         keyed.check("nobody else has compacted");
@@ -60,6 +55,13 @@ fn tombstones_wait_for_the_slowest_replica() {
     keyed.settle();
     go_on(&mut keyed, &[1, 2, 3]);
     assert!(!first_batch_has_records(&keyed));
+}
+
+#[track_caller]
+fn assert_cut_is_refused(keyed: &Keyed, to: u64) {
+    let refused = keyed.log().truncate_suffix(Offset::new(to)).unwrap_err();
+    let is_out_of_range = matches!(refused, StorageError::OutOfRange { .. });
+    assert!(is_out_of_range, "{refused}");
 }
 
 /// A replica dropped a value because of a newer one. If an unclean election cuts that off, the replica has neither.
@@ -74,11 +76,7 @@ fn a_log_is_never_cut_below_the_records_that_replaced_others() {
     let clean_end = report.clean_end.get();
     keyed.append(&[vec![4]]).unwrap();
     for to in 0..clean_end {
-        let refused = keyed.log().truncate_suffix(Offset::new(to)).unwrap_err();
-        assert!(
-            matches!(refused, StorageError::OutOfRange { .. }),
-            "{refused}"
-        );
+        assert_cut_is_refused(&keyed, to);
         keyed.check("nothing was cut");
     }
     let end = keyed.log().truncate_suffix(report.clean_end).unwrap();
@@ -113,11 +111,7 @@ fn a_settled_end_beyond_the_log_ends_with_the_next_leader() {
     keyed.append(&[vec![1], vec![2], vec![3]]).unwrap();
     keyed.flush().unwrap();
     keyed.log().settle_at(Offset::new(100)).unwrap();
-    let refused = keyed.log().truncate_suffix(Offset::new(2)).unwrap_err();
-    assert!(
-        matches!(refused, StorageError::OutOfRange { .. }),
-        "{refused}"
-    );
+    assert_cut_is_refused(&keyed, 2);
     keyed.reopen(None, "being filled");
     assert_eq!(keyed.log().settled_end(), Offset::new(100));
     keyed.log().assign_epoch(LeaderEpoch::new(2)).unwrap();
@@ -135,32 +129,28 @@ fn a_pass_undoes_nothing_that_happens_beside_it() {
             let mut keyed = Keyed::new();
             for _ in 0..3 {
                 let batches: Vec<_> = (0..12).map(|n| vec![n % 4, n % 3]).collect();
-                keyed.append(&batches).unwrap();
-                keyed.seal().unwrap();
+                keyed.append_sealed(&batches);
             }
             keyed.append(&[vec![1, 2, 3]]).unwrap();
             assert!(keyed.begin(1 << 20).unwrap());
             for step in 0.. {
                 if step == interrupt_at {
-                    let (log, truth) = (Arc::clone(keyed.log()), &mut keyed.truth);
+                    let log = Arc::clone(keyed.log());
                     match what {
-                        0 => {
-                            truth.start = 30;
-                            log.trim_prefix(Offset::new(30)).unwrap();
-                        }
+                        0 => keyed.trim(Offset::new(30)),
                         1 => {
                             // Once the pass relies on its last batch, only what follows it can go.
                             let cut = |to| log.truncate_suffix(Offset::new(to));
-                            truth.cut(cut(70).or_else(|_| cut(72)).unwrap().get());
+                            keyed.truth.cut(cut(70).or_else(|_| cut(72)).unwrap().get());
                         }
                         _ => {
                             log.restart_at(Offset::new(5)).unwrap();
-                            *truth = Truth::beginning_at(5);
+                            keyed.truth = Truth::beginning_at(5);
                         }
                     }
                 }
+                let now = keyed.now();
                 let pass = keyed.pass.as_mut().unwrap();
-                let now = Timestamp::from_millis(keyed.truth.now);
                 if !matches!(pass.step(200, now).unwrap(), CompactionStep::Working { .. }) {
                     break;
                 }
@@ -182,16 +172,14 @@ fn a_kill_during_a_copy_of_trimmed_segments_costs_nothing() {
             let mut keyed = Keyed::new();
             for segment in 0..3 {
                 let batches: Vec<_> = (0..5).map(|n| vec![segment * 10 + n, 50 + n]).collect();
-                keyed.append(&batches).unwrap();
-                keyed.seal().unwrap();
+                keyed.append_sealed(&batches);
             }
             keyed.append(&[vec![1, 2, 3]]).unwrap();
             assert!(keyed.begin(1 << 20).unwrap());
             for _ in 0..interrupt_at {
                 keyed.step(200).unwrap();
             }
-            keyed.log().trim_prefix(Offset::new(trim_to)).unwrap();
-            keyed.truth.start = trim_to;
+            keyed.trim(Offset::new(trim_to));
             unfinished += u32::from(keyed.pass.is_some());
             for _ in 0..2 {
                 keyed.reopen(None, &context);
@@ -220,8 +208,7 @@ fn a_filler_covers_one_leader_epoch() {
 fn a_reader_with_an_old_list_of_segments_finds_the_new_ones() {
     let mut keyed = Keyed::new();
     let batches: Vec<_> = (0..40).map(|n| vec![n % 4, n % 3]).collect();
-    keyed.append(&batches).unwrap();
-    keyed.seal().unwrap();
+    keyed.append_sealed(&batches);
     keyed.reopen(None, "nothing is mapped");
     let old = keyed.log().segment_list();
     let before = keyed
@@ -253,12 +240,11 @@ fn tombstones_behind_an_unreadable_batch_stay() {
     unreadable[22] |= 4;
     set_producer(&mut unreadable, None);
     verify_batch(&unreadable).unwrap();
-    let (epoch, now) = (LeaderEpoch::new(1), Timestamp::from_millis(0));
-    keyed.log().append(&unreadable, epoch, now).unwrap();
+    append_to(keyed.log(), &unreadable).unwrap();
     // Batches with a value and a tombstone; then keys that do not come again.
     let keyed_batch = |key: u64, value: Option<&[u8]>| {
         let mut builder = BatchBuilder::new(Compression::Lz4, None);
-        builder.push(now, Some(&key.to_le_bytes()), value, &[]);
+        builder.push(ms(0), Some(&key.to_le_bytes()), value, &[]);
         builder.build()
     };
     for (key, value) in [
@@ -267,8 +253,7 @@ fn tombstones_behind_an_unreadable_batch_stay() {
         (2, Some(b"v")),
         (3, Some(b"v")),
     ] {
-        let batch = keyed_batch(key, value);
-        keyed.log().append(&batch, epoch, now).unwrap();
+        append_to(keyed.log(), &keyed_batch(key, value)).unwrap();
     }
     let mut report = None;
     for round in 10..13 {
@@ -276,8 +261,7 @@ fn tombstones_behind_an_unreadable_batch_stay() {
         keyed.truth.now += RETENTION_MS;
         report = keyed.compact().unwrap();
         keyed.settle();
-        let batch = keyed_batch(round, None);
-        keyed.log().append(&batch, epoch, now).unwrap();
+        append_to(keyed.log(), &keyed_batch(round, None)).unwrap();
     }
     assert_eq!(report.unwrap().unreadable_batches, 1);
     let log = keyed.log();
@@ -296,23 +280,20 @@ fn tombstones_behind_an_unreadable_batch_stay() {
 fn a_log_without_new_records_is_not_due_again() {
     fn is_due(keyed: &Keyed) -> bool {
         let log = keyed.log();
-        let dirt = log.dirt(Timestamp::from_millis(keyed.truth.now), log.durable_end());
+        let dirt = log.dirt(keyed.now(), log.durable_end());
         dirt.unwrap().is_due
     }
     let mut keyed = Keyed::new();
-    keyed.append(&[vec![1, 2], vec![3, 4]]).unwrap();
-    keyed.seal().unwrap();
+    keyed.append_sealed(&[vec![1, 2], vec![3, 4]]);
     keyed.compact().unwrap().unwrap();
     assert!(keyed.compact().unwrap().is_none());
     assert!(!is_due(&keyed));
-    keyed.append(&[vec![5], vec![6]]).unwrap();
-    keyed.seal().unwrap();
+    keyed.append_sealed(&[vec![5], vec![6]]);
     assert!(is_due(&keyed));
     keyed.compact().unwrap().unwrap();
     assert!(keyed.compact().unwrap().is_none());
     assert!(!is_due(&keyed));
-    keyed.append(&[vec![7]]).unwrap();
-    keyed.seal().unwrap();
+    keyed.append_sealed(&[vec![7]]);
     assert!(is_due(&keyed));
 }
 
@@ -348,8 +329,7 @@ fn a_full_disk_ends_a_pass_and_nothing_else() {
         let batches: Vec<_> = (0..30)
             .map(|n| vec![n % 7, n % 5, round * 100 + n])
             .collect();
-        keyed.append(&batches).unwrap();
-        keyed.seal().unwrap();
+        keyed.append_sealed(&batches);
     }
     let mut refused = 0;
     for free in (0..40_000).step_by(100) {
@@ -400,15 +380,10 @@ fn nothing_is_compacted_before_the_directory_says_so() {
     let mut harness = Harness::new();
     let compact = |harness: &Harness| {
         let mut options = options();
-        options.compaction = Some(crate::CompactionOptions {
-            lag_min_ms: 0,
-            lag_max_ms: None,
-            dirty_millionths_min: 0,
-            tombstone_retention_ms: 0,
-        });
+        options.compaction = Some(eager(0));
         harness.log().set_options(options);
         let input = crate::CompactionInput {
-            now: Timestamp::from_millis(0),
+            now: ms(0),
             stable_end: harness.log().durable_end(),
             high_watermark: harness.log().durable_end(),
             memory_bytes: 0,
@@ -416,32 +391,23 @@ fn nothing_is_compacted_before_the_directory_says_so() {
         harness.log().begin_compaction(&input).unwrap().is_some()
     };
     harness.append(3, 2, 500).unwrap();
-    harness.log().roll().unwrap();
-    harness.engine().run_pending();
+    harness.seal();
     let seal = harness.log().segment_list()[0].seal().unwrap();
     assert!(matches!(seal.log_checksum, crate::LogChecksum::Crc32(_)));
     assert!(!compact(&harness));
-    let version = |harness: &Harness| {
-        let file = harness
-            .disk
-            .content(&Path::new("/data").join(layout::IDENTITY));
-        file.unwrap()[4]
-    };
+    let identity = Path::new("/data").join(layout::IDENTITY);
+    let version = |harness: &Harness| harness.disk.content(&identity).unwrap()[4];
     assert_eq!(version(&harness), 1);
     for _ in 0..2 {
         harness.engine().allow_compaction().unwrap();
         assert_eq!(version(&harness), 2);
-        harness.kill();
-        harness.open().unwrap();
+        harness.restart();
     }
     assert!(compact(&harness));
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(without_persistence())]
 
     /// One flipped byte in any file of a compacted log: the log opens with all of its records, or is refused.
     #[test]
@@ -454,13 +420,7 @@ proptest! {
         }
         keyed.flush().unwrap();
         keyed.harness.kill();
-        let disk = &keyed.harness.disk;
-        let mut files = disk.files();
-        files.retain(|path| path.starts_with(dir()) && !disk.content(path).unwrap().is_empty());
-        let path = &files[file as usize % files.len()];
-        let length = disk.content(path).unwrap().len();
-        disk.corrupt(path, place as usize % length, flip).unwrap();
-        let name = path.file_name().unwrap().to_str().unwrap();
+        let name = corrupt_any_file(&keyed.harness.disk, file, place, flip);
         let is_log = name.ends_with(".log");
         match keyed.harness.open() {
             Err(OpenError::PartitionMeta { .. }) => prop_assert_eq!(name, "partition.toml"),
@@ -470,7 +430,7 @@ proptest! {
             Ok(_) if is_log => {}
             Ok(_) => {
                 keyed.harness.kill();
-                keyed.recover(name);
+                keyed.recover(&name);
             }
         }
     }
@@ -480,11 +440,10 @@ proptest! {
 #[test]
 fn a_step_counts_the_bytes_that_it_decompresses() {
     let mut keyed = Keyed::new();
-    let (epoch, now) = (LeaderEpoch::new(1), Timestamp::from_millis(0));
     for key in 0..=10 {
         let mut builder = BatchBuilder::new(Compression::Zstd, None);
-        builder.push(now, Some(&[key]), Some(&vec![0; 100_000]), &[]);
-        keyed.log().append(&builder.build(), epoch, now).unwrap();
+        builder.push(ms(0), Some(&[key]), Some(&vec![0; 100_000]), &[]);
+        append_to(keyed.log(), &builder.build()).unwrap();
     }
     keyed.seal().unwrap();
     assert!(keyed.begin(1 << 20).unwrap());

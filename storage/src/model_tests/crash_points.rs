@@ -16,10 +16,7 @@ fn scripted(harness: &mut Harness) -> bool {
         harness.engine().allow_compaction()?;
         harness.begin_transaction(10)?;
         harness.begin_transaction(11)?;
-        harness.model.epoch += 1;
-        harness
-            .log()
-            .assign_epoch(LeaderEpoch::new(harness.model.epoch))?;
+        harness.assign_next_epoch()?;
         harness.append(2, 1, 300)?;
         harness.abort(10)?;
         harness.flush()?;
@@ -74,15 +71,13 @@ fn a_crash_at_every_operation_of_a_run_is_recovered_from() {
             let report = harness.recover(&context);
             // S2: a second recovery gives the same result and truncates nothing.
             let end = harness.model.end();
-            harness.kill();
-            let again = harness.open().unwrap();
+            let again = harness.restart();
             assert_eq!(again.end.get(), end, "{context}: {report:?} {again:?}");
             assert_eq!(again.cut_bytes, 0, "{context}");
             harness.check_recovered(&context);
             // The log is usable.
             harness.model.epoch += 5;
-            harness.append(2, 2, 300).unwrap();
-            harness.flush().unwrap();
+            harness.append_flushed(2, 2, 300);
             harness.check(&context);
         }
     }
@@ -121,10 +116,8 @@ fn a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch() 
         harness.append(3, 2, 200).unwrap();
         harness.model.epoch += 1;
         harness.append(3, 2, 200).unwrap();
-        harness.log().roll().unwrap();
-        harness.engine().run_pending();
-        harness.append(2, 1, 200).unwrap();
-        harness.flush().unwrap();
+        harness.seal();
+        harness.append_flushed(2, 1, 200);
         harness
     };
     let cut = |harness: &mut Harness| harness.truncate(4);
@@ -150,9 +143,7 @@ fn a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch() 
 #[test]
 fn a_segment_that_finds_no_space_hides_no_records() {
     let prepare = || {
-        let mut harness = Harness::new();
-        harness.append(2, 2, 1000).unwrap();
-        harness.flush().unwrap();
+        let harness = Harness::with_flushed(2, 2, 1000);
         harness.leave_free(0);
         harness
     };

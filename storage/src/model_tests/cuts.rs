@@ -83,8 +83,7 @@ fn a_cut_for_which_the_disk_has_no_room_changes_nothing() {
     harness.disk.set_capacity(None);
     harness.truncate(kept.end.get()).unwrap();
     harness.check("cut");
-    harness.append(1, 1, 10).unwrap();
-    harness.flush().unwrap();
+    harness.append_flushed(1, 1, 10);
     harness.crash(&mut Dice::new(100));
     harness.recover("later");
 }
@@ -97,8 +96,7 @@ fn a_cut_within_an_epoch_needs_its_space_before_it_begins() {
     harness.model.epoch += 1;
     harness.append(2, 1, 100).unwrap();
     let kept = harness.log().position();
-    harness.append(2, 1, 100).unwrap();
-    harness.flush().unwrap();
+    harness.append_flushed(2, 1, 100);
     let used = harness.disk.used_bytes();
     // From no space at all to space for some of the files.
     for free in 0..400 {
@@ -151,10 +149,8 @@ fn an_append_beside_a_trim_to_the_end_keeps_its_file() {
     let log = Arc::clone(harness.log());
     let (done, appended) = std::sync::mpsc::channel();
     harness.disk.before_removal(move || {
-        let appending = std::thread::spawn(move || {
-            let (batch, now) = (batch(1, 1, 0, 0), Timestamp::from_millis(0));
-            done.send(log.append(&batch, LeaderEpoch::new(1), now))
-        });
+        let append = move || done.send(append_to(&log, &batch(1, 1, 0, 0)));
+        let appending = std::thread::spawn(append);
         // The trim may block the append until the file is removed.
         let deadline = Instant::now() + Duration::from_millis(100);
         while !appending.is_finished() && Instant::now() < deadline {
@@ -163,8 +159,7 @@ fn an_append_beside_a_trim_to_the_end_keeps_its_file() {
     });
     harness.trim(1).unwrap();
     appended.recv().unwrap().unwrap();
-    harness.kill();
-    let report = harness.open().unwrap();
+    let report = harness.restart();
     assert_eq!(report.end.get(), 2);
 }
 
@@ -172,12 +167,9 @@ fn an_append_beside_a_trim_to_the_end_keeps_its_file() {
 #[test]
 fn a_cut_does_not_shorten_a_file_whose_evicted_map_has_a_reader() {
     for is_held in [false, true] {
-        let mut harness = Harness::new();
-        harness.append(4, 1, 100).unwrap();
-        harness.flush().unwrap();
+        let mut harness = Harness::with_flushed(4, 1, 100);
         // A segment keeps its map while it is being written.
-        harness.crash(&mut Dice::new(1));
-        harness.open().unwrap();
+        harness.reboot(1);
         let log = Arc::clone(harness.log());
         let slice = log.read(Offset::ZERO, log.end(), 1 << 20).unwrap();
         let read_bytes = slice.records.len() as u64;

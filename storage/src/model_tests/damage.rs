@@ -10,8 +10,7 @@ fn mixed_log() -> Harness {
     }
     harness.flush().unwrap();
     harness.engine().run_pending();
-    harness.append(2, 2, 400).unwrap();
-    harness.flush().unwrap();
+    harness.append_flushed(2, 2, 400);
     harness.append(3, 2, 400).unwrap();
     harness
 }
@@ -127,12 +126,8 @@ fn a_batch_of_an_earlier_epoch_is_not_taken_behind_one_of_a_later() {
         let path = dir().join(format!("{:020}.log", 0));
         harness.kill();
         let last = harness.model.batches.pop().unwrap();
-        let before: usize = harness
-            .model
-            .batches
-            .iter()
-            .map(|one| one.bytes.len())
-            .sum();
+        let batches = harness.model.batches.iter();
+        let before: usize = batches.map(|one| one.bytes.len()).sum();
         harness.disk.corrupt(&path, before + 15, 3 ^ 1).unwrap();
         if synced {
             // Without these files, recovery also reads the data before the recovery point.
@@ -158,10 +153,7 @@ fn a_batch_of_an_earlier_epoch_is_not_taken_behind_one_of_a_later() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(without_persistence())]
 
     /// One flipped byte anywhere: the log opens with everything that was synced, or is refused. Damage to a file that
     /// is a cache or a hint changes nothing.
@@ -169,16 +161,7 @@ proptest! {
     fn one_bad_byte_never_loses_what_had_been_synced(file in any::<u32>(), place in any::<u32>(), flip in 1u8..) {
         let mut harness = mixed_log();
         harness.kill();
-        let files: Vec<_> = harness
-            .disk
-            .files()
-            .into_iter()
-            .filter(|path| path.starts_with(dir()) && !harness.disk.content(path).unwrap().is_empty())
-            .collect();
-        let path = &files[file as usize % files.len()];
-        let length = harness.disk.content(path).unwrap().len();
-        harness.disk.corrupt(path, place as usize % length, flip).unwrap();
-        let name = path.file_name().unwrap().to_str().unwrap();
+        let name = corrupt_any_file(&harness.disk, file, place, flip);
         match harness.open() {
             Err(OpenError::PartitionMeta { .. }) => prop_assert_eq!(name, "partition.toml"),
             Err(OpenError::Damaged(_)) => prop_assert!(name.ends_with(".log"), "{}", name),
@@ -189,7 +172,7 @@ proptest! {
             }
             Ok(_) => {
                 let end = harness.model.end();
-                harness.check_recovered(name);
+                harness.check_recovered(&name);
                 prop_assert_eq!(harness.model.end(), end, "{}", name);
             }
         }

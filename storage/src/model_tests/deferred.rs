@@ -24,9 +24,7 @@ fn crash_at_every_operation(run: impl Fn(&mut Harness) -> Outcome) {
 }
 
 fn append_in_new_epoch(harness: &mut Harness) -> Outcome {
-    harness.model.epoch += 1;
-    let epoch = LeaderEpoch::new(harness.model.epoch);
-    harness.log().assign_epoch(epoch)?;
+    harness.assign_next_epoch()?;
     harness.append(1, 2, 100)?;
     Ok(harness.sync()?)
 }
@@ -49,9 +47,7 @@ fn epochs_are_durable_before_the_recovery_point_passes_them() {
 fn trimming_leaves_no_outdated_epochs() {
     for is_full in [false, true] {
         for step in 0.. {
-            let mut harness = Harness::new();
-            harness.append(1, 2, 100).unwrap();
-            harness.flush().unwrap();
+            let mut harness = Harness::with_flushed(1, 2, 100);
             // The second slot of the checkpoint has its space.
             harness.trim(1).unwrap();
             harness.flush().unwrap();
@@ -62,8 +58,7 @@ fn trimming_leaves_no_outdated_epochs() {
             }
             disk.lose_power_at(disk.operations() + step);
             let is_whole = harness.trim(4).is_ok();
-            harness.crash(&mut Dice::new(step));
-            harness.open().unwrap();
+            harness.reboot(step);
             let found = harness.log().position();
             assert_eq!(found.end.get(), 4);
             let may_be_unknown = is_full && found.start == found.end;
@@ -102,35 +97,35 @@ fn an_epoch_without_records_is_written_in_the_background() {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
     };
-    let now = Timestamp::from_millis(1);
-    log.append(&batch(1, 1, 1, 1), LeaderEpoch::new(1), now)
+    log.append(&batch(1, 1, 1, 1), LeaderEpoch::new(1), ms(1))
         .unwrap();
     until_written(1);
     log.assign_epoch(LeaderEpoch::new(2)).unwrap();
     until_written(2);
 }
 
+/// Opens the log with a file that has one more epoch, whose records were lost. Returns the epochs in the file afterwards.
+fn open_with_lost_epoch(harness: &mut Harness, mut epochs: EpochCache) -> Option<EpochCache> {
+    epochs.assign(LeaderEpoch::new(5), Offset::new(9));
+    let path = dir().join(crate::layout::LEADER_EPOCHS);
+    harness.disk.plant(&path, &epochs.encode());
+    harness.open().unwrap();
+    EpochCache::read(&harness.disk, &path).unwrap()
+}
+
 #[test]
 fn a_start_does_not_defer_files_that_would_mislead_the_next_one() {
-    let mut harness = Harness::new();
-    harness.append(1, 2, 100).unwrap();
-    harness.flush().unwrap();
+    let mut harness = Harness::with_flushed(1, 2, 100);
     let epochs = harness.log().epochs.read().clone();
     harness.crash(&mut Dice::new(1));
-    let mut with_lost = epochs.clone();
-    with_lost.assign(LeaderEpoch::new(5), Offset::new(9));
-    let path = dir().join(crate::layout::LEADER_EPOCHS);
-    harness.disk.plant(&path, &with_lost.encode());
-    harness.open().unwrap();
-    let written = EpochCache::read(&harness.disk, &path).unwrap();
+    let written = open_with_lost_epoch(&mut harness, epochs.clone());
     assert_eq!(written, Some(epochs));
 
     // After a kill, a log start may be in the page cache alone.
     harness.trim(1).unwrap();
     harness.flush().unwrap();
     let sequence = harness.log().sync.lock().checkpoint.sequence;
-    harness.kill();
-    harness.open().unwrap();
+    harness.restart();
     assert!(harness.log().sync.lock().checkpoint.sequence > sequence);
 }
 
@@ -138,25 +133,17 @@ fn a_start_does_not_defer_files_that_would_mislead_the_next_one() {
 fn a_start_replaces_lost_epochs_even_in_a_log_without_segments() {
     let mut harness = Harness::new();
     harness.crash(&mut Dice::new(1));
-    let mut with_lost = EpochCache::default();
-    with_lost.assign(LeaderEpoch::new(5), Offset::new(9));
-    let path = dir().join(crate::layout::LEADER_EPOCHS);
-    harness.disk.plant(&path, &with_lost.encode());
-    harness.open().unwrap();
+    let written = open_with_lost_epoch(&mut harness, EpochCache::default());
     assert!(harness.log().segment_list().is_empty());
-    let written = EpochCache::read(&harness.disk, &path).unwrap();
     assert_eq!(written, Some(EpochCache::default()));
 }
 
 #[test]
 fn a_start_keeps_a_little_allocated_space() {
-    let mut harness = Harness::new();
-    harness.append(1, 2, 100).unwrap();
-    harness.flush().unwrap();
+    let mut harness = Harness::with_flushed(1, 2, 100);
     let path = dir().join(format!("{:020}.log", 0));
     let allocated = harness.disk.content(&path).unwrap().len();
-    harness.crash(&mut Dice::new(1));
-    harness.open().unwrap();
+    harness.reboot(1);
     assert!(harness.log().size_bytes() < allocated as u64);
     assert_eq!(harness.disk.content(&path).unwrap().len(), allocated);
     append_in_new_epoch(&mut harness).unwrap();
@@ -186,7 +173,7 @@ pub(super) fn create(engine: &Engine, metas: &[PartitionMeta]) -> Result<(), Sto
 
 pub(super) fn write_one(log: &Log) -> Outcome {
     let epoch = log.latest_epoch().unwrap_or_default();
-    log.append(&batch(1, 1, 1, 1), epoch, Timestamp::from_millis(1))?;
+    log.append(&batch(1, 1, 1, 1), epoch, ms(1))?;
     log.sync()?;
     Ok(())
 }
@@ -241,9 +228,7 @@ fn a_first_record_survives_a_crash_at_any_step_from_the_creation_on() {
 
 #[test]
 fn an_emptied_first_segment_is_damage() {
-    let mut harness = Harness::new();
-    harness.append(1, 2, 100).unwrap();
-    harness.flush().unwrap();
+    let mut harness = Harness::with_flushed(1, 2, 100);
     harness.crash(&mut Dice::new(1));
     harness
         .disk

@@ -160,9 +160,7 @@ fn the_tombstones_of_a_quiet_log_expire_in_one_pass() {
     assert_eq!(world.readable(), [0, 1]);
     world.wait(2 * TICK);
     assert_eq!(world.readable(), [1]);
-    let dirt = world
-        .log()
-        .dirt(Timestamp::from_millis(FAR_AHEAD), Offset::MAX);
+    let dirt = world.log().dirt(ms(FAR_AHEAD), Offset::MAX);
     assert!(!dirt.unwrap().is_due);
 }
 
@@ -204,7 +202,7 @@ fn a_lower_size_frees_the_space_of_one_large_segment() {
 /// A log of one segment, trimmed past the only batch of a producer, and that batch.
 fn trimmed_past_a_producer() -> (World, Vec<u8>) {
     let world = World::new(keep_all());
-    let (log, now) = (world.log(), Timestamp::from_millis(1));
+    let (log, now) = (world.log(), ms(1));
     let first = batch_of(Some(producer_stamp(7, 0, 0)), 1, 100, 1, 0);
     log.append(&first, LeaderEpoch::new(1), now).unwrap();
     for epoch in 1..=4 {
@@ -216,7 +214,7 @@ fn trimmed_past_a_producer() -> (World, Vec<u8>) {
 }
 
 fn is_recognized(world: &World, retry: &[u8]) -> bool {
-    let (epoch, now) = (LeaderEpoch::new(4), Timestamp::from_millis(1));
+    let (epoch, now) = (LeaderEpoch::new(4), ms(1));
     let appended = world.log().append_idempotent(retry, epoch, now);
     appended.unwrap().is_duplicate()
 }
@@ -232,7 +230,7 @@ fn producers_outlive_the_copy_of_a_trimmed_segment() {
         world.harness.disk.lose_file(&path);
     }
     world.restart(None);
-    let now = Timestamp::from_millis(1);
+    let now = ms(1);
     finish(world.log().begin_reclaim(now).unwrap(), now);
     assert!(world.log().size_bytes() < 300);
     assert!(world.log().reclaimable().is_none());
@@ -242,7 +240,7 @@ fn producers_outlive_the_copy_of_a_trimmed_segment() {
 
 #[test]
 fn a_crash_at_every_operation_of_the_copy_of_a_trimmed_segment_is_recovered_from() {
-    let now = Timestamp::from_millis(1);
+    let now = ms(1);
     let reclaim = |world: &World| -> Result<(), StorageError> {
         let mut pass = world.log().begin_reclaim(now)?.unwrap();
         while let crate::CompactionStep::Working(_) = pass.step(1000, now)? {}
@@ -275,7 +273,7 @@ fn an_open_transaction_outlives_the_expiry_of_the_whole_log() {
         keyed.write(0, &[1, 2]).unwrap();
         keyed.flush().unwrap();
         keyed.log().set_options(deleting());
-        let (later, end) = (Timestamp::from_millis(1000), keyed.log().end());
+        let (later, end) = (ms(1000), keyed.log().end());
         let outcome = keyed.log().apply_retention(later, end).unwrap();
         assert_eq!(outcome.log_start, end);
         keyed.truth.start = end.get();

@@ -1,5 +1,7 @@
 //! Failing syncs and full disks.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use super::*;
 
 #[test]
@@ -14,26 +16,21 @@ fn a_disk_that_goes_on_failing_poisons_the_log_as_well() {
 }
 
 fn failed_sync(fail: fn(&SimDisk)) {
-    let mut harness = Harness::new();
-    harness.append(3, 2, 300).unwrap();
-    harness.flush().unwrap();
+    let mut harness = Harness::with_flushed(3, 2, 300);
     let durable = harness.log().durable_end();
     harness.append(3, 2, 300).unwrap();
     fail(&harness.disk);
-    let told = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+    let told = Arc::new(AtomicUsize::new(0));
     let hear = Arc::clone(&told);
     harness.log().on_durable(Box::new(move |log| {
         assert!(log.offline.get().is_some());
-        hear.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        hear.fetch_add(1, Ordering::Relaxed);
     }));
     assert!(matches!(
         harness.log().flush(),
         Err(StorageError::Offline(_))
     ));
-    assert!(
-        told.load(std::sync::atomic::Ordering::Relaxed) > 0,
-        "waiters are told"
-    );
+    assert!(told.load(Ordering::Relaxed) > 0, "waiters are told");
     // A second sync would succeed and prove nothing, so there is none.
     let before = harness.disk.operations();
     assert!(harness.log().flush().is_err());
@@ -45,23 +42,18 @@ fn failed_sync(fail: fn(&SimDisk)) {
         OfflineReason::SyncFailed(_)
     ));
     // The next process does not trust the page cache, which still has the lost bytes.
-    harness.kill();
-    let report = harness.open().unwrap();
+    let report = harness.restart();
     assert!(report.was_poisoned);
     assert_eq!(harness.log().end(), durable);
     harness.check_recovered("after a failed sync");
-    harness.append(1, 1, 10).unwrap();
-    harness.flush().unwrap();
-    harness.crash(&mut Dice::new(1));
-    assert!(!harness.open().unwrap().was_poisoned);
+    harness.append_flushed(1, 1, 10);
+    assert!(!harness.reboot(1).was_poisoned);
     harness.check_recovered("and later");
 }
 
 #[test]
 fn a_full_disk_refuses_appends_and_nothing_else() {
-    let mut harness = Harness::new();
-    harness.append(3, 2, 300).unwrap();
-    harness.flush().unwrap();
+    let mut harness = Harness::with_flushed(3, 2, 300);
     harness.leave_free(20_000);
     let mut refused = 0;
     for _ in 0..200 {
@@ -95,9 +87,7 @@ fn a_full_disk_refuses_appends_and_nothing_else() {
 #[test]
 fn a_full_disk_at_every_size_loses_nothing() {
     for spare in (0..60_000).step_by(1500) {
-        let mut harness = Harness::new();
-        harness.append(3, 2, 300).unwrap();
-        harness.flush().unwrap();
+        let mut harness = Harness::with_flushed(3, 2, 300);
         harness.leave_free(spare);
         for n in 0..40 {
             let _ = harness.append(1, 2, 700);
@@ -105,11 +95,8 @@ fn a_full_disk_at_every_size_loses_nothing() {
                 let _ = harness.flush();
                 harness.engine().run_pending();
             }
-            if n == 30 {
-                let _ = harness
-                    .log()
-                    .trim_prefix(Offset::new(20))
-                    .map(|_| harness.model.start = 20);
+            if n == 30 && harness.log().trim_prefix(Offset::new(20)).is_ok() {
+                harness.model.start = 20;
             }
             assert!(harness.log().offline.get().is_none(), "spare {spare}, {n}");
             harness.note_durable();
@@ -118,8 +105,7 @@ fn a_full_disk_at_every_size_loses_nothing() {
         harness.crash(&mut Dice::new(spare));
         harness.disk.set_capacity(None);
         harness.recover(&format!("spare {spare}"));
-        harness.append(3, 2, 700).unwrap();
-        harness.flush().unwrap();
+        harness.append_flushed(3, 2, 700);
     }
 }
 
@@ -127,13 +113,10 @@ fn a_full_disk_at_every_size_loses_nothing() {
 /// sync must not continue the index files of the old one.
 #[test]
 fn a_segment_that_a_truncation_removed_can_begin_again() {
-    let mut harness = Harness::new();
-    harness.append(6, 2, 300).unwrap();
-    harness.flush().unwrap();
+    let mut harness = Harness::with_flushed(6, 2, 300);
     harness.truncate(0).unwrap();
     assert_eq!(harness.log().segment_count(), 0);
-    harness.append(12, 2, 300).unwrap();
-    harness.flush().unwrap();
+    harness.append_flushed(12, 2, 300);
     harness.check("begun again");
     harness.crash(&mut Dice::new(1));
     harness.recover("after a crash");
@@ -144,9 +127,7 @@ fn a_segment_that_a_truncation_removed_can_begin_again() {
 /// past the start of the epoch, the next start would assign its records to the previous one.
 #[test]
 fn a_trim_passes_no_epoch_that_is_not_on_the_disk() {
-    let mut harness = Harness::new();
-    harness.append(3, 2, 300).unwrap();
-    harness.flush().unwrap();
+    let mut harness = Harness::with_flushed(3, 2, 300);
     harness.log().roll().unwrap();
     harness.append(1, 2, 300).unwrap();
     harness.model.epoch += 1;
@@ -168,9 +149,8 @@ fn retention_deletes_what_it_can_when_no_file_can_be_created() {
     let mut harness = Harness::new();
     harness.append(30, 2, 700).unwrap();
     harness.append(10, 2, 700).unwrap();
-    harness.append(1, 2, 700).unwrap();
-    harness.flush().unwrap();
-    let now = Timestamp::from_millis(i64::MAX);
+    harness.append_flushed(1, 2, 700);
+    let now = ms(i64::MAX);
     harness.log().set_options(LogOptions {
         retention_ms: Some(1),
         ..options()
@@ -195,9 +175,7 @@ fn a_log_start_that_was_found_after_a_failed_sync_outlives_a_power_loss() {
     for syncs in 0..4 {
         for seed in 0..20 {
             let context = format!("after {syncs} syncs, seed {seed}");
-            let mut harness = Harness::new();
-            harness.append(12, 2, 700).unwrap();
-            harness.flush().unwrap();
+            let mut harness = Harness::with_flushed(12, 2, 700);
             harness.disk.fail_sync_after(syncs);
             // It may fail or not.
             let _ = harness.log().trim_prefix(Offset::new(19));

@@ -13,8 +13,6 @@
 
 use std::collections::BTreeSet;
 
-use highwater_protocol::record::RecordIter;
-
 use super::*;
 use crate::{Compaction, CompactionInput, CompactionOptions, CompactionStep};
 
@@ -55,7 +53,7 @@ impl Record {
 }
 
 /// What a consumer gets.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct View {
     start: usize,
     batches: Vec<(BatchHeader, Vec<u8>)>,
@@ -115,7 +113,7 @@ impl World {
     }
 
     fn clock(&self) -> Timestamp {
-        Timestamp::from_millis(self.now)
+        ms(self.now)
     }
 
     /// The offsets of the records that can be read.
@@ -130,7 +128,7 @@ impl World {
         for &(key, has_value, timestamp) in records {
             let value = [key; 100];
             let value = has_value.then_some(&value[..]);
-            builder.push(Timestamp::from_millis(timestamp), Some(&[key]), value, &[]);
+            builder.push(ms(timestamp), Some(&[key]), value, &[]);
             let time = match timestamp {
                 0.. => timestamp,
                 _ if records[0].2 < 0 => self.now,
@@ -255,28 +253,17 @@ impl World {
     fn view(&self) -> View {
         let log = self.log();
         assert_eq!(index(log.end()), self.records.len(), "{}", self.context);
-        let mut at = log.log_start();
         let mut view = View {
-            start: index(at),
-            ..View::default()
+            start: index(log.log_start()),
+            batches: read_batches(log, 1 << 20, &self.context),
+            offsets: BTreeSet::new(),
         };
-        while at < log.end() {
-            let slice = log.read(at, log.end(), 1 << 20).unwrap();
-            log.bring_in(&slice).unwrap();
-            for batch in Batches::new(&slice.records) {
-                let (header, bytes) = batch.unwrap();
-                view.batches.push((header, bytes.to_vec()));
-                let bytes = bytes::Bytes::copy_from_slice(bytes);
-                for record in RecordIter::new(bytes, Default::default()).unwrap() {
-                    let record = record.unwrap();
-                    let written = &self.records[index(record.offset)];
-                    assert_eq!(record.key.as_deref(), Some(&[written.key][..]));
-                    assert_eq!(record.value.is_none(), written.is_tombstone);
-                    assert_eq!(record.timestamp.millis(), written.timestamp);
-                    view.offsets.insert(index(record.offset));
-                }
-            }
-            at = slice.next;
+        for record in view.batches.iter().flat_map(|(_, bytes)| records_of(bytes)) {
+            let written = &self.records[index(record.offset)];
+            assert_eq!(record.key.as_deref(), Some(&[written.key][..]));
+            assert_eq!(record.value.is_none(), written.is_tombstone);
+            assert_eq!(record.timestamp.millis(), written.timestamp);
+            view.offsets.insert(index(record.offset));
         }
         view.offsets = view.offsets.split_off(&view.start);
         view

@@ -11,8 +11,7 @@ const SURPLUS_BYTES: u64 = 6000;
 /// Appends batches of which newer ones replace many records, and finishes their segment.
 fn fill(keyed: &mut Keyed, batches: u64) {
     let batches: Vec<_> = (0..batches).map(|n| vec![n % 5, n % 3, 7]).collect();
-    keyed.append(&batches).unwrap();
-    keyed.seal().unwrap();
+    keyed.append_sealed(&batches);
 }
 
 /// Only the last producer snapshots are kept. If all of them are newer than the end of the pass, it reads the headers from
@@ -36,7 +35,7 @@ fn a_step_is_short_although_no_producer_snapshot_is_old_enough() {
     let (mut counted, mut is_over) = (0, false);
     while !is_over {
         let before = disk.read_bytes();
-        let now = Timestamp::from_millis(keyed.truth.now);
+        let now = keyed.now();
         let step = keyed.pass.as_mut().unwrap().step(1000, now).unwrap();
         let read = disk.read_bytes() - before;
         assert!(read <= 1000 + SURPLUS_BYTES, "{read} bytes in a step");
@@ -106,8 +105,7 @@ fn a_copy_of_a_trimmed_segment_leaves_no_file() {
             copies.filter(|path| !is_sealed(path)).count()
         };
         copies += unsealed(&keyed);
-        keyed.log().trim_prefix(second).unwrap();
-        keyed.truth.start = second.get();
+        keyed.trim(second);
         while keyed.pass.is_some() {
             keyed.step(100).unwrap();
         }
@@ -128,9 +126,7 @@ fn an_unfinished_copy_of_deleted_records_is_no_part_of_the_log() {
     let synced = Batches::new(&copy).map_while(|batch| Some(batch.ok()?.1.len()));
     let synced = synced.take(3).sum();
     copy[synced..].fill(0);
-    let end = keyed.log().end();
-    keyed.log().trim_prefix(end).unwrap();
-    keyed.truth.start = end.get();
+    keyed.trim(keyed.log().end());
     keyed.harness.stop();
     let path = dir().join(format!("{:020}-1.log", 0));
     keyed.harness.disk.plant(&path, &copy);

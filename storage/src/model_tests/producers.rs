@@ -63,7 +63,7 @@ impl Harness {
     /// ever in it.
     pub(super) fn check_producers(&self, context: &str) {
         let log = self.log();
-        let found = log.writer.lock().producers.state.clone();
+        let found = self.state();
         let segments = log.segment_list();
         let first = segments.first().map_or(log.end(), |first| first.base).get();
         let is_there = |written: &&Written| written.base >= first;
@@ -73,7 +73,7 @@ impl Harness {
         is_part_of(&found, &most, context);
     }
 
-    fn state(&self) -> Producers {
+    pub(super) fn state(&self) -> Producers {
         self.log().writer.lock().producers.state.clone()
     }
 
@@ -85,10 +85,8 @@ impl Harness {
     }
 
     /// Appends one batch as the producer sent it, and returns the result.
-    fn send(&mut self, one: &[u8]) -> Result<IdempotentAppend, AppendError> {
-        let epoch = LeaderEpoch::new(self.model.epoch);
-        let now = Timestamp::from_millis(0);
-        self.log().append_idempotent(one, epoch, now)
+    fn send(&self, one: &[u8]) -> Result<IdempotentAppend, AppendError> {
+        self.log().append_idempotent(one, self.epoch(), ms(0))
     }
 }
 
@@ -96,8 +94,7 @@ impl Harness {
 fn filled(rounds: usize, batches: usize, bytes: usize) -> Harness {
     let mut harness = Harness::new();
     for _ in 0..rounds {
-        harness.append(batches, 2, bytes).unwrap();
-        harness.flush().unwrap();
+        harness.append_flushed(batches, 2, bytes);
         harness.engine().run_pending();
     }
     harness
@@ -118,8 +115,7 @@ fn a_start_reads_the_headers_behind_the_newest_snapshot_and_no_others() {
     let mut harness = filled(40, 2, 400);
     let size = harness.log().size_bytes();
     let state = harness.state();
-    harness.kill();
-    let report = harness.open().unwrap();
+    let report = harness.restart();
     assert!(size > 60_000, "{size}");
     assert!(report.producer_scanned_bytes < 7000, "{report:?}");
     assert_eq!(harness.state(), state);
@@ -127,8 +123,7 @@ fn a_start_reads_the_headers_behind_the_newest_snapshot_and_no_others() {
     harness.append(1, 2, 400).unwrap();
     let state = harness.state();
     harness.engine().close().unwrap();
-    harness.kill();
-    assert_eq!(harness.open().unwrap().producer_scanned_bytes, 0);
+    assert_eq!(harness.restart().producer_scanned_bytes, 0);
     assert_eq!(harness.state(), state);
 }
 
@@ -210,19 +205,14 @@ fn a_duplicate_appends_nothing_and_a_gap_is_refused() {
     let mut harness = Harness::new();
     harness.append(8, 2, 100).unwrap();
     let end = harness.log().end();
-    let of = |harness: &Harness, n: usize| harness.model.batches[n].bytes.clone();
-    let batches: Vec<_> = (0..8).map(|n| of(&harness, n)).collect();
-    for (n, one) in batches.iter().enumerate() {
-        let header = BatchHeader::parse(one).unwrap();
+    for written in &harness.model.batches {
+        let header = BatchHeader::parse(&written.bytes).unwrap();
         if header.producer.is_some() {
-            let answer = harness.send(one).unwrap();
-            let base_offset = Some(Offset::new(harness.model.batches[n].base));
-            let end_offset = Offset::new(harness.model.batches[n].next);
             let duplicate = IdempotentAppend::Duplicate {
-                base_offset,
-                end_offset,
+                base_offset: Some(Offset::new(written.base)),
+                end_offset: Offset::new(written.next),
             };
-            assert_eq!(answer, duplicate);
+            assert_eq!(harness.send(&written.bytes).unwrap(), duplicate);
         }
     }
     let stamped = |sequence| {
@@ -261,11 +251,8 @@ fn replicated_batches_are_recorded_like_appended_ones() {
     leader.append(4, 2, 200).unwrap();
     let follower = Harness::new();
     for written in &leader.model.batches {
-        let now = Timestamp::from_millis(5);
-        follower
-            .log()
-            .append_replicated(&written.bytes, now)
-            .unwrap();
+        let log = follower.log();
+        log.append_replicated(&written.bytes, ms(5)).unwrap();
     }
     assert_eq!(follower.state(), leader.state());
     assert_eq!(follower.log().producer_count(), 3);
@@ -275,9 +262,7 @@ fn replicated_batches_are_recorded_like_appended_ones() {
 /// bounded.
 #[test]
 fn copies_that_cannot_be_written_wait_and_are_bounded() {
-    let mut harness = Harness::new();
-    harness.append(3, 2, 500).unwrap();
-    harness.flush().unwrap();
+    let mut harness = Harness::with_flushed(3, 2, 500);
     for _ in 0..30 {
         harness.append(3, 2, 500).unwrap();
         harness.leave_free(10);
@@ -295,8 +280,7 @@ fn copies_that_cannot_be_written_wait_and_are_bounded() {
     assert!(harness.log().writer.lock().producers.pending.is_empty());
     assert!(!harness.snapshots().is_empty());
     let state = harness.state();
-    harness.crash(&mut Dice::new(3));
-    harness.open().unwrap();
+    harness.reboot(3);
     assert_eq!(harness.state(), state);
 }
 
@@ -305,9 +289,7 @@ fn copies_that_cannot_be_written_wait_and_are_bounded() {
 #[test]
 fn a_snapshot_ahead_of_the_log_is_removed_for_good() {
     for seed in 0..20 {
-        let mut harness = Harness::new();
-        harness.append(3, 2, 500).unwrap();
-        harness.flush().unwrap();
+        let mut harness = Harness::with_flushed(3, 2, 500);
         let end = harness.log().end();
         harness.kill();
         let ahead = ProducerSnapshot {

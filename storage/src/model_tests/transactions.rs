@@ -9,8 +9,8 @@ use crate::producer_budget::ProducerBudget;
 use crate::producer_state::{MarkerError, Producer, Producers};
 use crate::{AbortedTransaction, Guard, Permission};
 
-const ABORT: TransactionResult = TransactionResult::Abort;
-const COMMIT: TransactionResult = TransactionResult::Commit;
+pub(super) const ABORT: TransactionResult = TransactionResult::Abort;
+pub(super) const COMMIT: TransactionResult = TransactionResult::Commit;
 
 /// A transaction that has ended: producer, first offset, offset of the marker, result.
 type Ended = (ProducerId, u64, u64, TransactionResult);
@@ -62,13 +62,18 @@ impl Replay {
     }
 }
 
-fn marker(id: u64, epoch: u16, result: TransactionResult) -> Marker {
+pub(super) fn marker(id: u64, epoch: u16, result: TransactionResult) -> Marker {
     Marker {
         producer: ProducerId::new(id),
         epoch: ProducerEpoch::new(epoch),
         result,
         coordinator_epoch: LeaderEpoch::new(1),
     }
+}
+
+/// A producer's batch outside of a transaction.
+fn plain(id: u64, epoch: u16, sequence: u32) -> Vec<u8> {
+    batch_of(Some(producer_stamp(id, epoch, sequence)), 1, 1, 1, 1)
 }
 
 fn transactional(id: u64, epoch: u16, sequence: u32, tag: u64) -> Vec<u8> {
@@ -119,11 +124,8 @@ impl Harness {
                 let is_right = most.ended.iter().any(|ended| matches(one, ended));
                 assert!(is_right, "{context}: X9 {one:?} of {:?}", most.ended);
             }
-            for ended in least
-                .ended
-                .iter()
-                .filter(|(_, _, marker, result)| *marker >= from && *result == ABORT)
-            {
+            let is_wanted = |(_, _, marker, result): &&Ended| *marker >= from && *result == ABORT;
+            for ended in least.ended.iter().filter(is_wanted) {
                 let is_there = found
                     .iter()
                     .any(|one| one.marker.get() == ended.2 && one.first.get() <= ended.1);
@@ -185,9 +187,8 @@ impl Harness {
     ) -> Result<IdempotentAppend, AppendError> {
         let version = TransactionVersion::Two;
         let permission = guard.map(|guard| Permission { guard, version });
-        let epoch = LeaderEpoch::new(self.model.epoch);
         self.log()
-            .append_in_transaction(batch, epoch, self.now(), permission)
+            .append_in_transaction(batch, self.epoch(), self.now(), permission)
     }
 
     /// Sends a batch that must be refused for lack of a permission, and returns the guard for one.
@@ -217,26 +218,26 @@ impl Harness {
         Ok(())
     }
 
+    fn write_marker(
+        &self,
+        marker: &Marker,
+        version: TransactionVersion,
+    ) -> Result<IdempotentAppend, AppendError> {
+        self.log()
+            .append_marker(marker, version, self.epoch(), self.now())
+    }
+
     fn end(&mut self, id: u64, epoch: u16, result: TransactionResult) -> Result<bool, AppendError> {
         let marker = marker(id, epoch, result);
-        let leader_epoch = LeaderEpoch::new(self.model.epoch);
-        let version = TransactionVersion::Two;
-        let appended = self
-            .log()
-            .append_marker(&marker, version, leader_epoch, self.now())?;
+        let appended = self.write_marker(&marker, TransactionVersion::Two)?;
         if !appended.is_duplicate() {
             self.on_appended(marker.to_batch(self.now()));
         }
         Ok(!appended.is_duplicate())
     }
 
-    fn restart(&mut self) {
-        self.kill();
-        self.open().unwrap();
-    }
-
     fn forget_idle(&self, hours: i64) {
-        let now = Timestamp::from_millis(hours * 3600 * 1000);
+        let now = ms(hours * 3600 * 1000);
         self.log().writer.lock().producers.state.forget_idle(now);
     }
 
@@ -260,8 +261,7 @@ fn aborted_transactions_outlive_a_crash_between_roll_and_seal() {
                 .unwrap();
         }
         harness.log().roll().unwrap();
-        harness.append(1, 1, 10).unwrap();
-        harness.flush().unwrap();
+        harness.append_flushed(1, 1, 10);
         if seals {
             harness.engine().run_pending();
         }
@@ -292,11 +292,8 @@ fn a_lost_list_of_aborted_transactions_is_read_from_the_batches() {
         assert_eq!(aborted.len(), 60);
         assert!(harness.log().segment_count() > 3);
         let segments = harness.log().segment_list();
-        for (n, segment) in segments
-            .iter()
-            .filter(|segment| segment.is_sealed())
-            .enumerate()
-        {
+        let sealed = segments.iter().filter(|segment| segment.is_sealed());
+        for (n, segment) in sealed.enumerate() {
             let path = segment.path(lost);
             if n % 2 == 0 {
                 harness.disk.lose_file(&path);
@@ -320,12 +317,10 @@ fn a_truncated_marker_opens_its_transaction_again() {
         harness.send_in_transaction(7, 0, 0, 1).unwrap();
         harness.end(7, 1, ABORT).unwrap();
         let marker = harness.model.end() - 1;
-        harness.append(1, 1, 10).unwrap();
-        harness.flush().unwrap();
+        harness.append_flushed(1, 1, 10);
         assert_eq!(stable(&harness), harness.log().end());
         if seals {
-            harness.log().roll().unwrap();
-            harness.engine().run_pending();
+            harness.seal();
         }
         harness.truncate(marker).unwrap();
         for _ in 0..2 {
@@ -349,7 +344,7 @@ fn a_batch_that_comes_after_the_end_of_its_transaction_is_refused() {
     // The coordinator has added the partition, and then the transaction timed out.
     assert!(harness.end(7, 1, ABORT).unwrap());
     harness.forget_idle(0);
-    let day = Timestamp::from_millis(2 * 24 * 3600 * 1000);
+    let day = ms(2 * 24 * 3600 * 1000);
     for hours in 0..5 {
         harness.forget_idle(hours * 11);
     }
@@ -379,10 +374,7 @@ fn the_next_transaction_waits_for_the_marker_of_the_last() {
     );
     harness.check("one transaction is open");
     // Batches outside of a transaction cannot be told from those inside.
-    let stamp = Some(producer_stamp(7, 1, 2));
-    let plain = harness
-        .try_send(&batch_of(stamp, 1, 1, 1, 1), None)
-        .unwrap_err();
+    let plain = harness.try_send(&plain(7, 1, 2), None).unwrap_err();
     let in_transaction = crate::SequenceError::InTransaction {
         producer: ProducerId::new(7),
     };
@@ -401,13 +393,7 @@ fn a_marker_of_an_earlier_coordinator_is_refused() {
             coordinator_epoch: LeaderEpoch::new(coordinator),
             ..marker(7, epoch, ABORT)
         };
-        let log = harness.log();
-        log.append_marker(
-            &marker,
-            TransactionVersion::Two,
-            LeaderEpoch::new(1),
-            harness.now(),
-        )
+        harness.write_marker(&marker, TransactionVersion::Two)
     };
     write(&harness, 1, 5).unwrap();
     let fenced = write(&harness, 2, 4).unwrap_err();
@@ -428,10 +414,7 @@ fn a_marker_with_nothing_to_end_is_not_refused() {
     let mut harness = Harness::with_newest_format();
     let batch = transactional(7, 3, 0, 1);
     let guard = harness.unverified(&batch, None);
-    let stamp = Some(producer_stamp(7, 32_767, 0));
-    harness
-        .try_send(&batch_of(stamp, 1, 1, 1, 1), None)
-        .unwrap();
+    harness.try_send(&plain(7, 32_767, 0), None).unwrap();
     assert!(!harness.end(7, 4, ABORT).unwrap(), "nothing was appended");
     // The marker has voided the guard, so the batch cannot come after it, even if the other epoch is forgotten.
     harness.log().writer.lock().producers.state = Producers::default();
@@ -443,7 +426,7 @@ fn a_marker_with_nothing_to_end_is_not_refused() {
 fn an_invented_epoch_keeps_no_transaction_from_beginning() {
     let mut harness = Harness::with_newest_format();
     let invent = |harness: &mut Harness| {
-        let batch = batch_of(Some(producer_stamp(7, 32_767, 0)), 1, 1, 1, 1);
+        let batch = plain(7, 32_767, 0);
         let appended = harness.try_send(&batch, None);
         if appended.is_ok() {
             harness.on_appended(batch);
@@ -509,7 +492,7 @@ fn a_producer_with_an_open_transaction_is_not_forgotten() {
     };
     assert_eq!(forget(&harness), 1);
     let began = harness.log().oldest_transaction().unwrap();
-    assert_eq!(began, Timestamp::from_millis(0), "by the broker's clock");
+    assert_eq!(began, ms(0), "by the broker's clock");
     harness.end(7, 1, COMMIT).unwrap();
     assert_eq!(harness.log().oldest_transaction(), None);
     assert_eq!(forget(&harness), 0);
@@ -546,10 +529,7 @@ fn a_marker_of_version_one_is_written_although_no_transaction_is_open() {
     let mut harness = Harness::with_newest_format();
     harness.send_in_transaction(7, 1, 0, 1).unwrap();
     let is_written = |epoch, version| {
-        let (marker, leader_epoch) = (marker(7, epoch, ABORT), LeaderEpoch::new(1));
-        let appended = harness
-            .log()
-            .append_marker(&marker, version, leader_epoch, harness.now());
+        let appended = harness.write_marker(&marker(7, epoch, ABORT), version);
         !appended.unwrap().is_duplicate()
     };
     assert!(is_written(1, TransactionVersion::One));

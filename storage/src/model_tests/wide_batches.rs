@@ -44,10 +44,7 @@ fn count() -> impl Strategy<Value = u32> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(without_persistence())]
 
     /// Several such batches in one request are appended as a whole, and the partition is intact after the next start.
     #[test]
@@ -76,7 +73,7 @@ proptest! {
         // A follower appends in one call what its leader appended in many.
         let all: Vec<u8> = harness.model.batches.iter().flat_map(|written| written.bytes.clone()).collect();
         if !all.is_empty() {
-            follower.log().append_replicated(&all, Timestamp::from_millis(0)).unwrap();
+            follower.log().append_replicated(&all, ms(0)).unwrap();
             follower.model = Model { durable: 0, ..harness.model.clone() };
             follower.check("replicated");
         }
@@ -92,10 +89,7 @@ fn the_widest_batches_of_a_producer_share_segments() {
     let harness = Harness::new();
     harness.log().set_options(options);
     for tag in 0..1000 {
-        let now = Timestamp::from_millis(0);
-        let epoch = LeaderEpoch::new(1);
-        let bytes = counting(widest, tag);
-        harness.log().append(&bytes, epoch, now).unwrap();
+        append_to(harness.log(), &counting(widest, tag)).unwrap();
     }
     assert_eq!(harness.log().end().get(), 1000 * u64::from(widest));
     assert!(harness.log().segment_count() <= 5);
@@ -105,21 +99,14 @@ fn the_widest_batches_of_a_producer_share_segments() {
 /// next start finds an intact log.
 #[test]
 fn an_append_that_panics_half_way_takes_the_log_offline() {
-    let mut harness = Harness::new();
-    harness.append(2, 2, 100).unwrap();
-    harness.flush().unwrap();
+    let mut harness = Harness::with_flushed(2, 2, 100);
     let log = Arc::clone(harness.log());
     let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         crate::append::tests::panic_in_next_append();
-        log.append(
-            &batch(3, 100, 0, 0),
-            LeaderEpoch::new(1),
-            Timestamp::from_millis(0),
-        )
+        append_to(&log, &batch(3, 100, 0, 0))
     }));
     assert!(panicked.is_err());
-    let now = Timestamp::from_millis(0);
-    let refused = log.append(&batch(1, 1, 0, 0), LeaderEpoch::new(1), now);
+    let refused = append_to(&log, &batch(1, 1, 0, 0));
     assert!(
         matches!(refused, Err(AppendError::Offline { .. })),
         "{refused:?}"
@@ -130,18 +117,13 @@ fn an_append_that_panics_half_way_takes_the_log_offline() {
     );
     harness.engine().run_pending();
     drop(log);
-    harness.kill();
-    harness.open().unwrap();
+    harness.restart();
     let end = harness.log().end().get();
     assert_eq!(end, 7, "the batch was stored, and a kill loses nothing");
-    let appended = harness
-        .log()
-        .append(&batch(1, 1, 0, 0), LeaderEpoch::new(1), now)
-        .unwrap();
+    let appended = append_to(harness.log(), &batch(1, 1, 0, 0)).unwrap();
     assert_eq!(appended.base_offset.get(), end);
     harness.log().flush().unwrap();
-    harness.crash(&mut Dice::new(1));
-    harness.open().unwrap();
+    harness.reboot(1);
     assert_eq!(harness.log().end().get(), end + 1);
 }
 
@@ -149,13 +131,8 @@ fn an_append_that_panics_half_way_takes_the_log_offline() {
 #[test]
 fn compaction_reaches_over_more_than_32_bits_of_offsets() {
     const WIDE: u64 = i32::MAX as u64;
-    let (epoch, now) = (LeaderEpoch::new(1), Timestamp::from_millis(0));
-    let record = |key: Option<&[u8]>| {
-        let mut builder = BatchBuilder::new(Compression::None, None);
-        builder.push(now, key, Some(b"v"), &[]);
-        builder.build().to_vec()
-    };
-    let wide = || filler(Offset::ZERO, Offset::new(WIDE), epoch).to_vec();
+    let record = |key: Option<&[u8]>| testing::one_record(0, key, Some(b"v"));
+    let wide = || filler(Offset::ZERO, Offset::new(WIDE), LeaderEpoch::new(1)).to_vec();
     let tea = || record(Some(b"tea"));
     let mut keyed = Keyed::new();
     for batch in [
@@ -167,7 +144,7 @@ fn compaction_reaches_over_more_than_32_bits_of_offsets() {
         tea(),
         record(Some(b"last")),
     ] {
-        keyed.log().append(&batch, epoch, now).unwrap();
+        append_to(keyed.log(), &batch).unwrap();
     }
     keyed.seal().unwrap();
     let reports: Vec<_> = (0..5).filter_map(|_| keyed.compact().unwrap()).collect();

@@ -8,7 +8,7 @@ use highwater_storage::{
     Background, Engine, EngineOptions, Log, LogOptions, OpenError, ReadError, ReadSlice,
 };
 
-use crate::support::{at, batch, epoch, meta, ms, ranges};
+use crate::support::{at, batch, epoch, meta, ms, open, ranges, reopen};
 
 fn small_segments() -> LogOptions {
     LogOptions {
@@ -18,23 +18,11 @@ fn small_segments() -> LogOptions {
     }
 }
 
-fn open(dir: &std::path::Path) -> Arc<Engine> {
-    Engine::open(dir, EngineOptions::default()).unwrap()
-}
-
 fn new_log(options: LogOptions) -> (tempfile::TempDir, Arc<Engine>, Arc<Log>) {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     let log = engine.create_log(meta(0), options).unwrap();
     (dir, engine, log)
-}
-
-fn reopen(dir: &std::path::Path, options: &LogOptions) -> (Arc<Engine>, Arc<Log>) {
-    let engine = open(dir);
-    let mut opened = engine.open_logs(&|_| Some(options.clone()), &|_| {});
-    assert_eq!(opened.len(), 1);
-    let (log, _) = opened.pop().unwrap().result.unwrap();
-    (engine, log)
 }
 
 /// Reads all offsets from the start, in steps of about `bytes_max`.
@@ -233,10 +221,7 @@ fn a_deleted_log_is_gone_and_its_readers_keep_what_they_have() {
 
 #[test]
 fn readers_keep_what_truncation_and_trimming_take_away() {
-    let dir = tempfile::tempdir().unwrap();
-    let engine = open(dir.path());
-    let options = small_segments();
-    let log = engine.create_log(meta(0), options.clone()).unwrap();
+    let (dir, engine, log) = new_log(small_segments());
     fill(&log, 100);
     let tail = log.read(at(270), log.end(), 1 << 20).unwrap();
     let head = log.read(at(0), log.end(), 1 << 20).unwrap();
@@ -256,7 +241,7 @@ fn readers_keep_what_truncation_and_trimming_take_away() {
     assert_eq!(now.first().unwrap().0, 150);
     assert_eq!(now.last().unwrap(), &(273, 275));
     drop((tail, head, log, engine));
-    let (_engine, log) = reopen(dir.path(), &options);
+    let (_engine, log) = reopen(dir.path(), &small_segments());
     assert_eq!(read_all(&log, 1 << 20), now);
     assert_eq!(log.log_start(), at(150));
     assert_eq!(log.end_offset_for(epoch(1)).unwrap().end_offset, at(273));
@@ -312,20 +297,16 @@ fn many_idle_logs_take_no_space_and_open_quickly() {
 
 #[test]
 fn few_sealed_segments_stay_mapped_and_readers_keep_theirs() {
-    let dir = tempfile::tempdir().unwrap();
-    let options = small_segments();
-    {
-        let engine = open(dir.path());
-        let log = engine.create_log(meta(0), options.clone()).unwrap();
-        fill(&log, 600);
-        engine.close().unwrap();
-    }
+    let (dir, engine, log) = new_log(small_segments());
+    fill(&log, 600);
+    engine.close().unwrap();
+    drop((log, engine));
     let engine_options = EngineOptions {
         mapped_segments_max: 3,
         ..EngineOptions::default()
     };
     let engine = Engine::open(dir.path(), engine_options).unwrap();
-    let opened = engine.open_logs(&|_| Some(options.clone()), &|_| {});
+    let opened = engine.open_logs(&|_| Some(small_segments()), &|_| {});
     let log = &opened[0].result.as_ref().unwrap().0;
     assert!(log.segment_count() > 10);
     let first = log.read(at(0), log.end(), 1 << 20).unwrap();

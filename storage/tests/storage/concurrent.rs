@@ -1,12 +1,11 @@
 //! One appender, readers that follow it, a flusher and a trimmer, all at the same time.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use highwater_protocol::record_batch::{Batches, verify_batch};
 use highwater_storage::{Durability, Engine, EngineOptions, Log, LogOptions};
 
-use crate::support::{at, batch, epoch, meta, ms};
+use crate::support::{at, batch, epoch, meta, ms, reopen};
 
 const RECORDS: u64 = 30_000;
 
@@ -82,9 +81,7 @@ fn readers_see_whole_batches_in_order_while_everything_else_goes_on() {
         assert_eq!(log.flush().unwrap(), at(RECORDS));
         assert_eq!(log.log_start(), at(RECORDS));
         drop((log, engine));
-        let engine = Engine::open(dir.path(), EngineOptions::default()).unwrap();
-        let opened = engine.open_logs(&|_| Some(log_options.clone()), &|_| {});
-        let log: &Arc<Log> = &opened[0].result.as_ref().unwrap().0;
+        let (_engine, log) = reopen(dir.path(), &log_options);
         assert_eq!((log.log_start(), log.end()), (at(RECORDS), at(RECORDS)));
     }
 }

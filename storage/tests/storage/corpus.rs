@@ -156,35 +156,29 @@ fn write_corpus() {
     };
     let log = engine.create_log(meta(0), log_options.clone()).unwrap();
     log.append(&batch(3, 40, 5, 1), epoch(1), ms(5)).unwrap();
-    let snapshot = |kinds: &[&str]| files_of(&disk, log.dir(), kinds);
+    let save = |name: &str, kinds: &[&str]| {
+        write("segment_recovery", name, &files_of(&disk, log.dir(), kinds));
+    };
     let all = FILES.map(|(kind, _)| kind);
-    write("segment_recovery", "one_unsynced", &snapshot(&all));
+    save("one_unsynced", &all);
     log.flush().unwrap();
-    write("segment_recovery", "one_synced", &snapshot(&all));
+    save("one_synced", &all);
     log.roll().unwrap();
     engine.run_pending();
     for n in 0..6 {
         log.append(&batch(2, 60, 10 + n, 2), epoch(2), ms(10 + n))
             .unwrap();
     }
-    write("segment_recovery", "sealed_and_unsynced", &snapshot(&all));
+    save("sealed_and_unsynced", &all);
     log.flush().unwrap();
     log.append(&batch(1, 60, 30, 3), epoch(4), ms(30)).unwrap();
-    write(
-        "segment_recovery",
-        "sealed_and_half_synced",
-        &snapshot(&all),
-    );
-    write("segment_recovery", "only_batches", &snapshot(&["log"]));
-    write("segment_recovery", "no_epochs", &snapshot(&all[..5]));
-    write(
-        "segment_recovery",
-        "no_seal",
-        &snapshot(&["log", "checkpoint", "leader-epochs"]),
-    );
+    save("sealed_and_half_synced", &all);
+    save("only_batches", &["log"]);
+    save("no_epochs", &all[..5]);
+    save("no_seal", &["log", "checkpoint", "leader-epochs"]);
     write("segment_recovery", "empty", b"");
     log.trim_prefix(at(3)).unwrap();
-    write("segment_recovery", "trimmed", &snapshot(&all));
+    save("trimmed", &all);
     engine.begin_life(BrokerEpoch::new(3)).unwrap();
     engine.begin_known_logs([]);
     let restart = Path::new("/data/restart");
@@ -199,13 +193,14 @@ fn write_corpus() {
             write("storage_small_file", name, &content);
         }
     }
+    let stamp = |id, sequence| ProducerStamp {
+        id: ProducerId::new(id),
+        epoch: ProducerEpoch::new(1),
+        base_sequence: Some(Sequence::new(sequence)),
+    };
     let mut producer = BatchBuilder::new(Compression::None, None);
     for sequence in 0..6 {
-        producer.set_producer(Some(ProducerStamp {
-            id: ProducerId::new(4000),
-            epoch: ProducerEpoch::new(1),
-            base_sequence: Some(Sequence::new(sequence)),
-        }));
+        producer.set_producer(Some(stamp(4000, sequence)));
         producer.push(ms(40), None, Some(b"once"), &[]);
         let batch = producer.build();
         log.append(&batch, epoch(4), ms(40)).unwrap();
@@ -221,11 +216,7 @@ fn write_corpus() {
     let log = engine.create_log(meta(1), log_options).unwrap();
     let transactional = |producer| {
         let mut batch = BatchBuilder::new(Compression::None, None);
-        batch.set_producer(Some(ProducerStamp {
-            id: ProducerId::new(producer),
-            epoch: ProducerEpoch::new(1),
-            base_sequence: Some(Sequence::new(0)),
-        }));
+        batch.set_producer(Some(stamp(producer, 0)));
         batch.push(ms(50), None, Some(b"one"), &[]);
         batch.push(ms(50), None, Some(b"two"), &[]);
         let mut batch = batch.build().to_vec();
@@ -252,11 +243,8 @@ fn write_corpus() {
     durable_file::replace(&disk, &path, *b"HWcl", 1, &cleaned).unwrap();
     let all = files_of(&disk, log.dir(), &all);
     write("segment_recovery", "transactions", &all);
-    for path in disk
-        .files()
-        .iter()
-        .filter(|path| path.starts_with(log.dir()))
-    {
+    let files = disk.files();
+    for path in files.iter().filter(|path| path.starts_with(log.dir())) {
         let name = path.file_name().unwrap().to_str().unwrap();
         if name == "cleaned" || name.ends_with(".aborted") {
             write("storage_small_file", name, &disk.content(path).unwrap());

@@ -6,9 +6,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use highwater_storage::{AppendError, Engine, EngineOptions, LogHealth, LogOptions};
+use highwater_storage::{AppendError, LogHealth, LogOptions};
 
-use crate::support::{at, batch, epoch, meta, ms};
+use crate::support::{at, batch, epoch, meta, ms, open, reopen};
 
 struct Mounted<'a>(&'a Path);
 
@@ -46,7 +46,7 @@ fn a_full_file_system_refuses_appends_until_there_is_space() {
         eprintln!("skipped: cannot mount a tmpfs here");
         return;
     };
-    let engine = Engine::open(dir.path(), EngineOptions::default()).unwrap();
+    let engine = open(dir.path());
     let log = engine.create_log(meta(0), LogOptions::default()).unwrap();
     let mut appended = 0u64;
     let refused = loop {
@@ -80,12 +80,6 @@ fn a_full_file_system_refuses_appends_until_there_is_space() {
     assert_eq!(log.flush().unwrap(), at(appended + 30));
     engine.close().unwrap();
     drop((log, engine));
-    let engine = Engine::open(dir.path(), EngineOptions::default()).unwrap();
-    let opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
-    assert_eq!(
-        opened[0].result.as_ref().unwrap().0.end(),
-        at(appended + 30)
-    );
-    drop(opened);
-    drop(engine);
+    let (_engine, log) = reopen(dir.path(), &LogOptions::default());
+    assert_eq!(log.end(), at(appended + 30));
 }
