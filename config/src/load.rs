@@ -1,6 +1,6 @@
 //! Puts a configuration together: defaults, then the file, the environment, `--set`, and flags.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -99,7 +99,8 @@ impl Origins {
 pub fn load(options: &LoadOptions) -> Result<Loaded, ConfigErrors> {
     let mut builder = Builder::default();
     if let Some(path) = &options.file {
-        builder.file(path);
+        let entries = file::read(path, &mut builder.faults);
+        builder.entries(path, entries);
     }
     builder.environment(&options.environment);
     builder.sets(&options.sets);
@@ -126,13 +127,8 @@ struct Builder {
 }
 
 impl Builder {
-    fn file(&mut self, path: &Path) {
-        let entries = file::read(path, &mut self.faults);
-        self.entries(path, entries);
-    }
-
     fn entries(&mut self, path: &Path, entries: Vec<file::Entry>) {
-        let mut seen = HashMap::new();
+        let mut seen = HashSet::new();
         for entry in entries {
             let origin = Origin::File {
                 path: path.to_owned(),
@@ -141,7 +137,7 @@ impl Builder {
             let Some(setting) = self.find(&entry.key, &origin) else {
                 continue;
             };
-            if seen.insert(setting.key, ()).is_some() {
+            if !seen.insert(setting.key) {
                 self.faults.push(Fault::Twice {
                     origin,
                     key: setting.key.to_owned(),
@@ -232,14 +228,11 @@ impl Builder {
                     key,
                     reason,
                 },
-                None => {
-                    let suggestion = suggest::nearest(&key, SETTINGS);
-                    Fault::Unknown {
-                        origin,
-                        key,
-                        suggestion,
-                    }
-                }
+                None => Fault::Unknown {
+                    origin,
+                    suggestion: suggest::nearest(&key, SETTINGS),
+                    key,
+                },
             });
         }
         found
@@ -308,20 +301,15 @@ fn beside(path: &Path, setting: &Setting, raw: Raw) -> Raw {
 }
 
 fn read_value(setting: &Setting, key: &str, raw: &Raw) -> Result<Value, ValueError> {
-    match raw {
-        Raw::Text(text) => setting.parse(key, text),
-        Raw::List(items) if setting.kind.is_list() => setting.parse(key, &items.join(",")),
+    let found = match raw {
+        Raw::Text(text) => return setting.parse(key, text),
         // Kafka's `cleanup.policy` is a list; one that has one item means the item.
-        Raw::List(items) => match items.as_slice() {
-            [item] => setting.parse(key, item),
-            _ => Err(ValueError::WrongKind {
-                found: "a list",
-                expected: "one value",
-            }),
-        },
-        Raw::Other(what) => Err(ValueError::WrongKind {
-            found: what,
-            expected: "one value",
-        }),
-    }
+        Raw::List(items) if setting.kind.is_list() || items.len() == 1 => {
+            return setting.parse(key, &items.join(","));
+        }
+        Raw::List(_) => "a list",
+        Raw::Other(what) => *what,
+    };
+    let expected = "one value";
+    Err(ValueError::WrongKind { found, expected })
 }

@@ -176,6 +176,25 @@ const DEFAULT_LISTENER: &str = "kafka";
 const TEXT_BYTES_MAX: usize = highwater_protocol::limits::CONFIG_VALUE_BYTES_MAX;
 
 impl Kind {
+    /// The lower and the upper bound as they would be written; empty for a kind without bounds.
+    fn bounds(self) -> (String, String) {
+        match self {
+            Self::Number { min, max } => (min.to_string(), max.to_string()),
+            Self::Size { min, max } => (format_size(min), format_size(max)),
+            Self::Duration { min_ms, max_ms } => (
+                format_duration(Duration::from_millis(min_ms)),
+                format_duration(Duration::from_millis(max_ms)),
+            ),
+            Self::Ratio => ("0".to_owned(), "1".to_owned()),
+            _ => (String::new(), String::new()),
+        }
+    }
+
+    fn out_of_range(self) -> ValueError {
+        let (min, max) = self.bounds();
+        ValueError::OutOfRange { min, max }
+    }
+
     /// Whether there can be several values.
     pub(crate) const fn is_list(self) -> bool {
         matches!(self, Self::Addresses | Self::Listeners { .. } | Self::Hosts)
@@ -203,17 +222,12 @@ impl Setting {
     /// What its values look like, for people.
     #[must_use]
     pub fn describe_values(&self) -> String {
+        let (min, max) = self.kind.bounds();
         let values = match self.kind {
-            Kind::Number { min, max } => format!("number, {min} to {max}"),
-            Kind::Size { min, max } => {
-                format!("size, {} to {}", format_size(min), format_size(max))
-            }
-            Kind::Duration { min_ms, max_ms } => format!(
-                "duration, {} to {}",
-                format_duration(Duration::from_millis(min_ms)),
-                format_duration(Duration::from_millis(max_ms))
-            ),
-            Kind::Ratio => "ratio, 0 to 1".to_owned(),
+            Kind::Number { .. } => format!("number, {min} to {max}"),
+            Kind::Size { .. } => format!("size, {min} to {max}"),
+            Kind::Duration { .. } => format!("duration, {min} to {max}"),
+            Kind::Ratio => format!("ratio, {min} to {max}"),
             Kind::Choice(choices) => format!("one of {}", words(choices)),
             Kind::Text => "text".to_owned(),
             Kind::Path => "path".to_owned(),
@@ -255,24 +269,16 @@ impl Setting {
             }
         }
         let value = match self.kind {
-            Kind::Number { min, max } => match parse_number(text) {
-                Ok(number) => Value::Number(number),
-                Err(_) if is_integer(text) => {
-                    let (min, max) = (min.to_string(), max.to_string());
-                    return Err(ValueError::OutOfRange { min, max });
-                }
-                Err(error) => return Err(error),
+            Kind::Number { .. } => match parse_number(text) {
+                Err(_) if is_integer(text) => return Err(self.kind.out_of_range()),
+                number => Value::Number(number?),
             },
             Kind::Size { .. } => Value::Number(parse_size(text)?),
             Kind::Duration { .. } => Value::Duration(parse_time(key, text)?),
             Kind::Ratio => Value::Number(parse_ratio(text)?),
             Kind::Choice(choices) => Value::Text(parse_choice(choices, text)?.to_owned()),
-            Kind::Text | Kind::Path => {
-                if text.is_empty() {
-                    return Err(ValueError::Empty);
-                }
-                Value::Text(text.to_owned())
-            }
+            Kind::Text | Kind::Path if text.is_empty() => return Err(ValueError::Empty),
+            Kind::Text | Kind::Path => Value::Text(text.to_owned()),
             Kind::Address { port_zero } => Value::Text(address::parse(text, port_zero)?),
             Kind::Addresses | Kind::Listeners { .. } | Kind::Hosts => {
                 let parse = |item| match self.kind {
@@ -311,17 +317,7 @@ impl Setting {
         if fits {
             return Ok(());
         }
-        let (min, max) = match self.kind {
-            Kind::Size { min, max } => (format_size(min), format_size(max)),
-            Kind::Number { min, max } => (min.to_string(), max.to_string()),
-            Kind::Duration { min_ms, max_ms } => (
-                format_duration(Duration::from_millis(min_ms)),
-                format_duration(Duration::from_millis(max_ms)),
-            ),
-            Kind::Ratio => ("0".to_owned(), "1".to_owned()),
-            _ => (String::new(), String::new()),
-        };
-        Err(ValueError::OutOfRange { min, max })
+        Err(self.kind.out_of_range())
     }
 
     /// Writes a value so that it reads back as the same.
@@ -423,15 +419,14 @@ fn parse_log_filter(text: &str) -> Result<String, ValueError> {
     if text.is_empty() {
         return Err(ValueError::Empty);
     }
-    for part in text.split(',') {
-        let good = match part.trim().split_once('=') {
+    for part in text.split(',').map(str::trim) {
+        let good = match part.split_once('=') {
             Some((target, level)) => is_target(target) && is_level(level),
-            None => is_level(part.trim()),
+            None => is_level(part),
         };
         if !good {
-            return Err(ValueError::LogFilter {
-                part: part.trim().to_owned(),
-            });
+            let part = part.to_owned();
+            return Err(ValueError::LogFilter { part });
         }
     }
     Ok(text.to_owned())

@@ -28,16 +28,11 @@ fn nothing_said_is_the_defaults() {
     assert_eq!(config.data_dir, PathBuf::from("./highwater-data"));
     assert_eq!(config.node_id, None);
     assert_eq!(config.network.frame_bytes_max, 64 << 20);
-    assert_eq!(config.topic_defaults.durability, Durability::Synced);
-    assert_eq!(
-        config.topic_defaults.retention_ms,
-        Some(Duration::from_secs(7 * 86_400))
-    );
-    assert_eq!(config.topic_defaults.retention_bytes, None);
-    assert_eq!(
-        config.topic_defaults.max_message_bytes,
-        BATCH_BYTES_MAX_DEFAULT
-    );
+    let topic = &config.topic_defaults;
+    assert_eq!(topic.durability, Durability::Synced);
+    assert_eq!(topic.retention_ms, Some(Duration::from_secs(7 * 86_400)));
+    assert_eq!(topic.retention_bytes, None);
+    assert_eq!(topic.max_message_bytes, BATCH_BYTES_MAX_DEFAULT);
     // Ten thousand connections from one address are let in.
     assert!(config.network.connections_per_ip_max > 10_000);
     assert!(config.network.connections_max >= config.network.connections_per_ip_max);
@@ -67,12 +62,10 @@ fn each_layer_overrides_those_before_it_and_says_so() {
     })
     .unwrap();
     assert_eq!(loaded.config.listen, "d:4");
-    assert_eq!(
-        loaded.config.topic_defaults.retention_ms,
-        Some(Duration::from_secs(4 * 86_400))
-    );
-    assert_eq!(loaded.config.topic_defaults.retention_bytes, Some(2 << 30));
-    assert_eq!(loaded.config.topic_defaults.segment_bytes, 1 << 30);
+    let topic = &loaded.config.topic_defaults;
+    assert_eq!(topic.retention_ms, Some(Duration::from_secs(4 * 86_400)));
+    assert_eq!(topic.retention_bytes, Some(2 << 30));
+    assert_eq!(topic.segment_bytes, 1 << 30);
 
     let origin = |key| loaded.origins.of(key).to_string();
     assert_eq!(origin("listen"), "--listen");
