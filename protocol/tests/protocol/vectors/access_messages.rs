@@ -29,21 +29,15 @@ fn acls() {
     };
     assert!(filter.selects(&acl()));
     let acls = || vec![acl()];
-    check(
-        76,
-        &CreateAclsRequest { acls: acls() },
-        &CreateAclsResponse { created: 1 },
-    );
+    let created = CreateAclsResponse { created: 1 };
+    check(76, &CreateAclsRequest { acls: acls() }, &created);
     let deleted = DeleteAclsResponse {
         filters: vec![DeletedAcls { acls: acls() }],
     };
     let filters = vec![filter.clone()];
     check(77, &DeleteAclsRequest { filters }, &deleted);
-    check(
-        78,
-        &DescribeAclsRequest { filter },
-        &DescribeAclsResponse { acls: acls() },
-    );
+    let described = DescribeAclsResponse { acls: acls() };
+    check(78, &DescribeAclsRequest { filter }, &described);
     check_since(SECURITY, &MetadataRecord::AclAdded { acl: acl() });
     check_since(SECURITY, &MetadataRecord::AclRemoved { acl: acl() });
 }
@@ -71,28 +65,19 @@ fn quotas() {
         limit: QuotaLimit::StorageBytes,
         value: Some(1 << 30),
     };
-    check(
-        79,
-        &AlterQuotasRequest {
-            quotas: vec![quota()],
-        },
-        &AlterQuotasResponse { changed: 1 },
-    );
-    check(
-        80,
-        &DescribeQuotasRequest { reserved: false },
-        &DescribeQuotasResponse {
-            quotas: vec![quota()],
-            full: vec![prefix()],
-        },
-    );
-    check(
-        86,
-        &MeasureStorageRequest {
-            prefixes: vec![prefix()],
-        },
-        &MeasureStorageResponse { bytes: vec![4096] },
-    );
+    let request = AlterQuotasRequest {
+        quotas: vec![quota()],
+    };
+    check(79, &request, &AlterQuotasResponse { changed: 1 });
+    let described = DescribeQuotasResponse {
+        quotas: vec![quota()],
+        full: vec![prefix()],
+    };
+    check(80, &DescribeQuotasRequest { reserved: false }, &described);
+    let request = MeasureStorageRequest {
+        prefixes: vec![prefix()],
+    };
+    check(86, &request, &MeasureStorageResponse { bytes: vec![4096] });
     check_since(SECURITY, &MetadataRecord::QuotaChanged { quota: quota() });
     check_since(
         SECURITY,

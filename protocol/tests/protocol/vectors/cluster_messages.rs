@@ -11,31 +11,23 @@ use highwater_protocol::messages::*;
 use highwater_protocol::metadata_record::MetadataRecord;
 
 use super::KNOWN;
-use super::messages::{check, cluster_id, message, text, topic_id, topic_result};
+use super::messages::{check, cluster_id, message, nodes, text, topic_id, topic_result};
 
 const V1: ApiVersion = ApiVersion(1);
 
-fn directory() -> DirectoryId {
+pub(crate) fn directory() -> DirectoryId {
     "d1d1d1d1-d2d2-d3d3-d4d4-d5d5d5d5d5d5".parse().unwrap()
 }
 
-fn incarnation() -> IncarnationId {
+pub(crate) fn incarnation() -> IncarnationId {
     "a1a1a1a1-a2a2-a3a3-a4a4-a5a5a5a5a5a5".parse().unwrap()
-}
-
-fn another_incarnation() -> IncarnationId {
-    "a1a1a1a1-a2a2-a3a3-a4a4-a5a5a5a5a5a6".parse().unwrap()
 }
 
 fn node(id: u32) -> NodeId {
     NodeId::new(id)
 }
 
-fn nodes(ids: &[u32]) -> Vec<NodeId> {
-    ids.iter().copied().map(NodeId::new).collect()
-}
-
-fn endpoint(id: u32, rack: Option<String>) -> BrokerEndpoint {
+pub(crate) fn endpoint(id: u32, rack: Option<String>) -> BrokerEndpoint {
     BrokerEndpoint {
         node_id: node(id),
         host: format!("10.0.0.{id}"),
@@ -162,7 +154,7 @@ fn register_broker() {
         metadata_versions: KNOWN,
         session_end: SessionEnd::ProcessCrash,
         last_broker_epoch: Some(BrokerEpoch::new(17)),
-        abandoned_starts: vec![another_incarnation()],
+        abandoned_starts: vec!["a1a1a1a1-a2a2-a3a3-a4a4-a5a5a5a5a5a6".parse().unwrap()],
         damaged: partitions(&[0, 5]),
     };
     let response = RegisterBrokerResponse {
@@ -317,17 +309,13 @@ fn body(value: &impl Wire) -> Bytes {
 
 #[test]
 fn raft_append() {
+    let cluster_id = cluster_id();
+    let encoded = |record: MetadataRecord| record.encode(MetadataVersion::FIRST).unwrap();
     let records = RaftRecords {
         decided_in: 5,
         records: vec![
-            MetadataRecord::ClusterCreated {
-                cluster_id: cluster_id(),
-            }
-            .encode(MetadataVersion::FIRST)
-            .unwrap(),
-            MetadataRecord::NodeRemoved { node_id: node(9) }
-                .encode(MetadataVersion::FIRST)
-                .unwrap(),
+            encoded(MetadataRecord::ClusterCreated { cluster_id }),
+            encoded(MetadataRecord::NodeRemoved { node_id: node(9) }),
         ],
     };
     let voters = |ids| RaftVoters { voters: nodes(ids) };

@@ -3,19 +3,22 @@
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
-    GroupEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp,
-    TopicName,
+    GroupEpoch, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicName,
 };
 use highwater_protocol::messages::*;
 
-use super::cluster_messages::partitions;
+use super::cluster_messages::{endpoint, partitions};
 use super::messages::{check, check_in, message, text, topic_id};
 
 fn topics() -> Vec<TopicName> {
     vec![TopicName::new("orders").unwrap()]
 }
 
-fn result(partition: u32, error: ErrorCode, message: Option<String>) -> GroupPartitionResult {
+pub(crate) fn result(
+    partition: u32,
+    error: ErrorCode,
+    message: Option<String>,
+) -> GroupPartitionResult {
     GroupPartitionResult {
         partition: PartitionId::new(partition),
         error,
@@ -35,12 +38,7 @@ fn find_coordinator() {
                 id: text("billing"),
                 error: ErrorCode::None,
                 message: None,
-                broker: Some(BrokerEndpoint {
-                    node_id: NodeId::new(2),
-                    host: text("10.0.0.2"),
-                    port: 7171,
-                    rack: message("r2"),
-                }),
+                broker: Some(endpoint(2, message("r2"))),
                 epoch: LeaderEpoch::new(5),
             },
             Coordinator {

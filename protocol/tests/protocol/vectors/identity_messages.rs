@@ -54,18 +54,12 @@ fn users() {
     };
     check(70, &request, &AlterUserResponse { user: user.clone() });
     let name = text("alice");
-    check(
-        71,
-        &DeleteUserRequest { name },
-        &DeleteUserResponse { tokens: 2 },
-    );
+    let request = DeleteUserRequest { name };
+    check(71, &request, &DeleteUserResponse { tokens: 2 });
     let names = Some(vec![text("alice"), text("bob")]);
     let users = vec![user];
-    check(
-        72,
-        &DescribeUsersRequest { names },
-        &DescribeUsersResponse { users },
-    );
+    let request = DescribeUsersRequest { names };
+    check(72, &request, &DescribeUsersResponse { users });
 }
 
 #[test]
@@ -83,17 +77,11 @@ fn tokens() {
     };
     check(73, &request, &CreateTokenResponse { token: token() });
     let name = text("ci");
-    check(
-        74,
-        &RevokeTokenRequest { name },
-        &RevokeTokenResponse { token: token() },
-    );
+    let request = RevokeTokenRequest { name };
+    check(74, &request, &RevokeTokenResponse { token: token() });
     let (user, tokens) = (message("alice"), vec![token()]);
-    check(
-        75,
-        &DescribeTokensRequest { user },
-        &DescribeTokensResponse { tokens },
-    );
+    let request = DescribeTokensRequest { user };
+    check(75, &request, &DescribeTokensResponse { tokens });
 }
 
 #[test]

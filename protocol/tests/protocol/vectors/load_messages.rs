@@ -6,6 +6,14 @@ use highwater_protocol::messages::*;
 
 use super::messages::{check, check_in};
 
+fn latency(count: u64, p50_us: u64, p99_us: u64) -> Latency {
+    Latency {
+        count,
+        p50_us,
+        p99_us,
+    }
+}
+
 fn period(duration_ms: u64) -> LoadPeriod {
     LoadPeriod {
         end: Timestamp::from_millis(1_800_000_000_000),
@@ -18,16 +26,8 @@ fn period(duration_ms: u64) -> LoadPeriod {
         replication_sent_bytes: 2000,
         requests: 17,
         cpu_ms: 120,
-        produce: Latency {
-            count: 5,
-            p50_us: 900,
-            p99_us: 2100,
-        },
-        sync: Latency {
-            count: 2,
-            p50_us: 400,
-            p99_us: 790,
-        },
+        produce: latency(5, 900, 2100),
+        sync: latency(2, 400, 790),
         connections: 3,
         disk_free_bytes: 70_000,
         log_bytes: 20_000,
@@ -75,11 +75,7 @@ fn describe_load() {
         apis: vec![ApiLoad {
             api: "Produce".into(),
             is_kafka: true,
-            latency: Latency {
-                count: 5,
-                p50_us: 900,
-                p99_us: 2100,
-            },
+            latency: latency(5, 900, 2100),
         }],
         metrics: vec![
             MetricValue {

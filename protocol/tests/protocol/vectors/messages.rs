@@ -57,6 +57,10 @@ pub(crate) fn message(text: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
+pub(crate) fn nodes(ids: &[u32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId::new).collect()
+}
+
 fn frame_of(file: &Bytes) -> Decoder {
     let mut received = BytesMut::from(&file[..]);
     let frame = FrameReader::new(1 << 20)
@@ -91,11 +95,8 @@ pub(crate) fn check_in<R: Request>(
         (R::API.code(), version, correlation)
     );
     assert_eq!(&decode_body::<R>(frame, version).unwrap(), request);
-    assert_eq!(
-        encode_request(request, version, correlation).concat(),
-        file,
-        "{api} request"
-    );
+    let encoded = encode_request(request, version, correlation);
+    assert_eq!(encoded.concat(), file, "{api} request");
 
     let file = vector(&format!("{api}_response_v{number}"));
     let mut frame = frame_of(&file);
@@ -108,11 +109,8 @@ pub(crate) fn check_in<R: Request>(
         &decode_body::<R::Response>(frame, version).unwrap(),
         response
     );
-    assert_eq!(
-        encode_response(response, version, correlation).concat(),
-        file,
-        "{api} response"
-    );
+    let encoded = encode_response(response, version, correlation);
+    assert_eq!(encoded.concat(), file, "{api} response");
 }
 
 #[test]
@@ -124,11 +122,8 @@ fn errors() {
         let header = decode_response_header(&mut frame).unwrap();
         assert_eq!((header.correlation, header.error), (correlation, *error));
         assert_eq!(&decode_error_message(frame).unwrap(), message);
-        assert_eq!(
-            encode_error_response(*error, message, correlation).concat(),
-            file,
-            "{name}"
-        );
+        let encoded = encode_error_response(*error, message, correlation);
+        assert_eq!(encoded.concat(), file, "{name}");
     }
 }
 
@@ -183,11 +178,11 @@ fn metadata() {
                     partition: PartitionId::new(0),
                     leader: Some(NodeId::new(1)),
                     leader_epoch: LeaderEpoch::new(3),
-                    replicas: vec![NodeId::new(1), NodeId::new(2), NodeId::new(4)],
-                    isr: vec![NodeId::new(1)],
-                    elr: vec![NodeId::new(2)],
-                    adding: vec![NodeId::new(4)],
-                    removing: vec![NodeId::new(2)],
+                    replicas: nodes(&[1, 2, 4]),
+                    isr: nodes(&[1]),
+                    elr: nodes(&[2]),
+                    adding: nodes(&[4]),
+                    removing: nodes(&[2]),
                     replication_factor: None,
                 }],
             },
@@ -246,29 +241,23 @@ fn produce() {
     check(42, &request, &response);
 }
 
-#[test]
-fn fetch() {
-    let request = FetchRequest {
-        replica: None,
+fn fetch_request(replica: Option<FetchReplica>, partition: FetchPartition) -> FetchRequest {
+    FetchRequest {
+        replica,
         wait_ms_max: 500,
         bytes_min: 1,
         bytes_max: 1 << 20,
         isolation: Isolation::ReadUncommitted,
         topics: vec![FetchTopic {
             topic_id: topic_id(),
-            partitions: vec![FetchPartition {
-                partition: PartitionId::new(0),
-                leader_epoch: None,
-                offset: Offset::new(4712),
-                last_epoch: None,
-                durable_end: None,
-                log_start: None,
-                bytes_max: 1 << 20,
-                clean_end: None,
-            }],
+            partitions: vec![partition],
         }],
-    };
-    let response = FetchResponse {
+    }
+}
+
+/// The response for a partition 0 that is stable up to `end`, with the batch of a file.
+fn fetched(end: u64, batch: &str) -> FetchResponse {
+    FetchResponse {
         throttle_ms: 0,
         topics: vec![FetchTopicResult {
             topic_id: topic_id(),
@@ -277,91 +266,72 @@ fn fetch() {
                 partition: PartitionId::new(0),
                 error: ErrorCode::None,
                 message: None,
-                high_watermark: Offset::new(4713),
-                last_stable: Offset::new(4713),
+                high_watermark: Offset::new(end),
+                last_stable: Offset::new(end),
                 log_start: Offset::ZERO,
                 diverging: None,
-                records: vector("batch_stamped"),
+                records: vector(batch),
                 settled_end: None,
             }],
         }],
+    }
+}
+
+#[test]
+fn fetch() {
+    let partition = FetchPartition {
+        partition: PartitionId::new(0),
+        leader_epoch: None,
+        offset: Offset::new(4712),
+        last_epoch: None,
+        durable_end: None,
+        log_start: None,
+        bytes_max: 1 << 20,
+        clean_end: None,
     };
-    check(43, &request, &response);
+    let request = fetch_request(None, partition);
+    check(43, &request, &fetched(4713, "batch_stamped"));
 }
 
 #[test]
 fn fetch_v2() {
     let (end, epoch) = (Offset::new(102), Some(LeaderEpoch::new(1)));
-    let request = FetchRequest {
-        replica: Some(FetchReplica {
-            node_id: NodeId::new(2),
-            broker_epoch: BrokerEpoch::new(17),
-            session: None,
-        }),
-        wait_ms_max: 500,
-        bytes_min: 1,
+    let replica = FetchReplica {
+        node_id: NodeId::new(2),
+        broker_epoch: BrokerEpoch::new(17),
+        session: None,
+    };
+    let partition = FetchPartition {
+        partition: PartitionId::new(0),
+        leader_epoch: epoch,
+        offset: end,
+        last_epoch: epoch,
+        durable_end: Some(end),
+        log_start: Some(Offset::ZERO),
         bytes_max: 1 << 20,
-        isolation: Isolation::ReadUncommitted,
-        topics: vec![FetchTopic {
-            topic_id: topic_id(),
-            partitions: vec![FetchPartition {
-                partition: PartitionId::new(0),
-                leader_epoch: epoch,
-                offset: end,
-                last_epoch: epoch,
-                durable_end: Some(end),
-                log_start: Some(Offset::ZERO),
-                bytes_max: 1 << 20,
-                clean_end: Some(Offset::new(60)),
-            }],
-        }],
+        clean_end: Some(Offset::new(60)),
     };
-    let response = FetchResponse {
-        throttle_ms: 0,
-        topics: vec![FetchTopicResult {
-            topic_id: topic_id(),
-            partitions: vec![FetchPartitionResult {
-                aborted: vec![AbortedBatches {
-                    producer_id: ProducerId::new(1001),
-                    first_offset: Offset::new(98),
-                }],
-                partition: PartitionId::new(0),
-                error: ErrorCode::None,
-                message: None,
-                high_watermark: Offset::new(105),
-                last_stable: Offset::new(105),
-                log_start: Offset::ZERO,
-                diverging: None,
-                records: vector("batch_filler"),
-                settled_end: Some(Offset::new(50)),
-            }],
-        }],
-    };
+    let request = fetch_request(Some(replica), partition);
+    let mut response = fetched(105, "batch_filler");
+    let result = &mut response.topics[0].partitions[0];
+    result.aborted = vec![AbortedBatches {
+        producer_id: ProducerId::new(1001),
+        first_offset: Offset::new(98),
+    }];
+    result.settled_end = Some(Offset::new(50));
     check_in(ApiVersion(2), 43, &request, &response);
 }
 
-#[test]
-fn list_offsets() {
-    let ask = |partition, leader_epoch, spec| ListOffsetsPartition {
+fn ask(partition: u32, leader_epoch: Option<u32>, spec: OffsetSpec) -> ListOffsetsPartition {
+    ListOffsetsPartition {
         partition: PartitionId::new(partition),
-        leader_epoch,
+        leader_epoch: leader_epoch.map(LeaderEpoch::new),
         spec,
-    };
-    let request = ListOffsetsRequest {
-        topics: vec![ListOffsetsTopic {
-            topic_id: topic_id(),
-            partitions: vec![
-                ask(0, None, OffsetSpec::Earliest),
-                ask(
-                    1,
-                    None,
-                    OffsetSpec::At(Timestamp::from_millis(1_700_000_000_000)),
-                ),
-                ask(2, Some(LeaderEpoch::new(3)), OffsetSpec::Latest),
-            ],
-        }],
-    };
-    let found = |partition, offset, timestamp: Option<i64>| ListOffsetsPartitionResult {
+    }
+}
+
+fn found(partition: u32, offset: u64, timestamp: Option<i64>) -> ListOffsetsPartitionResult {
+    ListOffsetsPartitionResult {
         partition: PartitionId::new(partition),
         error: ErrorCode::None,
         message: None,
@@ -369,6 +339,21 @@ fn list_offsets() {
         timestamp: timestamp.map(Timestamp::from_millis),
         leader_epoch: LeaderEpoch::new(3),
         age_ms: None,
+    }
+}
+
+#[test]
+fn list_offsets() {
+    let time = Timestamp::from_millis(1_700_000_000_000);
+    let request = ListOffsetsRequest {
+        topics: vec![ListOffsetsTopic {
+            topic_id: topic_id(),
+            partitions: vec![
+                ask(0, None, OffsetSpec::Earliest),
+                ask(1, None, OffsetSpec::At(time)),
+                ask(2, Some(3), OffsetSpec::Latest),
+            ],
+        }],
     };
     let response = ListOffsetsResponse {
         topics: vec![ListOffsetsTopicResult {
@@ -393,28 +378,18 @@ fn list_offsets() {
 
 #[test]
 fn list_offsets_v2() {
-    let partition = PartitionId::new(0);
     let request = ListOffsetsRequest {
         topics: vec![ListOffsetsTopic {
             topic_id: topic_id(),
-            partitions: vec![ListOffsetsPartition {
-                partition,
-                leader_epoch: None,
-                spec: OffsetSpec::FromOffset(Offset::new(17)),
-            }],
+            partitions: vec![ask(0, None, OffsetSpec::FromOffset(Offset::new(17)))],
         }],
     };
     let response = ListOffsetsResponse {
         topics: vec![ListOffsetsTopicResult {
             topic_id: topic_id(),
             partitions: vec![ListOffsetsPartitionResult {
-                partition,
-                error: ErrorCode::None,
-                message: None,
-                offset: Some(Offset::new(20)),
-                timestamp: Some(Timestamp::from_millis(1_700_000_000_002)),
-                leader_epoch: LeaderEpoch::new(3),
                 age_ms: Some(1500),
+                ..found(0, 20, Some(1_700_000_000_002))
             }],
         }],
     };
@@ -461,14 +436,13 @@ fn create_topics() {
 
 #[test]
 fn create_topics_on_these_nodes() {
-    let nodes = |ids: [u32; 2]| ids.map(NodeId::new).to_vec();
     let request = CreateTopicsRequest {
         topics: vec![NewTopic {
             name: text("orders"),
             partitions: None,
             replicas: None,
             configs: vec![],
-            assigned: vec![nodes([1, 3]), nodes([3, 1])],
+            assigned: vec![nodes(&[1, 3]), nodes(&[3, 1])],
         }],
         validate_only: false,
     };
@@ -508,12 +482,8 @@ fn delete_topics() {
     };
     check(46, &request, &response);
     let ids = vec![Some(TopicId::from_bytes([7; 16])), None];
-    check_in(
-        ApiVersion(2),
-        46,
-        &DeleteTopicsRequest { ids, ..request },
-        &response,
-    );
+    let request = DeleteTopicsRequest { ids, ..request };
+    check_in(ApiVersion(2), 46, &request, &response);
 }
 
 #[test]
@@ -542,7 +512,7 @@ fn create_partitions_on_these_nodes() {
         topics: vec![MorePartitions {
             name: text("orders"),
             total: 3,
-            assigned: vec![vec![NodeId::new(1), NodeId::new(3)]],
+            assigned: vec![nodes(&[1, 3])],
         }],
         validate_only: false,
     };
@@ -616,21 +586,24 @@ fn describe_configs() {
     check(49, &request, &response);
 }
 
+/// One setting that is changed and one that is removed.
+pub(crate) fn config_changes() -> Vec<ConfigChange> {
+    let change = |key, value| ConfigChange {
+        key: text(key),
+        value,
+    };
+    vec![
+        change("retention.ms", message("1000")),
+        change("segment.bytes", None),
+    ]
+}
+
 #[test]
 fn alter_configs() {
     let request = AlterConfigsRequest {
         topics: vec![TopicConfigChanges {
             name: text("orders"),
-            changes: vec![
-                ConfigChange {
-                    key: text("retention.ms"),
-                    value: message("1000"),
-                },
-                ConfigChange {
-                    key: text("segment.bytes"),
-                    value: None,
-                },
-            ],
+            changes: config_changes(),
         }],
         validate_only: false,
     };

@@ -1,12 +1,14 @@
 //! The records of the metadata log.
 
 use highwater_protocol::ids::{
-    BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, MetadataVersion, NodeId,
-    PartitionId, ProducerId, StartNumber, TopicId, TopicName,
+    BrokerEpoch, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ProducerId, StartNumber,
+    TopicName,
 };
-use highwater_protocol::messages::{ConfigChange, ConfigEntry, Listener};
+use highwater_protocol::messages::{ConfigEntry, Listener};
 use highwater_protocol::metadata_record::MetadataRecord;
 
+use super::cluster_messages::{directory, incarnation};
+use super::messages::{cluster_id, config_changes, nodes, topic_id};
 use super::{KNOWN, snake_case, vector};
 
 fn check(record: &MetadataRecord) {
@@ -24,7 +26,7 @@ pub(crate) fn check_since(since: MetadataVersion, record: &MetadataRecord) {
 
 #[test]
 fn metadata_records() {
-    let id: TopicId = "11112222-3333-4444-5555-666677778888".parse().unwrap();
+    let (id, cluster_id) = (topic_id(), cluster_id());
     check(&MetadataRecord::TopicCreated {
         id,
         name: TopicName::new("orders").unwrap(),
@@ -41,20 +43,9 @@ fn metadata_records() {
     check(&MetadataRecord::TopicConfigChanged {
         id,
         isr_min: 2,
-        changes: vec![
-            ConfigChange {
-                key: "retention.ms".into(),
-                value: Some("1000".into()),
-            },
-            ConfigChange {
-                key: "segment.bytes".into(),
-                value: None,
-            },
-        ],
+        changes: config_changes(),
     });
-    let directory: DirectoryId = "d1d1d1d1-d2d2-d3d3-d4d4-d5d5d5d5d5d5".parse().unwrap();
-    let incarnation: IncarnationId = "a1a1a1a1-a2a2-a3a3-a4a4-a5a5a5a5a5a5".parse().unwrap();
-    let nodes = |ids: &[u32]| ids.iter().copied().map(NodeId::new).collect();
+    let (directory, incarnation) = (directory(), incarnation());
     check(&MetadataRecord::BrokerRegistered {
         node_id: NodeId::new(1),
         broker_epoch: BrokerEpoch::new(17),
@@ -80,7 +71,6 @@ fn metadata_records() {
         adding: nodes(&[5]),
         removing: nodes(&[1]),
     });
-    let cluster_id: ClusterId = "01234567-89ab-cdef-0123-456789abcdef".parse().unwrap();
     check(&MetadataRecord::ClusterCreated { cluster_id });
     check(&MetadataRecord::NodeJoined {
         node_id: NodeId::new(3),

@@ -11,13 +11,22 @@ use highwater_protocol::transaction_record::{
     TransactionResult, TransactionState, TransactionVersion,
 };
 
-use super::messages::{check, check_in, text, topic_id};
+use super::cluster_messages::partitions;
+use super::group_messages::result;
+use super::messages::{check, check_in, message, text, topic_id};
 
 const fn identity(epoch: u16) -> ProducerIdentity {
     ProducerIdentity {
         producer_id: ProducerId::new(4000),
         producer_epoch: ProducerEpoch::new(epoch),
     }
+}
+
+fn topics() -> Vec<TransactionTopic> {
+    vec![TransactionTopic {
+        topic_id: topic_id(),
+        partitions: vec![PartitionId::new(0), PartitionId::new(2)],
+    }]
 }
 
 #[test]
@@ -60,10 +69,7 @@ fn describe_transactions() {
             state: TransactionState::Ongoing,
             timeout_ms: 60_000,
             begun: Some(Timestamp::from_millis(1_700_000_000_000)),
-            topics: vec![TransactionTopic {
-                topic_id: topic_id(),
-                partitions: vec![PartitionId::new(0), PartitionId::new(2)],
-            }],
+            topics: topics(),
         }],
     };
     check(92, &request, &response);
@@ -108,10 +114,7 @@ fn abort_transaction() {
 #[test]
 fn open_transactions() {
     let request = OpenTransactionsRequest {
-        topics: vec![PartitionsOfTopic {
-            topic_id: topic_id(),
-            partitions: vec![PartitionId::new(2)],
-        }],
+        topics: partitions(&[2]),
     };
     let response = OpenTransactionsResponse {
         topics: vec![OpenTransactionsTopic {
@@ -153,10 +156,7 @@ fn write_markers() {
             coordinator_epoch: LeaderEpoch::new(5),
             version: TransactionVersion::Two,
             result: TransactionResult::Commit,
-            topics: vec![TransactionTopic {
-                topic_id: topic_id(),
-                partitions: vec![PartitionId::new(0), PartitionId::new(2)],
-            }],
+            topics: topics(),
         }],
     };
     let response = WriteMarkersResponse {
@@ -164,16 +164,8 @@ fn write_markers() {
             topics: vec![GroupTopicResult {
                 topic_id: topic_id(),
                 partitions: vec![
-                    GroupPartitionResult {
-                        partition: PartitionId::new(0),
-                        error: ErrorCode::None,
-                        message: None,
-                    },
-                    GroupPartitionResult {
-                        partition: PartitionId::new(2),
-                        error: ErrorCode::NotLeader,
-                        message: Some(text("not the leader")),
-                    },
+                    result(0, ErrorCode::None, None),
+                    result(2, ErrorCode::NotLeader, message("not the leader")),
                 ],
             }],
         }],
@@ -207,10 +199,7 @@ fn verify_transaction() {
         identity: identity(3),
         version: TransactionVersion::Two,
         is_addition: true,
-        topics: vec![TransactionTopic {
-            topic_id: topic_id(),
-            partitions: vec![PartitionId::new(0), PartitionId::new(2)],
-        }],
+        topics: topics(),
     };
     let response = VerifyTransactionResponse {
         error: ErrorCode::None,
@@ -218,9 +207,8 @@ fn verify_transaction() {
     check(98, &request, &response);
 }
 
-#[test]
-fn produce_in_a_transaction() {
-    let request = ProduceRequest {
+fn produce_request(transactional_id: Option<String>) -> ProduceRequest {
+    ProduceRequest {
         acks: Acks::All,
         timeout_ms: 10_000,
         topics: vec![ProduceTopic {
@@ -231,53 +219,37 @@ fn produce_in_a_transaction() {
                 records: Bytes::new(),
             }],
         }],
-        transactional_id: Some(text("billing-7")),
-    };
-    let response = ProduceResponse {
+        transactional_id,
+    }
+}
+
+fn produce_refusal(error: ErrorCode, rejected: &[u32]) -> ProduceResponse {
+    ProduceResponse {
         throttle_ms: 0,
         topics: vec![ProduceTopicResult {
             topic_id: topic_id(),
             partitions: vec![ProducePartitionResult {
                 partition: PartitionId::new(2),
-                error: ErrorCode::InvalidBatch,
+                error,
                 message: None,
                 base_offset: None,
                 log_start: None,
-                rejected: Vec::new(),
+                rejected: rejected.to_vec(),
             }],
         }],
-    };
+    }
+}
+
+#[test]
+fn produce_in_a_transaction() {
+    let request = produce_request(message("billing-7"));
+    let response = produce_refusal(ErrorCode::InvalidBatch, &[]);
     check_in(ApiVersion(2), 99, &request, &response);
 }
 
 #[test]
 fn produce_names_the_records_without_a_key() {
-    let request = ProduceRequest {
-        acks: Acks::All,
-        timeout_ms: 10_000,
-        topics: vec![ProduceTopic {
-            topic_id: topic_id(),
-            partitions: vec![ProducePartition {
-                partition: PartitionId::new(2),
-                leader_epoch: None,
-                records: Bytes::new(),
-            }],
-        }],
-        transactional_id: None,
-    };
-    let response = ProduceResponse {
-        throttle_ms: 0,
-        topics: vec![ProduceTopicResult {
-            topic_id: topic_id(),
-            partitions: vec![ProducePartitionResult {
-                partition: PartitionId::new(2),
-                error: ErrorCode::KeyRequired,
-                message: None,
-                base_offset: None,
-                log_start: None,
-                rejected: vec![0, 2],
-            }],
-        }],
-    };
+    let request = produce_request(None);
+    let response = produce_refusal(ErrorCode::KeyRequired, &[0, 2]);
     check_in(ApiVersion(3), 99, &request, &response);
 }
