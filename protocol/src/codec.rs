@@ -246,15 +246,10 @@ impl Decoder {
 
     /// Accounts for an array of `count` elements.
     fn take_elements(&mut self, count: usize) -> Result<(), DecodeError> {
-        match self.elements_left.checked_sub(count) {
-            Some(left) => {
-                self.elements_left = left;
-                Ok(())
-            }
-            None => Err(DecodeError::TooManyElements {
-                max: self.elements_max,
-            }),
-        }
+        let max = self.elements_max;
+        let left = self.elements_left.checked_sub(count);
+        self.elements_left = left.ok_or(DecodeError::TooManyElements { max })?;
+        Ok(())
     }
 
     /// Bytes not yet read.

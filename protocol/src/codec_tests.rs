@@ -14,8 +14,12 @@ use crate::sample::{Sample, SampledVisitor};
 const V1: ApiVersion = ApiVersion(1);
 
 fn encoded<T: Wire>(value: &T) -> Bytes {
+    encoded_in(V1, value)
+}
+
+fn encoded_in<T: Wire>(version: ApiVersion, value: &T) -> Bytes {
     let mut out = Encoder::new();
-    value.encode(&mut out, V1);
+    value.encode(&mut out, version);
     out.into_bytes()
 }
 
@@ -44,9 +48,7 @@ fn round_trip<T: Wire + PartialEq + std::fmt::Debug>(
     if version == newest {
         assert_eq!(&read, value);
     }
-    let mut again = Encoder::new();
-    read.encode(&mut again, version);
-    assert_eq!(again.into_bytes(), bytes);
+    assert_eq!(encoded_in(version, &read), bytes);
 
     // No prefix is the message, and nothing may follow it.
     for end in (0..length).take(300) {
@@ -221,11 +223,7 @@ mod versions {
             old: 7,
             new: Some(9),
         };
-        let bytes = |version| {
-            let mut out = Encoder::new();
-            value.encode(&mut out, ApiVersion(version));
-            out.into_bytes()
-        };
+        let bytes = |version| encoded_in(ApiVersion(version), &value);
         let back = |bytes, version| decode_body::<Grown>(Decoder::new(bytes), ApiVersion(version));
         assert_eq!(&bytes(1)[..], [0, 7]);
         assert_eq!(back(bytes(1), 1), Ok(Grown { old: 7, new: None }));

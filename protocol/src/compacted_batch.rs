@@ -184,10 +184,8 @@ mod tests {
             .flat_map(|n| crate::partitioner::murmur2(&n.to_le_bytes()).to_le_bytes());
         let mut value: Vec<u8> = noise.collect();
         value.resize(3 << 20, 0);
-        let (mut builder, now) = (
-            BatchBuilder::new(Compression::None, None),
-            Timestamp::from_millis(1),
-        );
+        let mut builder = BatchBuilder::new(Compression::None, None);
+        let now = Timestamp::from_millis(1);
         for _ in 0..5 {
             builder.push(now, None, Some(&value), &[]);
         }
@@ -195,19 +193,13 @@ mod tests {
         let mut raw = plain[..BATCH_HEADER_BYTES].to_vec();
         compression::compress_zstd_wide(&plain[BATCH_HEADER_BYTES..], &mut raw);
         rewrite(&mut raw, Compression::Zstd, 5, now);
-        let unpacked = UnpackedBatch::open(&raw, RecordLimits::default()).unwrap();
+        let unpacked = open(&raw);
         let Ok(Remains::Some(thinned)) = thin(&raw, &unpacked, |record| record.offset.get() > 0)
         else {
             panic!("four records stay");
         };
         assert!(thinned.len() <= raw.len() && raw.len() < 100_000);
-        assert_eq!(
-            UnpackedBatch::open(&thinned, RecordLimits::default())
-                .unwrap()
-                .iter()
-                .count(),
-            4
-        );
+        assert_eq!(open(&thinned).iter().count(), 4);
     }
 
     /// Record n has n as its key, its value and its timestamp.
@@ -219,13 +211,8 @@ mod tests {
             base_sequence: Some(Sequence::new(40)),
         }));
         for n in 0..records {
-            let value = [n; 50];
-            builder.push(
-                Timestamp::from_millis(n.into()),
-                Some(&[n]),
-                Some(&value),
-                &[],
-            );
+            let time = Timestamp::from_millis(n.into());
+            builder.push(time, Some(&[n]), Some(&[n; 50]), &[]);
         }
         let mut batch = builder.build().to_vec();
         stamp(&mut batch, Offset::new(100), LeaderEpoch::new(3));

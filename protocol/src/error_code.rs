@@ -286,10 +286,7 @@ impl Wire for ErrorCode {
         u16::decode(input, version).map(Self::from_code)
     }
     fn describe(_: &mut Schema) -> Type {
-        Type::Plain {
-            wire: "u16",
-            name: "ErrorCode",
-        }
+        Type::plain("u16", "ErrorCode")
     }
 }
 

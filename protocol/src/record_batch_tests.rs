@@ -23,6 +23,13 @@ fn changed(at: usize, bytes: &[u8]) -> Vec<u8> {
     batch
 }
 
+/// Makes the header count this many records, one for each offset.
+fn recount(batch: &mut [u8], records: u32) {
+    batch[LAST_OFFSET_DELTA_AT..BASE_TIMESTAMP_AT].copy_from_slice(&(records - 1).to_be_bytes());
+    batch[RECORD_COUNT_AT..RECORDS_AT].copy_from_slice(&records.to_be_bytes());
+    seal(batch);
+}
+
 #[test]
 fn a_built_batch_has_the_header_of_a_producer() {
     let batch = batch();
@@ -160,9 +167,7 @@ fn compacted_batches_are_valid_but_not_from_a_producer() {
 fn a_producer_batch_counts_no_more_records_than_its_bytes_can_hold() {
     let counting = |attributes: u16, records: u32| {
         let mut bad = changed(ATTRIBUTES_AT, &attributes.to_be_bytes());
-        bad[LAST_OFFSET_DELTA_AT..BASE_TIMESTAMP_AT].copy_from_slice(&(records - 1).to_be_bytes());
-        bad[RECORD_COUNT_AT..RECORDS_AT].copy_from_slice(&records.to_be_bytes());
-        seal(&mut bad);
+        recount(&mut bad, records);
         assert!(verify_batch(&bad).is_ok(), "a replica takes what is there");
         verify_producer_batch(&bad, u32::MAX)
     };
@@ -208,15 +213,9 @@ fn producers_must_not_write_what_brokers_write() {
         assert!(verify_batch(&bad).is_ok());
         verify_producer_batch(&bad, u32::MAX).unwrap_err()
     };
-    for (bit, code) in [
-        (CONTROL_BIT, ErrorCode::InvalidBatch),
-        (LOG_APPEND_BIT, ErrorCode::InvalidBatch),
-        (TRANSACTIONAL_BIT, ErrorCode::InvalidBatch),
-    ] {
-        assert_eq!(
-            refused(changed(ATTRIBUTES_AT, &bit.to_be_bytes())).code(),
-            code
-        );
+    for bit in [CONTROL_BIT, LOG_APPEND_BIT, TRANSACTIONAL_BIT] {
+        let error = refused(changed(ATTRIBUTES_AT, &bit.to_be_bytes()));
+        assert_eq!(error.code(), ErrorCode::InvalidBatch);
     }
     let error = refused(changed(MAX_TIMESTAMP_AT, &999_i64.to_be_bytes()));
     assert_eq!(error.code(), ErrorCode::InvalidTimestamp);
@@ -251,13 +250,11 @@ fn a_producer_stamp_round_trips() {
         epoch: ProducerEpoch::new(i16::MAX as u16),
         base_sequence: Some(Sequence::new(i32::MAX as u32)),
     };
-    for stamp in [
-        stamp,
-        ProducerStamp {
-            base_sequence: None,
+    for base_sequence in [stamp.base_sequence, None] {
+        let stamp = ProducerStamp {
+            base_sequence,
             ..stamp
-        },
-    ] {
+        };
         let mut builder = BatchBuilder::new(Compression::None, None);
         builder.set_producer(Some(stamp));
         builder.push(Timestamp::default(), None, None, &[]);
@@ -405,23 +402,16 @@ fn compressed_records_are_looked_at_where_that_is_asked_for() {
             "{codec}: it unfolds to more"
         );
         // One record fewer than there are.
-        let mut bad = good.clone();
-        bad[LAST_OFFSET_DELTA_AT..BASE_TIMESTAMP_AT].copy_from_slice(&48_u32.to_be_bytes());
-        bad[RECORD_COUNT_AT..RECORDS_AT].copy_from_slice(&49_u32.to_be_bytes());
-        seal(&mut bad);
-        assert!(verify_producer_batch(&bad, u32::MAX).is_ok());
-        assert!(
-            open_producer_batch(&bad, limits(10_000)).is_err(),
-            "{codec}"
-        );
+        let mut miscounted = good.clone();
+        recount(&mut miscounted, 49);
         // No block at all.
-        let mut bad = good;
-        bad[RECORDS_AT..].fill(0xa5);
-        seal(&mut bad);
-        assert!(verify_producer_batch(&bad, u32::MAX).is_ok());
-        assert!(
-            open_producer_batch(&bad, limits(10_000)).is_err(),
-            "{codec}"
-        );
+        let mut garbage = good;
+        garbage[RECORDS_AT..].fill(0xa5);
+        seal(&mut garbage);
+        for bad in [miscounted, garbage] {
+            assert!(verify_producer_batch(&bad, u32::MAX).is_ok());
+            let opened = open_producer_batch(&bad, limits(10_000));
+            assert!(opened.is_err(), "{codec}");
+        }
     }
 }

@@ -99,6 +99,10 @@ pub enum Type {
 }
 
 impl Type {
+    pub(crate) const fn plain(wire: &'static str, name: &'static str) -> Self {
+        Self::Plain { wire, name }
+    }
+
     /// The type as `docs/PROTOCOL.md` names it: by how it lies on the wire.
     #[must_use]
     pub fn wire(&self) -> String {

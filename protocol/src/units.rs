@@ -304,26 +304,13 @@ mod tests {
                 number: "10".to_owned()
             })
         );
-        assert_eq!(
-            parse_duration("1.0005s"),
-            Err(UnitError::TooFine {
-                smallest: "millisecond"
-            })
-        );
-        assert_eq!(
-            parse_duration("5us"),
-            Err(UnitError::TooFine {
-                smallest: "millisecond"
-            })
-        );
-        assert_eq!(
-            parse_duration("999999999999999999999d"),
-            Err(UnitError::TooLarge)
-        );
-        assert_eq!(
-            parse_duration("18446744073709551615w"),
-            Err(UnitError::TooLarge)
-        );
+        for fine in ["1.0005s", "5us"] {
+            let smallest = "millisecond";
+            assert_eq!(parse_duration(fine), Err(UnitError::TooFine { smallest }));
+        }
+        for large in ["999999999999999999999d", "18446744073709551615w"] {
+            assert_eq!(parse_duration(large), Err(UnitError::TooLarge));
+        }
         assert!(matches!(
             parse_duration("3 fortnights"),
             Err(UnitError::UnknownUnit { .. })

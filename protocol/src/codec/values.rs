@@ -21,8 +21,7 @@ macro_rules! wire_integer {
                 input.take_array(stringify!($ty)).map(<$ty>::from_be_bytes)
             }
             fn describe(_: &mut Schema) -> Type {
-                let name = stringify!($ty);
-                Type::Plain { wire: name, name }
+                Type::plain(stringify!($ty), stringify!($ty))
             }
         }
     )*};
@@ -40,7 +39,7 @@ macro_rules! wire_number_id {
                 <$inner>::decode(input, version).map(Self::new)
             }
             fn describe(_: &mut Schema) -> Type {
-                Type::Plain { wire: stringify!($inner), name: stringify!($ty) }
+                Type::plain(stringify!($inner), stringify!($ty))
             }
         }
     )*};
@@ -74,10 +73,7 @@ impl Wire for Offset {
         Ok(Self::new(value))
     }
     fn describe(_: &mut Schema) -> Type {
-        Type::Plain {
-            wire: "u64",
-            name: "Offset",
-        }
+        Type::plain("u64", "Offset")
     }
 }
 
@@ -90,10 +86,7 @@ impl Wire for Timestamp {
         i64::decode(input, version).map(Self::from_millis)
     }
     fn describe(_: &mut Schema) -> Type {
-        Type::Plain {
-            wire: "i64",
-            name: "Timestamp",
-        }
+        Type::plain("i64", "Timestamp")
     }
 }
 
@@ -108,7 +101,7 @@ macro_rules! wire_uuid {
                 input.take_array("uuid").map(Self::from_bytes)
             }
             fn describe(_: &mut Schema) -> Type {
-                Type::Plain { wire: "uuid", name: stringify!($ty) }
+                Type::plain("uuid", stringify!($ty))
             }
         }
     )*};
@@ -131,10 +124,7 @@ impl Wire for bool {
         }
     }
     fn describe(_: &mut Schema) -> Type {
-        Type::Plain {
-            wire: "bool",
-            name: "bool",
-        }
+        Type::plain("bool", "bool")
     }
 }
 
@@ -147,10 +137,7 @@ impl Wire for String {
         input.take_str().map(str::to_owned)
     }
     fn describe(_: &mut Schema) -> Type {
-        Type::Plain {
-            wire: "string",
-            name: "string",
-        }
+        Type::plain("string", "string")
     }
 }
 
@@ -163,10 +150,7 @@ impl Wire for TopicName {
         Ok(Self::new(input.take_str()?)?)
     }
     fn describe(_: &mut Schema) -> Type {
-        Type::Plain {
-            wire: "string",
-            name: "TopicName",
-        }
+        Type::plain("string", "TopicName")
     }
 }
 
@@ -179,10 +163,7 @@ impl Wire for Bytes {
         input.take_bytes()
     }
     fn describe(_: &mut Schema) -> Type {
-        Type::Plain {
-            wire: "bytes",
-            name: "bytes",
-        }
+        Type::plain("bytes", "bytes")
     }
 }
 
