@@ -262,19 +262,28 @@ impl Brokers {
                     }
                 }
             }
-            let opening = self.open_first(addresses);
-            let Some(avoided) = self.live_besides(&[]) else {
-                let connection = self.keep(opening.await?);
-                return Ok(self.prefer(connection));
-            };
-            match timeout(OTHERS_TIMEOUT, opening).await {
-                Ok(Ok(connection)) => {
-                    let connection = self.keep(connection);
-                    Ok(self.prefer(connection))
-                }
-                Ok(Err(_)) | Err(_) => Ok(avoided),
-            }
+            self.open_or_stay(addresses).await
         })
+    }
+
+    /// Opens a connection to one of `addresses`, or returns an open one if that fails or is slow.
+    /// Without an open one, all seeds are tried first.
+    async fn open_or_stay(
+        &self,
+        mut addresses: Vec<Arc<str>>,
+    ) -> Result<Arc<Connection>, ConnectError> {
+        let Some(avoided) = self.live_besides(&[]) else {
+            // The list lacks the seeds whose connections have ended since it was made. An empty
+            // one would give `NoSeeds`, which callers do not retry.
+            addresses.retain(|address| !self.seeds.contains(address));
+            let all = self.seeds.iter().cloned().chain(addresses).collect();
+            let connection = self.open_first(all).await?;
+            return Ok(self.prefer(self.keep(connection)));
+        };
+        match timeout(OTHERS_TIMEOUT, self.open_first(addresses)).await {
+            Ok(Ok(connection)) => Ok(self.prefer(self.keep(connection))),
+            Ok(Err(_)) | Err(_) => Ok(avoided),
+        }
     }
 
     fn prefer(&self, connection: Arc<Connection>) -> Arc<Connection> {
@@ -367,5 +376,28 @@ mod tests {
         // No other broker was reachable.
         asked.note(c, false);
         assert_eq!(asked.nodes, [c]);
+    }
+
+    /// The only connection was open when `any` listed the addresses, so it listed none.
+    #[tokio::test]
+    async fn the_seeds_are_tried_if_the_only_connection_has_just_ended() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let seed: Arc<str> = silent.local_addr().unwrap().to_string().into();
+        let dialer = Dialer {
+            name: "test".into(),
+            node_id: None,
+            credentials: None,
+            cluster_id: None,
+            connect_timeout: Duration::from_millis(50),
+            frame_bytes_max: 1 << 20,
+            silence_max: Duration::from_secs(1),
+            on_silence: None,
+            spins: false,
+            tls: None,
+        };
+        let brokers = Brokers::new(vec![Arc::clone(&seed)], dialer, Backoff::default());
+        let error = brokers.open_or_stay(Vec::new()).await.unwrap_err();
+        assert!(error.is_retriable(), "{error}");
+        assert!(error.to_string().contains(&*seed), "{error}");
     }
 }
