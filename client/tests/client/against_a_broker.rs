@@ -9,7 +9,9 @@ use highwater_client::{
     Until,
 };
 
-use crate::support::{reader_to_end, send_many, soon};
+use crate::support::{
+    build_reader, next_offset, next_record, reader_to_end, send, send_error, send_many, soon,
+};
 
 async fn start() -> (EmbeddedBroker, Client) {
     let broker = soon(EmbeddedBroker::start()).await.unwrap();
@@ -136,7 +138,7 @@ async fn refusals_of_the_broker_name_what_is_wrong() {
     assert_refused(&error, ErrorCode::UnknownTopicOrPartition);
     let producer = client.producer().batch_bytes(8 << 20).build();
     let large = ProducerRecord::new("t", vec![0; 2 << 20]);
-    let error = soon(producer.send(large)).await.unwrap_err();
+    let error = send_error(&producer, large).await;
     assert_eq!(
         error.broker_code(),
         Some(ErrorCode::BatchTooLarge),
@@ -174,12 +176,9 @@ async fn records_are_found_by_offset_and_time_and_trimmed() {
         .reader("t")
         .start(Start::Time(Timestamp::from_millis(base + 33)))
         .until(Until::Time(Timestamp::from_millis(base + 55)));
-    let mut reader = soon(builder.build()).await.unwrap();
+    let mut reader = build_reader(builder).await;
     for offset in 33..55 {
-        assert_eq!(
-            soon(reader.next()).await.unwrap().unwrap().offset.get(),
-            offset
-        );
+        assert_eq!(next_offset(&mut reader).await, offset);
     }
     assert!(soon(reader.next()).await.unwrap().is_none());
 
@@ -187,21 +186,21 @@ async fn records_are_found_by_offset_and_time_and_trimmed() {
     let trimmed = soon(admin.delete_records("t", &before)).await.unwrap();
     assert_eq!(trimmed[0].log_start.get(), 30);
     let mut reader = reader_to_end(&client).await;
-    assert_eq!(soon(reader.next()).await.unwrap().unwrap().offset.get(), 30);
+    assert_eq!(next_offset(&mut reader).await, 30);
 }
 
 #[tokio::test]
 async fn a_client_goes_on_after_the_broker_was_killed_and_restarted() {
     let (mut broker, client) = with_topic(2).await;
     let producer = client.producer().acks(Acks::All).build();
-    let mut reader = soon(client.reader("t").build()).await.unwrap();
+    let mut reader = build_reader(client.reader("t")).await;
     for round in 0..3 {
         for n in 0..50 {
             let record = ProducerRecord::new("t", format!("{round} {n}"));
-            soon(producer.send(record)).await.unwrap();
+            send(&producer, record).await;
         }
         for _ in 0..50 {
-            soon(reader.next()).await.unwrap().unwrap();
+            next_record(&mut reader).await;
         }
         soon(broker.kill()).await.unwrap();
         soon(broker.restart()).await.unwrap();
@@ -241,11 +240,11 @@ async fn an_empty_value_is_a_value_and_a_tombstone_has_none() {
         ProducerRecord::new("t", "").key("k"),
         ProducerRecord::tombstone("t", "k"),
     ] {
-        soon(producer.send(record)).await.unwrap();
+        send(&producer, record).await;
     }
     let mut reader = reader_to_end(&client).await;
     for expected in [Some(&b""[..]), None] {
-        let record = soon(reader.next()).await.unwrap().unwrap();
+        let record = next_record(&mut reader).await;
         assert_eq!(record.key.as_deref(), Some(&b"k"[..]));
         assert_eq!(record.value.as_deref(), expected);
     }

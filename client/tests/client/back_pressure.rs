@@ -3,7 +3,7 @@
 use highwater_client::{PartitionId, ProducerRecord, SendError};
 use tokio::sync::oneshot;
 
-use crate::support::{FakeBroker, Verdict, eventually, soon, start};
+use crate::support::{FakeBroker, Verdict, eventually, send, soon, start};
 
 const KIB: usize = 1 << 10;
 
@@ -69,10 +69,10 @@ async fn a_stuck_partition_does_not_stop_the_others() {
     let (broker, client) = start(2).await;
     let _held = hold_partition_0(&broker);
     let producer = client.producer().buffer_bytes(64 * KIB).build();
-    soon(producer.send(record(1))).await.unwrap();
+    send(&producer, record(1)).await;
     while producer.try_enqueue(record(0)).is_ok() {}
     for _ in 0..100 {
-        soon(producer.send(record(1))).await.unwrap();
+        send(&producer, record(1)).await;
     }
 }
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::support::{
-    FakeBroker, Verdict, eventually, quick, record, send_many, soon, start, values,
+    FakeBroker, Verdict, all_good, connect, enqueue, eventually, numbers, record, send, send_many,
+    soon, start, start_producer,
 };
 use highwater_client::{Acks, ProducerRecord, SendError};
 use tokio::sync::oneshot;
@@ -12,22 +13,17 @@ use tokio::sync::oneshot;
 async fn an_idle_producer_sends_at_once_whatever_the_linger_time() {
     let (_broker, client) = start(1).await;
     let producer = client.producer().linger(Duration::from_secs(3600)).build();
-    let ack = soon(producer.send(record("x"))).await.unwrap();
+    let ack = send(&producer, record("x")).await;
     assert_eq!(ack.offset.unwrap().get(), 0);
 }
 
 #[tokio::test]
 async fn records_gather_while_a_request_is_unanswered_and_go_with_the_answer() {
-    let (broker, client) = start(1).await;
-    let (held, told) = oneshot::channel();
-    broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
-    let producer = client.producer().build();
+    let (broker, producer) = start_producer(1).await;
+    let held = broker.hold_first_produce();
 
     let first = producer.enqueue(record(0)).await.unwrap();
-    let mut rest = Vec::new();
-    for n in 1..100 {
-        rest.push(producer.enqueue(record(n)).await.unwrap());
-    }
+    let rest = enqueue(&producer, 1..100).await;
     eventually("the first is there", || broker.produce_calls() == 1).await;
     held.send(()).unwrap();
     soon(first).await.unwrap();
@@ -43,7 +39,7 @@ async fn full_batches_do_not_wait_for_answers() {
     let (_held, told) = oneshot::channel();
     broker.on_first_produces(vec![Verdict::Append, Verdict::AppendAndHold(told)]);
     let producer = client.producer().batch_records(10).build();
-    soon(producer.send(record(0))).await.unwrap();
+    send(&producer, record(0)).await;
     let _first = producer.enqueue(record(0)).await.unwrap();
     let pending = producer
         .enqueue_many("t", None, (1..36).map(|_| "x").collect::<Vec<_>>())
@@ -78,15 +74,13 @@ async fn batches_are_limited_by_bytes_and_by_records() {
 async fn lingering_gathers_records_after_the_first() {
     let (broker, client) = start(1).await;
     let producer = client.producer().linger(Duration::from_millis(400)).build();
-    soon(producer.send(record(0))).await.unwrap();
+    send(&producer, record(0)).await;
     let mut acks = Vec::new();
     for n in 1..20 {
         acks.push(producer.enqueue(record(n)).await.unwrap());
         tokio::task::yield_now().await;
     }
-    for ack in acks {
-        soon(ack).await.unwrap();
-    }
+    all_good(acks).await;
     assert_eq!(
         broker.produce_calls(),
         2,
@@ -98,11 +92,11 @@ async fn lingering_gathers_records_after_the_first() {
 async fn a_flush_does_not_linger() {
     let (broker, client) = start(1).await;
     let producer = client.producer().linger(Duration::from_secs(3600)).build();
-    soon(producer.send(record(0))).await.unwrap();
+    send(&producer, record(0)).await;
     let ack = producer.enqueue(record(1)).await.unwrap();
     soon(producer.flush()).await;
     soon(ack).await.unwrap();
-    assert_eq!(values(&broker.records("t", 0)), ["0", "1"]);
+    assert_eq!(broker.values(0), ["0", "1"]);
     assert_eq!(producer.buffered_bytes(), 0);
 }
 
@@ -111,12 +105,11 @@ async fn without_acknowledgements_records_are_written_and_offsets_unknown() {
     let (broker, client) = start(1).await;
     let producer = client.producer().acks(Acks::None).build();
     for n in 0..100 {
-        let ack = soon(producer.send(record(n))).await.unwrap();
+        let ack = send(&producer, record(n)).await;
         assert_eq!(ack.offset, None);
     }
     eventually("all are there", || broker.records("t", 0).len() == 100).await;
-    let expected: Vec<String> = (0..100).map(|n: u32| n.to_string()).collect();
-    assert_eq!(values(&broker.records("t", 0)), expected);
+    assert_eq!(broker.values(0), numbers(100));
 }
 
 #[tokio::test]
@@ -134,9 +127,7 @@ async fn a_record_that_no_buffer_holds_is_refused() {
         ),
         "{error:?}"
     );
-    soon(producer.send(ProducerRecord::new("t", vec![0; 4000])))
-        .await
-        .unwrap();
+    send(&producer, ProducerRecord::new("t", vec![0; 4000])).await;
     assert_eq!(producer.buffered_bytes(), 0);
 }
 
@@ -144,7 +135,7 @@ async fn a_record_that_no_buffer_holds_is_refused() {
 async fn compressed_batches_arrive_compressed() {
     use highwater_client::Compression;
     let broker = FakeBroker::start().await;
-    let client = quick(&broker).connect().await.unwrap();
+    let client = connect(&broker).await;
     for codec in [
         Compression::Gzip,
         Compression::Snappy,

@@ -5,11 +5,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use highwater_client::{ProducerRecord, Until};
-use tokio::sync::oneshot;
 
 use crate::consuming;
 use crate::support::{
-    DEADLINE, FakeBroker, Verdict, eventually, quick, record, send_many, soon, start, values,
+    DEADLINE, FakeBroker, connect, eventually, numbers, quick, record, send, send_many, soon,
+    start, start_producer,
 };
 
 /// Polls a future a few times and drops it.
@@ -27,24 +27,21 @@ async fn poll_and_drop<F: Future>(future: F, polls: usize) -> Option<F::Output> 
 
 #[tokio::test]
 async fn a_dropped_send_keeps_its_place_and_gives_back_its_space() {
-    let (broker, client) = start(1).await;
-    let producer = client.producer().build();
-    soon(producer.send(record(0))).await.unwrap();
+    let (broker, producer) = start_producer(1).await;
+    send(&producer, record(0)).await;
     for n in 1..100 {
         // After the first poll, the record is in the buffer. It is sent although the future was dropped.
         assert!(poll_and_drop(producer.send(record(n)), 1).await.is_none());
     }
-    soon(producer.send(record(100))).await.unwrap();
-    let expected: Vec<String> = (0..=100).map(|n| n.to_string()).collect();
-    assert_eq!(values(&broker.records("t", 0)), expected);
+    send(&producer, record(100)).await;
+    assert_eq!(broker.values(0), numbers(101));
     assert_eq!(producer.buffered_bytes(), 0);
 }
 
 #[tokio::test]
 async fn a_send_dropped_while_it_waits_for_space_takes_its_record_back() {
     let (broker, client) = start(1).await;
-    let (held, told) = oneshot::channel();
-    broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
+    let held = broker.hold_first_produce();
     let producer = client.producer().buffer_bytes(2000).build();
     let large = |byte: u8| ProducerRecord::new("t", vec![byte; 900]);
     let first = producer.enqueue(large(b'a')).await.unwrap();
@@ -65,8 +62,7 @@ async fn a_send_dropped_while_it_waits_for_space_takes_its_record_back() {
 
 #[tokio::test]
 async fn dropped_acknowledgements_change_nothing() {
-    let (broker, client) = start(1).await;
-    let producer = client.producer().build();
+    let (broker, producer) = start_producer(1).await;
     for n in 0..50 {
         let ack = producer.enqueue(record(n)).await.unwrap();
         poll_and_drop(ack, n % 3).await;
@@ -82,14 +78,12 @@ async fn a_dropped_connect_or_lookup_leaves_nothing_behind() {
     for polls in 1..6 {
         poll_and_drop(quick(&broker).connect(), polls).await;
     }
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let client = connect(&broker).await;
     for polls in 1..6 {
         poll_and_drop(client.producer().build().send(record(0)), polls).await;
         poll_and_drop(client.reader("t").build(), polls).await;
     }
-    soon(client.producer().build().send(record(0)))
-        .await
-        .unwrap();
+    send(&client.producer().build(), record(0)).await;
 }
 
 /// Otherwise the partitions would wait for the end of a session.

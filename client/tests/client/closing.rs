@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use highwater_client::{ProducerRecord, SendError};
 use highwater_protocol::record::BatchRecords;
-use tokio::sync::oneshot;
 
-use crate::support::{Verdict, eventually, record, soon, start, values};
+use crate::support::{
+    Verdict, all_good, enqueue, eventually, record, send, send_error, soon, start, start_producer,
+};
 
 #[tokio::test]
 async fn close_waits_for_what_was_enqueued() {
@@ -17,17 +18,15 @@ async fn close_waits_for_what_was_enqueued() {
     }
     soon(producer.close(Duration::from_secs(10))).await.unwrap();
     assert_eq!(broker.records("t", 0).len(), 10);
-    let error = soon(producer.send(record(11))).await.unwrap_err();
+    let error = send_error(&producer, record(11)).await;
     assert!(matches!(error, SendError::Closed), "{error}");
     soon(producer.close(Duration::ZERO)).await.unwrap();
 }
 
 #[tokio::test]
 async fn close_hands_back_what_was_not_delivered() {
-    let (broker, client) = start(1).await;
-    let (_held, told) = oneshot::channel();
-    broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
-    let producer = client.producer().build();
+    let (broker, producer) = start_producer(1).await;
+    let _held = broker.hold_first_produce();
     let first = producer.enqueue(record(0)).await.unwrap();
     let second = producer.enqueue(record(1)).await.unwrap();
     eventually("the first is there", || broker.produce_calls() == 1).await;
@@ -64,8 +63,7 @@ async fn close_hands_back_what_was_not_delivered() {
 #[tokio::test]
 async fn close_wakes_those_who_wait_for_space() {
     let (broker, client) = start(1).await;
-    let (_held, told) = oneshot::channel();
-    broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
+    let _held = broker.hold_first_produce();
     let producer = client.producer().buffer_bytes(1024).build();
     let zeros = |bytes: usize| ProducerRecord::new("t", vec![0; bytes]);
     let _first = producer.enqueue(zeros(300)).await.unwrap();
@@ -86,17 +84,12 @@ async fn close_wakes_those_who_wait_for_space() {
 async fn dropping_the_last_handle_still_delivers() {
     let (broker, client) = start(1).await;
     let producer = client.producer().build();
-    soon(producer.send(record("first"))).await.unwrap();
-    let mut acks = Vec::new();
-    for n in 0..100 {
-        acks.push(producer.enqueue(record(n)).await.unwrap());
-    }
+    send(&producer, record("first")).await;
+    let acks = enqueue(&producer, 0..100).await;
     drop(producer);
     drop(client);
-    for ack in acks {
-        soon(ack).await.unwrap();
-    }
-    assert_eq!(values(&broker.records("t", 0)).len(), 101);
+    all_good(acks).await;
+    assert_eq!(broker.values(0).len(), 101);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Reading compacted logs: batches without records, or with fewer records than offsets, and control batches.
 
-use highwater_client::{Client, Offset, PartitionId, PartitionName, Reader, Start, Until};
+use highwater_client::{Client, Offset, Reader, Start, Until};
 
-use crate::support::{FakeBroker, send_many, soon, start};
+use crate::support::{FakeBroker, build_reader, name, send_many, soon, start};
 
 /// Ten batches of ten records, of which these are left.
 async fn compacted() -> (FakeBroker, Client, Vec<u64>) {
@@ -51,14 +51,11 @@ async fn offsets_without_records_are_passed_from_wherever_a_reader_starts() {
         let expected: Vec<u64> = left.iter().copied().filter(|o| *o >= start).collect();
         let builder = client.reader("t").start(Start::Offset(Offset::new(start)));
         let builder = builder.until(Until::End).fetch_bytes_max(1);
-        let mut reader = soon(builder.clone().build()).await.unwrap();
+        let mut reader = build_reader(builder.clone()).await;
         assert_eq!(in_batches(&mut reader).await, expected, "from {start}");
-        assert_eq!(
-            reader.positions()[&PartitionName::new("t", PartitionId::new(0))],
-            end
-        );
+        assert_eq!(reader.positions()[&name(0)], end);
         assert!(reader.is_at_end());
-        let mut reader = soon(builder.build()).await.unwrap();
+        let mut reader = build_reader(builder).await;
         assert_eq!(one_by_one(&mut reader).await, expected, "from {start}");
     }
 }

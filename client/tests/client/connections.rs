@@ -7,12 +7,21 @@ use highwater_protocol::api_key::ApiKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::support::{FakeBroker, Verdict, eventually, quick, record, soon, start};
+use crate::support::{
+    FakeBroker, Verdict, build_reader, connect, eventually, quick, record, send, send_error, soon,
+    start,
+};
+
+/// Listens on a free port. Also returns the address.
+async fn listen() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    (listener, address)
+}
 
 /// Listens, and responds to every connection with these bytes.
 async fn foreign_service(answer: &'static [u8]) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let (listener, address) = listen().await;
     tokio::spawn(async move {
         loop {
             let (mut socket, _) = listener.accept().await.unwrap();
@@ -59,8 +68,7 @@ async fn a_service_that_hangs_up_may_be_a_broker_that_stops() {
 
 #[tokio::test]
 async fn a_silent_service_times_out() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let (_listener, address) = listen().await;
     let connecting = Client::builder()
         .seed(address)
         .connect_timeout(Duration::from_millis(50))
@@ -72,8 +80,7 @@ async fn a_silent_service_times_out() {
 
 #[tokio::test]
 async fn nobody_there_is_an_error_that_names_the_address() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let (listener, address) = listen().await;
     drop(listener);
     let error = soon(Client::connect(&address)).await.unwrap_err();
     assert!(matches!(error, ConnectError::Io { .. }), "{error}");
@@ -97,8 +104,7 @@ async fn bad_addresses_are_refused_before_connecting() {
 #[tokio::test]
 async fn any_seed_that_answers_will_do() {
     let broker = FakeBroker::start().await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let gone = listener.local_addr().unwrap().to_string();
+    let (listener, gone) = listen().await;
     drop(listener);
     let client = soon(Client::builder().seeds([gone, broker.address()]).connect())
         .await
@@ -109,7 +115,7 @@ async fn any_seed_that_answers_will_do() {
 #[tokio::test]
 async fn the_expected_cluster_is_demanded() {
     let broker = FakeBroker::start().await;
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let client = connect(&broker).await;
     soon(quick(&broker).expect_cluster(client.cluster_id()).connect())
         .await
         .unwrap();
@@ -127,9 +133,9 @@ async fn the_expected_cluster_is_demanded() {
 async fn an_api_that_the_broker_lacks_fails_without_asking() {
     let broker = FakeBroker::with_topic(1).await;
     broker.drop_api(ApiKey::Produce);
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let client = connect(&broker).await;
     let producer = client.producer().build();
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert_eq!(error.code(), "UnsupportedVersion", "{error}");
     assert!(!error.is_retriable() && !error.may_have_committed());
     assert_eq!(producer.buffered_bytes(), 0);
@@ -139,22 +145,14 @@ async fn an_api_that_the_broker_lacks_fails_without_asking() {
 async fn one_connection_serves_all_and_answers_come_in_any_order() {
     let (broker, client) = start(1).await;
     broker.topic("u", 1);
-    let (held, told) = tokio::sync::oneshot::channel();
-    broker.on_first_produces(vec![Verdict::AppendAndHold(told)]);
+    let held = broker.hold_first_produce();
     let producer = client.producer().build();
     let slow = producer.enqueue(record("x")).await.unwrap();
     eventually("it is there", || broker.produce_calls() == 1).await;
     // A long poll and a produce request without a response are pending. Later requests must overtake them.
-    let mut reader = client
-        .reader("u")
-        .fetch_wait(Duration::from_secs(60))
-        .build()
-        .await
-        .unwrap();
+    let mut reader = build_reader(client.reader("u").fetch_wait(Duration::from_secs(60))).await;
     for _ in 0..10 {
-        soon(producer.send(ProducerRecord::new("u", "y")))
-            .await
-            .unwrap();
+        send(&producer, ProducerRecord::new("u", "y")).await;
     }
     assert!(soon(reader.next()).await.unwrap().is_some());
     held.send(()).unwrap();
@@ -171,7 +169,7 @@ async fn a_silent_connection_is_given_up_and_made_anew() {
         .connect();
     let client = soon(client).await.unwrap();
     let producer = client.producer().build();
-    soon(producer.send(record("x"))).await.unwrap();
+    send(&producer, record("x")).await;
     assert_eq!(broker.connections(), 2);
     assert_eq!(broker.produce_calls(), 2);
     assert_eq!(
@@ -184,7 +182,7 @@ async fn a_silent_connection_is_given_up_and_made_anew() {
 #[tokio::test]
 async fn dropping_everything_closes_the_connection() {
     let broker = FakeBroker::start().await;
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let client = connect(&broker).await;
     drop(client);
     // Its tasks must end. Otherwise they would stay in a current-thread runtime forever.
     let metrics = tokio::runtime::Handle::current().metrics();

@@ -12,7 +12,9 @@ use highwater_client::{
 use highwater_protocol::api_key::ApiKey;
 use parking_lot::Mutex;
 
-use crate::support::{FakeBroker, GroupVerdict, eventually, quick, send_many, soon, start};
+use crate::support::{
+    FakeBroker, GroupVerdict, connect, eventually, name, next, quick, send_many, soon, start,
+};
 
 /// The shortest session that coordinators accept.
 const SESSION: Duration = Duration::from_secs(1);
@@ -25,21 +27,22 @@ pub(crate) async fn fill(client: &Client, partition: u32, records: usize) {
     send_many(&producer, partition, vec!["x"; records]).await;
 }
 
+/// A broker whose topic has so many records in each partition, and a client of it.
+async fn filled(partitions: u32, records: usize) -> (FakeBroker, Client) {
+    let (broker, client) = start(partitions as usize).await;
+    for partition in 0..partitions {
+        fill(&client, partition, records).await;
+    }
+    (broker, client)
+}
+
 pub(crate) fn consumer(client: &Client) -> ConsumerBuilder {
     let builder = client.consumer("g").topics(["t"]).start(Start::Beginning);
     builder.fetch_wait(Duration::from_millis(50))
 }
 
-fn name(partition: u32) -> PartitionName {
-    PartitionName::new("t", PartitionId::new(partition))
-}
-
 fn at(offset: u64) -> Offset {
     Offset::new(offset)
-}
-
-async fn next(consumer: &mut Consumer) -> ReadBatch {
-    soon(consumer.next_batch()).await.unwrap().unwrap()
 }
 
 fn range(batch: &ReadBatch) -> (u32, std::ops::Range<u64>) {
@@ -77,8 +80,7 @@ fn telling(builder: ConsumerBuilder) -> (ConsumerBuilder, Told) {
 
 #[tokio::test]
 async fn a_group_goes_on_where_it_has_committed() {
-    let (_broker, client) = start(1).await;
-    fill(&client, 0, 30).await;
+    let (_broker, client) = filled(1, 30).await;
     let mut first = soon(consumer(&client).build()).await.unwrap();
     let batch = next(&mut first).await;
     assert_eq!(range(&batch), (0, 0..10));
@@ -102,8 +104,7 @@ async fn a_group_goes_on_where_it_has_committed() {
 
 #[tokio::test]
 async fn without_a_committed_offset_a_consumer_starts_where_it_was_told_or_asks() {
-    let (_broker, client) = start(1).await;
-    fill(&client, 0, 30).await;
+    let (_broker, client) = filled(1, 30).await;
     let builder = client.consumer("new").topics(["t"]);
     let mut unsure = soon(builder.build()).await.unwrap();
     for _ in 0..2 {
@@ -176,8 +177,7 @@ async fn idle(consumer: &mut Consumer) {
 
 #[tokio::test]
 async fn what_was_marked_is_committed_before_a_partition_is_given_up() {
-    let (_broker, client) = start(1).await;
-    fill(&client, 0, 30).await;
+    let (_broker, client) = filled(1, 30).await;
     // An application that collects batches and writes them when it has to.
     let collected = Arc::new(Mutex::new(Vec::<ReadBatch>::new()));
     let to_write = Arc::clone(&collected);
@@ -204,10 +204,7 @@ async fn what_was_marked_is_committed_before_a_partition_is_given_up() {
 
 #[tokio::test]
 async fn offsets_can_be_kept_elsewhere() {
-    let (_broker, client) = start(2).await;
-    for partition in [0, 1] {
-        fill(&client, partition, 30).await;
-    }
+    let (_broker, client) = filled(2, 30).await;
     let builder = consumer(&client).on_rebalance(|change| async move {
         if let Rebalance::Assigned(assigned) = change {
             assigned.start_at(&name(0), at(20));
@@ -226,8 +223,7 @@ async fn offsets_can_be_kept_elsewhere() {
 
 #[tokio::test]
 async fn with_commit_handled_the_next_call_commits_the_last_batch() {
-    let (broker, client) = start(1).await;
-    fill(&client, 0, 30).await;
+    let (broker, client) = filled(1, 30).await;
     let builder = || consumer(&client).commit(Commit::Handled);
     let mut first = soon(builder().build()).await.unwrap();
     next(&mut first).await;
@@ -247,8 +243,7 @@ async fn with_commit_handled_the_next_call_commits_the_last_batch() {
 
 #[tokio::test]
 async fn with_commit_every_marked_batches_are_committed_at_an_interval() {
-    let (broker, client) = start(1).await;
-    fill(&client, 0, 100).await;
+    let (broker, client) = filled(1, 100).await;
     let every = Commit::Every(Duration::from_millis(100));
     let mut first = soon(consumer(&client).commit(every).build()).await.unwrap();
     for _ in 0..9 {
@@ -264,8 +259,7 @@ async fn with_commit_every_marked_batches_are_committed_at_an_interval() {
 
 #[tokio::test]
 async fn with_commit_before_handling_no_record_comes_twice() {
-    let (broker, client) = start(1).await;
-    fill(&client, 0, 50).await;
+    let (broker, client) = filled(1, 50).await;
     let builder = || consumer(&client).commit(Commit::BeforeHandling);
     let mut first = soon(builder().build()).await.unwrap();
     assert_eq!(range(&next(&mut first).await), (0, 0..10));
@@ -283,10 +277,7 @@ async fn with_commit_before_handling_no_record_comes_twice() {
 /// A call that was dropped while it gave up partitions does not hold up commits.
 #[tokio::test]
 async fn a_dropped_rebalance_does_not_block_commits() {
-    let (broker, client) = start(2).await;
-    for partition in [0, 1] {
-        fill(&client, partition, 20).await;
-    }
+    let (broker, client) = filled(2, 20).await;
     let mut first = soon(consumer(&client).build()).await.unwrap();
     let mut kept = BTreeMap::new();
     while kept.len() < 2 {
@@ -309,8 +300,7 @@ async fn a_dropped_rebalance_does_not_block_commits() {
 
 #[tokio::test]
 async fn a_consumer_is_a_stream_of_batches() {
-    let (_broker, client) = start(1).await;
-    fill(&client, 0, 20).await;
+    let (_broker, client) = filled(1, 20).await;
     let mut consumer = soon(consumer(&client).build()).await.unwrap();
     let mut seen = 0;
     while let Some(batch) = soon(consumer.next()).await {
@@ -330,10 +320,7 @@ async fn a_consumer_is_a_stream_of_batches() {
 #[tokio::test]
 async fn impatient_callers_lose_nothing() {
     for commit in [Commit::Manual, Commit::Handled, Commit::BeforeHandling] {
-        let (_broker, client) = start(2).await;
-        for partition in [0, 1] {
-            fill(&client, partition, 200).await;
-        }
+        let (_broker, client) = filled(2, 200).await;
         let builder = consumer(&client).commit(commit).fetch_bytes_max(200);
         let mut consumer = soon(builder.build()).await.unwrap();
         let mut positions = BTreeMap::<u32, u64>::new();
@@ -358,7 +345,7 @@ async fn impatient_callers_lose_nothing() {
 async fn a_moved_coordinator_is_found_and_nobody_loses_partitions() {
     let brokers = FakeBroker::cluster(3).await;
     brokers[0].topic("t", 2);
-    let client = soon(quick(&brokers[0]).connect()).await.unwrap();
+    let client = connect(&brokers[0]).await;
     let (builder, told) = telling(consumer(&client));
     let mut consumer = soon(builder.build()).await.unwrap();
     for round in 0..6 {
@@ -373,8 +360,7 @@ async fn a_moved_coordinator_is_found_and_nobody_loses_partitions() {
 
 #[tokio::test]
 async fn a_consumer_that_is_cut_off_loses_its_partitions_and_joins_again() {
-    let (broker, client) = start(1).await;
-    fill(&client, 0, 30).await;
+    let (broker, client) = filled(1, 30).await;
     let (builder, told) = telling(consumer(&client).session_timeout(SESSION));
     let mut consumer = soon(builder.build()).await.unwrap();
     let batch = next(&mut consumer).await;
@@ -412,8 +398,7 @@ fn hold_up_commits(broker: &FakeBroker) {
 /// Otherwise it would undo what the owner in between has committed.
 #[tokio::test]
 async fn a_commit_that_is_repeated_does_not_count_for_a_later_ownership() {
-    let (broker, client) = start(1).await;
-    fill(&client, 0, 30).await;
+    let (broker, client) = filled(1, 30).await;
     let (builder, told) = telling(consumer(&client));
     let mut consumer = soon(builder.build()).await.unwrap();
     let batch = next(&mut consumer).await;
@@ -432,8 +417,7 @@ async fn a_commit_that_is_repeated_does_not_count_for_a_later_ownership() {
 
 #[tokio::test]
 async fn a_commit_fails_if_the_partition_is_lost_before_its_turn() {
-    let (broker, client) = start(1).await;
-    fill(&client, 0, 30).await;
+    let (broker, client) = filled(1, 30).await;
     let mut consumer = soon(consumer(&client).build()).await.unwrap();
     let batch = next(&mut consumer).await;
     hold_up_commits(&broker);
@@ -489,8 +473,7 @@ async fn an_unreachable_coordinator_is_reported_after_the_retry_timeout() {
 
 #[tokio::test]
 async fn a_failed_batch_comes_again_after_rewinding() {
-    let (_broker, client) = start(1).await;
-    fill(&client, 0, 40).await;
+    let (_broker, client) = filled(1, 40).await;
     for commit in [Commit::Manual, Commit::Handled] {
         let builder = client.consumer(format!("{commit:?}")).topics(["t"]);
         let builder = builder.start(Start::Beginning).commit(commit);
@@ -508,10 +491,7 @@ async fn a_failed_batch_comes_again_after_rewinding() {
 
 #[tokio::test]
 async fn partitions_can_be_paused_and_set_anew() {
-    let (_broker, client) = start(2).await;
-    for partition in [0, 1] {
-        fill(&client, partition, 50).await;
-    }
+    let (_broker, client) = filled(2, 50).await;
     let mut consumer = soon(consumer(&client).build()).await.unwrap();
     next(&mut consumer).await;
     consumer.pause(&[name(0), name(5)]);
@@ -571,8 +551,7 @@ async fn calls_can_run_in_other_tasks() {
         value
     }
     fn is_sync<T: Sync>(_: &T) {}
-    let (_broker, client) = start(1).await;
-    fill(&client, 0, 10).await;
+    let (_broker, client) = filled(1, 10).await;
     let mut consumer = soon(is_send(consumer(&client).build())).await.unwrap();
     is_sync(&consumer);
     let batch = soon(is_send(consumer.next_batch())).await.unwrap().unwrap();
@@ -617,14 +596,8 @@ async fn handle_all_records(seed: usize) {
     }
     tokio::time::sleep(Duration::from_millis(300)).await;
     brokers[1].coordinate();
-    eventually("all records are handled", || {
-        handled
-            .lock()
-            .iter()
-            .flatten()
-            .all(|is_handled| *is_handled)
-    })
-    .await;
+    let is_done = || !handled.lock().as_flattened().contains(&false);
+    eventually("all records are handled", is_done).await;
     members.shutdown().await;
 }
 

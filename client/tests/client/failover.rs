@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use highwater_client::{
-    Client, ErrorCode, OutOfRange, PartitionId, PartitionName, PendingAck, Producer,
-    ProducerRecord, ReadError, Reader, ReaderBuilder, Start, Until,
+    Client, ErrorCode, OutOfRange, PartitionId, PendingAck, Producer, ProducerRecord, ReadError,
+    ReaderBuilder, Start, Until,
 };
 
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, eventually, quick, reader_to_end, soon, values};
+use crate::support::{
+    FakeBroker, all_good, build_reader, connect, eventually, name, next_offset, next_record,
+    numbers, reader_to_end, send, soon,
+};
 
 fn record(partition: u32, value: u32) -> ProducerRecord {
     ProducerRecord::new("t", value.to_string()).partition(PartitionId::new(partition))
@@ -28,23 +31,9 @@ async fn enqueue(
     acks
 }
 
-async fn all_good(acks: Vec<PendingAck>) {
-    for ack in acks {
-        soon(ack).await.unwrap();
-    }
-}
-
 fn reader_of(client: &Client, partition: u32) -> ReaderBuilder {
     let builder = client.reader("t").start(Start::Beginning);
     builder.partitions([PartitionId::new(partition)])
-}
-
-async fn next_offset(reader: &mut Reader) -> u64 {
-    soon(reader.next()).await.unwrap().unwrap().offset.get()
-}
-
-fn numbers(count: u32) -> Vec<String> {
-    (0..count).map(|n| n.to_string()).collect()
 }
 
 /// Brokers 1 to `count`; partition n of topic t is led by broker n + 1.
@@ -54,9 +43,7 @@ async fn cluster(count: u32) -> (Vec<FakeBroker>, Client) {
     for partition in 1..count {
         brokers[0].lead("t", partition, Some(partition + 1));
     }
-    let client = soon(quick(brokers.last().unwrap()).connect())
-        .await
-        .unwrap();
+    let client = connect(brokers.last().unwrap()).await;
     (brokers, client)
 }
 
@@ -65,9 +52,7 @@ async fn one_seed_leads_to_all_leaders() {
     let (brokers, client) = cluster(3).await;
     let producer = client.producer().build();
     for partition in 0..3 {
-        soon(producer.send(record(partition, partition)))
-            .await
-            .unwrap();
+        send(&producer, record(partition, partition)).await;
     }
     let mut reader = reader_to_end(&client).await;
     let mut seen = Vec::new();
@@ -103,7 +88,7 @@ async fn records_flow_on_each_once_and_in_order_while_leaders_move_and_die() {
     }
     all_good(acks).await;
     for partition in 0..3 {
-        assert_eq!(values(&brokers[0].records("t", partition)), numbers(180));
+        assert_eq!(brokers[0].values(partition), numbers(180));
     }
 }
 
@@ -118,32 +103,30 @@ async fn a_dead_broker_keeps_nobody_from_the_others() {
     assert_eq!(brokers[0].records("t", 0).len(), 1);
 
     let reading = reader_of(&client, 1);
-    let mut reader = soon(reading.build()).await.unwrap();
+    let mut reader = build_reader(reading).await;
     assert!(soon(reader.next()).await.unwrap().is_some());
 
     brokers[1].lead("t", 0, Some(2));
     all_good(waiting).await;
-    assert_eq!(values(&brokers[0].records("t", 0)), numbers(10));
+    assert_eq!(brokers[0].values(0), numbers(10));
 }
 
 #[tokio::test]
 async fn a_partition_without_a_leader_waits_for_one() {
     let (brokers, client) = cluster(2).await;
     let producer = client.producer().build();
-    let mut reader = soon(client.reader("t").start(Start::Beginning).build())
-        .await
-        .unwrap();
+    let mut reader = build_reader(client.reader("t").start(Start::Beginning)).await;
     brokers[0].lead("t", 0, None);
     let waiting = enqueue(&producer, 0, 0..5).await;
     all_good(enqueue(&producer, 1, 0..5).await).await;
     for _ in 0..5 {
-        let record = soon(reader.next()).await.unwrap().unwrap();
+        let record = next_record(&mut reader).await;
         assert_eq!(record.partition.get(), 1);
     }
     brokers[0].lead("t", 0, Some(2));
     all_good(waiting).await;
     for n in 0..5 {
-        let record = soon(reader.next()).await.unwrap().unwrap();
+        let record = next_record(&mut reader).await;
         assert_eq!((record.partition.get(), record.record.offset.get()), (0, n));
     }
 }
@@ -153,7 +136,7 @@ async fn a_reader_follows_the_leader_without_gaps_or_repetitions() {
     let (mut brokers, client) = cluster(3).await;
     let producer = client.producer().batch_records(3).build();
     let reading = reader_of(&client, 0).fetch_wait(Duration::from_millis(20));
-    let mut reader = soon(reading.build()).await.unwrap();
+    let mut reader = build_reader(reading).await;
     let mut next = 0;
     for round in 0..6_u32 {
         all_good(enqueue(&producer, 0, round * 10..(round + 1) * 10).await).await;
@@ -177,11 +160,11 @@ async fn producers_and_readers_leave_a_leader_that_is_busy_recovering() {
     let (brokers, client) = cluster(2).await;
     let producer = client.producer().build();
     // With its own client, the reader does not learn the leader from the producer.
-    let other = soon(quick(&brokers[1]).connect()).await.unwrap();
+    let other = connect(&brokers[1]).await;
     let reading = reader_of(&other, 0).fetch_wait(Duration::from_millis(20));
-    let mut reader = soon(reading.build()).await.unwrap();
+    let mut reader = build_reader(reading).await;
     all_good(enqueue(&producer, 0, 0..1).await).await;
-    soon(reader.next()).await.unwrap().unwrap();
+    next_record(&mut reader).await;
     brokers[0].recover();
     brokers[0].lead("t", 0, Some(2));
     all_good(enqueue(&producer, 0, 1..2).await).await;
@@ -197,7 +180,7 @@ async fn a_lower_end_at_a_new_leader_is_no_truncation() {
         let reading = reader_of(&client, 0)
             .on_out_of_range(OutOfRange::Beginning)
             .fetch_wait(Duration::from_millis(5));
-        let mut reader = soon(reading.build()).await.unwrap();
+        let mut reader = build_reader(reading).await;
         for n in 0..10 {
             assert_eq!(next_offset(&mut reader).await, n);
         }
@@ -217,7 +200,7 @@ async fn a_lower_end_at_a_new_leader_is_no_truncation() {
             () = asked_often => {}
             record = reader.next() => panic!("{record:?}"),
         }
-        let end = reader.high_watermarks()[&PartitionName::new("t", PartitionId::new(0))];
+        let end = reader.high_watermarks()[&name(0)];
         assert_eq!(end.get(), u64::from(records), "what was seen stays seen");
         brokers[0].limit_visible("t", 0, None);
         all_good(enqueue(&producer, 0, records..records + 1).await).await;
@@ -231,18 +214,14 @@ async fn an_end_that_stays_lower_is_reported_in_the_end() {
     let (brokers, client) = cluster(1).await;
     let producer = client.producer().batch_records(1).build();
     all_good(enqueue(&producer, 0, 0..10).await).await;
-    let mut reader = soon(
-        client
-            .reader("t")
-            .start(Start::Beginning)
-            .retry_timeout(Duration::from_millis(100))
-            .fetch_wait(Duration::from_millis(5))
-            .build(),
-    )
-    .await
-    .unwrap();
+    let reading = client
+        .reader("t")
+        .start(Start::Beginning)
+        .retry_timeout(Duration::from_millis(100))
+        .fetch_wait(Duration::from_millis(5));
+    let mut reader = build_reader(reading).await;
     for _ in 0..10 {
-        soon(reader.next()).await.unwrap().unwrap();
+        next_record(&mut reader).await;
     }
     brokers[0].limit_visible("t", 0, Some(4));
     let mut stalls = 0;
@@ -281,7 +260,7 @@ async fn metadata_of_a_broker_that_lags_behind_is_not_believed() {
         calls + 1,
         "straight to the leader"
     );
-    assert_eq!(values(&brokers[0].records("t", 0)), numbers(3));
+    assert_eq!(brokers[0].values(0), numbers(3));
 }
 
 #[tokio::test]
@@ -298,7 +277,7 @@ async fn when_all_known_brokers_are_gone_the_seeds_are_tried_again() {
     brokers[0].lead("t", 0, Some(2));
     brokers[1].restart().await;
     all_good(waiting).await;
-    assert_eq!(values(&brokers[0].records("t", 0)), numbers(5));
+    assert_eq!(brokers[0].values(0), numbers(5));
 }
 
 #[tokio::test]
@@ -306,8 +285,8 @@ async fn a_broker_that_hangs_is_left_for_the_new_leader() {
     let (brokers, client) = cluster(2).await;
     let producer = client.producer().build();
     all_good(enqueue(&producer, 0, 0..1).await).await;
-    let mut reader = soon(reader_of(&client, 0).build()).await.unwrap();
-    soon(reader.next()).await.unwrap().unwrap();
+    let mut reader = build_reader(reader_of(&client, 0)).await;
+    next_record(&mut reader).await;
     brokers[0].freeze(true);
     let waiting = enqueue(&producer, 0, 1..5).await;
     brokers[0].lead("t", 0, Some(2));
@@ -318,7 +297,7 @@ async fn a_broker_that_hangs_is_left_for_the_new_leader() {
     brokers[0].freeze(false);
     // The requests that the broker had not read yet are stale.
     all_good(enqueue(&producer, 0, 5..10).await).await;
-    assert_eq!(values(&brokers[1].records("t", 0)), numbers(10));
+    assert_eq!(brokers[1].values(0), numbers(10));
 }
 
 #[tokio::test]
@@ -339,7 +318,7 @@ async fn a_topic_that_not_every_broker_has_heard_of_is_there() {
     brokers[1].lag_behind("t", true);
     let topic = soon(client.admin().describe_topic("t")).await.unwrap();
     assert_eq!(topic.partitions.len(), 2);
-    let client = soon(quick(&brokers[1]).connect()).await.unwrap();
+    let client = connect(&brokers[1]).await;
     let producer = client.producer().build();
     all_good(enqueue(&producer, 0, 0..3).await).await;
     let building = tokio::spawn({
@@ -353,7 +332,7 @@ async fn a_topic_that_not_every_broker_has_heard_of_is_there() {
     brokers[1].lag_behind("t", false);
     let mut reader = soon(building).await.unwrap().unwrap();
     for _ in 0..3 {
-        soon(reader.next()).await.unwrap().unwrap();
+        next_record(&mut reader).await;
     }
     assert!(soon(reader.next()).await.unwrap().is_none());
 }

@@ -4,36 +4,27 @@
 use highwater_client::{ErrorCode, PartitionId, PendingAck, Producer, ProducerRecord, SendError};
 use tokio::sync::oneshot;
 
-use crate::support::{FakeBroker, Verdict, eventually, quick, record, soon, start, values};
+use crate::support::{
+    FakeBroker, Verdict, all_good, connect, enqueue, eventually, numbers, record, send, send_error,
+    soon, start, start_producer,
+};
 
 /// Puts every record into its own batch, so that several are in flight.
 async fn one_by_one(broker: &FakeBroker) -> Producer {
-    let client = quick(broker).connect().await.unwrap();
+    let client = connect(broker).await;
     client.producer().batch_records(1).build()
 }
 
 /// Like [`one_by_one`], but without sequence numbers, which let the broker keep the order.
 async fn without_numbers(broker: &FakeBroker) -> Producer {
-    let client = quick(broker).connect().await.unwrap();
+    let client = connect(broker).await;
     client.producer().batch_records(1).idempotent(false).build()
-}
-
-async fn enqueue(producer: &Producer, count: usize) -> Vec<PendingAck> {
-    let mut acks = Vec::new();
-    for n in 0..count {
-        acks.push(producer.enqueue(record(n)).await.unwrap());
-    }
-    acks
 }
 
 async fn expect_offsets_in_order(acks: Vec<PendingAck>) {
     for (n, ack) in acks.into_iter().enumerate() {
         assert_eq!(soon(ack).await.unwrap().offset.unwrap().get(), n as u64);
     }
-}
-
-fn numbers(count: usize) -> Vec<String> {
-    (0..count).map(|n| n.to_string()).collect()
 }
 
 #[tokio::test]
@@ -43,11 +34,11 @@ async fn several_requests_are_in_flight_and_stay_in_order() {
     // The first batch is sent alone, because the broker does not know the producer yet.
     broker.on_first_produces(vec![Verdict::Append, Verdict::AppendAndHold(told)]);
     let producer = one_by_one(&broker).await;
-    let acks = enqueue(&producer, 200).await;
+    let acks = enqueue(&producer, 0..200).await;
     eventually("the pipe is full", || broker.produce_calls() >= 6).await;
     held.send(()).unwrap();
     expect_offsets_in_order(acks).await;
-    assert_eq!(values(&broker.records("t", 0)), numbers(200));
+    assert_eq!(broker.values(0), numbers(200));
 }
 
 #[tokio::test]
@@ -59,8 +50,8 @@ async fn refused_batches_go_again_in_order() {
         _ => Verdict::Append,
     });
     let producer = one_by_one(&broker).await;
-    expect_offsets_in_order(enqueue(&producer, 100).await).await;
-    assert_eq!(values(&broker.records("t", 0)), numbers(100));
+    expect_offsets_in_order(enqueue(&producer, 0..100).await).await;
+    assert_eq!(broker.values(0), numbers(100));
 }
 
 #[tokio::test]
@@ -71,7 +62,7 @@ async fn refused_batches_go_again_in_order_or_not_at_all_without_numbers() {
         _ => Verdict::Append,
     });
     let producer = without_numbers(&broker).await;
-    let acks = enqueue(&producer, 100).await;
+    let acks = enqueue(&producer, 0..100).await;
     let mut kept = Vec::new();
     for (n, ack) in acks.into_iter().enumerate() {
         match soon(ack).await {
@@ -82,11 +73,7 @@ async fn refused_batches_go_again_in_order_or_not_at_all_without_numbers() {
             Err(other) => panic!("{other}"),
         }
     }
-    assert_eq!(
-        values(&broker.records("t", 0)),
-        kept,
-        "what was acknowledged, in order"
-    );
+    assert_eq!(broker.values(0), kept, "what was acknowledged, in order");
     assert!(kept.len() >= 90, "{}", kept.len());
 }
 
@@ -99,14 +86,14 @@ async fn without_numbers_a_batch_that_was_overtaken_fails() {
         Verdict::Append,
     ]);
     let producer = without_numbers(&broker).await;
-    let mut acks = enqueue(&producer, 3).await.into_iter();
+    let mut acks = enqueue(&producer, 0..3).await.into_iter();
     soon(acks.next().unwrap()).await.unwrap();
     let error = soon(acks.next().unwrap()).await.unwrap_err();
     assert!(matches!(error, SendError::Overtaken { .. }), "{error}");
     assert!(error.is_retriable() && !error.may_have_committed());
     assert_eq!(error.code(), "Overtaken");
     soon(acks.next().unwrap()).await.unwrap();
-    assert_eq!(values(&broker.records("t", 0)), ["0", "2"]);
+    assert_eq!(broker.values(0), ["0", "2"]);
 }
 
 #[tokio::test]
@@ -122,10 +109,8 @@ async fn with_one_in_flight_nothing_is_overtaken_without_numbers_either() {
         .idempotent(false)
         .max_in_flight(1)
         .build();
-    for ack in enqueue(&producer, 60).await {
-        soon(ack).await.unwrap();
-    }
-    assert_eq!(values(&broker.records("t", 0)), numbers(60));
+    all_good(enqueue(&producer, 0..60).await).await;
+    assert_eq!(broker.values(0), numbers(60));
 }
 
 #[tokio::test]
@@ -138,8 +123,8 @@ async fn a_lost_connection_neither_repeats_records_nor_reorders_them() {
         _ => Verdict::Append,
     });
     let producer = one_by_one(&broker).await;
-    expect_offsets_in_order(enqueue(&producer, 100).await).await;
-    assert_eq!(values(&broker.records("t", 0)), numbers(100));
+    expect_offsets_in_order(enqueue(&producer, 0..100).await).await;
+    assert_eq!(broker.values(0), numbers(100));
     assert!(broker.connections() >= 7);
 }
 
@@ -152,12 +137,10 @@ async fn without_numbers_a_lost_connection_repeats_records_but_never_reorders_th
         _ => Verdict::Append,
     });
     let producer = without_numbers(&broker).await;
-    for ack in enqueue(&producer, 100).await {
-        soon(ack).await.unwrap();
-    }
+    all_good(enqueue(&producer, 0..100).await).await;
     // Without the duplicates, the log is in order. A duplicate always has a lower number.
     let mut next = 0;
-    for value in values(&broker.records("t", 0)) {
+    for value in broker.values(0) {
         let value: usize = value.parse().unwrap();
         assert!(value <= next, "{value} came before {next}");
         next = next.max(value + 1);
@@ -168,7 +151,7 @@ async fn without_numbers_a_lost_connection_repeats_records_but_never_reorders_th
 
 #[tokio::test]
 async fn batches_behind_a_refused_one_wait_for_it() {
-    let (broker, client) = start(1).await;
+    let (broker, producer) = start_producer(1).await;
     let mut refusals = 4;
     broker.on_produce(move |_| {
         refusals -= 1;
@@ -178,12 +161,11 @@ async fn batches_behind_a_refused_one_wait_for_it() {
             Verdict::Append
         }
     });
-    let producer = client.producer().build();
     let first = producer.enqueue(record("0")).await.unwrap();
     let second = producer.enqueue(record("1")).await.unwrap();
     soon(second).await.unwrap();
     soon(first).await.unwrap();
-    assert_eq!(values(&broker.records("t", 0)), ["0", "1"]);
+    assert_eq!(broker.values(0), ["0", "1"]);
 }
 
 #[tokio::test]
@@ -200,19 +182,18 @@ async fn what_comes_late_on_a_lost_connection_is_refused_after_the_next_epoch_be
         .batch_records(1)
         .delivery_timeout(std::time::Duration::from_millis(300))
         .build();
-    let send = |n: u32| producer.send(ProducerRecord::new("t", n.to_string()));
-    soon(send(0)).await.unwrap();
-    let error = soon(send(1)).await.unwrap_err();
+    send(&producer, record(0)).await;
+    let error = send_error(&producer, record(1)).await;
     assert!(error.may_have_committed(), "{error}");
     broker.on_produce(|_| Verdict::Append);
     for n in 2..120 {
-        soon(send(n)).await.unwrap();
+        send(&producer, record(n)).await;
     }
     let expected: Vec<String> = (0..120)
         .filter(|n| *n != 1)
         .map(|n| n.to_string())
         .collect();
-    assert_eq!(values(&broker.records("t", 0)), expected);
+    assert_eq!(broker.values(0), expected);
 }
 
 /// One task assembles requests while others enqueue records. A partition that gets new records at that moment must not
@@ -250,7 +231,7 @@ async fn each_record_gets_its_own_offset_while_others_are_enqueued() {
         told.extend(task.await.unwrap());
     }
     let logs: Vec<_> = (0..PARTITIONS)
-        .map(|partition| values(&broker.records("t", partition)))
+        .map(|partition| broker.values(partition))
         .collect();
     for (partition, offset, value) in told {
         let found = &logs[partition as usize][offset];

@@ -4,16 +4,15 @@
 use highwater_client::{PartitionId, Partitioner, SendError, TopicName};
 use highwater_protocol::partitioner::partition_for_key;
 
-use crate::support::{record, send_many, soon, start};
+use crate::support::{record, send, send_many, soon, start, start_producer};
 
 #[tokio::test]
 async fn records_of_a_key_go_to_its_partition() {
-    let (broker, client) = start(7).await;
-    let producer = client.producer().build();
+    let (broker, producer) = start_producer(7).await;
     let keys: Vec<Vec<u8>> = (0..100).map(|n| format!("key {n}").into_bytes()).collect();
     for key in &keys {
         let record = record("one").key(key.clone());
-        let ack = soon(producer.send(record)).await.unwrap();
+        let ack = send(&producer, record).await;
         assert_eq!(ack.partition, partition_for_key(key, 7));
     }
     let pairs = keys.iter().map(|key| (&key[..], &b"many"[..]));
@@ -39,10 +38,9 @@ async fn records_without_a_key_fill_a_batch_and_move_on() {
 
 #[tokio::test]
 async fn records_without_a_key_that_are_sent_one_by_one_spread_too() {
-    let (broker, client) = start(4).await;
-    let producer = client.producer().build();
+    let (broker, producer) = start_producer(4).await;
     for _ in 0..40 {
-        soon(producer.send(record("x"))).await.unwrap();
+        send(&producer, record("x")).await;
     }
     for partition in 0..4 {
         assert_eq!(broker.records("t", partition).len(), 10);
@@ -51,9 +49,8 @@ async fn records_without_a_key_that_are_sent_one_by_one_spread_too() {
 
 #[tokio::test]
 async fn fewer_partitions_after_a_topic_was_made_anew_are_noticed() {
-    let (broker, client) = start(6).await;
-    let producer = client.producer().build();
-    soon(producer.send(record("x"))).await.unwrap();
+    let (broker, producer) = start_producer(6).await;
+    send(&producer, record("x")).await;
     broker.topic("t", 2);
     let mut failed = 0;
     for n in 0..50 {
@@ -68,8 +65,7 @@ async fn fewer_partitions_after_a_topic_was_made_anew_are_noticed() {
 
 #[tokio::test]
 async fn a_partition_that_is_named_is_used() {
-    let (broker, client) = start(3).await;
-    let producer = client.producer().build();
+    let (broker, producer) = start_producer(3).await;
     let send_to = |n| soon(producer.send(record("x").key("k").partition(PartitionId::new(n))));
     for n in [2, 0, 1] {
         let ack = send_to(n).await.unwrap();
@@ -97,6 +93,6 @@ impl Partitioner for Last {
 async fn a_partitioner_of_ones_own_decides() {
     let (_broker, client) = start(5).await;
     let producer = client.producer().partitioner(Last).build();
-    let ack = soon(producer.send(record("x"))).await.unwrap();
+    let ack = send(&producer, record("x")).await;
     assert_eq!(ack.partition.get(), 4);
 }

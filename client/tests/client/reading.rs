@@ -10,7 +10,10 @@ use highwater_client::{
 };
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, eventually, reader_to_end, send_many, soon, start};
+use crate::support::{
+    FakeBroker, build_reader, eventually, name, next_offset, next_record, reader_to_end, send_many,
+    soon, start,
+};
 
 async fn filled(records: u32, batch: u32) -> (FakeBroker, Client) {
     let (broker, client) = start(1).await;
@@ -49,54 +52,34 @@ fn numbers(range: std::ops::Range<u32>) -> Vec<u32> {
     range.collect()
 }
 
-fn t0() -> PartitionName {
-    PartitionName::new("t", PartitionId::new(0))
-}
-
 #[tokio::test]
 async fn starts_and_ends_are_where_they_were_asked_for() {
     let (_broker, client) = filled(1000, 64).await;
-    let offset = |n| Offset::new(n);
+    let from = |n| Start::Offset(Offset::new(n));
+    let to = |n| Until::Offset(Offset::new(n));
     for (start, until, expected) in [
         (Start::Beginning, Until::End, 0..1000),
-        (Start::Offset(offset(777)), Until::End, 777..1000),
+        (from(777), Until::End, 777..1000),
         (Start::FromEnd(10), Until::End, 990..1000),
         (Start::FromEnd(5000), Until::End, 0..1000),
         (Start::End, Until::End, 0..0),
-        (
-            Start::Offset(offset(100)),
-            Until::Offset(offset(103)),
-            100..103,
-        ),
-        (
-            Start::Offset(offset(60)),
-            Until::Offset(offset(200)),
-            60..200,
-        ),
-        (Start::Offset(offset(7)), Until::Offset(offset(7)), 0..0),
+        (from(100), to(103), 100..103),
+        (from(60), to(200), 60..200),
+        (from(7), to(7), 0..0),
     ] {
         let builder = || client.reader("t").start(start).until(until);
-        let mut reader = soon(builder().build()).await.unwrap();
-        assert_eq!(
-            rest(&mut reader).await,
-            numbers(expected.clone()),
-            "{start:?} {until:?}"
-        );
-        let mut reader = soon(builder().fetch_bytes_max(1).build()).await.unwrap();
-        assert_eq!(
-            rest_in_batches(&mut reader).await,
-            numbers(expected),
-            "{start:?} {until:?}"
-        );
+        let (expected, case) = (numbers(expected), format!("{start:?} {until:?}"));
+        let mut reader = build_reader(builder()).await;
+        assert_eq!(rest(&mut reader).await, expected, "{case}");
+        let mut reader = build_reader(builder().fetch_bytes_max(1)).await;
+        assert_eq!(rest_in_batches(&mut reader).await, expected, "{case}");
     }
 }
 
 #[tokio::test]
 async fn a_reader_without_end_waits_for_more() {
     let (_broker, client) = filled(3, 3).await;
-    let mut reader = soon(client.reader("t").start(Start::End).build())
-        .await
-        .unwrap();
+    let mut reader = build_reader(client.reader("t").start(Start::End)).await;
     let waiting = tokio::spawn(async move {
         let record = reader.next().await.unwrap().unwrap();
         (record.offset.get(), reader.positions())
@@ -105,29 +88,27 @@ async fn a_reader_without_end_waits_for_more() {
     fill(&client, 3..4, 1).await;
     let (offset, positions) = soon(waiting).await.unwrap();
     assert_eq!(offset, 3);
-    assert_eq!(positions, BTreeMap::from([(t0(), Offset::new(4))]));
+    assert_eq!(positions, BTreeMap::from([(name(0), Offset::new(4))]));
 }
 
 #[tokio::test]
 async fn positions_follow_the_records_and_seeking_changes_them() {
     let (_broker, client) = filled(100, 10).await;
     let mut reader = reader_to_end(&client).await;
-    let at = |n| BTreeMap::from([(t0(), Offset::new(n))]);
+    let at = |n| BTreeMap::from([(name(0), Offset::new(n))]);
     assert_eq!(reader.positions(), at(0));
     for n in 1..=15 {
-        soon(reader.next()).await.unwrap().unwrap();
+        next_record(&mut reader).await;
         assert_eq!(reader.positions(), at(n));
     }
-    reader.seek(t0(), Offset::new(42)).unwrap();
+    reader.seek(name(0), Offset::new(42)).unwrap();
     assert_eq!(reader.positions(), at(42));
     assert_eq!(rest(&mut reader).await, numbers(42..100));
     assert!(reader.is_at_end());
-    reader.seek(t0(), Offset::new(98)).unwrap();
+    reader.seek(name(0), Offset::new(98)).unwrap();
     assert!(!reader.is_at_end());
     assert_eq!(rest(&mut reader).await, numbers(98..100));
-    let error = reader
-        .seek(PartitionName::new("t", PartitionId::new(9)), Offset::new(0))
-        .unwrap_err();
+    let error = reader.seek(name(9), Offset::new(0)).unwrap_err();
     assert!(matches!(error, ReadError::NotRead { .. }));
 }
 
@@ -162,7 +143,7 @@ async fn a_reader_reads_several_topics() {
     let u1 = PartitionName::new("u", PartitionId::new(1));
     let builder = client.reader("t").topics(["u", "t"]).until(Until::End);
     let builder = builder.start_at(u1.clone(), Start::Offset(Offset::new(7)));
-    let mut reader = soon(builder.build()).await.unwrap();
+    let mut reader = build_reader(builder).await;
     let mut seen = BTreeMap::<_, u64>::new();
     while let Some(record) = soon(reader.next()).await.unwrap() {
         let partition = PartitionName::new(record.topic.as_str(), record.partition);
@@ -171,10 +152,10 @@ async fn a_reader_reads_several_topics() {
     let u0 = PartitionName::new("u", PartitionId::new(0));
     assert_eq!(
         seen,
-        BTreeMap::from([(t0(), 20), (u0, 10), (u1.clone(), 3)])
+        BTreeMap::from([(name(0), 20), (u0, 10), (u1.clone(), 3)])
     );
     reader.seek(&u1, Offset::new(9)).unwrap();
-    let last = soon(reader.next()).await.unwrap().unwrap();
+    let last = next_record(&mut reader).await;
     assert_eq!((last.topic.as_str(), last.offset.get()), ("u", 9));
     assert!(soon(reader.next()).await.unwrap().is_none());
 }
@@ -185,20 +166,19 @@ async fn paused_partitions_are_left_out_until_resumed() {
     let producer = client.producer().build();
     for partition in [0, 1] {
         let partition = Some(PartitionId::new(partition));
-        let values = vec!["x"; 50];
-        send_many(&producer, partition, values).await;
+        send_many(&producer, partition, vec!["x"; 50]).await;
     }
     let mut reader = reader_to_end(&client).await;
-    reader.pause([&t0()]);
+    reader.pause([&name(0)]);
     for _ in 0..50 {
-        let record = soon(reader.next()).await.unwrap().unwrap();
+        let record = next_record(&mut reader).await;
         assert_eq!(record.partition.get(), 1);
     }
     let nothing = tokio::time::timeout(Duration::from_millis(50), reader.next()).await;
     assert!(nothing.is_err(), "{nothing:?}");
-    reader.resume([&t0()]);
+    reader.resume([&name(0)]);
     for _ in 0..50 {
-        let record = soon(reader.next()).await.unwrap().unwrap();
+        let record = next_record(&mut reader).await;
         assert_eq!(record.partition.get(), 0);
     }
     assert!(soon(reader.next()).await.unwrap().is_none());
@@ -210,23 +190,18 @@ async fn a_paused_partition_does_not_take_the_room_of_others() {
     let producer = client.producer().batch_records(10).build();
     for partition in [0, 1] {
         let partition = Some(PartitionId::new(partition));
-        let values = vec!["0123456789"; 500];
-        send_many(&producer, partition, values).await;
+        send_many(&producer, partition, vec!["0123456789"; 500]).await;
     }
-    let builder = client
-        .reader("t")
-        .until(Until::End)
-        .fetch_bytes_max(1000)
-        .prefetch_bytes(2000);
-    let mut reader = soon(builder.build()).await.unwrap();
+    let builder = client.reader("t").until(Until::End);
+    let mut reader = build_reader(builder.fetch_bytes_max(1000).prefetch_bytes(2000)).await;
     soon(reader.next()).await.unwrap();
     // Let the reader prefetch as much as it can.
     tokio::time::sleep(Duration::from_millis(50)).await;
-    reader.pause([&t0()]);
+    reader.pause([&name(0)]);
     let mut of_1 = 0;
     let mut of_0 = 1;
     while of_1 < 500 {
-        let record = soon(reader.next()).await.unwrap().unwrap();
+        let record = next_record(&mut reader).await;
         if record.partition.get() == 1 {
             of_1 += 1;
         } else {
@@ -237,7 +212,7 @@ async fn a_paused_partition_does_not_take_the_room_of_others() {
         of_0 <= 20,
         "only the batch that was being handed out: {of_0}"
     );
-    reader.resume([&t0()]);
+    reader.resume([&name(0)]);
     while let Some(record) = soon(reader.next()).await.unwrap() {
         assert_eq!((record.partition.get(), record.offset.get()), (0, of_0));
         of_0 += 1;
@@ -249,13 +224,9 @@ async fn a_paused_partition_does_not_take_the_room_of_others() {
 async fn an_offset_out_of_range_is_reported_unless_told_otherwise() {
     let (broker, client) = filled(100, 10).await;
     broker.trim("t", 0, 40);
-    let builder = || {
-        client
-            .reader("t")
-            .start(Start::Offset(Offset::new(7)))
-            .until(Until::End)
-    };
-    let mut reader = soon(builder().build()).await.unwrap();
+    let deleted = Start::Offset(Offset::new(7));
+    let builder = || client.reader("t").start(deleted).until(Until::End);
+    let mut reader = build_reader(builder()).await;
     for _ in 0..2 {
         let error = soon(reader.next()).await.unwrap_err();
         let ReadError::OffsetOutOfRange {
@@ -271,16 +242,12 @@ async fn an_offset_out_of_range_is_reported_unless_told_otherwise() {
         assert_eq!(error.broker_code(), Some(ErrorCode::OffsetOutOfRange));
         assert!(!error.is_retriable());
     }
-    reader.seek(t0(), Offset::new(40)).unwrap();
+    reader.seek(name(0), Offset::new(40)).unwrap();
     assert_eq!(rest(&mut reader).await, numbers(40..100));
 
-    let mut reader = soon(builder().on_out_of_range(OutOfRange::Beginning).build())
-        .await
-        .unwrap();
+    let mut reader = build_reader(builder().on_out_of_range(OutOfRange::Beginning)).await;
     assert_eq!(rest(&mut reader).await, numbers(40..100));
-    let mut reader = soon(builder().on_out_of_range(OutOfRange::End).build())
-        .await
-        .unwrap();
+    let mut reader = build_reader(builder().on_out_of_range(OutOfRange::End)).await;
     assert_eq!(rest(&mut reader).await, numbers(0..0));
 }
 
@@ -292,7 +259,7 @@ async fn a_damaged_batch_is_reported_and_nothing_behind_it_is_handed_out() {
     for _ in 0..3 {
         let error = soon(reader.next_batch()).await.unwrap_err();
         assert!(matches!(error, ReadError::CorruptBatch { .. }), "{error}");
-        assert_eq!(reader.positions()[&t0()].get(), 0);
+        assert_eq!(reader.positions()[&name(0)].get(), 0);
     }
     broker.corrupt_fetches(false);
     // One more response may have been in transit.
@@ -328,15 +295,8 @@ async fn compressed_batches_come_out_whole_in_any_size() {
     let mut reader = reader_to_end(&client).await;
     assert_eq!(rest_in_batches(&mut reader).await, numbers(0..count));
 
-    let mut reader = soon(
-        client
-            .reader("t")
-            .until(Until::End)
-            .decompressed_bytes_max(1000)
-            .build(),
-    )
-    .await
-    .unwrap();
+    let builder = client.reader("t").until(Until::End);
+    let mut reader = build_reader(builder.decompressed_bytes_max(1000)).await;
     let error = loop {
         match soon(reader.next_batch()).await {
             Ok(batch) => assert!(batch.is_some(), "the bomb limit was not noticed"),
@@ -367,9 +327,7 @@ async fn damaged_batches_can_be_skipped_and_each_is_reported_once() {
         count += records;
     }
     let builder = client.reader("t").until(Until::End).skip_damaged(true);
-    let mut reader = soon(builder.decompressed_bytes_max(200).build())
-        .await
-        .unwrap();
+    let mut reader = build_reader(builder.decompressed_bytes_max(200)).await;
     let (mut seen, mut damaged) = (Vec::new(), Vec::new());
     loop {
         match soon(reader.next()).await {
@@ -386,7 +344,7 @@ async fn damaged_batches_can_be_skipped_and_each_is_reported_once() {
     let (broker, client) = filled(100, 100).await;
     broker.corrupt_fetches(true);
     let builder = client.reader("t").until(Until::End).skip_damaged(true);
-    let mut reader = soon(builder.build()).await.unwrap();
+    let mut reader = build_reader(builder).await;
     let error = soon(reader.next_batch()).await.unwrap_err();
     assert!(matches!(error, ReadError::CorruptBatch { .. }), "{error}");
     assert!(soon(reader.next_batch()).await.unwrap().is_none());
@@ -396,7 +354,7 @@ async fn damaged_batches_can_be_skipped_and_each_is_reported_once() {
 async fn fetching_ahead_stops_at_its_limit() {
     let (broker, client) = filled(1000, 10).await;
     let builder = client.reader("t").fetch_bytes_max(200).prefetch_bytes(1000);
-    let mut reader = soon(builder.build()).await.unwrap();
+    let mut reader = build_reader(builder).await;
     // No record is consumed, so after a while no further fetch is sent.
     eventually("the first fetches", || broker.requests(ApiKey::Fetch) >= 2).await;
     let mut fetches = 0;
@@ -405,19 +363,15 @@ async fn fetching_ahead_stops_at_its_limit() {
     }
     assert!(fetches <= 12, "{fetches}");
     for n in 0..1000 {
-        assert_eq!(soon(reader.next()).await.unwrap().unwrap().offset.get(), n);
+        assert_eq!(next_offset(&mut reader).await, n);
     }
 }
 
 #[tokio::test]
 async fn reading_goes_on_after_the_connection_was_lost() {
     let (mut broker, client) = filled(500, 5).await;
-    let builder = client
-        .reader("t")
-        .until(Until::End)
-        .fetch_bytes_max(300)
-        .prefetch_bytes(1);
-    let mut reader = soon(builder.build()).await.unwrap();
+    let builder = client.reader("t").until(Until::End);
+    let mut reader = build_reader(builder.fetch_bytes_max(300).prefetch_bytes(1)).await;
     for n in 0..500_u64 {
         if n % 100 == 50 {
             broker.hang_up();
@@ -426,7 +380,7 @@ async fn reading_goes_on_after_the_connection_was_lost() {
             broker.stop().await;
             broker.restart().await;
         }
-        assert_eq!(soon(reader.next()).await.unwrap().unwrap().offset.get(), n);
+        assert_eq!(next_offset(&mut reader).await, n);
     }
     assert!(soon(reader.next()).await.unwrap().is_none());
 }
@@ -435,7 +389,7 @@ async fn reading_goes_on_after_the_connection_was_lost() {
 async fn a_broker_that_stays_away_is_reported_after_the_retry_timeout() {
     let (mut broker, client) = filled(5, 5).await;
     let builder = client.reader("t").retry_timeout(Duration::from_millis(150));
-    let mut reader = soon(builder.build()).await.unwrap();
+    let mut reader = build_reader(builder).await;
     for _ in 0..5 {
         soon(reader.next()).await.unwrap();
     }
@@ -457,7 +411,7 @@ async fn a_broker_that_stays_away_is_reported_after_the_retry_timeout() {
 #[tokio::test]
 async fn a_deleted_topic_ends_the_reader_even_if_it_is_made_anew() {
     let (broker, client) = filled(5, 5).await;
-    let mut reader = soon(client.reader("t").build()).await.unwrap();
+    let mut reader = build_reader(client.reader("t")).await;
     for _ in 0..5 {
         soon(reader.next()).await.unwrap();
     }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use highwater_client::{PartitionId, ProducerRecord, Reader, Until};
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, eventually, quick, send_many, soon, start};
+use crate::support::{FakeBroker, build_reader, connect, eventually, send_many, soon, start};
 
 /// A reader whose fetches have room for `bytes`, of a topic with so many batches of one record in each partition.
 async fn reader(broker: &FakeBroker, partitions: u32, batches: u32, bytes: u32) -> Reader {
-    let client = soon(quick(broker).connect()).await.unwrap();
+    let client = connect(broker).await;
     let producer = client.producer().build();
     for _ in 0..batches {
         let records = (0..partitions)
@@ -77,7 +77,7 @@ async fn a_failed_fetch_is_repeated_while_fetched_batches_are_still_taken_out() 
     let (broker, client) = start(1).await;
     let producer = client.producer().batch_records(1).build();
     send_many(&producer, None, vec!["x"; 2000]).await;
-    let mut reader = soon(client.reader("t").build()).await.unwrap();
+    let mut reader = build_reader(client.reader("t")).await;
     soon(reader.next()).await.unwrap();
     eventually("the next fetch waits", || {
         broker.requests(ApiKey::Fetch) > 1

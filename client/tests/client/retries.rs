@@ -5,7 +5,10 @@ use std::time::{Duration, Instant};
 use highwater_client::{Client, ErrorCode, Producer, SendError};
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, Verdict, eventually, quick, record, soon, start, values};
+use crate::support::{
+    FakeBroker, Verdict, all_good, connect, eventually, record, send, send_error, start,
+    start_producer,
+};
 
 fn impatient(client: &Client, timeout_ms: u64) -> Producer {
     let timeout = Duration::from_millis(timeout_ms);
@@ -14,59 +17,52 @@ fn impatient(client: &Client, timeout_ms: u64) -> Producer {
 
 #[tokio::test]
 async fn retriable_refusals_are_tried_again() {
-    let (broker, client) = start(1).await;
+    let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![
         Verdict::Refuse(ErrorCode::Busy),
         Verdict::Refuse(ErrorCode::DiskFull),
         Verdict::Refuse(ErrorCode::NotEnoughReplicas),
     ]);
-    let ack = soon(client.producer().build().send(record("x")))
-        .await
-        .unwrap();
+    let ack = send(&producer, record("x")).await;
     assert_eq!(ack.offset.unwrap().get(), 0);
     assert_eq!(broker.produce_calls(), 4);
 }
 
 #[tokio::test]
 async fn other_refusals_fail_at_once_and_name_the_code() {
-    let (broker, client) = start(1).await;
+    let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::BatchTooLarge)]);
-    let producer = client.producer().build();
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert_eq!(error.broker_code(), Some(ErrorCode::BatchTooLarge));
     assert_eq!(error.code(), "BatchTooLarge");
     assert!(!error.is_retriable() && !error.may_have_committed());
     assert_eq!(broker.produce_calls(), 1);
-    soon(producer.send(record("x"))).await.unwrap();
+    send(&producer, record("x")).await;
 }
 
 #[tokio::test]
 async fn not_leader_refreshes_the_metadata_first() {
-    let (broker, client) = start(1).await;
+    let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::NotLeader)]);
-    soon(client.producer().build().send(record("x")))
-        .await
-        .unwrap();
+    send(&producer, record("x")).await;
     assert_eq!(broker.requests(ApiKey::Metadata), 2);
 }
 
 #[tokio::test]
 async fn a_topic_made_anew_is_found_under_its_new_id() {
-    let (broker, client) = start(1).await;
-    let producer = client.producer().build();
-    soon(producer.send(record("x"))).await.unwrap();
+    let (broker, producer) = start_producer(1).await;
+    send(&producer, record("x")).await;
     broker.topic("t", 1);
-    soon(producer.send(record("new"))).await.unwrap();
-    assert_eq!(values(&broker.records("t", 0)), ["new"]);
+    send(&producer, record("new")).await;
+    assert_eq!(broker.values(0), ["new"]);
 }
 
 #[tokio::test]
 async fn a_deleted_topic_fails_its_records() {
-    let (broker, client) = start(1).await;
-    let producer = client.producer().build();
-    soon(producer.send(record("x"))).await.unwrap();
+    let (broker, producer) = start_producer(1).await;
+    send(&producer, record("x")).await;
     broker.delete_topic("t");
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert!(matches!(error, SendError::UnknownTopic { .. }), "{error}");
     assert_eq!(producer.buffered_bytes(), 0);
 }
@@ -74,12 +70,12 @@ async fn a_deleted_topic_fails_its_records() {
 #[tokio::test]
 async fn an_unknown_topic_fails_and_can_be_used_once_it_exists() {
     let broker = FakeBroker::start().await;
-    let client = quick(&broker).connect().await.unwrap();
+    let client = connect(&broker).await;
     let producer = client.producer().build();
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert!(matches!(error, SendError::UnknownTopic { .. }), "{error}");
     broker.topic("t", 1);
-    soon(producer.send(record("x"))).await.unwrap();
+    send(&producer, record("x")).await;
 }
 
 #[tokio::test]
@@ -88,7 +84,7 @@ async fn the_delivery_timeout_ends_the_retries_and_tells_what_the_last_one_met()
     broker.on_produce(|_| Verdict::Refuse(ErrorCode::DiskFull));
     let producer = impatient(&client, 300);
     let begun = Instant::now();
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert!(begun.elapsed() >= Duration::from_millis(300));
     let SendError::DeliveryTimedOut {
         attempts,
@@ -113,7 +109,7 @@ async fn an_unanswered_request_is_given_up_in_time_and_leaves_doubt() {
     let (broker, client) = start(1).await;
     broker.on_produce(|_| Verdict::AppendAndForget);
     let producer = impatient(&client, 300);
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert!(error.may_have_committed(), "{error}");
     assert!(error.is_retriable());
     assert_eq!(broker.records("t", 0).len(), 1);
@@ -121,18 +117,15 @@ async fn an_unanswered_request_is_given_up_in_time_and_leaves_doubt() {
 
 #[tokio::test]
 async fn records_survive_a_broker_restart() {
-    let (mut broker, client) = start(1).await;
-    let producer = client.producer().build();
-    soon(producer.send(record("x"))).await.unwrap();
+    let (mut broker, producer) = start_producer(1).await;
+    send(&producer, record("x")).await;
     broker.stop().await;
     let mut acks = Vec::new();
     for _ in 0..10 {
         acks.push(producer.enqueue(record("x")).await.unwrap());
     }
     broker.restart().await;
-    for ack in acks {
-        soon(ack).await.unwrap();
-    }
+    all_good(acks).await;
     assert_eq!(broker.records("t", 0).len(), 11);
 }
 
@@ -140,9 +133,9 @@ async fn records_survive_a_broker_restart() {
 async fn a_broker_that_stays_away_fails_records_after_the_delivery_timeout() {
     let (mut broker, client) = start(1).await;
     let producer = impatient(&client, 200);
-    soon(producer.send(record("x"))).await.unwrap();
+    send(&producer, record("x")).await;
     broker.stop().await;
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert!(
         matches!(error, SendError::DeliveryTimedOut { .. }),
         "{error}"
@@ -152,24 +145,22 @@ async fn a_broker_that_stays_away_fails_records_after_the_delivery_timeout() {
 
 #[tokio::test]
 async fn a_broker_of_another_cluster_fails_records_at_once() {
-    let (mut broker, client) = start(1).await;
-    let producer = client.producer().build();
-    soon(producer.send(record("x"))).await.unwrap();
+    let (mut broker, producer) = start_producer(1).await;
+    send(&producer, record("x")).await;
     broker.stop().await;
     broker.change_cluster();
     broker.restart().await;
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert_eq!(error.code(), "WrongCluster", "{error}");
     assert!(!error.is_retriable());
 }
 
 #[tokio::test]
 async fn a_producer_id_is_asked_for_until_there_is_one() {
-    let (broker, client) = start(1).await;
+    let (broker, producer) = start_producer(1).await;
     broker.refuse_producer_ids(ErrorCode::NotController, 3);
-    let producer = client.producer().build();
-    soon(producer.send(record("x"))).await.unwrap();
-    soon(producer.send(record("x"))).await.unwrap();
+    send(&producer, record("x")).await;
+    send(&producer, record("x")).await;
     assert_eq!(broker.requests(ApiKey::InitProducerId), 4);
 }
 
@@ -178,7 +169,7 @@ async fn a_cluster_without_producer_ids_fails_the_records() {
     let (broker, client) = start(1).await;
     broker.refuse_producer_ids(ErrorCode::Unsupported, 2);
     let producer = client.producer().build();
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert!(matches!(error, SendError::NoProducerId { .. }), "{error}");
     assert_eq!(error.broker_code(), Some(ErrorCode::Unsupported));
     assert!(!error.is_retriable() && !error.may_have_committed());
@@ -186,17 +177,16 @@ async fn a_cluster_without_producer_ids_fails_the_records() {
     assert!(broker.records("t", 0).is_empty());
     // Only the caller may decide to produce without idempotence.
     let producer = client.producer().idempotent(false).build();
-    soon(producer.send(record("x"))).await.unwrap();
+    send(&producer, record("x")).await;
 }
 
 #[tokio::test]
 async fn a_broker_that_forgot_the_producer_is_no_obstacle() {
-    let (broker, client) = start(1).await;
-    let producer = client.producer().build();
-    soon(producer.send(record("x"))).await.unwrap();
+    let (broker, producer) = start_producer(1).await;
+    send(&producer, record("x")).await;
     broker.forget_producers();
-    soon(producer.send(record("x"))).await.unwrap();
-    soon(producer.send(record("x"))).await.unwrap();
+    send(&producer, record("x")).await;
+    send(&producer, record("x")).await;
     assert_eq!(broker.records("t", 0).len(), 3);
 }
 
@@ -204,11 +194,10 @@ async fn a_broker_that_forgot_the_producer_is_no_obstacle() {
 /// wrote those records.
 #[tokio::test]
 async fn numbers_that_were_used_long_ago_are_no_proof_of_success() {
-    let (broker, client) = start(1).await;
+    let (broker, producer) = start_producer(1).await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::DuplicateSequence)]);
-    let producer = client.producer().build();
-    let error = soon(producer.send(record("x"))).await.unwrap_err();
+    let error = send_error(&producer, record("x")).await;
     assert!(error.may_have_committed(), "{error}");
-    soon(producer.send(record("x"))).await.unwrap();
+    send(&producer, record("x")).await;
     assert_eq!(broker.records("t", 0).len(), 1);
 }

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use highwater_client::{
     Client, Commit, Consumer, ErrorCode, Isolation, PartitionId, ProducerRecord, ReadBatch, Start,
-    TransactionError, TransactionResult, TransactionalProducer, Until,
+    Transaction, TransactionError, TransactionResult, TransactionalProducer, Until,
 };
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{GroupVerdict, Verdict, eventually, quick, soon, start};
+use crate::support::{
+    GroupVerdict, Verdict, build_reader, eventually, next, quick, send, send_error, soon, start,
+};
 
 async fn producer(client: &Client) -> TransactionalProducer {
     soon(client.transactional("billing-7").build())
@@ -23,7 +25,7 @@ fn record(partition: u32, value: &str) -> ProducerRecord {
 async fn read(client: &Client, isolation: Isolation) -> Vec<String> {
     let reader = client.reader("t").until(Until::End).isolation(isolation);
     // Many responses, each with its own list of aborted transactions.
-    let mut reader = soon(reader.fetch_bytes_max(1).build()).await.unwrap();
+    let mut reader = build_reader(reader.fetch_bytes_max(1)).await;
     let mut values = Vec::new();
     while let Some(record) = soon(reader.next()).await.unwrap() {
         values.push(text(record.value.as_deref()));
@@ -38,6 +40,13 @@ fn text(value: Option<&[u8]>) -> String {
 
 async fn committed(client: &Client) -> Vec<String> {
     read(client, Isolation::ReadCommitted).await
+}
+
+/// Begins a transaction, and sends a value to partition 0.
+async fn begin_with<'a>(producer: &'a mut TransactionalProducer, value: &str) -> Transaction<'a> {
+    let transaction = soon(producer.begin()).await.unwrap();
+    soon(transaction.send(record(0, value))).await.unwrap();
+    transaction
 }
 
 /// Commits a transaction with these values, in all partitions.
@@ -64,9 +73,7 @@ async fn a_transaction_counts_in_all_partitions_or_in_none() {
                 .unwrap();
         }
         // An open transaction holds back what comes after it.
-        soon(plain.send(record(0, &format!("plain {round}"))))
-            .await
-            .unwrap();
+        send(&plain, record(0, &format!("plain {round}"))).await;
         assert_eq!(
             committed(&client).await.len(),
             round.div_ceil(2) * 3 + round
@@ -89,12 +96,10 @@ async fn a_transaction_without_records_needs_no_coordinator() {
     let (broker, client) = start(1).await;
     let mut producer = producer(&client).await;
     assert_eq!(soon(producer.settle()).await.unwrap(), None);
-    soon(soon(producer.begin()).await.unwrap().commit())
-        .await
-        .unwrap();
-    soon(soon(producer.begin()).await.unwrap().abort())
-        .await
-        .unwrap();
+    let transaction = soon(producer.begin()).await.unwrap();
+    soon(transaction.commit()).await.unwrap();
+    let transaction = soon(producer.begin()).await.unwrap();
+    soon(transaction.abort()).await.unwrap();
     assert_eq!(broker.requests(ApiKey::EndTransaction), 0);
     commit(&mut producer, 1, "a").await;
     assert_eq!(committed(&client).await, ["a"]);
@@ -104,8 +109,7 @@ async fn a_transaction_without_records_needs_no_coordinator() {
 async fn the_last_producer_to_start_is_the_only_one() {
     let (_broker, client) = start(1).await;
     let mut first = producer(&client).await;
-    let transaction = soon(first.begin()).await.unwrap();
-    soon(transaction.send(record(0, "first"))).await.unwrap();
+    let transaction = begin_with(&mut first, "first").await;
 
     let mut second = producer(&client).await;
     commit(&mut second, 1, "second").await;
@@ -134,8 +138,7 @@ async fn the_last_producer_to_start_is_the_only_one() {
 async fn a_record_that_is_given_up_aborts_the_transaction() {
     let (broker, client) = start(2).await;
     let mut producer = producer(&client).await;
-    let transaction = soon(producer.begin()).await.unwrap();
-    soon(transaction.send(record(0, "a"))).await.unwrap();
+    let transaction = begin_with(&mut producer, "a").await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::BatchTooLarge)]);
     let pending = soon(transaction.enqueue(record(1, "b"))).await.unwrap();
     let error = soon(pending).await.unwrap_err();
@@ -155,8 +158,7 @@ async fn a_record_that_is_given_up_aborts_the_transaction() {
     commit(&mut producer, 2, "d").await;
 
     // A record that could not even be enqueued is missing, too.
-    let transaction = soon(producer.begin()).await.unwrap();
-    soon(transaction.send(record(0, "e"))).await.unwrap();
+    let transaction = begin_with(&mut producer, "e").await;
     let nowhere = ProducerRecord::new("nowhere", "f");
     assert!(soon(transaction.send(nowhere)).await.is_err());
     let error = soon(transaction.commit()).await.unwrap_err();
@@ -201,8 +203,7 @@ async fn the_result_is_found_out_although_responses_are_lost() {
             }
         });
         commit(&mut producer, 2, "a").await;
-        let transaction = soon(producer.begin()).await.unwrap();
-        soon(transaction.send(record(0, "b"))).await.unwrap();
+        let transaction = begin_with(&mut producer, "b").await;
         soon(transaction.abort()).await.unwrap();
         commit(&mut producer, 2, "c").await;
         assert_eq!(committed(&client).await, ["a", "a", "c", "c"]);
@@ -215,8 +216,7 @@ async fn a_commit_that_nobody_waits_for_has_a_result() {
     let (broker, client) = start(1).await;
     let mut producer = producer(&client).await;
     for value in ["a", "b"] {
-        let transaction = soon(producer.begin()).await.unwrap();
-        soon(transaction.send(record(0, value))).await.unwrap();
+        let transaction = begin_with(&mut producer, value).await;
         let mut is_first = true;
         broker.on_group_request(move |_| {
             if std::mem::take(&mut is_first) {
@@ -246,8 +246,7 @@ async fn a_dropped_or_leaked_transaction_is_aborted() {
     let (_broker, client) = start(1).await;
     let mut producer = producer(&client).await;
     for is_leaked in [false, true] {
-        let transaction = soon(producer.begin()).await.unwrap();
-        soon(transaction.send(record(0, "a"))).await.unwrap();
+        let transaction = begin_with(&mut producer, "a").await;
         let _pending = soon(transaction.enqueue(record(0, "b"))).await.unwrap();
         if is_leaked {
             std::mem::forget(transaction);
@@ -267,9 +266,9 @@ async fn records_outside_of_a_transaction_fail() {
     let mut producer = producer(&client).await;
     let transaction = soon(producer.begin()).await.unwrap();
     let other_task = transaction.producer().clone();
-    soon(other_task.send(record(0, "a"))).await.unwrap();
+    send(&other_task, record(0, "a")).await;
     soon(transaction.commit()).await.unwrap();
-    let error = soon(other_task.send(record(0, "b"))).await.unwrap_err();
+    let error = send_error(&other_task, record(0, "b")).await;
     assert_eq!(error.code(), "TransactionOver");
     commit(&mut producer, 1, "c").await;
     assert_eq!(committed(&client).await, ["a", "c"]);
@@ -282,8 +281,7 @@ async fn a_transaction_that_is_open_for_too_long_is_aborted() {
     let builder = client.transactional("billing-7").timeout(timeout);
     let mut producer = soon(builder.build()).await.unwrap();
     for is_noticed in [false, true] {
-        let transaction = soon(producer.begin()).await.unwrap();
-        soon(transaction.send(record(0, "a"))).await.unwrap();
+        let transaction = begin_with(&mut producer, "a").await;
         broker.skip(timeout);
         if is_noticed {
             let late = soon(transaction.send(record(0, "b"))).await.unwrap_err();
@@ -306,8 +304,7 @@ async fn an_unreachable_coordinator_leaves_the_result_open() {
     let builder = quick(&broker).request_timeout(Duration::from_millis(300));
     let client = soon(builder.connect()).await.unwrap();
     let mut producer = producer(&client).await;
-    let transaction = soon(producer.begin()).await.unwrap();
-    soon(transaction.send(record(0, "a"))).await.unwrap();
+    let transaction = begin_with(&mut producer, "a").await;
     let lost = GroupVerdict::Refuse(ErrorCode::CoordinatorUnavailable);
     broker.on_group_request(move |_| lost);
     let error = soon(transaction.commit()).await.unwrap_err();
@@ -335,10 +332,6 @@ async fn consumer(client: &Client) -> Consumer {
     // The broker closes a connection when all requests are answered, also a heartbeat that waits for news.
     let builder = builder.session_timeout(Duration::from_secs(1));
     soon(builder.build()).await.unwrap()
-}
-
-async fn next(consumer: &mut Consumer) -> ReadBatch {
-    soon(consumer.next_batch()).await.unwrap().unwrap()
 }
 
 /// Copies a batch, and commits the position behind it.
@@ -406,11 +399,11 @@ async fn an_open_transaction_delays_only_its_own_partitions() {
     let (broker, client) = start(1).await;
     broker.topic("in", 2);
     let input = client.producer().build();
-    let send = async |partition| {
+    let send_to = async |partition| {
         let record = ProducerRecord::new("in", "a").partition(PartitionId::new(partition));
-        soon(input.send(record)).await.unwrap();
+        send(&input, record).await;
     };
-    send(0).await;
+    send_to(0).await;
     let builder = || client.consumer("g").topics(["in"]).start(Start::Beginning);
     let mut first = soon(builder().build()).await.unwrap();
     let batch = next(&mut first).await;
@@ -421,8 +414,8 @@ async fn an_open_transaction_delays_only_its_own_partitions() {
         .unwrap();
     soon(first.close(Duration::from_secs(5))).await.unwrap();
 
-    send(0).await;
-    send(1).await;
+    send_to(0).await;
+    send_to(1).await;
     let mut second = soon(builder().build()).await.unwrap();
     let read = next(&mut second).await;
     assert_eq!(read.partition().get(), 1);
@@ -436,9 +429,7 @@ async fn offsets_that_may_be_missing_abort_the_transaction() {
     let (broker, client) = start(1).await;
     broker.topic("in", 1);
     let input = client.producer().build();
-    soon(input.send(ProducerRecord::new("in", "a")))
-        .await
-        .unwrap();
+    send(&input, ProducerRecord::new("in", "a")).await;
     let mut producer = producer(&client).await;
 
     let builder = client.consumer("other").topics(["in"]);
@@ -451,8 +442,7 @@ async fn offsets_that_may_be_missing_abort_the_transaction() {
     let builder = client.consumer("g").topics(["in"]).start(Start::Beginning);
     let mut consumer = soon(builder.build()).await.unwrap();
     let batch = next(&mut consumer).await;
-    let transaction = soon(producer.begin()).await.unwrap();
-    soon(transaction.send(record(0, "a"))).await.unwrap();
+    let transaction = begin_with(&mut producer, "a").await;
     {
         let commits = broker.requests(ApiKey::OffsetCommit);
         let committing = transaction.commit_offsets(&consumer, &batch);

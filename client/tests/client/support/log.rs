@@ -74,11 +74,3 @@ pub(super) fn records(log: &Log) -> Vec<Appended> {
     }
     all
 }
-
-/// The values as text.
-pub fn values(records: &[Appended]) -> Vec<String> {
-    records
-        .iter()
-        .map(|r| String::from_utf8_lossy(&r.value).into_owned())
-        .collect()
-}

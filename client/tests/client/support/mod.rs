@@ -2,6 +2,7 @@
 //! inspection by the tests.
 
 mod answers;
+mod calls;
 mod compacted;
 mod groups;
 mod log;
@@ -10,15 +11,17 @@ mod shard;
 mod transactions;
 mod world;
 
+pub use calls::{
+    all_good, build_reader, connect, enqueue, next, next_offset, next_record, reader_to_end, send,
+    send_error, send_many,
+};
 pub use groups::GroupVerdict;
-pub use log::values;
 pub use server::{FakeBroker, Held, Verdict};
 
 use std::time::Duration;
 
 use highwater_client::{
-    Backoff, BatchAck, Client, ClientBuilder, PartitionId, Producer, ProducerRecord, Reader,
-    RecordSlices, Until,
+    Backoff, Client, ClientBuilder, PartitionId, PartitionName, Producer, ProducerRecord,
 };
 
 /// No step in these tests takes longer unless it hangs.
@@ -40,29 +43,29 @@ pub fn quick(broker: &FakeBroker) -> ClientBuilder {
 /// A broker that has the topic `t`, and a client of it.
 pub async fn start(partitions: usize) -> (FakeBroker, Client) {
     let broker = FakeBroker::with_topic(partitions).await;
-    let client = soon(quick(&broker).connect()).await.unwrap();
+    let client = connect(&broker).await;
     (broker, client)
+}
+
+/// A broker that has the topic `t`, and a producer with the default settings.
+pub async fn start_producer(partitions: usize) -> (FakeBroker, Producer) {
+    let (broker, client) = start(partitions).await;
+    (broker, client.producer().build())
+}
+
+/// A partition of the topic `t`.
+pub fn name(partition: u32) -> PartitionName {
+    PartitionName::new("t", PartitionId::new(partition))
+}
+
+/// The numbers below `count`, as text.
+pub fn numbers(count: u32) -> Vec<String> {
+    (0..count).map(|n| n.to_string()).collect()
 }
 
 /// A record for the topic `t`.
 pub fn record(value: impl std::fmt::Display) -> ProducerRecord {
     ProducerRecord::new("t", value.to_string())
-}
-
-/// Sends records to the topic `t`, and waits until all are acknowledged.
-pub async fn send_many<'r>(
-    producer: &Producer,
-    partition: Option<PartitionId>,
-    records: impl IntoIterator<Item: Into<RecordSlices<'r>>>,
-) -> BatchAck {
-    let pending = soon(producer.enqueue_many("t", partition, records)).await;
-    soon(pending.unwrap()).await.unwrap()
-}
-
-/// A reader of all that the topic `t` has now.
-pub async fn reader_to_end(client: &Client) -> Reader {
-    let builder = client.reader("t").until(Until::End);
-    soon(builder.build()).await.unwrap()
 }
 
 /// Fails the test if the future takes too long.

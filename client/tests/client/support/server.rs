@@ -251,6 +251,19 @@ impl FakeBroker {
         self.on_produce(move |_| verdicts.next().unwrap_or(Verdict::Append));
     }
 
+    /// Holds the response to the first produce request.
+    pub fn hold_first_produce(&self) -> Held {
+        let (held, told) = oneshot::channel();
+        self.on_first_produces(vec![Verdict::AppendAndHold(told)]);
+        held
+    }
+
+    /// The values in a partition of the topic `t`, as text.
+    pub fn values(&self, partition: u32) -> Vec<String> {
+        let text = |record: &Appended| String::from_utf8_lossy(&record.value).into_owned();
+        self.records("t", partition).iter().map(text).collect()
+    }
+
     /// The records of a partition.
     pub fn records(&self, name: &str, partition: u32) -> Vec<Appended> {
         records(&self.shared.world.topics.lock()[name].partitions[partition as usize].log)
