@@ -54,6 +54,13 @@ impl Coordinated {
     pub(crate) const fn id(&self) -> &Arc<str> {
         &self.id
     }
+
+    fn find_request(&self) -> FindCoordinatorRequest {
+        FindCoordinatorRequest {
+            kind: self.kind,
+            ids: vec![self.id.to_string()],
+        }
+    }
 }
 
 impl fmt::Display for Coordinated {
@@ -154,10 +161,7 @@ impl ClientCore {
             Some(_) => self.brokers.asked_in_vain(),
             None => Vec::new(),
         };
-        let request = FindCoordinatorRequest {
-            kind: subject.kind,
-            ids: vec![subject.id.to_string()],
-        };
+        let request = subject.find_request();
         let is_refused = |answer: &FindCoordinatorResponse| {
             let mut found = answer.coordinators.iter();
             found.any(|found| found.error.is_retriable())
@@ -299,10 +303,7 @@ impl ClientCore {
         asked: &Connection,
         within: Duration,
     ) {
-        let request = FindCoordinatorRequest {
-            kind: subject.kind,
-            ids: vec![subject.id.to_string()],
-        };
+        let request = subject.find_request();
         if let Ok(answer) = asked.call(&request, within).await
             && let Some(found) = answer.coordinators.into_iter().next()
             && let Ok((node, epoch)) = self.take_over_coordinator(subject, Some(found))

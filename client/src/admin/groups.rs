@@ -10,7 +10,7 @@ use highwater_protocol::messages::{GroupState, ListedGroup, OffsetSpec, Partitio
 use highwater_protocol::views::{GroupDescription, GroupPosition};
 
 use super::handovers::Leaders;
-use super::{Admin, PartitionName, PartitionOffset, check, only};
+use super::{Admin, PartitionName, check, only};
 use crate::consumer::Unstable;
 use crate::coordinators::Coordinated;
 use crate::error::AdminError;
@@ -247,9 +247,8 @@ impl Admin {
                 return;
             };
             for (position, found) in positions.iter_mut().zip(found.chunks(3)) {
-                let [start, end, next]: &[PartitionOffset; 3] = match found.try_into() {
-                    Ok(found) => found,
-                    Err(_) => return,
+                let [start, end, next] = found else {
+                    return;
                 };
                 position.start = start.offset;
                 position.end = end.offset;

@@ -7,7 +7,9 @@ use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_coordination::shard::Ticket;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
-use highwater_protocol::messages::{GroupHeartbeatRequest, GroupSubscription};
+use highwater_protocol::messages::{
+    GroupHeartbeatRequest, GroupHeartbeatResponse, GroupSubscription,
+};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::random::Random;
 use tokio::time::Instant;
@@ -126,6 +128,15 @@ impl World {
         };
         let now = self.now_ms();
         self.shard.ask(request, now)
+    }
+
+    /// Sends the next heartbeat of a member, and returns the response.
+    fn exchange(&mut self, member: &mut Member) -> GroupHeartbeatResponse {
+        let ticket = self.ask(member.heartbeat(self.now).unwrap());
+        let Some(GroupReply::Heartbeat(response)) = self.shard.answer(ticket) else {
+            panic!("no response");
+        };
+        response
     }
 
     /// The heartbeat task of a client takes a step.
@@ -318,11 +329,7 @@ fn a_partition_has_one_user_at_a_time_and_gets_one_in_the_end() {
 fn joined() -> (World, Member) {
     let mut world = World::new(0);
     let mut member = world.client().member;
-    let heartbeat = member.heartbeat(world.now).unwrap();
-    let ticket = world.ask(heartbeat);
-    let Some(GroupReply::Heartbeat(response)) = world.shard.answer(ticket) else {
-        panic!("no response");
-    };
+    let response = world.exchange(&mut member);
     member.on_response(response, world.now);
     (world, member)
 }
@@ -354,19 +361,11 @@ fn partitions_of_a_topic_without_a_name_wait_for_it() {
 fn the_response_before_the_leave_does_not_end_the_membership() {
     let mut world = World::new(0);
     let mut member = world.client().member;
-    let mut ask = |member: &mut Member| {
-        let heartbeat = member.heartbeat(world.now).unwrap();
-        let ticket = world.ask(heartbeat);
-        let Some(GroupReply::Heartbeat(response)) = world.shard.answer(ticket) else {
-            panic!("no response");
-        };
-        response
-    };
-    let joined = ask(&mut member);
+    let joined = world.exchange(&mut member);
     member.leave(Instant::now());
     member.on_response(joined, Instant::now());
     assert!(!member.is_over());
-    let left = ask(&mut member);
+    let left = world.exchange(&mut member);
     member.on_response(left, Instant::now());
     assert!(member.is_over());
 }

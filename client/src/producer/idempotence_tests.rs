@@ -88,28 +88,22 @@ impl Bench {
         }
     }
 
-    /// As [`Self::new`], with a first batch acknowledged: its value is 0.
-    fn proven() -> Self {
+    /// As [`Self::new`], with a first batch acknowledged: its value is 0. So many more wait.
+    fn proven(waiting: u64) -> Self {
         let mut bench = Self::new();
         bench.push();
         bench.take();
         bench.deliver(None);
         bench.answer();
         assert_eq!(bench.log.values, [0]);
+        (0..waiting).for_each(|_| bench.push());
         bench
     }
 
     fn push(&mut self) {
         let value = self.pushed.to_string();
         self.pushed += 1;
-        let record = RecordSlices {
-            value: Some(value.as_bytes()),
-            ..RecordSlices::default()
-        };
-        let time = Timestamp::from_millis(1);
-        let (options, builders) = (&self.options, &self.builders);
-        self.queue
-            .push(&record, time, record.charge(), options, builders);
+        tests::push(&mut self.queue, &value, &self.options, &self.builders);
     }
 
     /// Sends one batch, if one may go.
@@ -303,8 +297,7 @@ fn one_batch_is_in_flight_until_the_broker_knows_the_producer() {
 
 #[test]
 fn one_batch_is_in_flight_until_the_next_leader_knows_the_producer() {
-    let mut bench = Bench::proven();
-    (0..3).for_each(|_| bench.push());
+    let mut bench = Bench::proven(3);
     bench.take_all();
     assert_eq!(sequences(&bench), [(0, 1), (0, 2), (0, 3)]);
     bench.lose_connection();
@@ -329,8 +322,7 @@ fn one_batch_is_in_flight_until_the_next_leader_knows_the_producer() {
 
 #[test]
 fn an_attempt_in_doubt_is_repeated_byte_for_byte() {
-    let mut bench = Bench::proven();
-    bench.push();
+    let mut bench = Bench::proven(1);
     bench.take();
     let first = bench.sent[0].bytes.clone();
     bench.deliver(Some(ErrorCode::RequestTimedOut));
@@ -346,8 +338,7 @@ fn an_attempt_in_doubt_is_repeated_byte_for_byte() {
 
 #[test]
 fn batches_behind_a_refused_one_go_again_behind_it() {
-    let mut bench = Bench::proven();
-    (0..4).for_each(|_| bench.push());
+    let mut bench = Bench::proven(4);
     bench.take_all();
     bench.deliver(Some(ErrorCode::DiskFull));
     (0..3).for_each(|_| bench.deliver(None));
@@ -362,8 +353,7 @@ fn batches_behind_a_refused_one_go_again_behind_it() {
 
 #[test]
 fn a_batch_that_fails_for_good_makes_the_sequence_start_over() {
-    let mut bench = Bench::proven();
-    (0..3).for_each(|_| bench.push());
+    let mut bench = Bench::proven(3);
     bench.take_all();
     bench.deliver(Some(ErrorCode::BatchTooLarge));
     (0..2).for_each(|_| bench.deliver(None));
@@ -379,8 +369,7 @@ fn a_batch_that_fails_for_good_makes_the_sequence_start_over() {
 
 #[test]
 fn what_was_given_up_in_doubt_is_fenced_by_the_next_epoch() {
-    let mut bench = Bench::proven();
-    bench.push();
+    let mut bench = Bench::proven(1);
     bench.take();
     bench.lose_connection();
     bench.give_up_first();
@@ -395,8 +384,7 @@ fn what_was_given_up_in_doubt_is_fenced_by_the_next_epoch() {
 
 #[test]
 fn what_was_given_up_in_doubt_and_is_there_leaves_no_hole() {
-    let mut bench = Bench::proven();
-    (0..2).for_each(|_| bench.push());
+    let mut bench = Bench::proven(2);
     bench.take_all();
     bench.deliver(None);
     bench.deliver(None);
@@ -412,8 +400,7 @@ fn what_was_given_up_in_doubt_and_is_there_leaves_no_hole() {
 
 #[test]
 fn behind_a_doubtful_one_that_is_missing_nothing_in_doubt_gets_new_numbers() {
-    let mut bench = Bench::proven();
-    (0..3).for_each(|_| bench.push());
+    let mut bench = Bench::proven(3);
     bench.take();
     bench.take();
     bench.lose_connection();
@@ -435,8 +422,7 @@ fn behind_a_doubtful_one_that_is_missing_nothing_in_doubt_gets_new_numbers() {
 
 #[test]
 fn another_log_has_another_sequence() {
-    let mut bench = Bench::proven();
-    (0..2).for_each(|_| bench.push());
+    let mut bench = Bench::proven(2);
     bench.take();
     bench.topic_id = TopicId::from_bytes([2; 16]);
     assert!(!bench.queue.in_flight.is_empty());
@@ -455,8 +441,7 @@ fn another_log_has_another_sequence() {
 /// The answer was lost, and then the topic was deleted and created again.
 #[test]
 fn what_may_be_in_a_deleted_topic_is_not_stored_in_the_next_of_its_name() {
-    let mut bench = Bench::proven();
-    bench.push();
+    let mut bench = Bench::proven(1);
     bench.take();
     bench.deliver(None);
     bench.lose_connection();
@@ -472,8 +457,7 @@ fn what_may_be_in_a_deleted_topic_is_not_stored_in_the_next_of_its_name() {
 
 #[test]
 fn a_broker_that_lost_everything_is_begun_with_anew() {
-    let mut bench = Bench::proven();
-    (0..2).for_each(|_| bench.push());
+    let mut bench = Bench::proven(2);
     bench.take();
     bench.deliver(None);
     bench.answer();
@@ -493,17 +477,12 @@ fn a_broker_that_lost_everything_is_begun_with_anew() {
 
 #[test]
 fn a_fenced_id_is_replaced_and_nothing_is_given_up() {
-    let mut bench = Bench::proven();
-    (0..2).for_each(|_| bench.push());
+    let mut bench = Bench::proven(2);
     bench.take();
     bench.deliver(Some(ErrorCode::InvalidProducerEpoch));
     bench.answer();
-    assert!(
-        bench
-            .queue
-            .take(1, bench.topic_id, &bench.options, false)
-            .is_none()
-    );
+    let sent = bench.queue.take(1, bench.topic_id, &bench.options, false);
+    assert!(sent.is_none());
     assert!(bench.queue.lacks_identity());
     assert_eq!(bench.queue.used_up_identity(), Some(ProducerId::new(1)));
     bench.settle();
@@ -516,8 +495,7 @@ fn a_fenced_id_is_replaced_and_nothing_is_given_up() {
 /// first. The first was repeated under new numbers, and was in the log twice.
 #[test]
 fn what_a_leader_cannot_know_any_more_is_not_sent_under_new_numbers() {
-    let mut bench = Bench::proven();
-    (0..2).for_each(|_| bench.push());
+    let mut bench = Bench::proven(2);
     bench.take_all();
     let second = bench.sent[1].bytes.clone();
     bench.deliver(None);

@@ -18,6 +18,20 @@ pub(super) fn options() -> QueueOptions {
     }
 }
 
+pub(super) fn push(
+    queue: &mut PartitionQueue,
+    value: &str,
+    options: &QueueOptions,
+    builders: &Builders,
+) {
+    let record = RecordSlices {
+        value: Some(value.as_bytes()),
+        ..RecordSlices::default()
+    };
+    let time = Timestamp::from_millis(1);
+    queue.push(&record, time, record.charge(), options, builders);
+}
+
 struct Bench {
     queue: PartitionQueue,
     options: QueueOptions,
@@ -45,18 +59,7 @@ impl Bench {
     }
 
     fn push(&mut self) {
-        let record = RecordSlices {
-            value: Some(b"x"),
-            ..RecordSlices::default()
-        };
-        let time = Timestamp::from_millis(1);
-        self.queue.push(
-            &record,
-            time,
-            record.charge(),
-            &self.options,
-            &self.builders,
-        );
+        push(&mut self.queue, "x", &self.options, &self.builders);
     }
 
     fn take(&mut self) -> Option<u64> {
@@ -64,14 +67,9 @@ impl Bench {
     }
 
     fn take_on(&mut self, connection: u64) -> Option<u64> {
-        self.queue
-            .take(
-                connection,
-                TopicId::from_bytes([1; 16]),
-                &self.options,
-                false,
-            )
-            .map(|sent| sent.number)
+        let topic_id = TopicId::from_bytes([1; 16]);
+        let sent = self.queue.take(connection, topic_id, &self.options, false);
+        sent.map(|sent| sent.number)
     }
 
     fn answer(&mut self, number: u64, attempt: Attempt) -> Vec<(u64, Outcome)> {

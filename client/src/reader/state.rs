@@ -435,35 +435,25 @@ mod tests {
         (TopicId::from_bytes([7; 16]), PartitionId::new(partition))
     }
 
-    fn state(partitions: std::ops::Range<u32>) -> State {
-        let mut state = State::new();
-        for partition in partitions {
-            state.add(Assigned {
-                topic: TopicName::new("t").unwrap(),
-                key: key(partition),
-                start: Offset::ZERO,
-                until: None,
-                tenure: 0,
-            });
+    fn assigned(partition: u32, start: Offset) -> Assigned {
+        Assigned {
+            topic: TopicName::new("t").unwrap(),
+            key: key(partition),
+            start,
+            until: None,
+            tenure: 0,
         }
-        state
     }
 
     #[test]
     fn a_partition_that_comes_back_is_not_the_same_as_before() {
-        let mut state = state(0..1);
+        let mut state = State::new();
+        state.add(assigned(0, Offset::ZERO));
         let era = state.get_mut(key(0)).unwrap().era;
         state.remove(key(0));
         assert!(!state.restart(key(0), Offset::ZERO));
         assert!(state.get_mut(key(0)).is_none());
-        let again = Assigned {
-            topic: TopicName::new("t").unwrap(),
-            key: key(0),
-            start: Offset::new(9),
-            until: None,
-            tenure: 0,
-        };
-        state.add(again);
+        state.add(assigned(0, Offset::new(9)));
         assert!(state.get_mut(key(0)).unwrap().era > era);
         assert_eq!(
             state.positions(),
