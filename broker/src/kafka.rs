@@ -68,6 +68,22 @@ trait Translate: Guarded {
     fn answer(self, call: Call<'_>) -> Answer;
 }
 
+/// A request that is answered later, from any number of requests to this broker's handlers.
+trait Deferred: Guarded + Send + 'static {
+    /// Makes the response.
+    fn respond(self, handlers: &Handlers) -> impl Future<Output = Self::Response> + Send;
+}
+
+impl<R: Deferred> Translate for R
+where
+    R::Response: Send,
+{
+    fn answer(self, call: Call<'_>) -> Answer {
+        let handlers = call.handlers();
+        call.later::<Self>(async move { self.respond(&handlers).await })
+    }
+}
+
 macro_rules! answer_each {
     ($( $name:ident $module:ident $request:ident $response:ident; )*) => {
         fn answer(api: ApiKey, body: Reader, call: Call<'_>) -> Answer {

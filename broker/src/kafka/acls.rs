@@ -238,17 +238,15 @@ fn by_resource(acls: Vec<Acl>) -> Vec<DescribeAclsResource> {
             permission_type: acl.permission.number(),
         });
     }
-    let resources =
-        resources
-            .into_iter()
-            .map(
-                |((resource_type, resource_name, pattern_type), acls)| DescribeAclsResource {
-                    resource_type,
-                    resource_name,
-                    pattern_type,
-                    acls,
-                },
-            );
+    let resources = resources.into_iter().map(|(resource, acls)| {
+        let (resource_type, resource_name, pattern_type) = resource;
+        DescribeAclsResource {
+            resource_type,
+            resource_name,
+            pattern_type,
+            acls,
+        }
+    });
     resources.collect()
 }
 
@@ -300,14 +298,11 @@ impl Translate for DeleteAclsRequest {
         call.translated::<Self, _>(m::DeleteAclsRequest { filters }, move |result| {
             let filter_results = match result {
                 Ok(deleted) => {
-                    let results =
-                        deleted
-                            .filters
-                            .into_iter()
-                            .map(|filter| DeleteAclsFilterResult {
-                                matching_acls: filter.acls.into_iter().map(removed).collect(),
-                                ..DeleteAclsFilterResult::default()
-                            });
+                    let filters = deleted.filters.into_iter();
+                    let results = filters.map(|filter| DeleteAclsFilterResult {
+                        matching_acls: filter.acls.into_iter().map(removed).collect(),
+                        ..DeleteAclsFilterResult::default()
+                    });
                     results.collect()
                 }
                 Err(refusal) => {

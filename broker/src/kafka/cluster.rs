@@ -150,22 +150,19 @@ impl Translate for DescribeLogDirsRequest {
             if !is_wanted {
                 continue;
             }
-            if topics
-                .last()
-                .is_none_or(|last| last.name != replica.topic.as_str())
-            {
-                topics.push(DescribeLogDirsTopic {
-                    name: replica.topic.as_str().to_owned(),
-                    partitions: Vec::new(),
-                });
-            }
-            if let Some(topic) = topics.last_mut() {
-                topic.partitions.push(DescribeLogDirsPartition {
-                    partition_index,
-                    partition_size: i64::try_from(replica.bytes).unwrap_or(i64::MAX),
-                    offset_lag: 0,
-                    is_future_key: false,
-                });
+            let partition = DescribeLogDirsPartition {
+                partition_index,
+                partition_size: i64::try_from(replica.bytes).unwrap_or(i64::MAX),
+                offset_lag: 0,
+                is_future_key: false,
+            };
+            let name = replica.topic.as_str();
+            match topics.last_mut().filter(|last| last.name == name) {
+                Some(topic) => topic.partitions.push(partition),
+                None => topics.push(DescribeLogDirsTopic {
+                    name: name.to_owned(),
+                    partitions: vec![partition],
+                }),
             }
         }
         let disk = &call.shared.disk;

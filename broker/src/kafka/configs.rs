@@ -18,9 +18,8 @@ use highwater_protocol::messages as m;
 use highwater_replica::refusal::Refusal;
 
 use super::topics::Refused;
-use super::{Call, Handlers, Translate};
+use super::{Deferred, Handlers};
 use crate::access::CLUSTER;
-use crate::api::Answer;
 use crate::shared::Shared;
 
 /// Settings of Kafka's topics that have no meaning here. Tools set them on every topic that they create, so they are
@@ -190,24 +189,21 @@ fn of_broker(shared: &Shared) -> Vec<DescribeConfigsResourceResult> {
     settings.into()
 }
 
-impl Translate for DescribeConfigsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let mut results = Vec::new();
-            let mut named = HashSet::new();
-            for resource in self.resources {
-                // Described once, so the response is never much larger than the settings of all topics.
-                if !named.insert((resource.resource_type, resource.resource_name.clone())) {
-                    continue;
-                }
-                results.push(describe(&handlers, resource, self.include_synonyms).await);
+impl Deferred for DescribeConfigsRequest {
+    async fn respond(self, handlers: &Handlers) -> DescribeConfigsResponse {
+        let mut results = Vec::new();
+        let mut named = HashSet::new();
+        for resource in self.resources {
+            // Described once, so the response is never much larger than the settings of all topics.
+            if !named.insert((resource.resource_type, resource.resource_name.clone())) {
+                continue;
             }
-            DescribeConfigsResponse {
-                results,
-                ..DescribeConfigsResponse::default()
-            }
-        })
+            results.push(describe(handlers, resource, self.include_synonyms).await);
+        }
+        DescribeConfigsResponse {
+            results,
+            ..DescribeConfigsResponse::default()
+        }
     }
 }
 
@@ -249,13 +245,11 @@ pub(super) async fn describe(
     if let Some(keys) = &resource.configuration_keys {
         configs.retain(|config: &DescribeConfigsResourceResult| keys.contains(&config.name));
     }
-    if !with_synonyms {
-        for config in &mut configs {
+    for config in &mut configs {
+        if !with_synonyms {
             config.synonyms.clear();
         }
-    }
-    // Version 0 has this in place of the source.
-    for config in &mut configs {
+        // Version 0 has this in place of the source.
         config.is_default = config.config_source == DEFAULT;
     }
     DescribeConfigsResult {
@@ -292,76 +286,59 @@ async fn topic_configs(
 }
 
 /// AlterConfigs names all settings that a topic shall have: the others get their defaults.
-impl Translate for replace::AlterConfigsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let mut responses = Vec::new();
-            for resource in self.resources {
-                let wanted = resource.configs.iter();
-                let wanted = wanted.map(|config| (config.name.as_str(), config.value.as_deref()));
-                let changes = changes(wanted).map(|mut changes| {
-                    let named: BTreeSet<_> =
-                        changes.iter().map(|change| change.key.clone()).collect();
-                    let others = topic_settings().filter(|setting| !named.contains(setting.key));
-                    changes.extend(others.map(|setting| m::ConfigChange {
-                        key: setting.key.to_owned(),
-                        value: None,
-                    }));
-                    changes
-                });
-                let name = resource.resource_name;
-                let (error_code, error_message) = alter::<Self>(
-                    &handlers,
-                    resource.resource_type,
-                    &name,
-                    changes,
-                    self.validate_only,
-                )
-                .await;
-                responses.push(replace::AlterConfigsResourceResponse {
-                    error_code,
-                    error_message,
-                    resource_type: resource.resource_type,
-                    resource_name: name,
-                });
-            }
-            replace::AlterConfigsResponse {
-                responses,
-                ..replace::AlterConfigsResponse::default()
-            }
-        })
+impl Deferred for replace::AlterConfigsRequest {
+    async fn respond(self, handlers: &Handlers) -> replace::AlterConfigsResponse {
+        let mut responses = Vec::new();
+        for resource in self.resources {
+            let wanted = resource.configs.iter();
+            let wanted = wanted.map(|config| (config.name.as_str(), config.value.as_deref()));
+            let changes = changes(wanted).map(|mut changes| {
+                let named: BTreeSet<_> = changes.iter().map(|change| change.key.clone()).collect();
+                let others = topic_settings().filter(|setting| !named.contains(setting.key));
+                changes.extend(others.map(|setting| m::ConfigChange {
+                    key: setting.key.to_owned(),
+                    value: None,
+                }));
+                changes
+            });
+            let name = resource.resource_name;
+            let resource_type = resource.resource_type;
+            let (error_code, error_message) =
+                alter::<Self>(handlers, resource_type, &name, changes, self.validate_only).await;
+            responses.push(replace::AlterConfigsResourceResponse {
+                error_code,
+                error_message,
+                resource_type,
+                resource_name: name,
+            });
+        }
+        replace::AlterConfigsResponse {
+            responses,
+            ..replace::AlterConfigsResponse::default()
+        }
     }
 }
 
-impl Translate for change::IncrementalAlterConfigsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let mut responses = Vec::new();
-            for resource in self.resources {
-                let name = resource.resource_name;
-                let changes = increments(&handlers, &name, &resource.configs).await;
-                let (error_code, error_message) = alter::<Self>(
-                    &handlers,
-                    resource.resource_type,
-                    &name,
-                    changes,
-                    self.validate_only,
-                )
-                .await;
-                responses.push(change::AlterConfigsResourceResponse {
-                    error_code,
-                    error_message,
-                    resource_type: resource.resource_type,
-                    resource_name: name,
-                });
-            }
-            change::IncrementalAlterConfigsResponse {
-                responses,
-                ..change::IncrementalAlterConfigsResponse::default()
-            }
-        })
+impl Deferred for change::IncrementalAlterConfigsRequest {
+    async fn respond(self, handlers: &Handlers) -> change::IncrementalAlterConfigsResponse {
+        let mut responses = Vec::new();
+        for resource in self.resources {
+            let name = resource.resource_name;
+            let changes = increments(handlers, &name, &resource.configs).await;
+            let resource_type = resource.resource_type;
+            let (error_code, error_message) =
+                alter::<Self>(handlers, resource_type, &name, changes, self.validate_only).await;
+            responses.push(change::AlterConfigsResourceResponse {
+                error_code,
+                error_message,
+                resource_type,
+                resource_name: name,
+            });
+        }
+        change::IncrementalAlterConfigsResponse {
+            responses,
+            ..change::IncrementalAlterConfigsResponse::default()
+        }
     }
 }
 
@@ -445,13 +422,10 @@ async fn alter<R: highwater_kafka::api::Request>(
         validate_only,
     };
     let (error, message) = match handlers.ask(request).await {
-        Ok(response) => response
-            .topics
-            .into_iter()
-            .next()
-            .map_or((ErrorCode::None, None), |topic| {
-                (topic.error, topic.message)
-            }),
+        Ok(response) => match response.topics.into_iter().next() {
+            Some(topic) => (topic.error, topic.message),
+            None => (ErrorCode::None, None),
+        },
         Err(refusal) => (refusal.code, Some(refusal.message)),
     };
     (handlers.to.code::<R>(error), message)

@@ -61,12 +61,9 @@ impl Translate for FetchRequest {
             };
             (named, partitions)
         });
-        let plan = Plan::new(
-            &call.shared.metadata.published().load(),
-            (&call.rights(), Use::Translated(m::AclOperation::Read)),
-            topics,
-        )
-        .once();
+        let plan = call
+            .plan(Use::Translated(m::AclOperation::Read), topics)
+            .once();
         let isolation = match self.isolation_level {
             0 => m::Isolation::ReadUncommitted,
             _ => m::Isolation::ReadCommitted,

@@ -26,7 +26,7 @@ use highwater_protocol::messages as m;
 use super::consumer_groups::indexes;
 use super::groups::{GROUPS_MAX, RESPONSE_BYTES_MAX, WRONG_REPLY};
 use super::partitions::{Plan, Topic, Use};
-use super::{Call, Handlers, Translate, epoch_number, known, offset_number, uuid};
+use super::{Call, Deferred, Handlers, Translate, epoch_number, known, offset_number, uuid};
 use crate::api::Answer;
 use crate::api::coordinated::ask_one_in_transaction;
 use crate::cluster::lease;
@@ -142,54 +142,47 @@ pub(super) async fn commit(
     Ok(topics.map(|topic| topic.partitions).collect())
 }
 
-impl Translate for OffsetCommitRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let topics = self.topics.into_iter().map(|topic| {
-                let partitions = topic.partitions.into_iter().map(|partition| {
-                    let committed = Committed {
-                        offset: partition.committed_offset,
-                        leader_epoch: partition.committed_leader_epoch,
-                        metadata: partition.committed_metadata,
-                    };
-                    (partition.partition_index, committed)
-                });
-                let named = Topic {
-                    name: topic.name,
-                    id: topic.topic_id,
+impl Deferred for OffsetCommitRequest {
+    async fn respond(self, handlers: &Handlers) -> OffsetCommitResponse {
+        let topics = self.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|partition| {
+                let committed = Committed {
+                    offset: partition.committed_offset,
+                    leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.committed_metadata,
                 };
-                (named, partitions)
+                (partition.partition_index, committed)
             });
-            let plan = Plan::new(
-                &handlers.shared.metadata.image(),
-                (&handlers.rights(), Use::Direct(m::AclOperation::Read)),
-                topics,
-            );
-            let committer = Committer {
-                member_id: self.member_id,
-                epoch: self.generation_id_or_member_epoch,
-                instance_id: self.group_instance_id,
+            let named = Topic {
+                name: topic.name,
+                id: topic.topic_id,
             };
-            let results = commit(&handlers, self.group_id, committer, None, &plan).await;
-            let code = |error| handlers.to.code::<Self>(error);
-            let topics = plan.respond(
-                results,
-                |partition_index, asked, result| OffsetCommitResponsePartition {
-                    partition_index,
-                    error_code: result_code(&asked, result, code),
-                },
-                |topic, partitions| OffsetCommitResponseTopic {
-                    name: topic.name,
-                    topic_id: topic.id,
-                    partitions,
-                },
-            );
-            OffsetCommitResponse {
-                topics,
-                ..OffsetCommitResponse::default()
-            }
-        })
+            (named, partitions)
+        });
+        let plan = handlers.plan(Use::Direct(m::AclOperation::Read), topics);
+        let committer = Committer {
+            member_id: self.member_id,
+            epoch: self.generation_id_or_member_epoch,
+            instance_id: self.group_instance_id,
+        };
+        let results = commit(handlers, self.group_id, committer, None, &plan).await;
+        let code = |error| handlers.to.code::<Self>(error);
+        let topics = plan.respond(
+            results,
+            |partition_index, asked, result| OffsetCommitResponsePartition {
+                partition_index,
+                error_code: result_code(&asked, result, code),
+            },
+            |topic, partitions| OffsetCommitResponseTopic {
+                name: topic.name,
+                topic_id: topic.id,
+                partitions,
+            },
+        );
+        OffsetCommitResponse {
+            topics,
+            ..OffsetCommitResponse::default()
+        }
     }
 }
 
@@ -209,52 +202,49 @@ pub(super) fn result_code(
 /// The offset of a partition without one.
 const NO_OFFSET: i64 = -1;
 
-impl Translate for OffsetFetchRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            if handlers.to.version >= 8 {
-                let mut groups = Vec::new();
-                let mut named = HashSet::new();
-                let mut bytes = 0;
-                for group in self.groups {
-                    if !named.insert(group.group_id.clone()) {
-                        continue;
-                    }
-                    if bytes > RESPONSE_BYTES_MAX || named.len() > GROUPS_MAX {
-                        groups.push(OffsetFetchResponseGroup {
-                            group_id: group.group_id,
-                            error_code: handlers.to.code::<Self>(ErrorCode::InvalidRequest),
-                            ..OffsetFetchResponseGroup::default()
-                        });
-                        continue;
-                    }
-                    let group = fetch(&handlers, group, self.require_stable).await;
-                    let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-                    let text = partitions.map(|one| one.metadata.as_ref().map_or(0, String::len));
-                    bytes += text.map(|text| text + 100).sum::<usize>();
-                    groups.push(group);
+impl Deferred for OffsetFetchRequest {
+    async fn respond(self, handlers: &Handlers) -> OffsetFetchResponse {
+        if handlers.to.version >= 8 {
+            let mut groups = Vec::new();
+            let mut named = HashSet::new();
+            let mut bytes = 0;
+            for group in self.groups {
+                if !named.insert(group.group_id.clone()) {
+                    continue;
                 }
-                return OffsetFetchResponse {
-                    groups,
-                    ..OffsetFetchResponse::default()
-                };
+                if bytes > RESPONSE_BYTES_MAX || named.len() > GROUPS_MAX {
+                    groups.push(OffsetFetchResponseGroup {
+                        group_id: group.group_id,
+                        error_code: handlers.to.code::<Self>(ErrorCode::InvalidRequest),
+                        ..OffsetFetchResponseGroup::default()
+                    });
+                    continue;
+                }
+                let group = fetch(handlers, group, self.require_stable).await;
+                let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+                let text = partitions.map(|one| one.metadata.as_ref().map_or(0, String::len));
+                bytes += text.map(|text| text + 100).sum::<usize>();
+                groups.push(group);
             }
-            let topics = self.topics.map(|topics| {
-                let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
-                    name: topic.name,
-                    partition_indexes: topic.partition_indexes,
-                    ..OffsetFetchRequestTopics::default()
-                });
-                topics.collect()
-            });
-            let group = OffsetFetchRequestGroup {
-                group_id: self.group_id,
-                topics,
-                ..OffsetFetchRequestGroup::default()
+            return OffsetFetchResponse {
+                groups,
+                ..OffsetFetchResponse::default()
             };
-            of_one_group(fetch(&handlers, group, self.require_stable).await)
-        })
+        }
+        let topics = self.topics.map(|topics| {
+            let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
+                name: topic.name,
+                partition_indexes: topic.partition_indexes,
+                ..OffsetFetchRequestTopics::default()
+            });
+            topics.collect()
+        });
+        let group = OffsetFetchRequestGroup {
+            group_id: self.group_id,
+            topics,
+            ..OffsetFetchRequestGroup::default()
+        };
+        of_one_group(fetch(handlers, group, self.require_stable).await)
     }
 }
 
@@ -421,11 +411,7 @@ impl Translate for OffsetDeleteRequest {
             let partitions = partitions.map(|partition| (partition.partition_index, ()));
             (Topic::named(topic.name), partitions)
         });
-        let plan = Plan::new(
-            &call.shared.metadata.image(),
-            (&call.rights(), Use::Translated(m::AclOperation::Read)),
-            topics,
-        );
+        let plan = call.plan(Use::Translated(m::AclOperation::Read), topics);
         let request = m::OffsetDeleteRequest {
             group_id: self.group_id,
             topics: plan.partitions(),

@@ -43,7 +43,7 @@ use uuid::Uuid;
 use super::acls::authorized_operations;
 use super::cluster::{Entrance, endpoints, node_number};
 use super::consumer_groups::leaving;
-use super::{Call, Handlers, Translate, epoch_number, known};
+use super::{Call, Deferred, Handlers, Translate, epoch_number, known};
 use crate::api::Answer;
 use crate::api::coordinated::ask_one;
 use crate::shared::coordinators::Coordinators;
@@ -59,14 +59,8 @@ impl Handlers {
         request: GroupRequest,
         held_max: Duration,
     ) -> Result<GroupReply, Refusal> {
-        let reply = ask_one(
-            &self.shared,
-            Coordinators::groups,
-            group_id,
-            request,
-            held_max,
-        );
-        match reply.await? {
+        let groups = Coordinators::groups;
+        match ask_one(&self.shared, groups, group_id, request, held_max).await? {
             GroupReply::Refused(refusal) => Err(Refusal {
                 code: refusal.code,
                 message: refusal.message,
@@ -90,104 +84,96 @@ impl Handlers {
 /// The error for a reply of the wrong kind, which would be a bug.
 pub(super) const WRONG_REPLY: ErrorCode = ErrorCode::Internal;
 
-impl Translate for FindCoordinatorRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move { find_coordinators(&handlers, self).await })
-    }
-}
-
-async fn find_coordinators(
-    handlers: &Handlers,
-    request: FindCoordinatorRequest,
-) -> FindCoordinatorResponse {
-    let is_single = handlers.to.version < 4;
-    let keys = match is_single {
-        true => vec![request.key],
-        false => request.coordinator_keys,
-    };
-    let kind = match request.key_type {
-        0 => Some(m::CoordinatorKind::Group),
-        1 => Some(m::CoordinatorKind::Transaction),
-        _ => None,
-    };
-    let found = match kind {
-        Some(kind) => {
-            let ids = keys.clone();
-            handlers.ask(m::FindCoordinatorRequest { kind, ids }).await
-        }
-        None => Err(Refusal {
-            code: ErrorCode::InvalidRequest,
-            message: "only groups and transactional ids have coordinators".to_owned(),
-        }),
-    };
-    let brokers = endpoints(&handlers.shared, &Entrance::of(&handlers.peer)).into_iter();
-    let brokers: HashMap<i32, _> = brokers.map(|broker| (broker.node_id, broker)).collect();
-    let coordinator = |key: String, node: Result<NodeId, (i16, Option<String>)>| {
-        let node = node.and_then(|node| {
-            let unreachable = "the coordinator has no listener of this name".to_owned();
-            brokers
-                .get(&node_number(node))
-                .ok_or((COORDINATOR_NOT_AVAILABLE, Some(unreachable)))
-        });
-        match node {
-            Ok(broker) => Coordinator {
-                key,
-                node_id: broker.node_id,
-                host: broker.host.clone(),
-                port: broker.port,
-                error_code: NONE,
-                error_message: None,
-            },
-            Err((error_code, error_message)) => Coordinator {
-                key,
-                node_id: -1,
-                host: String::new(),
-                port: -1,
-                error_code,
-                error_message,
-            },
-        }
-    };
-    let code = |error| match (error, kind) {
-        (ErrorCode::NotAuthorized, Some(m::CoordinatorKind::Transaction)) => {
-            TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        }
-        _ => handlers.to.code::<FindCoordinatorRequest>(error),
-    };
-    let mut coordinators: Vec<_> = match found {
-        Ok(found) => {
-            let found = found.coordinators.into_iter();
-            found
-                .map(|found| {
-                    let error = (code(found.error), found.message);
-                    let node = found.broker.map(|broker| broker.node_id);
-                    coordinator(found.id, node.ok_or(error))
-                })
-                .collect()
-        }
-        Err(refusal) => {
-            // A message for each key would make the response fifty times as large as the request.
-            let mut message = Some(refusal.message);
-            let keys = keys.into_iter();
-            keys.map(|key| coordinator(key, Err((code(refusal.code), message.take()))))
-                .collect()
-        }
-    };
-    if !is_single {
-        return FindCoordinatorResponse {
-            coordinators,
-            ..FindCoordinatorResponse::default()
+impl Deferred for FindCoordinatorRequest {
+    async fn respond(self, handlers: &Handlers) -> FindCoordinatorResponse {
+        let is_single = handlers.to.version < 4;
+        let keys = match is_single {
+            true => vec![self.key],
+            false => self.coordinator_keys,
         };
-    }
-    let only = coordinators.pop().unwrap_or_default();
-    FindCoordinatorResponse {
-        error_code: only.error_code,
-        error_message: only.error_message,
-        node_id: only.node_id,
-        host: only.host,
-        port: only.port,
-        ..FindCoordinatorResponse::default()
+        let kind = match self.key_type {
+            0 => Some(m::CoordinatorKind::Group),
+            1 => Some(m::CoordinatorKind::Transaction),
+            _ => None,
+        };
+        let found = match kind {
+            Some(kind) => {
+                let ids = keys.clone();
+                handlers.ask(m::FindCoordinatorRequest { kind, ids }).await
+            }
+            None => Err(Refusal {
+                code: ErrorCode::InvalidRequest,
+                message: "only groups and transactional ids have coordinators".to_owned(),
+            }),
+        };
+        let brokers = endpoints(&handlers.shared, &Entrance::of(&handlers.peer)).into_iter();
+        let brokers: HashMap<i32, _> = brokers.map(|broker| (broker.node_id, broker)).collect();
+        let coordinator = |key: String, node: Result<NodeId, (i16, Option<String>)>| {
+            let node = node.and_then(|node| {
+                let unreachable = "the coordinator has no listener of this name".to_owned();
+                brokers
+                    .get(&node_number(node))
+                    .ok_or((COORDINATOR_NOT_AVAILABLE, Some(unreachable)))
+            });
+            match node {
+                Ok(broker) => Coordinator {
+                    key,
+                    node_id: broker.node_id,
+                    host: broker.host.clone(),
+                    port: broker.port,
+                    error_code: NONE,
+                    error_message: None,
+                },
+                Err((error_code, error_message)) => Coordinator {
+                    key,
+                    node_id: -1,
+                    host: String::new(),
+                    port: -1,
+                    error_code,
+                    error_message,
+                },
+            }
+        };
+        let code = |error| match (error, kind) {
+            (ErrorCode::NotAuthorized, Some(m::CoordinatorKind::Transaction)) => {
+                TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+            }
+            _ => handlers.to.code::<Self>(error),
+        };
+        let mut coordinators: Vec<_> = match found {
+            Ok(found) => {
+                let found = found.coordinators.into_iter();
+                found
+                    .map(|found| {
+                        let error = (code(found.error), found.message);
+                        let node = found.broker.map(|broker| broker.node_id);
+                        coordinator(found.id, node.ok_or(error))
+                    })
+                    .collect()
+            }
+            Err(refusal) => {
+                // A message for each key would make the response fifty times as large as the request.
+                let mut message = Some(refusal.message);
+                let keys = keys.into_iter();
+                keys.map(|key| coordinator(key, Err((code(refusal.code), message.take()))))
+                    .collect()
+            }
+        };
+        if !is_single {
+            return FindCoordinatorResponse {
+                coordinators,
+                ..FindCoordinatorResponse::default()
+            };
+        }
+        let only = coordinators.pop().unwrap_or_default();
+        FindCoordinatorResponse {
+            error_code: only.error_code,
+            error_message: only.error_message,
+            node_id: only.node_id,
+            host: only.host,
+            port: only.port,
+            ..FindCoordinatorResponse::default()
+        }
     }
 }
 
@@ -199,19 +185,14 @@ pub(super) fn rebalance_timeout(timeout_ms: u32) -> u32 {
 /// The part of a member's instance id, or else of its client's name, with which its member id begins, in bytes.
 const NAME_IN_ID_BYTES_MAX: usize = 200;
 
-impl Translate for JoinGroupRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let member_id = self.member_id.clone();
-            match join(&handlers, self).await {
-                Ok(response) => response,
-                Err(refusal) => JoinGroupResponse {
-                    error_code: handlers.to.code::<Self>(refusal.code),
-                    member_id,
-                    ..JoinGroupResponse::default()
-                },
-            }
+impl Deferred for JoinGroupRequest {
+    async fn respond(self, handlers: &Handlers) -> JoinGroupResponse {
+        let member_id = self.member_id.clone();
+        let joined = join(handlers, self).await;
+        joined.unwrap_or_else(|refusal| JoinGroupResponse {
+            error_code: handlers.to.code::<Self>(refusal.code),
+            member_id,
+            ..JoinGroupResponse::default()
         })
     }
 }
@@ -229,14 +210,12 @@ async fn join(
     let name = request.group_instance_id.as_ref().unwrap_or(&client_name);
     let short_name = &name[..name.floor_char_boundary(NAME_IN_ID_BYTES_MAX)];
     let fresh_member_id = format!("{short_name}-{}", Uuid::new_v4());
-    let protocols = request
-        .protocols
-        .into_iter()
-        .map(|protocol| ClassicProtocol {
-            name: protocol.name,
-            // The group keeps it, and must not keep the whole frame with it.
-            metadata: Bytes::copy_from_slice(&protocol.metadata),
-        });
+    let protocols = request.protocols.into_iter();
+    let protocols = protocols.map(|protocol| ClassicProtocol {
+        name: protocol.name,
+        // The group keeps it, and must not keep the whole frame with it.
+        metadata: Bytes::copy_from_slice(&protocol.metadata),
+    });
     let join = ClassicJoin {
         group_id: request.group_id.clone(),
         member_id: request.member_id,
@@ -253,10 +232,8 @@ async fn join(
     };
     let held_max = Duration::from_millis(rebalance_timeout_ms.into()) + MARGIN;
     let join = GroupRequest::JoinClassic(join);
-    match handlers
-        .ask_group(&request.group_id, join, held_max)
-        .await?
-    {
+    let reply = handlers.ask_group(&request.group_id, join, held_max);
+    match reply.await? {
         GroupReply::JoinClassic(joined) => Ok(joined_response(joined)),
         GroupReply::MemberIdRequired(member_id) => Ok(JoinGroupResponse {
             error_code: MEMBER_ID_REQUIRED,
@@ -268,14 +245,12 @@ async fn join(
 }
 
 fn joined_response(joined: ClassicJoined) -> JoinGroupResponse {
-    let members = joined
-        .members
-        .into_iter()
-        .map(|member| JoinGroupResponseMember {
-            member_id: member.member_id,
-            group_instance_id: member.instance_id,
-            metadata: member.metadata,
-        });
+    let members = joined.members.into_iter();
+    let members = members.map(|member| JoinGroupResponseMember {
+        member_id: member.member_id,
+        group_instance_id: member.instance_id,
+        metadata: member.metadata,
+    });
     JoinGroupResponse {
         error_code: NONE,
         generation_id: epoch_number(joined.generation),
@@ -315,18 +290,12 @@ fn sender(
     })
 }
 
-impl Translate for SyncGroupRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let synced = sync(&handlers, self).await;
-            match synced {
-                Ok(response) => response,
-                Err(refusal) => SyncGroupResponse {
-                    error_code: handlers.to.code::<Self>(refusal.code),
-                    ..SyncGroupResponse::default()
-                },
-            }
+impl Deferred for SyncGroupRequest {
+    async fn respond(self, handlers: &Handlers) -> SyncGroupResponse {
+        let synced = sync(handlers, self).await;
+        synced.unwrap_or_else(|refusal| SyncGroupResponse {
+            error_code: handlers.to.code::<Self>(refusal.code),
+            ..SyncGroupResponse::default()
         })
     }
 }
@@ -369,38 +338,87 @@ async fn sync(
     }
 }
 
-impl Translate for HeartbeatRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let sender = sender(
-                &self.group_id,
-                self.generation_id,
-                self.member_id,
-                self.group_instance_id,
-            );
-            let done = match sender {
-                Ok(sender) => {
-                    let heartbeat = GroupRequest::HeartbeatClassic(sender);
-                    handlers
-                        .ask_group(&self.group_id, heartbeat, Duration::ZERO)
-                        .await
-                }
-                Err(refusal) => Err(refusal),
-            };
-            let error = done.map_or_else(|refusal| refusal.code, |_| ErrorCode::None);
-            HeartbeatResponse {
-                error_code: handlers.to.code::<Self>(error),
-                ..HeartbeatResponse::default()
+impl Deferred for HeartbeatRequest {
+    async fn respond(self, handlers: &Handlers) -> HeartbeatResponse {
+        let sender = sender(
+            &self.group_id,
+            self.generation_id,
+            self.member_id,
+            self.group_instance_id,
+        );
+        let done = match sender {
+            Ok(sender) => {
+                let heartbeat = GroupRequest::HeartbeatClassic(sender);
+                handlers
+                    .ask_group(&self.group_id, heartbeat, Duration::ZERO)
+                    .await
             }
-        })
+            Err(refusal) => Err(refusal),
+        };
+        let error = done.map_or_else(|refusal| refusal.code, |_| ErrorCode::None);
+        HeartbeatResponse {
+            error_code: handlers.to.code::<Self>(error),
+            ..HeartbeatResponse::default()
+        }
     }
 }
 
-impl Translate for LeaveGroupRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move { leave(&handlers, self).await })
+impl Deferred for LeaveGroupRequest {
+    async fn respond(self, handlers: &Handlers) -> LeaveGroupResponse {
+        let code = |error| handlers.to.code::<Self>(error);
+        let is_single = handlers.to.version < 3;
+        let members = match is_single {
+            true => vec![MemberIdentity {
+                member_id: self.member_id,
+                ..MemberIdentity::default()
+            }],
+            false => self.members,
+        };
+        let leaving = members.iter();
+        let leaving = ClassicLeave {
+            group_id: self.group_id.clone(),
+            members: leaving
+                .map(|member| (member.member_id.clone(), member.group_instance_id.clone()))
+                .collect(),
+        };
+        let leaving = GroupRequest::LeaveClassic(leaving);
+        let left = handlers
+            .ask_group(&self.group_id, leaving, Duration::ZERO)
+            .await;
+        let results = match left {
+            Err(refusal) if refusal.code == ErrorCode::InconsistentGroupProtocol => {
+                remove_consumers(handlers, &self.group_id, &members).await
+            }
+            // The group does not exist. Kafka reports that for each member.
+            Err(refusal) if refusal.code == ErrorCode::UnknownMember => {
+                Ok(vec![refusal.code; members.len()])
+            }
+            Ok(GroupReply::LeaveClassic(results)) => Ok(results),
+            Ok(_) => Ok(vec![WRONG_REPLY; members.len()]),
+            Err(refusal) => Err(refusal),
+        };
+        let without_members = |error| LeaveGroupResponse {
+            error_code: code(error),
+            ..LeaveGroupResponse::default()
+        };
+        let results = match results {
+            Ok(results) => results,
+            Err(refusal) => return without_members(refusal.code),
+        };
+        if is_single {
+            return without_members(results.first().copied().unwrap_or(ErrorCode::None));
+        }
+        let members = members.into_iter().zip(results);
+        let members = members.map(|(member, error)| MemberResponse {
+            member_id: member.member_id,
+            group_instance_id: member.group_instance_id,
+            error_code: code(error),
+        });
+        LeaveGroupResponse {
+            error_code: NONE,
+            members: members.collect(),
+            ..LeaveGroupResponse::default()
+        }
     }
 }
 
@@ -434,105 +452,42 @@ async fn remove_consumers(
     Ok(results)
 }
 
-async fn leave(handlers: &Handlers, request: LeaveGroupRequest) -> LeaveGroupResponse {
-    let code = |error| handlers.to.code::<LeaveGroupRequest>(error);
-    let is_single = handlers.to.version < 3;
-    let members = match is_single {
-        true => vec![MemberIdentity {
-            member_id: request.member_id,
-            ..MemberIdentity::default()
-        }],
-        false => request.members,
-    };
-    let leaving = members.iter();
-    let leaving = ClassicLeave {
-        group_id: request.group_id.clone(),
-        members: leaving
-            .map(|member| (member.member_id.clone(), member.group_instance_id.clone()))
-            .collect(),
-    };
-    let leaving = GroupRequest::LeaveClassic(leaving);
-    let left = handlers
-        .ask_group(&request.group_id, leaving, Duration::ZERO)
-        .await;
-    let results = match left {
-        Err(refusal) if refusal.code == ErrorCode::InconsistentGroupProtocol => {
-            remove_consumers(handlers, &request.group_id, &members).await
-        }
-        // The group does not exist. Kafka reports that for each member.
-        Err(refusal) if refusal.code == ErrorCode::UnknownMember => {
-            Ok(vec![refusal.code; members.len()])
-        }
-        Ok(GroupReply::LeaveClassic(results)) => Ok(results),
-        Ok(_) => Ok(vec![WRONG_REPLY; members.len()]),
-        Err(refusal) => Err(refusal),
-    };
-    let without_members = |error| LeaveGroupResponse {
-        error_code: code(error),
-        ..LeaveGroupResponse::default()
-    };
-    let results = match results {
-        Ok(results) => results,
-        Err(refusal) => return without_members(refusal.code),
-    };
-    if is_single {
-        return without_members(results.first().copied().unwrap_or(ErrorCode::None));
-    }
-    let members = members.into_iter().zip(results);
-    let members = members.map(|(member, error)| MemberResponse {
-        member_id: member.member_id,
-        group_instance_id: member.group_instance_id,
-        error_code: code(error),
-    });
-    LeaveGroupResponse {
-        error_code: NONE,
-        members: members.collect(),
-        ..LeaveGroupResponse::default()
-    }
-}
-
 /// Maximum number of groups in a request, and of bytes in a response before the last group.
 pub(super) const GROUPS_MAX: usize = 1000;
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-impl Translate for DescribeGroupsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let mut groups = Vec::new();
-            let mut named = HashSet::new();
-            let mut bytes = 0;
-            for group_id in self.groups {
-                if !named.insert(group_id.clone()) {
-                    continue;
-                }
-                let mut group = match bytes > RESPONSE_BYTES_MAX || named.len() > GROUPS_MAX {
-                    true => DescribedGroup {
-                        error_code: handlers.to.code::<Self>(ErrorCode::InvalidRequest),
-                        error_message: Some("too many groups: send several requests".to_owned()),
-                        group_id,
-                        ..DescribedGroup::default()
-                    },
-                    false => describe(&handlers, group_id).await,
-                };
-                if self.include_authorized_operations && group.error_code == NONE {
-                    let resource = (m::ResourceKind::Group, group.group_id.as_str());
-                    group.authorized_operations =
-                        authorized_operations(&handlers.rights(), resource);
-                }
-                let members = group.members.iter();
-                bytes += members
-                    .map(|member| {
-                        500 + member.member_metadata.len() + member.member_assignment.len()
-                    })
-                    .sum::<usize>();
-                groups.push(group);
+impl Deferred for DescribeGroupsRequest {
+    async fn respond(self, handlers: &Handlers) -> DescribeGroupsResponse {
+        let mut groups = Vec::new();
+        let mut named = HashSet::new();
+        let mut bytes = 0;
+        for group_id in self.groups {
+            if !named.insert(group_id.clone()) {
+                continue;
             }
-            DescribeGroupsResponse {
-                groups,
-                ..DescribeGroupsResponse::default()
+            let mut group = match bytes > RESPONSE_BYTES_MAX || named.len() > GROUPS_MAX {
+                true => DescribedGroup {
+                    error_code: handlers.to.code::<Self>(ErrorCode::InvalidRequest),
+                    error_message: Some("too many groups: send several requests".to_owned()),
+                    group_id,
+                    ..DescribedGroup::default()
+                },
+                false => describe(handlers, group_id).await,
+            };
+            if self.include_authorized_operations && group.error_code == NONE {
+                let resource = (m::ResourceKind::Group, group.group_id.as_str());
+                group.authorized_operations = authorized_operations(&handlers.rights(), resource);
             }
-        })
+            let members = group.members.iter();
+            bytes += members
+                .map(|member| 500 + member.member_metadata.len() + member.member_assignment.len())
+                .sum::<usize>();
+            groups.push(group);
+        }
+        DescribeGroupsResponse {
+            groups,
+            ..DescribeGroupsResponse::default()
+        }
     }
 }
 
@@ -547,10 +502,8 @@ const fn state_name(state: ClassicState) -> &'static str {
 
 async fn describe(handlers: &Handlers, group_id: String) -> DescribedGroup {
     let request = GroupRequest::DescribeClassic(group_id.clone());
-    let allowed = handlers.rights().check(
-        m::AclOperation::Describe,
-        (m::ResourceKind::Group, &group_id),
-    );
+    let resource = (m::ResourceKind::Group, group_id.as_str());
+    let allowed = handlers.rights().check(m::AclOperation::Describe, resource);
     let described = match allowed {
         Ok(()) => handlers.ask_group(&group_id, request, Duration::ZERO).await,
         Err(refusal) => Err(refusal),

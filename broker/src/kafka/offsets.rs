@@ -16,7 +16,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages as m;
 
-use super::partitions::{Plan, Topic, Use};
+use super::partitions::{Topic, Use};
 use super::{Call, Translate, epoch_number, known, offset_number};
 use crate::api::Answer;
 
@@ -104,11 +104,7 @@ impl Translate for ListOffsetsRequest {
             });
             (Topic::named(topic.name), partitions)
         });
-        let plan = Plan::new(
-            &call.shared.metadata.published().load(),
-            (&call.rights(), Use::Translated(m::AclOperation::Describe)),
-            topics,
-        );
+        let plan = call.plan(Use::Translated(m::AclOperation::Describe), topics);
         let request = m::ListOffsetsRequest {
             topics: plan.request(
                 |partition, asked| m::ListOffsetsPartition {
@@ -179,11 +175,7 @@ impl Translate for OffsetForLeaderEpochRequest {
             });
             (Topic::named(topic.topic), partitions)
         });
-        let plan = Plan::new(
-            &call.shared.metadata.published().load(),
-            (&call.rights(), Use::Translated(m::AclOperation::Describe)),
-            topics,
-        );
+        let plan = call.plan(Use::Translated(m::AclOperation::Describe), topics);
         let request = m::EndOfEpochRequest {
             topics: plan.request(
                 |partition, (leader_epoch, epoch)| m::EndOfEpochPartition {
@@ -250,11 +242,7 @@ impl Translate for DeleteRecordsRequest {
             let partitions = partitions.map(|asked| (asked.partition_index, asked.offset));
             (Topic::named(topic.name), partitions)
         });
-        let plan = Plan::new(
-            &call.shared.metadata.published().load(),
-            (&call.rights(), Use::Translated(m::AclOperation::Delete)),
-            topics,
-        );
+        let plan = call.plan(Use::Translated(m::AclOperation::Delete), topics);
         let request = m::DeleteRecordsRequest {
             topics: plan.request(
                 |partition, before| m::DeleteRecordsPartition {

@@ -9,6 +9,7 @@ use highwater_protocol::ids::{PartitionId, TopicId};
 use highwater_protocol::messages::{AclOperation, PartitionsOfTopic, ResourceKind};
 use uuid::Uuid;
 
+use super::{Call, Handlers};
 use crate::access::Rights;
 use crate::mutant::{Mutant, is_on};
 
@@ -95,6 +96,30 @@ struct PlannedTopic<P> {
 /// A partition's number. No partition has a negative one.
 fn number(index: i32) -> Option<PartitionId> {
     u32::try_from(index).ok().map(PartitionId::new)
+}
+
+impl Call<'_> {
+    /// The plan of this request, with the present metadata.
+    pub(super) fn plan<P, I: IntoIterator<Item = (i32, P)>>(
+        &self,
+        used: Use,
+        topics: impl IntoIterator<Item = (Topic, I)>,
+    ) -> Plan<P> {
+        let image = self.shared.metadata.published().load();
+        Plan::new(&image, (&self.rights(), used), topics)
+    }
+}
+
+impl Handlers {
+    /// Like [`Call::plan`].
+    pub(super) fn plan<P, I: IntoIterator<Item = (i32, P)>>(
+        &self,
+        used: Use,
+        topics: impl IntoIterator<Item = (Topic, I)>,
+    ) -> Plan<P> {
+        let image = self.shared.metadata.image();
+        Plan::new(&image, (&self.rights(), used), topics)
+    }
 }
 
 impl<P> Plan<P> {

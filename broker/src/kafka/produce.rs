@@ -57,11 +57,7 @@ impl Translate for ProduceRequest {
             };
             (topic, partitions)
         });
-        let mut plan = Plan::new(
-            &call.shared.metadata.published().load(),
-            (&call.rights(), Use::Translated(m::AclOperation::Write)),
-            topics,
-        );
+        let mut plan = call.plan(Use::Translated(m::AclOperation::Write), topics);
         let acks = match acks {
             Ok(acks) => acks,
             Err(code) => {

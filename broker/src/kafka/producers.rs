@@ -9,7 +9,7 @@ use highwater_kafka::messages::describe_producers::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 
-use super::partitions::{Plan, Topic, Use};
+use super::partitions::{Topic, Use};
 use super::transactions::id_number;
 use super::{Call, Translate, offset_number};
 use crate::api::Answer;
@@ -30,17 +30,10 @@ impl Translate for DescribeProducersRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
         let topics = self.topics.into_iter().map(|topic| {
-            let partitions = topic.partition_indexes.into_iter();
-            (
-                Topic::named(topic.name),
-                partitions.map(|index| (index, ())),
-            )
+            let partitions = topic.partition_indexes.into_iter().map(|index| (index, ()));
+            (Topic::named(topic.name), partitions)
         });
-        let plan = Plan::new(
-            &call.shared.metadata.image(),
-            (&call.rights(), Use::Translated(m::AclOperation::Read)),
-            topics,
-        );
+        let plan = call.plan(Use::Translated(m::AclOperation::Read), topics);
         let request = m::OpenTransactionsRequest {
             topics: plan.partitions(),
         };

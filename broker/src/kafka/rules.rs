@@ -74,8 +74,8 @@ whole! {
     };
     describe_log_dirs::DescribeLogDirsRequest, list_partition_reassignments::ListPartitionReassignmentsRequest
         => |_, rights| denied(rights, Describe, CLUSTER);
-    // It tells no more than Metadata does, and Java's admin client needs it.
-    describe_cluster::DescribeClusterRequest
+    // DescribeCluster tells no more than Metadata does, and Java's admin client needs it.
+    metadata::MetadataRequest, describe_cluster::DescribeClusterRequest
         => |_, rights| rights.check_logged_in().err().map(|_| CLUSTER_AUTHORIZATION_FAILED);
 }
 
@@ -129,30 +129,18 @@ in_parts! {
     alter_client_quotas::AlterClientQuotasRequest,
 }
 
-impl Guarded for k::metadata::MetadataRequest {
-    fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
-        rights.check_logged_in().err()?;
-        Some(k::metadata::MetadataResponse {
-            error_code: CLUSTER_AUTHORIZATION_FAILED,
-            ..k::metadata::MetadataResponse::default()
-        })
-    }
-}
-
 impl Guarded for k::produce::ProduceRequest {
     fn refusal(&self, rights: &Rights<'_>) -> Option<Self::Response> {
         use k::produce::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
         let error_code = as_producer(rights, self.transactional_id.as_ref()?)?;
         let topics = self.topic_data.iter().map(|topic| {
-            let partitions = topic
-                .partition_data
-                .iter()
-                .map(|asked| PartitionProduceResponse {
-                    index: asked.index,
-                    error_code,
-                    base_offset: -1,
-                    ..PartitionProduceResponse::default()
-                });
+            let partitions = topic.partition_data.iter();
+            let partitions = partitions.map(|asked| PartitionProduceResponse {
+                index: asked.index,
+                error_code,
+                base_offset: -1,
+                ..PartitionProduceResponse::default()
+            });
             TopicProduceResponse {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
@@ -173,13 +161,11 @@ impl Guarded for k::offset_commit::OffsetCommitRequest {
         };
         let error_code = as_member(rights, &self.group_id)?;
         let topics = self.topics.iter().map(|topic| {
-            let partitions = topic
-                .partitions
-                .iter()
-                .map(|asked| OffsetCommitResponsePartition {
-                    partition_index: asked.partition_index,
-                    error_code,
-                });
+            let partitions = topic.partitions.iter();
+            let partitions = partitions.map(|asked| OffsetCommitResponsePartition {
+                partition_index: asked.partition_index,
+                error_code,
+            });
             OffsetCommitResponseTopic {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
@@ -201,14 +187,11 @@ impl Guarded for k::txn_offset_commit::TxnOffsetCommitRequest {
         let error_code = as_producer(rights, &self.transactional_id)
             .or_else(|| as_member(rights, &self.group_id))?;
         let topics = self.topics.iter().map(|topic| {
-            let partitions =
-                topic
-                    .partitions
-                    .iter()
-                    .map(|asked| TxnOffsetCommitResponsePartition {
-                        partition_index: asked.partition_index,
-                        error_code,
-                    });
+            let partitions = topic.partitions.iter();
+            let partitions = partitions.map(|asked| TxnOffsetCommitResponsePartition {
+                partition_index: asked.partition_index,
+                error_code,
+            });
             TxnOffsetCommitResponseTopic {
                 name: topic.name.clone(),
                 partitions: partitions.collect(),
@@ -229,14 +212,11 @@ impl Guarded for k::add_partitions_to_txn::AddPartitionsToTxnRequest {
         };
         let partition_error_code = as_producer(rights, &self.transactional_id)?;
         let topics = self.topics.iter().map(|topic| {
-            let partitions =
-                topic
-                    .partitions
-                    .iter()
-                    .map(|index| AddPartitionsToTxnPartitionResult {
-                        partition_index: *index,
-                        partition_error_code,
-                    });
+            let partitions = topic.partitions.iter();
+            let partitions = partitions.map(|index| AddPartitionsToTxnPartitionResult {
+                partition_index: *index,
+                partition_error_code,
+            });
             AddPartitionsToTxnTopicResult {
                 name: topic.name.clone(),
                 results_by_partition: partitions.collect(),

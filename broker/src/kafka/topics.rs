@@ -26,7 +26,7 @@ use highwater_replica::refusal::Refusal;
 use uuid::Uuid;
 
 use super::cluster::node_ids;
-use super::{Call, Handlers, Recipient, Translate, configs, known, uuid};
+use super::{Call, Deferred, Handlers, Recipient, Translate, configs, known, uuid};
 use crate::api::Answer;
 
 /// Why this broker cannot carry out a part of a request: Kafka's code and a message.
@@ -87,18 +87,11 @@ fn new_topic(topic: &CreatableTopic) -> Result<m::NewTopic, Refused> {
             settings.push(setting);
         }
     }
+    let (partitions, replicas) = (topic.num_partitions, topic.replication_factor);
     Ok(m::NewTopic {
         name: topic.name.clone(),
-        partitions: number(
-            topic.num_partitions.into(),
-            INVALID_PARTITIONS,
-            "partitions",
-        )?,
-        replicas: number(
-            topic.replication_factor.into(),
-            INVALID_REPLICATION_FACTOR,
-            "replicas",
-        )?,
+        partitions: number(partitions.into(), INVALID_PARTITIONS, "partitions")?,
+        replicas: number(replicas.into(), INVALID_REPLICATION_FACTOR, "replicas")?,
         configs: settings,
         assigned: assigned(&topic.assignments)?,
     })
@@ -143,25 +136,20 @@ fn more_partitions(topic: &CreatePartitionsTopic) -> Result<m::MorePartitions, R
     })
 }
 
-impl Translate for CreateTopicsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move { create(&handlers, self).await })
-    }
-}
-
-async fn create(handlers: &Handlers, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let mut topics = Vec::new();
-    // Each in a request of its own: a controller on another broker has a few seconds for one.
-    for entry in named_once(request.topics, |topic| topic.name.as_str()) {
-        topics.push(match entry {
-            Ok(topic) => create_one(handlers, topic, request.validate_only).await,
-            Err(name) => not_created(name, named_twice()),
-        });
-    }
-    CreateTopicsResponse {
-        topics,
-        ..CreateTopicsResponse::default()
+impl Deferred for CreateTopicsRequest {
+    async fn respond(self, handlers: &Handlers) -> CreateTopicsResponse {
+        let mut topics = Vec::new();
+        // Each in a request of its own: a controller on another broker has a few seconds for one.
+        for entry in named_once(self.topics, |topic| topic.name.as_str()) {
+            topics.push(match entry {
+                Ok(topic) => create_one(handlers, topic, self.validate_only).await,
+                Err(name) => not_created(name, named_twice()),
+            });
+        }
+        CreateTopicsResponse {
+            topics,
+            ..CreateTopicsResponse::default()
+        }
     }
 }
 

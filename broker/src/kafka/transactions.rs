@@ -45,8 +45,8 @@ use tokio::time::timeout;
 use super::consumer_groups::indexes;
 use super::group_offsets::{Committed, Committer, commit, result_code};
 use super::groups::RESPONSE_BYTES_MAX;
-use super::partitions::{Plan, Topic, Use};
-use super::{Call, Handlers, Translate, known};
+use super::partitions::{Topic, Use};
+use super::{Call, Deferred, Handlers, Translate, known};
 use crate::api::Answer;
 use crate::api::coordinated::ask_one;
 use crate::api::transactions as native;
@@ -146,40 +146,37 @@ impl Handlers {
     }
 }
 
-impl Translate for InitProducerIdRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let initialized = match self.transactional_id {
-                None => {
-                    let request = m::InitProducerIdRequest { reserved: false };
-                    let given = handlers.ask(request).await;
-                    given.map(|given| (given.producer_id, given.producer_epoch))
-                }
-                Some(transactional_id) => {
-                    let request = m::InitTransactionsRequest {
-                        transactional_id,
-                        timeout_ms: known(self.transaction_timeout_ms).unwrap_or(0),
-                        present: identity(self.producer_id, self.producer_epoch).ok(),
-                    };
-                    let given = in_time(handlers.ask(request)).await;
-                    given.map(|given| (given.identity.producer_id, given.identity.producer_epoch))
-                }
-            };
-            match initialized {
-                Ok((id, epoch)) => InitProducerIdResponse {
-                    error_code: NONE,
-                    producer_id: id_number(id),
-                    producer_epoch: epoch_of_producer(epoch),
-                    ..InitProducerIdResponse::default()
-                },
-                Err(refusal) => InitProducerIdResponse {
-                    error_code: handlers.to.code::<Self>(refusal.code),
-                    producer_epoch: -1,
-                    ..InitProducerIdResponse::default()
-                },
+impl Deferred for InitProducerIdRequest {
+    async fn respond(self, handlers: &Handlers) -> InitProducerIdResponse {
+        let initialized = match self.transactional_id {
+            None => {
+                let request = m::InitProducerIdRequest { reserved: false };
+                let given = handlers.ask(request).await;
+                given.map(|given| (given.producer_id, given.producer_epoch))
             }
-        })
+            Some(transactional_id) => {
+                let request = m::InitTransactionsRequest {
+                    transactional_id,
+                    timeout_ms: known(self.transaction_timeout_ms).unwrap_or(0),
+                    present: identity(self.producer_id, self.producer_epoch).ok(),
+                };
+                let given = in_time(handlers.ask(request)).await;
+                given.map(|given| (given.identity.producer_id, given.identity.producer_epoch))
+            }
+        };
+        match initialized {
+            Ok((id, epoch)) => InitProducerIdResponse {
+                error_code: NONE,
+                producer_id: id_number(id),
+                producer_epoch: epoch_of_producer(epoch),
+                ..InitProducerIdResponse::default()
+            },
+            Err(refusal) => InitProducerIdResponse {
+                error_code: handlers.to.code::<Self>(refusal.code),
+                producer_epoch: -1,
+                ..InitProducerIdResponse::default()
+            },
+        }
     }
 }
 
@@ -205,17 +202,10 @@ impl Translate for AddPartitionsToTxnRequest {
         let handlers = call.handlers();
         call.decided::<Self>(async move {
             let topics = self.topics.into_iter().map(|topic| {
-                let partitions = topic.partitions.into_iter();
-                (
-                    Topic::named(topic.name),
-                    partitions.map(|index| (index, ())),
-                )
+                let partitions = topic.partitions.into_iter().map(|index| (index, ()));
+                (Topic::named(topic.name), partitions)
             });
-            let plan = Plan::new(
-                &handlers.shared.metadata.image(),
-                (&handlers.rights(), Use::Direct(m::AclOperation::Write)),
-                topics,
-            );
+            let plan = handlers.plan(Use::Direct(m::AclOperation::Write), topics);
             let partitions = plan
                 .partitions()
                 .into_iter()
@@ -374,11 +364,7 @@ impl Translate for TxnOffsetCommitRequest {
                 });
                 (Topic::named(topic.name), partitions)
             });
-            let plan = Plan::new(
-                &handlers.shared.metadata.image(),
-                (&handlers.rights(), Use::Direct(m::AclOperation::Read)),
-                topics,
-            );
+            let plan = handlers.plan(Use::Direct(m::AclOperation::Read), topics);
             let results = match identity(self.producer_id, self.producer_epoch) {
                 Ok(identity) => {
                     let transaction = m::CommitInTransaction {
@@ -391,14 +377,8 @@ impl Translate for TxnOffsetCommitRequest {
                         epoch: self.generation_id,
                         instance_id: self.group_instance_id,
                     };
-                    commit(
-                        &handlers,
-                        self.group_id,
-                        committer,
-                        Some(transaction),
-                        &plan,
-                    )
-                    .await
+                    let transaction = Some(transaction);
+                    commit(&handlers, self.group_id, committer, transaction, &plan).await
                 }
                 Err(refusal) => Err(refusal.code),
             };
@@ -483,21 +463,18 @@ impl Translate for DescribeTransactionsRequest {
     }
 }
 
-impl Translate for ListTransactionsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let listed = list(&self, |page| handlers.ask(page)).await;
-            let (error, transaction_states) = match listed {
-                Ok(states) => (ErrorCode::None, states),
-                Err(refusal) => (refusal.code, Vec::new()),
-            };
-            ListTransactionsResponse {
-                error_code: handlers.to.code::<Self>(error),
-                transaction_states,
-                ..ListTransactionsResponse::default()
-            }
-        })
+impl Deferred for ListTransactionsRequest {
+    async fn respond(self, handlers: &Handlers) -> ListTransactionsResponse {
+        let listed = list(&self, |page| handlers.ask(page)).await;
+        let (error, transaction_states) = match listed {
+            Ok(states) => (ErrorCode::None, states),
+            Err(refusal) => (refusal.code, Vec::new()),
+        };
+        ListTransactionsResponse {
+            error_code: handlers.to.code::<Self>(error),
+            transaction_states,
+            ..ListTransactionsResponse::default()
+        }
     }
 }
 

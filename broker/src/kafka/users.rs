@@ -20,7 +20,7 @@ use highwater_protocol::messages::{
 };
 use highwater_security::scram::SaltedPassword;
 
-use super::{Call, Translate};
+use super::{Call, Deferred, Handlers, Translate};
 use crate::api::Answer;
 
 /// Kafka's error code, and the message.
@@ -135,36 +135,33 @@ fn keys(hash: ScramHash, new: &ScramCredentialUpsertion) -> Result<PasswordKeys,
     Ok(salted.keys())
 }
 
-impl Translate for AlterUserScramCredentialsRequest {
-    fn answer(self, call: Call<'_>) -> Answer {
-        let handlers = call.handlers();
-        call.later::<Self>(async move {
-            let mut changes = Changes::default();
-            for old in &self.deletions {
-                changes.add(&old.name, old.mechanism, None);
-            }
-            for new in &self.upsertions {
-                changes.add(&new.name, new.mechanism, Some(new));
-                // Each one takes three hashes, and a request may have very many.
-                tokio::task::consume_budget().await;
-            }
-            let mut response = AlterUserScramCredentialsResponse::default();
-            for (user, change) in changes.0 {
-                let refused = match change {
-                    Ok(request) => {
-                        let refusal = handlers.ask(request).await.err();
-                        refusal.map(|why| (handlers.to.code::<Self>(why.code), why.message))
-                    }
-                    Err(refused) => Some(refused),
-                };
-                let (code, error_message) = refused.unzip();
-                response.results.push(AlterUserScramCredentialsResult {
-                    user,
-                    error_code: code.unwrap_or(NONE),
-                    error_message,
-                });
-            }
-            response
-        })
+impl Deferred for AlterUserScramCredentialsRequest {
+    async fn respond(self, handlers: &Handlers) -> AlterUserScramCredentialsResponse {
+        let mut changes = Changes::default();
+        for old in &self.deletions {
+            changes.add(&old.name, old.mechanism, None);
+        }
+        for new in &self.upsertions {
+            changes.add(&new.name, new.mechanism, Some(new));
+            // Each one takes three hashes, and a request may have very many.
+            tokio::task::consume_budget().await;
+        }
+        let mut response = AlterUserScramCredentialsResponse::default();
+        for (user, change) in changes.0 {
+            let refused = match change {
+                Ok(request) => {
+                    let refusal = handlers.ask(request).await.err();
+                    refusal.map(|why| (handlers.to.code::<Self>(why.code), why.message))
+                }
+                Err(refused) => Some(refused),
+            };
+            let (code, error_message) = refused.unzip();
+            response.results.push(AlterUserScramCredentialsResult {
+                user,
+                error_code: code.unwrap_or(NONE),
+                error_message,
+            });
+        }
+        response
     }
 }
