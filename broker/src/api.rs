@@ -441,12 +441,9 @@ where
     if let Answer::Later(work, _) = answer {
         work.await;
     }
-    outcome.await.unwrap_or_else(|_| {
-        Err(Refusal {
-            code: ErrorCode::Internal,
-            message: "the request was not answered".to_owned(),
-        })
-    })
+    outcome
+        .await
+        .unwrap_or_else(|_| Err(refusal(ErrorCode::Internal, "the request was not answered")))
 }
 
 /// The context of a request for its handler, with the methods to respond.
@@ -508,6 +505,12 @@ impl<R: Request + 'static> Call<'_, R> {
         };
         Answer::Later(Box::pin(answer), self.held)
     }
+}
+
+/// The refusal with this code, and this reason for people.
+pub(crate) fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
+    let message = message.into();
+    Refusal { code, message }
 }
 
 /// Whether clients of Kafka begin connections with this API. Highwater's own protocol has none with this number.

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 use super::acknowledgement::{Wait, acknowledged};
 use super::transactions::Leader;
 use super::verification::refusal_of;
-use super::{Answer, Call, Handle, Peer, coordinated, transactions};
+use super::{Answer, Call, Handle, Peer, coordinated, refusal, transactions};
 use crate::shared::Shared;
 
 /// Time limit for a response of another broker, and for a marker to be committed.
@@ -40,21 +40,16 @@ async fn abort(
     let partition = shared.leader(key, None)?;
     let found = find(&partition, &request.identity)?;
     if let Some(id) = known_as(&shared, request.identity.producer_id, key).await? {
-        return Err(Refusal {
-            code: ErrorCode::PreconditionFailed,
-            message: format!(
-                "the transaction belongs to transactional id {id}, whose coordinator will end it: abort it there"
-            ),
-        });
+        let message = format!(
+            "the transaction belongs to transactional id {id}, whose coordinator will end it: abort it there"
+        );
+        return Err(refusal(ErrorCode::PreconditionFailed, message));
     }
     // It may have ended in the meantime.
     let open = find(&partition, &request.identity)?;
     if open != found {
-        return Err(Refusal {
-            code: ErrorCode::PreconditionFailed,
-            message: "the producer has written more records, so its coordinator may know the transaction by now: look again"
-                .to_owned(),
-        });
+        let message = "the producer has written more records, so its coordinator may know the transaction by now: look again";
+        return Err(refusal(ErrorCode::PreconditionFailed, message));
     }
     if !shared.lease.is_valid() {
         return Err(not_leader(&partition));
@@ -68,10 +63,7 @@ async fn abort(
     // As in version 1, the marker has the epoch of the transaction: no coordinator has given the producer another one.
     let appended = partition
         .append_marker(&marker, TransactionVersion::One, shared.clock.now())
-        .map_err(|error| Refusal {
-            code: error.code(),
-            message: error.to_string(),
-        })?;
+        .map_err(|error| refusal(error.code(), error.to_string()))?;
     let offset = appended.base_offset.ok_or_else(not_open)?;
     let wait = Wait {
         partition: Arc::clone(&partition),
@@ -90,10 +82,8 @@ async fn abort(
 }
 
 fn not_open() -> Refusal {
-    Refusal {
-        code: ErrorCode::InvalidTransactionState,
-        message: "the producer has no open transaction of this epoch in the partition".to_owned(),
-    }
+    let message = "the producer has no open transaction of this epoch in the partition";
+    refusal(ErrorCode::InvalidTransactionState, message)
 }
 
 fn find(partition: &Partition, of: &m::ProducerIdentity) -> Result<OpenTransaction, Refusal> {
@@ -104,12 +94,9 @@ fn find(partition: &Partition, of: &m::ProducerIdentity) -> Result<OpenTransacti
 }
 
 fn unavailable() -> Refusal {
-    Refusal {
-        code: ErrorCode::CoordinatorUnavailable,
-        message:
-            "not all coordinators of transactions can be asked at the moment; nothing was aborted"
-                .to_owned(),
-    }
+    let message =
+        "not all coordinators of transactions can be asked at the moment; nothing was aborted";
+    refusal(ErrorCode::CoordinatorUnavailable, message)
 }
 
 /// Whether every coordinator has answered, in its epoch or a later one. An earlier coordinator of the same shard does not

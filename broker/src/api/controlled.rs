@@ -16,7 +16,7 @@ use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 
-use super::{Answer, Call};
+use super::{Answer, Call, refusal};
 use crate::access::{Guarded, Rights};
 use crate::auth::caller::Origin;
 use crate::controller::client::ControllerRequest;
@@ -121,10 +121,7 @@ fn check_in_force(since: MetadataVersion, image: &ClusterImage) -> Result<(), Re
             since,
             in_force,
         };
-        return Err(Refusal {
-            code: refused.code(),
-            message: refused.to_string(),
-        });
+        return Err(refusal(refused.code(), refused.to_string()));
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ use highwater_replica::shards::Shards;
 use tokio::time::{Instant, sleep_until};
 
 use super::verification::check_partitions;
-use super::{Answer, Call, Peer};
+use super::{Answer, Call, Peer, refusal};
 use crate::api::decisions::{Now, ask};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
@@ -200,10 +200,8 @@ where
 
 /// Refuses a request that asks for too much at once.
 pub(super) fn in_parts(reason: &str) -> Refusal {
-    Refusal {
-        code: ErrorCode::InvalidRequest,
-        message: format!("{reason}: send several requests"),
-    }
+    let message = format!("{reason}: send several requests");
+    refusal(ErrorCode::InvalidRequest, message)
 }
 
 /// The outcome of a request with one part.
@@ -252,20 +250,16 @@ pub(super) fn outcomes<M: Machine<Reply: Send> + 'static>(
 /// Refuses records of clients for the topics of coordinators, and their deletion.
 pub(super) fn check_not_internal(topic: &TopicName) -> Result<(), Refusal> {
     if is_internal(topic.as_str()) {
-        return Err(Refusal {
-            code: ErrorCode::InvalidTopic,
-            message: format!(
-                "topic {topic} is internal: only coordinators write to it and delete its records"
-            ),
-        });
+        let message = format!(
+            "topic {topic} is internal: only coordinators write to it and delete its records"
+        );
+        return Err(refusal(ErrorCode::InvalidTopic, message));
     }
     Ok(())
 }
 
 /// A coordinator's reply does not belong to the kind of the request.
 pub(super) fn unexpected(reply: &dyn fmt::Debug) -> Refusal {
-    Refusal {
-        code: ErrorCode::Internal,
-        message: format!("unexpected response from the coordinator: {reply:?}"),
-    }
+    let message = format!("unexpected response from the coordinator: {reply:?}");
+    refusal(ErrorCode::Internal, message)
 }

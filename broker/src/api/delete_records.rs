@@ -18,7 +18,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::coordinated::check_not_internal;
-use super::{Answer, Call, Handle};
+use super::{Answer, Call, Handle, refusal};
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -110,18 +110,12 @@ async fn followed(
             Some(AckState::NotEnoughReplicas) => {
                 let message = "the leader has deleted the records, but fewer replicas than min.insync.replicas are in sync: \
                                the records return if one of the others is elected; try again when they are back";
-                return Err(Refusal {
-                    code: ErrorCode::NotEnoughReplicasAfterAppend,
-                    message: message.to_owned(),
-                });
+                return Err(refusal(ErrorCode::NotEnoughReplicasAfterAppend, message));
             }
             Some(AckState::Waiting) if Instant::now() < deadline => sleep(FOLLOWERS_INTERVAL).await,
             Some(AckState::Waiting) => {
                 let message = "the leader has deleted the records, but an in-sync replica has not yet; try again";
-                return Err(Refusal {
-                    code: ErrorCode::RequestTimedOut,
-                    message: message.to_owned(),
-                });
+                return Err(refusal(ErrorCode::RequestTimedOut, message));
             }
             None => return Err(not_leader(&partition)),
         }
@@ -144,13 +138,11 @@ fn trim(
     // A restore sets the log start, which a compacted topic may have from an earlier policy.
     if !config.cleanup_policy.deletes() && config.restore_id.is_none() {
         let topic = partition.topic();
-        return Err(Refusal {
-            code: ErrorCode::PreconditionFailed,
-            message: format!(
-                "topic {topic} is compacted, so the newest record of each key stays: delete keys with tombstones, or \
+        let message = format!(
+            "topic {topic} is compacted, so the newest record of each key stays: delete keys with tombstones, or \
                  allow the deletion of old records (`highwater topic config {topic} set cleanup.policy=delete,compact`)"
-            ),
-        });
+        );
+        return Err(refusal(ErrorCode::PreconditionFailed, message));
     }
     // Only committed records may be deleted.
     let high_watermark = partition.high_watermark();
@@ -160,20 +152,16 @@ fn trim(
     let wanted = before;
     let before = wanted.unwrap_or(high_watermark);
     if !partition.high_watermark_is_known() && (wanted.is_none() || before > high_watermark) {
-        return Err(Refusal {
-            code: ErrorCode::OffsetNotAvailable,
-            message: "the new leader does not know the high watermark yet; try again".to_owned(),
-        });
+        let message = "the new leader does not know the high watermark yet; try again";
+        return Err(refusal(ErrorCode::OffsetNotAvailable, message));
     }
     if before > high_watermark {
-        return Err(Refusal {
-            code: ErrorCode::OffsetOutOfRange,
-            message: format!(
-                "cannot delete records up to offset {before}: the high watermark of partition {} of topic {} is {high_watermark}",
-                key.1,
-                partition.topic()
-            ),
-        });
+        let message = format!(
+            "cannot delete records up to offset {before}: the high watermark of partition {} of topic {} is {high_watermark}",
+            key.1,
+            partition.topic()
+        );
+        return Err(refusal(ErrorCode::OffsetOutOfRange, message));
     }
     let trimmed = partition.log().trim_prefix(before);
     let start = trimmed.map_err(|error| storage_error::storage_refusal(&partition, &error))?;

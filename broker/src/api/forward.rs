@@ -12,15 +12,12 @@ use highwater_protocol::frame::decode_request_header;
 use highwater_protocol::messages::{ForwardRequest, ForwardResponse};
 use highwater_replica::refusal::Refusal;
 
-use super::{Answer, Call, Handle, Peer, dispatch};
+use super::{Answer, Call, Handle, Peer, dispatch, refusal};
 use crate::auth::caller::Caller;
 use crate::cluster::forwarding::is_wrapped;
 
 fn invalid(message: impl Into<String>) -> Refusal {
-    Refusal {
-        code: ErrorCode::InvalidRequest,
-        message: message.into(),
-    }
+    refusal(ErrorCode::InvalidRequest, message)
 }
 
 impl Handle for ForwardRequest {

@@ -11,7 +11,7 @@ use highwater_protocol::ids::NodeId;
 use highwater_replica::refusal::Refusal;
 
 use super::Peer;
-use crate::api::login;
+use crate::api::{login, refusal};
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -30,10 +30,7 @@ pub(super) fn check_login(shared: &Shared, api: ApiKey, peer: &Peer) -> Result<(
         }
         _ => return Ok(()),
     };
-    Err(Refusal {
-        code: ErrorCode::AuthenticationRequired,
-        message,
-    })
+    Err(refusal(ErrorCode::AuthenticationRequired, message))
 }
 
 /// Whether this API may be used now by a peer that has said Hello, as the broker `node` or as a
@@ -75,10 +72,7 @@ pub(super) fn check_sender(node: Option<NodeId>, named: NodeId) -> Result<(), Re
 }
 
 fn refused(message: String) -> Refusal {
-    Refusal {
-        code: ErrorCode::InvalidRequest,
-        message,
-    }
+    refusal(ErrorCode::InvalidRequest, message)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use highwater_replica::shards::Shards;
 
 use super::coordinated::{CoordinatorRequest, REPLY_BYTES_MAX, only, outcomes, unexpected};
 use super::transactions::{leaders, not_begun};
-use super::{Answer, Call, Handle, Peer};
+use super::{Answer, Call, Handle, Peer, refusal};
 use crate::access::undescribed::undescribed_group;
 use crate::api::decisions::{Now, ask};
 use crate::shared::Shared;
@@ -220,10 +220,8 @@ impl Handle for m::ListGroupsRequest {
                 }
             }
             if reply_bytes > REPLY_BYTES_MAX {
-                return call.refuse(Refusal {
-                    code: ErrorCode::InvalidRequest,
-                    message: "too many groups: list those in some states only".to_owned(),
-                });
+                let message = "too many groups: list those in some states only";
+                return call.refuse(refusal(ErrorCode::InvalidRequest, message));
             }
         }
         let shared = Arc::clone(call.shared);

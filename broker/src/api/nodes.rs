@@ -8,7 +8,7 @@ use highwater_protocol::ids::NodeId;
 use highwater_protocol::principal::Principal;
 use highwater_replica::refusal::Refusal;
 
-use super::Peer;
+use super::{Peer, refusal};
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -65,9 +65,6 @@ pub(crate) fn is_removed(shared: &Shared, principal: &Principal) -> bool {
 }
 
 fn not_a_broker() -> Refusal {
-    Refusal {
-        code: ErrorCode::NotAuthorized,
-        message: "brokers connect to broker.listen, with the certificate of their node; cluster.seeds has to name that port"
-            .to_owned(),
-    }
+    let message = "brokers connect to broker.listen, with the certificate of their node; cluster.seeds has to name that port";
+    refusal(ErrorCode::NotAuthorized, message)
 }

@@ -11,7 +11,7 @@ use highwater_replica::key::Key;
 use highwater_replica::partitions::not_leader;
 use highwater_replica::refusal::Refusal;
 
-use super::{Answer, Call, Handle};
+use super::{Answer, Call, Handle, refusal};
 use crate::shared::Shared;
 
 /// Maximum number of transactions of a partition in a response.
@@ -42,13 +42,11 @@ fn list(
         for partition in &topic.partitions {
             let key = (topic.topic_id, *partition);
             if !named.insert(key) {
-                return Err(Refusal {
-                    code: ErrorCode::InvalidRequest,
-                    message: format!(
-                        "the request names partition {partition} of topic {} more than once",
-                        topic.topic_id
-                    ),
-                });
+                let message = format!(
+                    "the request names partition {partition} of topic {} more than once",
+                    topic.topic_id
+                );
+                return Err(refusal(ErrorCode::InvalidRequest, message));
             }
             let found = if left < OF_PARTITION_MAX {
                 Err(full())
@@ -76,12 +74,9 @@ fn list(
 }
 
 fn full() -> Refusal {
-    Refusal {
-        code: ErrorCode::Busy,
-        message: format!(
-            "a response has at most {IN_RESPONSE_MAX} transactions: request fewer partitions"
-        ),
-    }
+    let message =
+        format!("a response has at most {IN_RESPONSE_MAX} transactions: request fewer partitions");
+    refusal(ErrorCode::Busy, message)
 }
 
 fn open(shared: &Shared, key: Key) -> Result<Vec<OpenTransaction>, Refusal> {

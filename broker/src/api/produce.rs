@@ -32,7 +32,7 @@ use super::acknowledgement::{OVER_AFTER_APPEND, Wait, acknowledged};
 use super::append_times::AppendTimes;
 use super::coordinated::check_not_internal;
 use super::decompression::Decompression;
-use super::{Answer, Call, Handle, Peer, Reply};
+use super::{Answer, Call, Handle, Peer, Reply, refusal};
 use crate::access::Rights;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
@@ -310,24 +310,20 @@ pub(super) fn check_lease(shared: &Shared) -> Result<(), Refusal> {
     if shared.lease.is_valid() {
         return Ok(());
     }
-    Err(Refusal {
-        code: ErrorCode::NotLeader,
-        message: "this broker's lease has expired; nothing was appended".to_owned(),
-    })
+    let message = "this broker's lease has expired; nothing was appended";
+    Err(refusal(ErrorCode::NotLeader, message))
 }
 
 pub(super) fn check_disk(shared: &Shared) -> Result<(), Refusal> {
     if !shared.is_disk_low() {
         return Ok(());
     }
-    Err(Refusal {
-        code: ErrorCode::DiskFull,
-        message: format!(
-            "the disk of {} has less free space than storage.min.free.bytes; \
+    let message = format!(
+        "the disk of {} has less free space than storage.min.free.bytes; \
              free space on it; appends resume automatically",
-            shared.config.data_dir.display()
-        ),
-    })
+        shared.config.data_dir.display()
+    );
+    Err(refusal(ErrorCode::DiskFull, message))
 }
 
 pub(super) fn check_storage(shared: &Shared, partition: &Partition) -> Result<(), Refusal> {
@@ -339,13 +335,11 @@ pub(super) fn check_storage(shared: &Shared, partition: &Partition) -> Result<()
     else {
         return Ok(());
     };
-    Err(Refusal {
-        code: ErrorCode::QuotaExceeded,
-        message: format!(
-            "the topics that begin with {prefix:?} have used up their storage quota; delete records or topics, or raise \
+    let message = format!(
+        "the topics that begin with {prefix:?} have used up their storage quota; delete records or topics, or raise \
              it with `highwater quota set`"
-        ),
-    })
+    );
+    Err(refusal(ErrorCode::QuotaExceeded, message))
 }
 
 /// Verifies every batch before the first is appended, so that all are appended or none.
@@ -510,12 +504,10 @@ fn check_timestamps(
         return Ok(());
     }
     let refused = |key: &str, time: Timestamp| {
-        Err(Refusal {
-            code: ErrorCode::InvalidTimestamp,
-            message: format!(
-                "a record's timestamp {time} differs from the broker's time {now} by more than {key}"
-            ),
-        })
+        let message = format!(
+            "a record's timestamp {time} differs from the broker's time {now} by more than {key}"
+        );
+        Err(refusal(ErrorCode::InvalidTimestamp, message))
     };
     if let Some(limit) = config.timestamp_after_max
         && is_older(now, header.max_timestamp, limit)
@@ -548,8 +540,5 @@ pub(super) fn append_refusal(partition: &Partition, error: &PartitionAppendError
         partition.topic(),
         partition.partition()
     );
-    Refusal {
-        code: error.code(),
-        message,
-    }
+    refusal(error.code(), message)
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::acknowledgement::{Wait, acknowledged};
 use super::produce::{append_refusal, check_disk, check_lease, check_storage};
-use super::{Answer, Call, Handle};
+use super::{Answer, Call, Handle, refusal};
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
 
@@ -51,10 +51,8 @@ impl Handle for RestoreBatchesRequest {
                 .await?;
             let stored = stored.pop().transpose()?.unwrap_or_default();
             if !shared.lease.is_valid() {
-                return Err(Refusal {
-                    code: ErrorCode::NotLeader,
-                    message: super::acknowledgement::OVER_AFTER_APPEND.to_owned(),
-                });
+                let message = super::acknowledgement::OVER_AFTER_APPEND;
+                return Err(refusal(ErrorCode::NotLeader, message));
             }
             Ok(RestoreBatchesResponse { end, stored })
         })
@@ -94,10 +92,8 @@ fn check_restoring(partition: &Partition, restore_id: u64) -> Result<(), Refusal
         Some(_) => "belongs to another restore",
         None => "is not being restored",
     };
-    Err(Refusal {
-        code: ErrorCode::PreconditionFailed,
-        message: format!("topic {} {problem}", partition.topic()),
-    })
+    let message = format!("topic {} {problem}", partition.topic());
+    Err(refusal(ErrorCode::PreconditionFailed, message))
 }
 
 /// Verifies all batches, and returns the first offset if there is one.
@@ -109,10 +105,8 @@ fn verify(mut records: &[u8], bytes_max: u32) -> Result<Option<Offset>, Refusal>
             message: error.to_string(),
         })?;
         if let Some(next) = next.filter(|next| *next != header.base_offset) {
-            return Err(Refusal {
-                code: ErrorCode::InvalidBatch,
-                message: format!("a batch begins at {}, not at {next}", header.base_offset),
-            });
+            let message = format!("a batch begins at {}, not at {next}", header.base_offset);
+            return Err(refusal(ErrorCode::InvalidBatch, message));
         }
         first = first.or(Some(header.base_offset));
         next = Some(header.next_offset());

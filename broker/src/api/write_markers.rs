@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::acknowledgement::{OVER_AFTER_APPEND, Wait, acknowledged};
 use super::coordinated::{check_not_internal, unexpected};
-use super::{Answer, Call, Handle};
+use super::{Answer, Call, Handle, refusal};
 use crate::api::decisions::{Now, ask};
 use crate::shared::Shared;
 
@@ -79,10 +79,7 @@ pub(crate) fn write(
             markers::fail(&mut response, place, refusal);
         }
         if !shared.lease.is_valid() {
-            let over = Refusal {
-                code: ErrorCode::NotLeader,
-                message: OVER_AFTER_APPEND.to_owned(),
-            };
+            let over = refusal(ErrorCode::NotLeader, OVER_AFTER_APPEND);
             markers::fail_all(&mut response, &over);
         }
         response
@@ -139,10 +136,8 @@ fn append(
     // A marker would take an offset that belongs to a record of the backup.
     partition.check_live(ErrorCode::Busy)?;
     if !shared.lease.is_valid() {
-        return Err(Refusal {
-            code: ErrorCode::NotLeader,
-            message: "this broker's lease has expired".to_owned(),
-        });
+        let message = "this broker's lease has expired";
+        return Err(refusal(ErrorCode::NotLeader, message));
     }
     match partition.append_marker_in(epoch, marker, version, now) {
         Ok(appended) => Ok(Wait {
@@ -151,10 +146,7 @@ fn append(
             when: appended.ack,
             place,
         }),
-        Err(error) => Err(Refusal {
-            code: error.code(),
-            message: error.to_string(),
-        }),
+        Err(error) => Err(refusal(error.code(), error.to_string())),
     }
 }
 
@@ -171,8 +163,6 @@ fn refused(outcome: Outcome<Groups>) -> Option<Refusal> {
 }
 
 fn not_in_time() -> Refusal {
-    Refusal {
-        code: ErrorCode::RequestTimedOut,
-        message: "the marker was not committed in time".to_owned(),
-    }
+    let message = "the marker was not committed in time";
+    refusal(ErrorCode::RequestTimedOut, message)
 }

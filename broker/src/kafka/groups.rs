@@ -44,8 +44,8 @@ use super::acls::authorized_operations;
 use super::cluster::{Entrance, endpoints, node_number};
 use super::consumer_groups::leaving;
 use super::{Call, Deferred, Handlers, Translate, epoch_number, known};
-use crate::api::Answer;
 use crate::api::coordinated::ask_one;
+use crate::api::{Answer, refusal};
 use crate::shared::coordinators::Coordinators;
 
 /// Time for a response on its way, besides the time for which it is held.
@@ -265,10 +265,7 @@ fn joined_response(joined: ClassicJoined) -> JoinGroupResponse {
 }
 
 pub(super) fn wrong_reply() -> Refusal {
-    Refusal {
-        code: WRONG_REPLY,
-        message: "unexpected response from the coordinator".to_owned(),
-    }
+    refusal(WRONG_REPLY, "unexpected response from the coordinator")
 }
 
 /// A member in a generation. No group has a negative one.

@@ -47,9 +47,9 @@ use super::group_offsets::{Committed, Committer, commit, result_code};
 use super::groups::RESPONSE_BYTES_MAX;
 use super::partitions::{Topic, Use};
 use super::{Call, Deferred, Handlers, Translate, known};
-use crate::api::Answer;
 use crate::api::coordinated::ask_one;
 use crate::api::transactions as native;
+use crate::api::{Answer, refusal};
 use crate::shared::coordinators::Coordinators;
 
 /// The longest time for which a request waits, for example until the last transaction of its producer has ended. Clients then
@@ -58,10 +58,8 @@ const HELD_MAX: Duration = Duration::from_secs(3);
 
 async fn in_time<T>(work: impl Future<Output = Result<T, Refusal>>) -> Result<T, Refusal> {
     timeout(HELD_MAX, work).await.unwrap_or_else(|_| {
-        Err(Refusal {
-            code: ErrorCode::ConcurrentTransactions,
-            message: "the last transaction of the producer has not ended yet".to_owned(),
-        })
+        let message = "the last transaction of the producer has not ended yet";
+        Err(refusal(ErrorCode::ConcurrentTransactions, message))
     })
 }
 
@@ -515,10 +513,8 @@ where
             }
         }
         if bytes > RESPONSE_BYTES_MAX {
-            return Err(Refusal {
-                code: ErrorCode::InvalidRequest,
-                message: "too many transactional ids: list those in some states only".to_owned(),
-            });
+            let message = "too many transactional ids: list those in some states only";
+            return Err(refusal(ErrorCode::InvalidRequest, message));
         }
         if !page.has_more || after.is_none() {
             return Ok(states);

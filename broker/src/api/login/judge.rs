@@ -20,6 +20,7 @@ use highwater_security::scram::{ServerChallenged, ServerStart, decoy_keys};
 use tracing::{debug, warn};
 
 use super::{Progress, Proof, Session};
+use crate::api::refusal;
 use crate::auth::audit::{Event, Outcome};
 use crate::auth::caller::Caller;
 use crate::mutant::{Mutant, is_on};
@@ -257,10 +258,7 @@ impl Attempt {
             }
             Denial::NotNow(message) => {
                 counters.deferred.inc();
-                Refusal {
-                    code: ErrorCode::Busy,
-                    message: message.to_owned(),
-                }
+                refusal(ErrorCode::Busy, message)
             }
         };
         let [share] = random::bytes();

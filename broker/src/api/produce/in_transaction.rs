@@ -30,6 +30,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Outcomes, Place, check_disk, check_lease};
 use crate::api::Peer;
 use crate::api::producer_turns::{Fingerprint, Turn};
+use crate::api::refusal;
 use crate::api::verification::check_partitions;
 use crate::mutant::{Mutant, is_on};
 use crate::shared::Shared;
@@ -61,12 +62,7 @@ pub(super) fn check(
     transaction: Option<&mut Transaction>,
     header: &BatchHeader,
 ) -> Result<(), Refusal> {
-    let invalid = |message: &str| {
-        Err(Refusal {
-            code: ErrorCode::InvalidBatch,
-            message: message.to_owned(),
-        })
-    };
+    let invalid = |message: &str| Err(refusal(ErrorCode::InvalidBatch, message));
     match transaction {
         None if header.is_transactional => {
             invalid("the batch is part of a transaction, but the request names no transactional id")
@@ -109,18 +105,14 @@ impl Transaction {
         };
         let in_force = shared.metadata.image().metadata_version();
         if in_force < TRANSACTIONS {
-            return Err(Refusal {
-                code: ErrorCode::Unsupported,
-                message: format!(
-                    "transactions need metadata.version {TRANSACTIONS}, and the cluster uses {in_force}"
-                ),
-            });
+            let message = format!(
+                "transactions need metadata.version {TRANSACTIONS}, and the cluster uses {in_force}"
+            );
+            return Err(refusal(ErrorCode::Unsupported, message));
         }
         if request.acks != Acks::All {
-            return Err(Refusal {
-                code: ErrorCode::InvalidRequest,
-                message: "transactions need acks=all".to_owned(),
-            });
+            let message = "transactions need acks=all";
+            return Err(refusal(ErrorCode::InvalidRequest, message));
         }
         Ok(Some(Self {
             transactional_id: transactional_id.clone(),
