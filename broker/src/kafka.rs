@@ -31,6 +31,8 @@ mod producers;
 mod quotas;
 mod rules;
 mod sasl;
+#[cfg(test)]
+pub(crate) mod test_client;
 mod topics;
 mod transactions;
 mod users;

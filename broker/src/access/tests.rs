@@ -225,6 +225,13 @@ impl World {
         world
     }
 
+    /// In the mode `on`, with these rules.
+    async fn with_rules(acls: Vec<Acl>) -> Self {
+        let world = Self::start(SecurityMode::On, |_| {}).await;
+        world.add(acls).await;
+        world
+    }
+
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         self.broker.running().shared()
     }
@@ -311,6 +318,11 @@ impl World {
             image.security().clone(),
             logs,
         )
+    }
+
+    /// Waits for a line of the audit log.
+    async fn audited(&self, what: &str, is_it: fn(&serde_json::Value) -> bool) {
+        eventually(what, async || self.audit().iter().any(is_it)).await;
     }
 
     /// The lines of the audit log.

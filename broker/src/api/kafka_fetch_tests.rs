@@ -1,7 +1,7 @@
 //! The bytes that a fetch of a Kafka client gets from the log.
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
-use highwater_kafka::api::{encode_request, read_response};
+use highwater_kafka::api::read_response;
 use highwater_kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::Offset;
@@ -9,7 +9,8 @@ use highwater_protocol::record_batch::BatchHeader;
 
 use super::compacted_topic_tests::{batch, create, produce, until};
 use super::*;
-use crate::{EmbeddedBroker, kafka};
+use crate::EmbeddedBroker;
+use crate::kafka::test_client::{frame_in, send_frame};
 
 const VERSION: i16 = 12;
 
@@ -26,12 +27,7 @@ async fn fetch(shared: &Arc<Shared>) -> Vec<Bytes> {
         }],
         ..FetchRequest::default()
     };
-    let frame = Bytes::from(encode_request(&request, VERSION, 0, "test").concat());
-    let mut peer = Peer {
-        kafka_listener: Some("kafka".into()),
-        ..Peer::default()
-    };
-    match kafka::dispatch(shared, &mut peer, frame.slice(4..), Instant::now()) {
+    match send_frame(shared, Peer::default(), frame_in(VERSION, &request)) {
         Answer::Now(answer) => answer.into_slices(),
         Answer::Later(answer, _) => answer.await.into_slices(),
         other => panic!("{other:?}"),

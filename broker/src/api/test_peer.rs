@@ -2,9 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is a test that fails")]
 
 use highwater_protocol::api_key::AskedBy;
-use highwater_protocol::frame::{decode_response_header, encode_request};
 
 use super::*;
+use crate::access::tests::{decoded, frame, peer};
 
 /// The other node of the tests.
 pub(super) const FOLLOWER: NodeId = NodeId::new(77);
@@ -24,26 +24,13 @@ pub(super) async fn call_as<R: Request>(
     shared: &Arc<Shared>,
     request: &R,
 ) -> Result<R::Response, ErrorCode> {
-    let version = R::API.versions().1;
-    let mut peer = Peer {
-        client: Some(Client {
-            name: "test".to_owned(),
-            version: String::new(),
-            node_id,
-        }),
-        ..Peer::default()
-    };
-    let frame =
-        Bytes::from(encode_request(request, version, CorrelationId::ZERO).concat()).slice(4..);
-    let answer = match dispatch(shared, &mut peer, frame, Instant::now()) {
+    let mut peer = peer(Caller::default(), node_id);
+    peer.remote = None;
+    let answer = match dispatch(shared, &mut peer, frame(request), Instant::now()) {
         Answer::Now(answer) => answer,
         Answer::Later(answer, _) => answer.await,
         other => panic!("{other:?}"),
     };
-    let mut input = Decoder::new(Bytes::from(answer.into_slices().concat()).slice(4..));
-    let header = decode_response_header(&mut input).unwrap();
-    match header.error {
-        ErrorCode::None => Ok(decode_body(input, version).unwrap()),
-        code => Err(code),
-    }
+    let response = Bytes::from(answer.into_slices().concat()).slice(4..);
+    decoded::<R>(response).map_err(|(code, _)| code)
 }

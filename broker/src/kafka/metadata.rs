@@ -303,11 +303,10 @@ fn described(topic: m::TopicMetadata, nodes: &HashSet<i32>) -> MetadataResponseT
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::time::Instant;
 
     use bytes::Bytes;
     use futures_util::FutureExt;
-    use highwater_kafka::api::{encode_request, read_response};
+    use highwater_kafka::api::read_response;
     use highwater_kafka::messages::metadata::MetadataRequestTopic;
     use highwater_protocol::metadata_record::MetadataRecord;
 
@@ -315,6 +314,7 @@ mod tests {
     use crate::EmbeddedBroker;
     use crate::api::Peer;
     use crate::api::compacted_topic_tests::create;
+    use crate::kafka::test_client::{frame_in, send_frame};
 
     /// Otherwise librdkafka's transactions with offsets stand still after a quick restart of the group's coordinator.
     #[tokio::test]
@@ -369,12 +369,7 @@ mod tests {
             allow_auto_topic_creation: false,
             ..MetadataRequest::default()
         };
-        let frame = Bytes::from(encode_request(&request, 12, 0, "test").concat()).slice(4..);
-        let mut peer = Peer {
-            kafka_listener: Some(Arc::from("kafka")),
-            ..Peer::default()
-        };
-        let answer = crate::kafka::dispatch(shared, &mut peer, frame, Instant::now());
+        let answer = send_frame(shared, Peer::default(), frame_in(12, &request));
         let Answer::Later(mut answer, _) = answer else {
             panic!("{answer:?}");
         };

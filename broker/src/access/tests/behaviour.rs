@@ -138,11 +138,8 @@ async fn the_parts_that_are_allowed_are_carried_out_and_no_rule_denies_an_admini
 
 #[tokio::test]
 async fn a_fetch_that_has_waited_looks_again() {
-    let world = World::start(SecurityMode::On, |_| {}).await;
     let rule = |user| Acl::allow(user, Read, Topic, PRESENT.topic);
-    world
-        .add(vec![rule("User:stays"), rule("User:leaves")])
-        .await;
+    let world = World::with_rules(vec![rule("User:stays"), rule("User:leaves")]).await;
     let [stays, leaves] = ["stays", "leaves"].map(|name| {
         let answer = send(world.shared(), user(name), &world.fetch(1, 60_000));
         assert!(matches!(answer, Answer::Later(..)));
@@ -167,11 +164,8 @@ async fn a_fetch_that_has_waited_looks_again() {
 
 #[tokio::test]
 async fn a_queued_request_loses_a_right_that_is_withdrawn() {
-    let world = World::start(SecurityMode::On, |_| {}).await;
     let rule = |user| Acl::allow(user, All, Cluster, "*");
-    world
-        .add(vec![rule("User:stays"), rule("User:leaves")])
-        .await;
+    let world = World::with_rules(vec![rule("User:stays"), rule("User:leaves")]).await;
     let shared = world.shared();
     let acls = vec![rule("User:leaves")];
     let again = send(shared, user("leaves"), &m::CreateAclsRequest { acls });
@@ -193,11 +187,8 @@ async fn a_queued_request_loses_a_right_that_is_withdrawn() {
 
 #[tokio::test]
 async fn refusals_that_wait_for_other_parts_count_as_memory_of_the_connection() {
-    let world = World::start(SecurityMode::On, |_| {}).await;
     let name = "User:with-a-name-that-each-refusal-repeats";
-    world
-        .add(vec![Acl::allow(name, Create, Topic, "own")])
-        .await;
+    let world = World::with_rules(vec![Acl::allow(name, Create, Topic, "own")]).await;
     let names: Vec<_> = (0..200).map(|number| number.to_string()).collect();
     let names: Vec<_> = names.iter().map(String::as_str).chain(["own"]).collect();
     let request = frame(&new_topics(&names));
@@ -219,10 +210,7 @@ async fn refusals_that_wait_for_other_parts_count_as_memory_of_the_connection() 
 
 #[tokio::test]
 async fn a_forwarded_request_has_the_rights_of_its_client() {
-    let world = World::start(SecurityMode::On, |_| {}).await;
-    world
-        .add(vec![Acl::allow("Group:operators", Alter, Cluster, "*")])
-        .await;
+    let world = World::with_rules(vec![Acl::allow("Group:operators", Alter, Cluster, "*")]).await;
     let other = NodeId::new(77);
     let from_broker = async |frame| {
         let mut link = peer(node(other), Some(other));
@@ -253,24 +241,16 @@ async fn a_forwarded_request_has_the_rights_of_its_client() {
     let look = frame(&m::DescribeQuorumRequest { reserved: false });
     let bare = decoded::<m::DescribeQuorumRequest>(from_broker(look).await);
     assert_eq!(bare.err().map(|(code, _)| code), refused);
-    assert_eq!(
-        forward("User:mallory", &["guests"], false, frame(&change)).await,
-        refused
-    );
+    let of_guest = forward("User:mallory", &["guests"], false, frame(&change)).await;
+    assert_eq!(of_guest, refused);
     assert_eq!(world.shared().metadata.image().security().acls().count(), 1);
     let logs = frame(&m::ReplicaLogsRequest { topics: Vec::new() });
-    assert_eq!(
-        forward("Node:1", &[], false, logs).await,
-        Some(ErrorCode::InvalidRequest)
-    );
-    assert_eq!(
-        forward("User:alice", &["operators"], false, frame(&change)).await,
-        None
-    );
-    assert_eq!(
-        forward("User:anybody", &[], true, frame(&change)).await,
-        None
-    );
+    let of_node = forward("Node:1", &[], false, logs).await;
+    assert_eq!(of_node, Some(ErrorCode::InvalidRequest));
+    let of_operator = forward("User:alice", &["operators"], false, frame(&change)).await;
+    assert_eq!(of_operator, None);
+    let of_administrator = forward("User:anybody", &[], true, frame(&change)).await;
+    assert_eq!(of_administrator, None);
     world.broker.shutdown().await.unwrap();
 }
 
@@ -335,19 +315,13 @@ async fn permissive_refuses_nothing_and_counts_who_would_be_refused() {
     let is_logged = |line: &serde_json::Value| {
         line["principal"] == "User:b\"ob" && line["outcome"] == "would_refuse"
     };
-    eventually("the audit log says who", async || {
-        world.audit().iter().any(is_logged)
-    })
-    .await;
+    world.audited("the audit log says who", is_logged).await;
     world.broker.shutdown().await.unwrap();
 }
 
 #[tokio::test]
 async fn refusals_and_changes_are_recorded_and_rules_survive_a_restart() {
-    let mut world = World::start(SecurityMode::On, |_| {}).await;
-    world
-        .add(vec![Acl::allow("User:alice", Write, Topic, "*")])
-        .await;
+    let mut world = World::with_rules(vec![Acl::allow("User:alice", Write, Topic, "*")]).await;
     for name in ["alice", "bob", "bob", "bob"] {
         ask(world.shared(), user(name), &world.produce(None))
             .await
@@ -480,10 +454,7 @@ async fn users_change_only_their_own_passwords_and_logins_are_recorded() {
         .unwrap_err();
     let is_failure =
         |line: &serde_json::Value| line["api"] == "Authenticate" && line["outcome"] == "refused";
-    eventually("the login is recorded", async || {
-        world.audit().iter().any(is_failure)
-    })
-    .await;
+    world.audited("the login is recorded", is_failure).await;
     let written = json!(world.audit()).to_string();
     assert!(
         written.contains("own password") && !written.contains("salt") && !written.contains("_key"),

@@ -1,6 +1,6 @@
 //! The rules of Kafka's protocol, and its error codes.
 
-use highwater_kafka::api::{ApiKey, Request, encode_request, read_response};
+use highwater_kafka::api::{ApiKey, Request, read_response};
 use highwater_kafka::messages as k;
 use highwater_protocol::messages::AclOperation::{
     Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write,
@@ -9,6 +9,7 @@ use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic, Transact
 use uuid::Uuid;
 
 use super::*;
+use crate::kafka::test_client::{frame_in, send_frame};
 
 #[tokio::test]
 async fn every_api_needs_exactly_its_rule() {
@@ -30,7 +31,7 @@ fn version(api: ApiKey) -> i16 {
 }
 
 fn framed<R: Request>(request: &R) -> Bytes {
-    Bytes::from(encode_request(request, version(R::KEY), 0, "test").concat()).slice(4..)
+    frame_in(version(R::KEY), request)
 }
 
 fn read<R: Request>(response: Bytes) -> R::Response {
@@ -51,33 +52,48 @@ fn needs<R: Request>(needs: &[Need], request: &R) -> (Rule, Bytes) {
     (Rule::Needs(needs.to_vec()), framed(request))
 }
 
+/// Like [`needs`], for a request that has the default in the fields that `fill` does not set.
+fn case<R: Request + Default>(rule: &[Need], fill: impl FnOnce(&mut R)) -> (Rule, Bytes) {
+    let mut request = R::default();
+    fill(&mut request);
+    needs(rule, &request)
+}
+
+/// Makes a list with one default entry, and returns that.
+fn only<T: Default>(list: &mut Vec<T>) -> &mut T {
+    *list = one();
+    &mut list[0]
+}
+
 macro_rules! for_types {
     ($( $name:ident $module:ident $request:ident $response:ident; )*) => {
+        $( use k::$module::$request; )*
+
         fn shown(api: ApiKey, response: Bytes) -> String {
-            match api { $( ApiKey::$name => format!("{:?}", read::<k::$module::$request>(response)), )* }
+            match api { $( ApiKey::$name => format!("{:?}", read::<$request>(response)), )* }
         }
 
         /// The request with the default in every field.
         fn blank(api: ApiKey) -> Bytes {
-            match api { $( ApiKey::$name => framed(&k::$module::$request::default()), )* }
+            match api { $( ApiKey::$name => framed(&$request::default()), )* }
         }
     };
 }
 highwater_kafka::for_each_kafka_api!(for_types);
 
-fn metadata(name: &str, allow_auto_topic_creation: bool) -> k::metadata::MetadataRequest {
+fn metadata(name: &str, allow_auto_topic_creation: bool) -> MetadataRequest {
     let topics = Some(vec![k::metadata::MetadataRequestTopic {
         name: Some(name.to_owned()),
         ..Default::default()
     }]);
-    k::metadata::MetadataRequest {
+    MetadataRequest {
         topics,
         allow_auto_topic_creation,
         ..Default::default()
     }
 }
 
-pub(super) fn produce(name: String, records: Bytes) -> k::produce::ProduceRequest {
+pub(super) fn produce(name: String, records: Bytes) -> ProduceRequest {
     let partition_data = vec![k::produce::PartitionProduceData {
         index: 0,
         records: Some(records),
@@ -87,7 +103,7 @@ pub(super) fn produce(name: String, records: Bytes) -> k::produce::ProduceReques
         partition_data,
         ..Default::default()
     }];
-    k::produce::ProduceRequest {
+    ProduceRequest {
         acks: -1,
         timeout_ms: 30_000,
         topic_data,
@@ -112,9 +128,8 @@ impl Protocol for Kafka {
     const APIS: &[ApiKey] = ApiKey::ALL;
     const TABLE: &str = "### The rules of Kafka's protocol";
 
-    fn dispatch(world: &World, mut peer: Peer, frame: Bytes) -> Answer {
-        peer.kafka_listener = Some("kafka".into());
-        crate::kafka::dispatch(world.shared(), &mut peer, frame, Instant::now())
+    fn dispatch(world: &World, peer: Peer, frame: Bytes) -> Answer {
+        send_frame(world.shared(), peer, frame)
     }
 
     fn shown(api: ApiKey, response: Bytes) -> String {
@@ -155,18 +170,11 @@ impl Protocol for Kafka {
                 (Rule::Everybody, blank(api))
             }
             ApiKey::AlterUserScramCredentials => {
-                let upsertions = vec![k::alter_user_scram_credentials::ScramCredentialUpsertion {
-                    name: "new".to_owned(),
-                    mechanism: 1,
-                    iterations: 4096,
-                    salt: vec![1; 16].into(),
-                    salted_password: vec![2; 32].into(),
-                }];
-                let request = k::alter_user_scram_credentials::AlterUserScramCredentialsRequest {
-                    upsertions,
-                    ..Default::default()
-                };
-                needs(&[(Alter, Cluster)], &request)
+                case::<AlterUserScramCredentialsRequest>(&[(Alter, Cluster)], |request| {
+                    let new = only(&mut request.upsertions);
+                    (new.name, new.mechanism, new.iterations) = ("new".to_owned(), 1, 4096);
+                    (new.salt, new.salted_password) = (vec![1; 16].into(), vec![2; 32].into());
+                })
             }
             ApiKey::DescribeCluster | ApiKey::ListGroups | ApiKey::ListTransactions => {
                 (Rule::LoggedIn, blank(api))
@@ -184,112 +192,57 @@ impl Protocol for Kafka {
                     needs(&[(Write, Topic), (Write, TransactionalId)], &request),
                 ];
             }
-            ApiKey::Fetch => {
-                let partitions = vec![k::fetch::FetchPartition {
-                    partition_max_bytes: 1000,
-                    ..Default::default()
-                }];
+            ApiKey::Fetch => case::<FetchRequest>(&[(Read, Topic)], |request| {
                 // Naming a replica gives no rights.
-                let request = k::fetch::FetchRequest {
-                    replica_id: 1,
-                    topics: vec![k::fetch::FetchTopic {
-                        topic: name,
-                        partitions,
+                request.replica_id = 1;
+                let topic = only(&mut request.topics);
+                topic.topic = name;
+                only(&mut topic.partitions).partition_max_bytes = 1000;
+            }),
+            ApiKey::ListOffsets => case::<ListOffsetsRequest>(&[(Describe, Topic)], |request| {
+                let topic = only(&mut request.topics);
+                (topic.name, topic.partitions) = (name, one());
+            }),
+            ApiKey::OffsetForLeaderEpoch => {
+                case::<OffsetForLeaderEpochRequest>(&[(Describe, Topic)], |request| {
+                    let topic = only(&mut request.topics);
+                    (topic.topic, topic.partitions) = (name, one());
+                })
+            }
+            ApiKey::DeleteRecords => case::<DeleteRecordsRequest>(&[(Delete, Topic)], |request| {
+                let topic = only(&mut request.topics);
+                topic.name = name;
+                only(&mut topic.partitions).offset = -1;
+            }),
+            ApiKey::DescribeProducers => {
+                case::<DescribeProducersRequest>(&[(Read, Topic)], |request| {
+                    let topic = only(&mut request.topics);
+                    (topic.name, topic.partition_indexes) = (name, vec![0, -1]);
+                })
+            }
+            ApiKey::CreateTopics => case::<CreateTopicsRequest>(&[(Create, Topic)], |request| {
+                let topic = only(&mut request.topics);
+                topic.name = name;
+                (topic.num_partitions, topic.replication_factor) = (1, 1);
+            }),
+            ApiKey::DeleteTopics => case::<DeleteTopicsRequest>(&[(Delete, Topic)], |request| {
+                only(&mut request.topics).name = Some(name);
+            }),
+            ApiKey::CreatePartitions => {
+                case::<CreatePartitionsRequest>(&[(Alter, Topic)], |request| {
+                    let topic = only(&mut request.topics);
+                    (topic.name, topic.count) = (name, 2);
+                })
+            }
+            ApiKey::DescribeConfigs => {
+                let of = |resource_type, resource_name| DescribeConfigsRequest {
+                    resources: vec![k::describe_configs::DescribeConfigsResource {
+                        resource_type,
+                        resource_name,
                         ..Default::default()
                     }],
                     ..Default::default()
                 };
-                needs(&[(Read, Topic)], &request)
-            }
-            ApiKey::ListOffsets => {
-                let topics = vec![k::list_offsets::ListOffsetsTopic {
-                    name,
-                    partitions: one(),
-                }];
-                let request = k::list_offsets::ListOffsetsRequest {
-                    topics,
-                    ..Default::default()
-                };
-                needs(&[(Describe, Topic)], &request)
-            }
-            ApiKey::OffsetForLeaderEpoch => {
-                let topics = vec![k::offset_for_leader_epoch::OffsetForLeaderTopic {
-                    topic: name,
-                    partitions: one(),
-                }];
-                let request = k::offset_for_leader_epoch::OffsetForLeaderEpochRequest {
-                    topics,
-                    ..Default::default()
-                };
-                needs(&[(Describe, Topic)], &request)
-            }
-            ApiKey::DeleteRecords => {
-                let partitions = vec![k::delete_records::DeleteRecordsPartition {
-                    offset: -1,
-                    ..Default::default()
-                }];
-                let request = k::delete_records::DeleteRecordsRequest {
-                    topics: vec![k::delete_records::DeleteRecordsTopic { name, partitions }],
-                    ..Default::default()
-                };
-                needs(&[(Delete, Topic)], &request)
-            }
-            ApiKey::DescribeProducers => {
-                let topics = vec![k::describe_producers::TopicRequest {
-                    name,
-                    partition_indexes: vec![0, -1],
-                }];
-                needs(
-                    &[(Read, Topic)],
-                    &k::describe_producers::DescribeProducersRequest { topics },
-                )
-            }
-            ApiKey::CreateTopics => {
-                let topics = vec![k::create_topics::CreatableTopic {
-                    name,
-                    num_partitions: 1,
-                    replication_factor: 1,
-                    ..Default::default()
-                }];
-                let request = k::create_topics::CreateTopicsRequest {
-                    topics,
-                    ..Default::default()
-                };
-                needs(&[(Create, Topic)], &request)
-            }
-            ApiKey::DeleteTopics => {
-                let topics = vec![k::delete_topics::DeleteTopicState {
-                    name: Some(name),
-                    ..Default::default()
-                }];
-                let request = k::delete_topics::DeleteTopicsRequest {
-                    topics,
-                    ..Default::default()
-                };
-                needs(&[(Delete, Topic)], &request)
-            }
-            ApiKey::CreatePartitions => {
-                let topics = vec![k::create_partitions::CreatePartitionsTopic {
-                    name,
-                    count: 2,
-                    ..Default::default()
-                }];
-                let request = k::create_partitions::CreatePartitionsRequest {
-                    topics,
-                    ..Default::default()
-                };
-                needs(&[(Alter, Topic)], &request)
-            }
-            ApiKey::DescribeConfigs => {
-                let of =
-                    |resource_type, resource_name| k::describe_configs::DescribeConfigsRequest {
-                        resources: vec![k::describe_configs::DescribeConfigsResource {
-                            resource_type,
-                            resource_name,
-                            ..Default::default()
-                        }],
-                        ..Default::default()
-                    };
                 let broker = world.shared().node_id.to_string();
                 return vec![
                     needs(&[(DescribeConfigs, Topic)], &of(2, name)),
@@ -297,41 +250,26 @@ impl Protocol for Kafka {
                 ];
             }
             ApiKey::AlterConfigs => {
-                let configs = vec![k::alter_configs::AlterableConfig {
-                    name: "retention.ms".to_owned(),
-                    value: Some("-1".to_owned()),
-                }];
-                let resources = vec![k::alter_configs::AlterConfigsResource {
-                    resource_type: 2,
-                    resource_name: name,
-                    configs,
-                }];
-                let request = k::alter_configs::AlterConfigsRequest {
-                    resources,
-                    ..Default::default()
-                };
-                needs(&[(AlterConfigs, Topic)], &request)
+                case::<AlterConfigsRequest>(&[(AlterConfigs, Topic)], |request| {
+                    let resource = only(&mut request.resources);
+                    (resource.resource_type, resource.resource_name) = (2, name);
+                    let config = only(&mut resource.configs);
+                    (config.name, config.value) =
+                        ("retention.ms".to_owned(), Some("-1".to_owned()));
+                })
             }
             ApiKey::IncrementalAlterConfigs => {
-                let configs = vec![k::incremental_alter_configs::AlterableConfig {
-                    name: "retention.ms".to_owned(),
-                    value: Some("-1".to_owned()),
-                    ..Default::default()
-                }];
-                let resources = vec![k::incremental_alter_configs::AlterConfigsResource {
-                    resource_type: 2,
-                    resource_name: name,
-                    configs,
-                }];
-                let request = k::incremental_alter_configs::IncrementalAlterConfigsRequest {
-                    resources,
-                    ..Default::default()
-                };
-                needs(&[(AlterConfigs, Topic)], &request)
+                case::<IncrementalAlterConfigsRequest>(&[(AlterConfigs, Topic)], |request| {
+                    let resource = only(&mut request.resources);
+                    (resource.resource_type, resource.resource_name) = (2, name);
+                    let config = only(&mut resource.configs);
+                    (config.name, config.value) =
+                        ("retention.ms".to_owned(), Some("-1".to_owned()));
+                })
             }
 
             ApiKey::FindCoordinator => {
-                let find = |key_type, key| k::find_coordinator::FindCoordinatorRequest {
+                let find = |key_type, key| FindCoordinatorRequest {
                     key_type,
                     coordinator_keys: vec![key],
                     ..Default::default()
@@ -341,167 +279,108 @@ impl Protocol for Kafka {
                     needs(&[(Describe, TransactionalId)], &find(1, transactional_id)),
                 ];
             }
-            ApiKey::JoinGroup => {
-                let protocols = vec![k::join_group::JoinGroupRequestProtocol {
-                    name: "range".to_owned(),
-                    ..Default::default()
-                }];
-                let request = k::join_group::JoinGroupRequest {
-                    group_id,
-                    session_timeout_ms: 45_000,
-                    protocol_type: "consumer".to_owned(),
-                    protocols,
-                    ..Default::default()
-                };
-                needs(&member, &request)
-            }
-            ApiKey::SyncGroup => needs(
-                &member,
-                &k::sync_group::SyncGroupRequest {
-                    group_id,
-                    ..Default::default()
-                },
-            ),
-            ApiKey::Heartbeat => needs(
-                &member,
-                &k::heartbeat::HeartbeatRequest {
-                    group_id,
-                    ..Default::default()
-                },
-            ),
-            ApiKey::LeaveGroup => needs(
-                &member,
-                &k::leave_group::LeaveGroupRequest {
-                    group_id,
-                    ..Default::default()
-                },
-            ),
-            ApiKey::ConsumerGroupHeartbeat => needs(
+            ApiKey::JoinGroup => case::<JoinGroupRequest>(&member, |request| {
+                request.group_id = group_id;
+                request.session_timeout_ms = 45_000;
+                request.protocol_type = "consumer".to_owned();
+                only(&mut request.protocols).name = "range".to_owned();
+            }),
+            ApiKey::SyncGroup => case::<SyncGroupRequest>(&member, |request| {
+                request.group_id = group_id;
+            }),
+            ApiKey::Heartbeat => case::<HeartbeatRequest>(&member, |request| {
+                request.group_id = group_id;
+            }),
+            ApiKey::LeaveGroup => case::<LeaveGroupRequest>(&member, |request| {
+                request.group_id = group_id;
+            }),
+            ApiKey::ConsumerGroupHeartbeat => case::<ConsumerGroupHeartbeatRequest>(
                 &[(Read, Group), (Describe, Topic)],
-                &k::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
-                    group_id,
-                    subscribed_topic_names: Some(vec![name]),
-                    ..Default::default()
+                |request| {
+                    request.group_id = group_id;
+                    request.subscribed_topic_names = Some(vec![name]);
                 },
             ),
             ApiKey::OffsetCommit => {
-                let topics = vec![k::offset_commit::OffsetCommitRequestTopic {
-                    name,
-                    partitions: one(),
-                    ..Default::default()
-                }];
-                let request = k::offset_commit::OffsetCommitRequest {
-                    group_id,
-                    topics,
-                    ..Default::default()
-                };
-                needs(&[(Read, Group), (Read, Topic)], &request)
+                case::<OffsetCommitRequest>(&[(Read, Group), (Read, Topic)], |request| {
+                    request.group_id = group_id;
+                    let topic = only(&mut request.topics);
+                    (topic.name, topic.partitions) = (name, one());
+                })
             }
             ApiKey::OffsetFetch => {
-                let topics = Some(vec![k::offset_fetch::OffsetFetchRequestTopic {
-                    name,
-                    partition_indexes: vec![0],
-                }]);
-                let request = k::offset_fetch::OffsetFetchRequest {
-                    group_id,
-                    topics,
-                    ..Default::default()
-                };
-                needs(&[(Describe, Group), (Describe, Topic)], &request)
+                case::<OffsetFetchRequest>(&[(Describe, Group), (Describe, Topic)], |request| {
+                    request.group_id = group_id;
+                    let topic = only(request.topics.insert(Vec::new()));
+                    (topic.name, topic.partition_indexes) = (name, vec![0]);
+                })
             }
             ApiKey::OffsetDelete => {
-                let topics = vec![k::offset_delete::OffsetDeleteRequestTopic {
-                    name,
-                    partitions: one(),
-                }];
-                needs(
-                    &[(Delete, Group), (Read, Topic)],
-                    &k::offset_delete::OffsetDeleteRequest { group_id, topics },
-                )
+                case::<OffsetDeleteRequest>(&[(Delete, Group), (Read, Topic)], |request| {
+                    request.group_id = group_id;
+                    let topic = only(&mut request.topics);
+                    (topic.name, topic.partitions) = (name, one());
+                })
             }
-            ApiKey::DescribeGroups => needs(
-                &[(Describe, Group)],
-                &k::describe_groups::DescribeGroupsRequest {
-                    groups: vec![group_id],
-                    ..Default::default()
-                },
-            ),
-            ApiKey::ConsumerGroupDescribe => needs(
-                &[(Describe, Group)],
-                &k::consumer_group_describe::ConsumerGroupDescribeRequest {
-                    group_ids: vec![group_id],
-                    ..Default::default()
-                },
-            ),
-            ApiKey::DeleteGroups => needs(
-                &[(Delete, Group)],
-                &k::delete_groups::DeleteGroupsRequest {
-                    groups_names: vec![group_id],
-                },
-            ),
+            ApiKey::DescribeGroups => {
+                case::<DescribeGroupsRequest>(&[(Describe, Group)], |request| {
+                    request.groups = vec![group_id];
+                })
+            }
+            ApiKey::ConsumerGroupDescribe => {
+                case::<ConsumerGroupDescribeRequest>(&[(Describe, Group)], |request| {
+                    request.group_ids = vec![group_id];
+                })
+            }
+            ApiKey::DeleteGroups => case::<DeleteGroupsRequest>(&[(Delete, Group)], |request| {
+                request.groups_names = vec![group_id];
+            }),
 
             ApiKey::InitProducerId => {
                 let plain = (Rule::LoggedIn, blank(api));
-                let request = k::init_producer_id::InitProducerIdRequest {
+                let request = InitProducerIdRequest {
                     transactional_id: Some(transactional_id),
                     transaction_timeout_ms: 60_000,
                     ..Default::default()
                 };
                 return vec![plain, needs(&[(Write, TransactionalId)], &request)];
             }
-            ApiKey::AddPartitionsToTxn => {
-                let topics = vec![k::add_partitions_to_txn::AddPartitionsToTxnTopic {
-                    name,
-                    partitions: vec![0],
-                }];
-                let request = k::add_partitions_to_txn::AddPartitionsToTxnRequest {
-                    transactional_id,
-                    producer_id,
-                    topics,
-                    ..Default::default()
-                };
-                needs(&[(Write, TransactionalId), (Write, Topic)], &request)
-            }
-            ApiKey::AddOffsetsToTxn => needs(
+            ApiKey::AddPartitionsToTxn => case::<AddPartitionsToTxnRequest>(
+                &[(Write, TransactionalId), (Write, Topic)],
+                |request| {
+                    request.transactional_id = transactional_id;
+                    request.producer_id = producer_id;
+                    let topic = only(&mut request.topics);
+                    (topic.name, topic.partitions) = (name, vec![0]);
+                },
+            ),
+            ApiKey::AddOffsetsToTxn => case::<AddOffsetsToTxnRequest>(
                 &[(Write, TransactionalId), (Read, Group)],
-                &k::add_offsets_to_txn::AddOffsetsToTxnRequest {
-                    transactional_id,
-                    producer_id,
-                    group_id,
-                    ..Default::default()
+                |request| {
+                    request.transactional_id = transactional_id;
+                    request.producer_id = producer_id;
+                    request.group_id = group_id;
                 },
             ),
-            ApiKey::EndTxn => needs(
-                &[(Write, TransactionalId)],
-                &k::end_txn::EndTxnRequest {
-                    transactional_id,
-                    producer_id,
-                    ..Default::default()
+            ApiKey::EndTxn => case::<EndTxnRequest>(&[(Write, TransactionalId)], |request| {
+                request.transactional_id = transactional_id;
+                request.producer_id = producer_id;
+            }),
+            ApiKey::TxnOffsetCommit => case::<TxnOffsetCommitRequest>(
+                &[(Write, TransactionalId), (Read, Group), (Read, Topic)],
+                |request| {
+                    request.transactional_id = transactional_id;
+                    request.producer_id = producer_id;
+                    request.group_id = group_id;
+                    let topic = only(&mut request.topics);
+                    (topic.name, topic.partitions) = (name, one());
                 },
             ),
-            ApiKey::TxnOffsetCommit => {
-                let topics = vec![k::txn_offset_commit::TxnOffsetCommitRequestTopic {
-                    name,
-                    partitions: one(),
-                }];
-                let request = k::txn_offset_commit::TxnOffsetCommitRequest {
-                    transactional_id,
-                    group_id,
-                    producer_id,
-                    topics,
-                    ..Default::default()
-                };
-                needs(
-                    &[(Write, TransactionalId), (Read, Group), (Read, Topic)],
-                    &request,
-                )
+            ApiKey::DescribeTransactions => {
+                case::<DescribeTransactionsRequest>(&[(Describe, TransactionalId)], |request| {
+                    request.transactional_ids = vec![transactional_id];
+                })
             }
-            ApiKey::DescribeTransactions => needs(
-                &[(Describe, TransactionalId)],
-                &k::describe_transactions::DescribeTransactionsRequest {
-                    transactional_ids: vec![transactional_id],
-                },
-            ),
 
             ApiKey::DescribeLogDirs
             | ApiKey::ListPartitionReassignments
@@ -514,22 +393,18 @@ impl Protocol for Kafka {
             ApiKey::ElectLeaders | ApiKey::AlterPartitionReassignments => {
                 (Rule::Needs(vec![(Alter, Cluster)]), blank(api))
             }
-            ApiKey::CreateAcls => needs(
-                &[(Alter, Cluster)],
-                &k::create_acls::CreateAclsRequest {
-                    creations: vec![creation("User:new", 2, "new")],
-                },
-            ),
-            ApiKey::DeleteAcls => needs(
-                &[(Alter, Cluster)],
-                &k::delete_acls::DeleteAclsRequest { filters: one() },
-            ),
+            ApiKey::CreateAcls => case::<CreateAclsRequest>(&[(Alter, Cluster)], |request| {
+                request.creations = vec![creation("User:new", 2, "new")];
+            }),
+            ApiKey::DeleteAcls => case::<DeleteAclsRequest>(&[(Alter, Cluster)], |request| {
+                request.filters = one();
+            }),
         }]
     }
 }
 
 /// Sets quotas of a user, each in an entry of its own.
-pub(super) fn quotas(values: &[(&str, f64)]) -> k::alter_client_quotas::AlterClientQuotasRequest {
+pub(super) fn quotas(values: &[(&str, f64)]) -> AlterClientQuotasRequest {
     let entries = values
         .iter()
         .map(|(key, value)| k::alter_client_quotas::EntryData {
@@ -543,7 +418,7 @@ pub(super) fn quotas(values: &[(&str, f64)]) -> k::alter_client_quotas::AlterCli
                 remove: false,
             }],
         });
-    k::alter_client_quotas::AlterClientQuotasRequest {
+    AlterClientQuotasRequest {
         entries: entries.collect(),
         validate_only: false,
     }
@@ -556,15 +431,13 @@ fn one<T: Default>() -> Vec<T> {
 
 #[tokio::test]
 async fn topics_are_created_by_use_only_with_create_and_ids_tell_no_names() {
-    let world = World::start(SecurityMode::On, |_| {}).await;
     let allow = |user, operation| Acl::allow(user, operation, Topic, "new").prefixed();
-    world
-        .add(vec![
-            allow("User:writer", Write),
-            allow("User:owner", Write),
-            allow("User:owner", Create),
-        ])
-        .await;
+    let world = World::with_rules(vec![
+        allow("User:writer", Write),
+        allow("User:owner", Write),
+        allow("User:owner", Create),
+    ])
+    .await;
     let refused = ask_kafka(&world, user("writer"), &metadata("new-1", true)).await;
     assert_eq!(refused.topics[0].error_code, 29);
     assert!(world.shared().metadata.image().topic("new-1").is_none());
@@ -575,7 +448,7 @@ async fn topics_are_created_by_use_only_with_create_and_ids_tell_no_names() {
     .await;
 
     let topic_id = Uuid::from_bytes(world.topic_id.into_bytes());
-    let by_id = k::metadata::MetadataRequest {
+    let by_id = MetadataRequest {
         topics: Some(vec![k::metadata::MetadataRequestTopic {
             topic_id,
             name: None,
@@ -583,7 +456,7 @@ async fn topics_are_created_by_use_only_with_create_and_ids_tell_no_names() {
         ..Default::default()
     };
     let described = ask_kafka(&world, user("writer"), &by_id).await;
-    let by_id = k::delete_topics::DeleteTopicsRequest {
+    let by_id = DeleteTopicsRequest {
         topics: vec![k::delete_topics::DeleteTopicState {
             topic_id,
             name: None,
@@ -614,7 +487,7 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
         creations[1].permission_type,
     ) = (4, 4, 2);
     creations[2].host = "10.0.0.1".to_owned();
-    let request = k::create_acls::CreateAclsRequest { creations };
+    let request = CreateAclsRequest { creations };
     let created = ask_kafka(&world, administrator(), &request).await;
     let codes: Vec<_> = created
         .results
@@ -630,7 +503,7 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
     let prefix = Acl::allow("User:alice", Write, Topic, "or").prefixed();
     assert_eq!(stored(), [cluster.clone(), prefix.denying()]);
 
-    let all = k::describe_acls::DescribeAclsRequest {
+    let all = DescribeAclsRequest {
         resource_type_filter: 1,
         pattern_type_filter: 1,
         operation: 1,
@@ -664,7 +537,7 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
         ..matching.clone()
     };
     let filters = vec![of_host, matching];
-    let request = k::delete_acls::DeleteAclsRequest { filters };
+    let request = DeleteAclsRequest { filters };
     let deleted = ask_kafka(&world, administrator(), &request).await;
     let counts: Vec<_> = deleted
         .filter_results

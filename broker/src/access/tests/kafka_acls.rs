@@ -1,6 +1,6 @@
 //! What Kafka's clients learn about rules.
 
-use highwater_kafka::api::{encode_request, read_response};
+use highwater_kafka::api::read_response;
 use highwater_kafka::messages as k;
 use highwater_protocol::messages::AclOperation::{
     All, AlterConfigs, Create, Delete, Describe, Read,
@@ -8,6 +8,7 @@ use highwater_protocol::messages::AclOperation::{
 use highwater_protocol::messages::ResourceKind::{Cluster, Group, Topic};
 
 use super::*;
+use crate::kafka::test_client::{frame_in, send_frame};
 use crate::telemetry::metrics::Scrape;
 
 /// Stands for authorized operations that a response does not tell.
@@ -19,10 +20,8 @@ async fn ask_in<R: highwater_kafka::api::Request>(
     version: i16,
     request: &R,
 ) -> R::Response {
-    let frame = Bytes::from(encode_request(request, version, 0, "test").concat()).slice(4..);
-    let mut peer = peer(caller, None);
-    peer.kafka_listener = Some("kafka".into());
-    let answer = crate::kafka::dispatch(world.shared(), &mut peer, frame, Instant::now());
+    let frame = frame_in(version, request);
+    let answer = send_frame(world.shared(), peer(caller, None), frame);
     let response = awaited(answer).await;
     read_response::<R>(response, version, 1000).unwrap().1
 }
@@ -30,9 +29,8 @@ async fn ask_in<R: highwater_kafka::api::Request>(
 /// Version 0 has no patterns, so its clients would take a prefix for a name.
 #[tokio::test]
 async fn version_0_knows_only_literal_rules() {
-    let world = World::start(SecurityMode::On, |_| {}).await;
     let prefix = Acl::allow("User:alice", Read, Topic, "or").prefixed();
-    world.add(vec![prefix.clone()]).await;
+    let world = World::with_rules(vec![prefix.clone()]).await;
     let creations = vec![k::create_acls::AclCreation {
         resource_type: 2,
         resource_name: "orders".to_owned(),
@@ -42,13 +40,8 @@ async fn version_0_knows_only_literal_rules() {
         permission_type: 3,
         ..Default::default()
     }];
-    let created = ask_in(
-        &world,
-        administrator(),
-        0,
-        &k::create_acls::CreateAclsRequest { creations },
-    )
-    .await;
+    let request = k::create_acls::CreateAclsRequest { creations };
+    let created = ask_in(&world, administrator(), 0, &request).await;
     assert_eq!(created.results[0].error_code, 0);
 
     let all = k::describe_acls::DescribeAclsRequest {
@@ -67,13 +60,8 @@ async fn version_0_knows_only_literal_rules() {
         permission_type: 1,
         ..Default::default()
     }];
-    let deleted = ask_in(
-        &world,
-        administrator(),
-        0,
-        &k::delete_acls::DeleteAclsRequest { filters },
-    )
-    .await;
+    let request = k::delete_acls::DeleteAclsRequest { filters };
+    let deleted = ask_in(&world, administrator(), 0, &request).await;
     assert_eq!(deleted.filter_results[0].matching_acls.len(), 1);
     let image = world.shared().metadata.image();
     let stored: Vec<_> = image.security().acls().iter().collect();

@@ -57,24 +57,17 @@ async fn new_producer(world: &World, caller: Caller) -> (ProducerId, ProducerEpo
 
 #[tokio::test]
 async fn a_producer_id_belongs_to_its_user_also_after_a_restart() {
-    let mut world = World::start(SecurityMode::On, |_| {}).await;
-    world
-        .add(vec![Acl::allow("User:*", Write, Topic, "*")])
-        .await;
+    let mut world = World::with_rules(vec![Acl::allow("User:*", Write, Topic, "*")]).await;
     let (id, epoch) = new_producer(&world, user("alice")).await;
     let [mut alice, mut mallory] = ["alice", "mallory"].map(|name| peer(user(name), None));
+    let later = ProducerEpoch::new(9);
     // The first round is an attempt to claim the id before its owner writes.
     for sequence in 0..3 {
         let before = world.state();
         for foreign in [
             stamped(&world, None, (id, epoch), sequence),
-            stamped(&world, None, (id, ProducerEpoch::new(9)), 0),
-            stamped(
-                &world,
-                None,
-                (world.producer.producer_id, ProducerEpoch::new(9)),
-                0,
-            ),
+            stamped(&world, None, (id, later), 0),
+            stamped(&world, None, (world.producer.producer_id, later), 0),
         ] {
             let error = written(&world, &mut mallory, &foreign).await;
             assert_eq!(error, ErrorCode::NotAuthorized);
@@ -106,13 +99,8 @@ async fn a_producer_id_belongs_to_its_user_also_after_a_restart() {
             expected
         );
     }
-    eventually("the refusals are recorded", async || {
-        let lines = world.audit();
-        lines
-            .iter()
-            .any(|line| line["reason"] == "foreign producer id")
-    })
-    .await;
+    let is_foreign = |line: &serde_json::Value| line["reason"] == "foreign producer id";
+    world.audited("the refusals are recorded", is_foreign).await;
     world.broker.shutdown().await.unwrap();
 }
 

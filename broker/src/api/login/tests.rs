@@ -8,8 +8,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use bytes::Bytes;
 use highwater_protocol::api_key::{ApiKey, Request};
 use highwater_protocol::codec::Decoder;
-use highwater_protocol::frame::{decode_body, decode_response_header, encode_request};
-use highwater_protocol::ids::CorrelationId;
+use highwater_protocol::frame::{decode_body, decode_response_header};
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::MetadataRequest;
 use highwater_protocol::messages::{
@@ -26,8 +25,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::*;
 use crate::EmbeddedBroker;
-use crate::access::tests::eventually;
-use crate::api::{Answer, Client, dispatch};
+use crate::access::tests::{eventually, frame, peer};
+use crate::api::{Answer, dispatch};
 use crate::auth::https;
 use crate::net::tls_tests::Closed;
 
@@ -44,12 +43,7 @@ impl<'a> Visitor<'a> {
         let peer = Peer {
             remote: Some(([10, 0, 0, host], 1).into()),
             is_encrypted: true,
-            client: Some(Client {
-                name: "test".to_owned(),
-                version: String::new(),
-                node_id: None,
-            }),
-            ..Peer::default()
+            ..peer(Caller::default(), None)
         };
         Self {
             shared: broker.running().shared(),
@@ -79,10 +73,8 @@ impl<'a> Visitor<'a> {
     }
 
     async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, ErrorCode> {
-        let version = R::API.versions().1;
-        let frame = encode_request(request, version, CorrelationId::ZERO).concat();
-        let body = self.exchange(Bytes::from(frame).slice(4..)).await?;
-        Ok(decode_body(body, version).unwrap())
+        let body = self.exchange(frame(request)).await?;
+        Ok(decode_body(body, R::API.versions().1).unwrap())
     }
 
     async fn step(&mut self, name: &str, bytes: Masked) -> Result<AuthenticateResponse, ErrorCode> {
@@ -195,17 +187,8 @@ async fn a_request_in_flight_does_not_undo_the_reset_of_a_password() {
     set_password(&broker, "alice", "stolen").await;
     let mut thief = Visitor::new(&broker, 1);
     thief.scram("alice", "stolen").await.unwrap();
-    let (request, version) = (
-        new_password("alice", "stolen"),
-        ApiKey::AlterUser.versions().1,
-    );
-    let frame = Bytes::from(encode_request(&request, version, CorrelationId::ZERO).concat());
-    let admitted = dispatch(
-        thief.shared,
-        &mut thief.peer,
-        frame.slice(4..),
-        Instant::now(),
-    );
+    let request = frame(&new_password("alice", "stolen"));
+    let admitted = dispatch(thief.shared, &mut thief.peer, request, Instant::now());
     let Answer::Later(decision, _) = admitted else {
         panic!("{admitted:?}");
     };
@@ -291,11 +274,8 @@ fn key_set(key: u8) -> String {
 
 /// A token that is valid for ten minutes.
 fn token(broker: &EmbeddedBroker, key: u8, user: &str) -> String {
-    token_until(
-        broker.running().shared().clock.now().millis() / 1000 + 600,
-        key,
-        user,
-    )
+    let now = broker.running().shared().clock.now();
+    token_until(now.millis() / 1000 + 600, key, user)
 }
 
 /// `end` is in seconds since 1970.
@@ -366,39 +346,37 @@ async fn a_token_needs_tls_and_cannot_stand_for_a_user_of_the_cluster() {
     assert_eq!(refused, Err(FAILED));
 }
 
+/// Whether a token that is signed with this key is good for a login.
+async fn accepts(broker: &EmbeddedBroker, key: u8) -> bool {
+    let token = token(broker, key, "alice");
+    Visitor::new(broker, key).bearer(&token).await.is_ok()
+}
+
 #[tokio::test]
 async fn new_keys_replace_the_old_ones_and_a_broken_file_does_not() {
     let (broker, keys) = with_provider().await;
-    let accepts = async |key| {
-        let token = token(&broker, key, "alice");
-        Visitor::new(&broker, key).bearer(&token).await.is_ok()
-    };
-    assert!(accepts(1).await);
+    assert!(accepts(&broker, 1).await);
     std::fs::write(&keys, key_set(2)).unwrap();
-    let changed = async { while !accepts(2).await {} };
+    let changed = async { while !accepts(&broker, 2).await {} };
     let changed = tokio::time::timeout(Duration::from_secs(30), changed);
     changed.await.unwrap();
     std::fs::write(&keys, "{").unwrap();
     // The unknown key causes a reading once the last one is a second old.
     let began = Instant::now();
     while began.elapsed() < Duration::from_millis(1500) {
-        assert!(!accepts(1).await);
+        assert!(!accepts(&broker, 1).await);
     }
-    assert!(accepts(2).await);
+    assert!(accepts(&broker, 2).await);
 }
 
 #[tokio::test]
 async fn a_set_without_keys_withdraws_the_previous_ones() {
     let (broker, keys) = with_provider().await;
-    let accepts = async |key| {
-        let token = token(&broker, key, "alice");
-        Visitor::new(&broker, key).bearer(&token).await.is_ok()
-    };
-    assert!(accepts(1).await);
+    assert!(accepts(&broker, 1).await);
     std::fs::write(&keys, r#"{"keys": []}"#).unwrap();
     let provider = broker.running().shared().logins.provider.as_ref().unwrap();
     assert!(!provider.read_keys().await);
-    assert!(!accepts(1).await);
+    assert!(!accepts(&broker, 1).await);
 }
 
 /// Serves key 1 at `/keys` over HTTPS. Returns its port, and the file of the authority that has signed its certificate.
@@ -477,11 +455,8 @@ async fn the_client_renews_its_token_on_the_open_connection() {
             1 => return Err(std::io::Error::other("the provider is down")),
             _ => 3600,
         };
-        Ok(
-            token_until(clock.now().millis() / 1000 + seconds, 1, "alice")
-                .as_str()
-                .into(),
-        )
+        let token = token_until(clock.now().millis() / 1000 + seconds, 1, "alice");
+        Ok(token.as_str().into())
     };
     let mut dialer = closed.dialer(None, None);
     dialer.credentials = Some(Credentials::token(source));
