@@ -51,7 +51,7 @@ pub(crate) use self::transactions::{HangingAbort, HangingView, TransactionsView}
 pub(crate) use self::visit::Visit;
 
 /// A future of a backend.
-pub(crate) type BackendFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type BackendFuture<T> = Pin<Box<dyn Future<Output = Result<T, AdminError>> + Send>>;
 
 /// The broker as the admin endpoint sees it. Methods that return no future answer at once, from
 /// memory.
@@ -86,13 +86,13 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
     fn metrics(&self) -> String;
 
     /// The cluster and its brokers, completed by information that only the controller has.
-    fn cluster(&self) -> BackendFuture<Result<ClusterView, AdminError>>;
+    fn cluster(&self) -> BackendFuture<ClusterView>;
 
     /// The metadata quorum, as the controller sees it.
-    fn quorum(&self) -> BackendFuture<Result<DescribeQuorumResponse, AdminError>>;
+    fn quorum(&self) -> BackendFuture<DescribeQuorumResponse>;
 
     /// Replica moves in progress, and the reasons that delay others.
-    fn moves(&self) -> BackendFuture<Result<BalanceResponse, AdminError>>;
+    fn moves(&self) -> BackendFuture<BalanceResponse>;
 
     /// All topics, by name.
     fn topics(&self) -> Vec<TopicSummary>;
@@ -102,27 +102,23 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
 
     /// Creates a topic, or only checks the request if `validate_only` is set. Once polled, it
     /// completes even if the future is dropped.
-    fn create_topic(
-        &self,
-        origin: Origin,
-        topic: NewTopic,
-    ) -> BackendFuture<Result<CreatedTopic, AdminError>>;
+    fn create_topic(&self, origin: Origin, topic: NewTopic) -> BackendFuture<CreatedTopic>;
 
     /// Deletes a topic with its records. Completes like [`Self::create_topic`].
-    fn delete_topic(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>>;
+    fn delete_topic(&self, origin: Origin, name: String) -> BackendFuture<()>;
 
     /// Changes the replication factor of a topic. Completes like [`Self::create_topic`].
     fn set_replicas(
         &self,
         origin: Origin,
         request: SetReplicasRequest,
-    ) -> BackendFuture<Result<SetReplicasResponse, AdminError>>;
+    ) -> BackendFuture<SetReplicasResponse>;
 
     /// All consumer groups, by name.
-    fn groups(&self) -> BackendFuture<Result<GroupsView, AdminError>>;
+    fn groups(&self) -> BackendFuture<GroupsView>;
 
     /// A consumer group with its members and offsets.
-    fn group(&self, name: String) -> BackendFuture<Result<GroupView, AdminError>>;
+    fn group(&self, name: String) -> BackendFuture<GroupView>;
 
     /// Sets the offsets of a group without members.
     fn reset_group(
@@ -130,33 +126,25 @@ pub(crate) trait AdminBackend: Send + Sync + 'static {
         origin: Origin,
         name: String,
         reset: GroupReset,
-    ) -> BackendFuture<Result<ResetView, AdminError>>;
+    ) -> BackendFuture<ResetView>;
 
     /// Deletes a group without members, with its offsets.
-    fn delete_group(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>>;
+    fn delete_group(&self, origin: Origin, name: String) -> BackendFuture<()>;
 
     /// The transactions that have been open for this time.
-    fn transactions(&self, older_ms: u64) -> BackendFuture<Result<TransactionsView, AdminError>>;
+    fn transactions(&self, older_ms: u64) -> BackendFuture<TransactionsView>;
 
     /// A transactional id with its transaction.
-    fn transaction(&self, id: String) -> BackendFuture<Result<TransactionView, AdminError>>;
+    fn transaction(&self, id: String) -> BackendFuture<TransactionView>;
 
     /// Aborts the open transaction of a transactional id.
-    fn abort_transaction(
-        &self,
-        origin: Origin,
-        id: String,
-    ) -> BackendFuture<Result<(), AdminError>>;
+    fn abort_transaction(&self, origin: Origin, id: String) -> BackendFuture<()>;
 
     /// The open transactions that no coordinator will end.
-    fn hanging_transactions(&self) -> BackendFuture<Result<HangingView, AdminError>>;
+    fn hanging_transactions(&self) -> BackendFuture<HangingView>;
 
     /// Aborts one of them.
-    fn abort_hanging_transaction(
-        &self,
-        origin: Origin,
-        abort: HangingAbort,
-    ) -> BackendFuture<Result<(), AdminError>>;
+    fn abort_hanging_transaction(&self, origin: Origin, abort: HangingAbort) -> BackendFuture<()>;
 }
 
 /// The state of a broker.

@@ -1,6 +1,6 @@
 //! The rules of permissions over HTTP. The names are those of `highwater acl … -o json`.
 
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
@@ -10,7 +10,7 @@ use highwater_protocol::messages::{
 use serde::Deserialize;
 use serde_json::json;
 
-use super::routes::JsonBody;
+use super::routes::{Posted, Reply};
 use super::words::{Parameters, Word, parameters};
 use super::{AdminError, Visit};
 
@@ -59,18 +59,12 @@ fn filter(query: Parameters<Filter>) -> Result<AclFilter, AdminError> {
     })
 }
 
-pub(super) async fn list(
-    Extension(visit): Extension<Visit>,
-    query: Parameters<Filter>,
-) -> Result<Response, AdminError> {
+pub(super) async fn list(visit: Extension<Visit>, query: Parameters<Filter>) -> Reply {
     let filter = filter(query)?;
     Ok(Json(visit.ask(DescribeAclsRequest { filter }).await?).into_response())
 }
 
-pub(super) async fn create(
-    Extension(visit): Extension<Visit>,
-    new: Result<JsonBody<NewAcls>, AdminError>,
-) -> Result<Response, AdminError> {
+pub(super) async fn create(visit: Extension<Visit>, new: Posted<NewAcls>) -> Reply {
     let acls = new?.0.acls.into_iter().map(|acl| Acl {
         principal: acl.principal,
         permission: acl.permission.0,
@@ -83,10 +77,7 @@ pub(super) async fn create(
     Ok(Json(visit.ask(CreateAclsRequest { acls }).await?).into_response())
 }
 
-pub(super) async fn delete(
-    Extension(visit): Extension<Visit>,
-    query: Parameters<Filter>,
-) -> Result<Response, AdminError> {
+pub(super) async fn delete(visit: Extension<Visit>, query: Parameters<Filter>) -> Reply {
     let filter = filter(query)?;
     if filter.principal.is_none() && filter.name.is_none() {
         let message = "a deletion must select rules by principal or by name";

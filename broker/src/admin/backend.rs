@@ -100,9 +100,7 @@ impl Backend {
     /// For changes that a caller asks of coordinators and leaders.
     fn client_for(&self, origin: Origin) -> Result<ClusterClient, AdminError> {
         let shared = self.shared().ok_or_else(not_yet)?;
-        self.client()?
-            .on_behalf_of(&shared, origin)
-            .map_err(refused)
+        Ok(self.client()?.on_behalf_of(&shared, origin)?)
     }
 
     /// The broker's wall clock.
@@ -203,24 +201,21 @@ impl AdminBackend for Backend {
     }
 
     fn metrics(&self) -> String {
-        self.metrics.render(
-            self.shared()
-                .map(|shared| scrape(&shared))
-                .unwrap_or_default(),
-        )
+        let scraped = self.shared().map(|shared| scrape(&shared));
+        self.metrics.render(scraped.unwrap_or_default())
     }
 
-    fn cluster(&self) -> BackendFuture<Result<ClusterView, AdminError>> {
+    fn cluster(&self) -> BackendFuture<ClusterView> {
         let shared = self.shared();
         Box::pin(async move { cluster::cluster(shared.ok_or_else(not_yet)?).await })
     }
 
-    fn quorum(&self) -> BackendFuture<Result<DescribeQuorumResponse, AdminError>> {
+    fn quorum(&self) -> BackendFuture<DescribeQuorumResponse> {
         let shared = self.shared();
         Box::pin(async move { cluster::quorum(shared.ok_or_else(not_yet)?).await })
     }
 
-    fn moves(&self) -> BackendFuture<Result<BalanceResponse, AdminError>> {
+    fn moves(&self) -> BackendFuture<BalanceResponse> {
         let shared = self.shared();
         Box::pin(async move { cluster::moves(shared.ok_or_else(not_yet)?).await })
     }
@@ -290,11 +285,7 @@ impl AdminBackend for Backend {
         })
     }
 
-    fn create_topic(
-        &self,
-        origin: Origin,
-        topic: NewTopic,
-    ) -> BackendFuture<Result<CreatedTopic, AdminError>> {
+    fn create_topic(&self, origin: Origin, topic: NewTopic) -> BackendFuture<CreatedTopic> {
         let shared = self.shared();
         Box::pin(async move {
             let shared = shared.ok_or_else(not_yet)?;
@@ -335,7 +326,7 @@ impl AdminBackend for Backend {
         })
     }
 
-    fn delete_topic(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
+    fn delete_topic(&self, origin: Origin, name: String) -> BackendFuture<()> {
         let shared = self.shared();
         Box::pin(async move {
             let shared = shared.ok_or_else(not_yet)?;
@@ -358,7 +349,7 @@ impl AdminBackend for Backend {
         &self,
         origin: Origin,
         request: wire::SetReplicasRequest,
-    ) -> BackendFuture<Result<wire::SetReplicasResponse, AdminError>> {
+    ) -> BackendFuture<wire::SetReplicasResponse> {
         let shared = self.shared();
         Box::pin(async move {
             let shared = shared.ok_or_else(not_yet)?;
@@ -377,14 +368,14 @@ impl AdminBackend for Backend {
         })
     }
 
-    fn groups(&self) -> BackendFuture<Result<GroupsView, AdminError>> {
+    fn groups(&self) -> BackendFuture<GroupsView> {
         let client = self.client();
-        Box::pin(async move { groups::list(&client?).await.map_err(refused) })
+        Box::pin(async move { Ok(groups::list(&client?).await?) })
     }
 
-    fn group(&self, name: String) -> BackendFuture<Result<GroupView, AdminError>> {
+    fn group(&self, name: String) -> BackendFuture<GroupView> {
         let client = self.client();
-        Box::pin(async move { groups::describe(&client?, &name).await.map_err(refused) })
+        Box::pin(async move { Ok(groups::describe(&client?, &name).await?) })
     }
 
     fn reset_group(
@@ -392,63 +383,39 @@ impl AdminBackend for Backend {
         origin: Origin,
         name: String,
         reset: GroupReset,
-    ) -> BackendFuture<Result<ResetView, AdminError>> {
+    ) -> BackendFuture<ResetView> {
         let client = self.client_for(origin);
-        Box::pin(async move {
-            let client = client?;
-            let reset = groups::reset(&client, &name, &reset);
-            reset.await.map_err(refused)
-        })
+        Box::pin(async move { Ok(groups::reset(&client?, &name, &reset).await?) })
     }
 
-    fn delete_group(&self, origin: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
+    fn delete_group(&self, origin: Origin, name: String) -> BackendFuture<()> {
         let client = self.client_for(origin);
-        Box::pin(async move { groups::delete(&client?, &name).await.map_err(refused) })
+        Box::pin(async move { Ok(groups::delete(&client?, &name).await?) })
     }
 
-    fn transactions(&self, older_ms: u64) -> BackendFuture<Result<TransactionsView, AdminError>> {
+    fn transactions(&self, older_ms: u64) -> BackendFuture<TransactionsView> {
         let (client, now) = (self.client(), self.now());
-        Box::pin(async move {
-            let client = client?;
-            let listed = transactions::list(&client, older_ms, now?);
-            listed.await.map_err(refused)
-        })
+        Box::pin(async move { Ok(transactions::list(&client?, older_ms, now?).await?) })
     }
 
-    fn transaction(&self, id: String) -> BackendFuture<Result<TransactionView, AdminError>> {
+    fn transaction(&self, id: String) -> BackendFuture<TransactionView> {
         let (client, now) = (self.client(), self.now());
-        Box::pin(async move {
-            let client = client?;
-            let described = transactions::describe(&client, &id, now?);
-            described.await.map_err(refused)
-        })
+        Box::pin(async move { Ok(transactions::describe(&client?, &id, now?).await?) })
     }
 
-    fn abort_transaction(
-        &self,
-        origin: Origin,
-        id: String,
-    ) -> BackendFuture<Result<(), AdminError>> {
+    fn abort_transaction(&self, origin: Origin, id: String) -> BackendFuture<()> {
         let client = self.client_for(origin);
-        Box::pin(async move { transactions::abort(&client?, &id).await.map_err(refused) })
+        Box::pin(async move { Ok(transactions::abort(&client?, &id).await?) })
     }
 
-    fn hanging_transactions(&self) -> BackendFuture<Result<HangingView, AdminError>> {
+    fn hanging_transactions(&self) -> BackendFuture<HangingView> {
         let client = self.client();
-        Box::pin(async move { transactions::hanging(&client?).await.map_err(refused) })
+        Box::pin(async move { Ok(transactions::hanging(&client?).await?) })
     }
 
-    fn abort_hanging_transaction(
-        &self,
-        origin: Origin,
-        abort: HangingAbort,
-    ) -> BackendFuture<Result<(), AdminError>> {
+    fn abort_hanging_transaction(&self, origin: Origin, abort: HangingAbort) -> BackendFuture<()> {
         let client = self.client_for(origin);
-        Box::pin(async move {
-            let client = client?;
-            let aborted = transactions::abort_hanging(&client, &abort);
-            aborted.await.map_err(refused)
-        })
+        Box::pin(async move { Ok(transactions::abort_hanging(&client?, &abort).await?) })
     }
 }
 
@@ -470,10 +437,6 @@ fn only<T>(
         (ErrorCode::None, _) => Ok(result),
         (code, message) => Err(refusal(code, message.cloned().unwrap_or_default())),
     }
-}
-
-fn refused(refusal: Refusal) -> AdminError {
-    AdminError::of_broker(refusal.code, refusal.message)
 }
 
 /// The reason why a started broker must not answer clients now, if there is one.

@@ -4,11 +4,13 @@ use axum::Json;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use highwater_protocol::error_code::ErrorCode;
+use highwater_replica::refusal::Refusal;
 use serde::Serialize;
 
 /// The reason why a request was rejected or failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct AdminError {
+    #[serde(skip)]
     status: StatusCode,
     code: &'static str,
     message: String,
@@ -16,15 +18,8 @@ pub(crate) struct AdminError {
 }
 
 #[derive(Serialize)]
-struct Body<'a> {
-    error: Inner<'a>,
-}
-
-#[derive(Serialize)]
-struct Inner<'a> {
-    code: &'a str,
-    message: &'a str,
-    hint: Option<&'a str>,
+struct Body {
+    error: AdminError,
 }
 
 impl AdminError {
@@ -51,10 +46,8 @@ impl AdminError {
             _ => None,
         };
         Self {
-            status: status(code),
-            code: code.name(),
-            message: message.into(),
             hint: hint.map(str::to_owned),
+            ..Self::of_http(status(code), code.name(), message)
         }
     }
 
@@ -76,6 +69,12 @@ impl AdminError {
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
+    }
+}
+
+impl From<Refusal> for AdminError {
+    fn from(refusal: Refusal) -> Self {
+        Self::of_broker(refusal.code, refusal.message)
     }
 }
 
@@ -122,14 +121,8 @@ fn status(code: ErrorCode) -> StatusCode {
 
 impl IntoResponse for AdminError {
     fn into_response(self) -> Response {
-        let (code, message) = (self.code, self.message.as_str());
-        let error = Inner {
-            code,
-            message,
-            hint: self.hint.as_deref(),
-        };
         let is_challenge = self.status == StatusCode::UNAUTHORIZED;
         let challenge = is_challenge.then_some([(header::WWW_AUTHENTICATE, "Bearer")]);
-        (self.status, challenge, Json(Body { error })).into_response()
+        (self.status, challenge, Json(Body { error: self })).into_response()
     }
 }

@@ -1,11 +1,7 @@
 //! Consumer groups over HTTP. The names are those of `highwater group … -o json`.
 
-use std::sync::Arc;
-
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::TopicName;
@@ -14,7 +10,8 @@ use highwater_protocol::messages::ResourceKind::{Group, Topic};
 use highwater_protocol::views::{GroupSummary, GroupView, ResetOffset};
 use serde::{Deserialize, Serialize};
 
-use super::routes::{App, JsonBody, shown};
+use super::routes::{AppState, JsonBody, Posted, Reply};
+use super::words::{NamePath, name_in};
 use super::{AdminError, Visit};
 
 /// The groups of the cluster.
@@ -74,20 +71,12 @@ fn topics(group: &GroupView) -> impl Iterator<Item = &str> {
     with_offsets.chain(of_members)
 }
 
-/// The group in the path. Its name may have any characters, escaped as in all paths.
-type GroupPath = Result<Path<String>, PathRejection>;
-
-fn name(path: GroupPath) -> Result<String, AdminError> {
-    let invalid = |error: PathRejection| {
-        AdminError::of_broker(ErrorCode::InvalidGroupId, shown(&error.body_text()))
-    };
-    path.map(|Path(name)| name).map_err(invalid)
+/// The group in the path.
+fn name(path: NamePath) -> Result<String, AdminError> {
+    name_in(path, ErrorCode::InvalidGroupId)
 }
 
-pub(super) async fn list(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-) -> Result<Response, AdminError> {
+pub(super) async fn list(app: AppState, visit: Extension<Visit>) -> Reply {
     app.check_serving()?;
     let mut list = app.backend.groups().await?;
     list.groups
@@ -95,11 +84,7 @@ pub(super) async fn list(
     Ok(Json(list).into_response())
 }
 
-pub(super) async fn one(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    path: GroupPath,
-) -> Result<Response, AdminError> {
+pub(super) async fn one(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
     app.check_serving()?;
     let group = app.backend.group(name(path)?).await?;
     if !topics(&group).all(|topic| visit.may_see((Topic, topic))) {
@@ -111,11 +96,11 @@ pub(super) async fn one(
 }
 
 pub(super) async fn reset(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    path: GroupPath,
-    reset: Result<JsonBody<GroupReset>, AdminError>,
-) -> Result<Response, AdminError> {
+    app: AppState,
+    visit: Extension<Visit>,
+    path: NamePath,
+    reset: Posted<GroupReset>,
+) -> Reply {
     app.check_serving()?;
     let (name, JsonBody(reset)) = (name(path)?, reset?);
     for topic in &reset.topics {
@@ -124,11 +109,7 @@ pub(super) async fn reset(
     Ok(Json(app.backend.reset_group(visit.origin(), name, reset).await?).into_response())
 }
 
-pub(super) async fn delete(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    path: GroupPath,
-) -> Result<Response, AdminError> {
+pub(super) async fn delete(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
     app.check_serving()?;
     app.backend
         .delete_group(visit.origin(), name(path)?)

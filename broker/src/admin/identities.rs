@@ -2,10 +2,8 @@
 //!
 //! As everywhere, a password does not reach the broker: the body has the keys that the client has derived from it.
 
-use axum::extract::Path;
-use axum::extract::rejection::PathRejection;
 use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use highwater_protocol::error_code::ErrorCode;
@@ -19,7 +17,8 @@ use highwater_security::token;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::routes::{JsonBody, shown};
+use super::routes::{JsonBody, Posted, Reply};
+use super::words::{NamePath, name_in};
 use super::{AdminError, Visit};
 
 /// The body of `PUT /v1/users/NAME`. What is missing stays as it is.
@@ -53,15 +52,12 @@ pub(super) struct NewToken {
     lifetime_seconds: Option<u32>,
 }
 
-type NamePath = Result<Path<String>, PathRejection>;
-
 fn invalid(message: impl Into<String>) -> AdminError {
     AdminError::of_broker(ErrorCode::InvalidRequest, message)
 }
 
 fn name(path: NamePath) -> Result<String, AdminError> {
-    let Path(name) = path.map_err(|error| invalid(shown(&error.body_text())))?;
-    Ok(name)
+    name_in(path, ErrorCode::InvalidRequest)
 }
 
 impl Password {
@@ -84,16 +80,16 @@ impl Password {
     }
 }
 
-pub(super) async fn users(Extension(visit): Extension<Visit>) -> Result<Response, AdminError> {
+pub(super) async fn users(visit: Extension<Visit>) -> Reply {
     let users = visit.ask(DescribeUsersRequest { names: None }).await?;
     Ok(Json(users).into_response())
 }
 
 pub(super) async fn put_user(
-    Extension(visit): Extension<Visit>,
+    visit: Extension<Visit>,
     path: NamePath,
-    change: Result<JsonBody<UserChange>, AdminError>,
-) -> Result<Response, AdminError> {
+    change: Posted<UserChange>,
+) -> Reply {
     let (name, JsonBody(change)) = (name(path)?, change?);
     let set = change.passwords.iter().flatten().map(Password::keys);
     let set: Vec<_> = set.collect::<Result<_, _>>()?;
@@ -109,23 +105,17 @@ pub(super) async fn put_user(
     Ok(Json(visit.ask(request).await?.user).into_response())
 }
 
-pub(super) async fn delete_user(
-    Extension(visit): Extension<Visit>,
-    path: NamePath,
-) -> Result<Response, AdminError> {
+pub(super) async fn delete_user(visit: Extension<Visit>, path: NamePath) -> Reply {
     visit.ask(DeleteUserRequest { name: name(path)? }).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(super) async fn tokens(Extension(visit): Extension<Visit>) -> Result<Response, AdminError> {
+pub(super) async fn tokens(visit: Extension<Visit>) -> Reply {
     let tokens = visit.ask(DescribeTokensRequest { user: None }).await?;
     Ok(Json(tokens).into_response())
 }
 
-pub(super) async fn create_token(
-    Extension(visit): Extension<Visit>,
-    new: Result<JsonBody<NewToken>, AdminError>,
-) -> Result<Response, AdminError> {
+pub(super) async fn create_token(visit: Extension<Visit>, new: Posted<NewToken>) -> Reply {
     let (JsonBody(new), now_ms) = (new?, visit.now_ms()?);
     let end = |seconds| Timestamp::from_millis(now_ms + i64::from(seconds) * 1000);
     let secret = token::generate();
@@ -141,10 +131,7 @@ pub(super) async fn create_token(
     Ok((StatusCode::CREATED, uncached, Json(created)).into_response())
 }
 
-pub(super) async fn revoke_token(
-    Extension(visit): Extension<Visit>,
-    path: NamePath,
-) -> Result<Response, AdminError> {
+pub(super) async fn revoke_token(visit: Extension<Visit>, path: NamePath) -> Reply {
     visit.ask(RevokeTokenRequest { name: name(path)? }).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

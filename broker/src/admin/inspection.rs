@@ -1,19 +1,15 @@
 //! The load and the settings of this broker over HTTP. The responses are those of DescribeLoad and DescribeSettings.
 
-use std::sync::Arc;
-
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     DescribeLoadRequest, DescribeSettingsRequest, LOAD_STEP_MS, LoadDetail,
 };
 use serde::Deserialize;
 
-use super::routes::{App, shown};
-use super::{AdminError, Visit};
+use super::Visit;
+use super::routes::{AppState, Reply};
+use super::words::{Parameters, parameters};
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -34,13 +30,11 @@ enum Detail {
 }
 
 pub(super) async fn load(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    query: Result<Query<LoadQuery>, QueryRejection>,
-) -> Result<Response, AdminError> {
-    let Query(query) = query.map_err(|error| {
-        AdminError::of_broker(ErrorCode::InvalidRequest, shown(&error.body_text()))
-    })?;
+    app: AppState,
+    visit: Extension<Visit>,
+    query: Parameters<LoadQuery>,
+) -> Reply {
+    let query = parameters(query)?;
     let steps = query.history_seconds.div_ceil(LOAD_STEP_MS / 1000);
     let request = DescribeLoadRequest {
         history_steps: u16::try_from(steps).unwrap_or(u16::MAX),
@@ -58,7 +52,7 @@ pub(super) async fn load(
     app.ask(move |_| Json(load).into_response()).await
 }
 
-pub(super) async fn settings(Extension(visit): Extension<Visit>) -> Result<Response, AdminError> {
+pub(super) async fn settings(visit: Extension<Visit>) -> Reply {
     let request = DescribeSettingsRequest { reserved: false };
     Ok(Json(visit.ask(request).await?).into_response())
 }

@@ -1,15 +1,15 @@
 //! Quotas over HTTP. The names are those of `highwater quota … -o json`.
 
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use highwater_protocol::messages::{
     AlterQuotasRequest, DescribeQuotasRequest, Quota, QuotaEntity, QuotaLimit,
 };
 use serde::Deserialize;
 
-use super::routes::JsonBody;
+use super::Visit;
+use super::routes::{Posted, Reply};
 use super::words::{Parameters, Word, parameters};
-use super::{AdminError, Visit};
 
 /// The body of `POST /v1/quotas`.
 #[derive(Deserialize)]
@@ -55,28 +55,22 @@ fn quota(
     }
 }
 
-async fn alter(visit: &Visit, quotas: Vec<Quota>) -> Result<Response, AdminError> {
+async fn alter(visit: &Visit, quotas: Vec<Quota>) -> Reply {
     Ok(Json(visit.ask(AlterQuotasRequest { quotas }).await?).into_response())
 }
 
-pub(super) async fn list(Extension(visit): Extension<Visit>) -> Result<Response, AdminError> {
+pub(super) async fn list(visit: Extension<Visit>) -> Reply {
     let quotas = visit.ask(DescribeQuotasRequest { reserved: false }).await?;
     Ok(Json(quotas).into_response())
 }
 
-pub(super) async fn set(
-    Extension(visit): Extension<Visit>,
-    changes: Result<JsonBody<QuotaChanges>, AdminError>,
-) -> Result<Response, AdminError> {
+pub(super) async fn set(visit: Extension<Visit>, changes: Posted<QuotaChanges>) -> Reply {
     let changes = changes?.0.quotas.into_iter();
     let quotas = changes.map(|one| quota(one.entity.0, one.name, one.limit.0, one.value));
     alter(&visit, quotas.collect()).await
 }
 
-pub(super) async fn delete(
-    Extension(visit): Extension<Visit>,
-    query: Parameters<Removal>,
-) -> Result<Response, AdminError> {
+pub(super) async fn delete(visit: Extension<Visit>, query: Parameters<Removal>) -> Reply {
     let Removal {
         entity: Word(entity),
         name,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::rejection::{BytesRejection, PathRejection};
-use axum::extract::{DefaultBodyLimit, FromRequest, Path, Request, State};
+use axum::extract::rejection::BytesRejection;
+use axum::extract::{DefaultBodyLimit, FromRequest, Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::visit::{Need, admit};
+use super::words::{NamePath, name_in};
 use super::{
     AdminBackend, AdminError, NewTopic, Status, Visit, acls, groups, identities, inspection,
     quotas, transactions,
@@ -49,6 +50,15 @@ pub(super) struct App {
     request_bytes_max: usize,
     large_responses: Semaphore,
 }
+
+/// The argument by which a handler gets the [`App`].
+pub(super) type AppState = State<Arc<App>>;
+
+/// The body of a request. The handler decides when to report that it is malformed.
+pub(super) type Posted<T> = Result<JsonBody<T>, AdminError>;
+
+/// The result of a handler.
+pub(super) type Reply = Result<Response, AdminError>;
 
 pub(super) struct Route {
     /// Lower case, as in OpenAPI.
@@ -174,20 +184,14 @@ impl App {
         &self,
         question: impl FnOnce(&dyn AdminBackend) -> T + Send + 'static,
     ) -> Result<T, AdminError> {
-        let failed = |_| {
-            AdminError::of_broker(
-                ErrorCode::Internal,
-                "the request failed inside the broker; see the broker's log",
-            )
+        let failed = || {
+            let message = "the request failed inside the broker; see the broker's log";
+            AdminError::of_broker(ErrorCode::Internal, message)
         };
-        let _permit = self
-            .large_responses
-            .acquire()
-            .await
-            .map_err(|_| failed(()))?;
+        let _permit = self.large_responses.acquire().await.map_err(|_| failed())?;
         let backend = Arc::clone(&self.backend);
         let asked = tokio::task::spawn_blocking(move || question(&*backend));
-        asked.await.map_err(|_| failed(()))
+        asked.await.map_err(|_| failed())
     }
 }
 
@@ -213,7 +217,7 @@ pub(super) fn no_free_slot() -> Response {
 
 /// Checks that apply to every request: the time limit, the host name, and that no web page changes
 /// anything.
-async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
+async fn guard(app: AppState, request: Request, next: Next) -> Response {
     if !is_health_check(request.uri().path()) && !app.allows_host(&request) {
         let message = "the host name of the request is not a name of this broker";
         return AdminError::of_http(StatusCode::MISDIRECTED_REQUEST, "UnknownHost", message)
@@ -241,20 +245,12 @@ async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Res
 }
 
 async fn health() -> Response {
-    #[derive(Serialize)]
-    struct Health {
-        status: &'static str,
-    }
-    Json(Health { status: "ok" }).into_response()
+    Json(serde_json::json!({ "status": "ok" })).into_response()
 }
 
 /// With `?in_sync=true`, a broker is ready only when it has caught up. Other parameters are ignored, as health checkers add
 /// their own.
-async fn ready(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    uri: Uri,
-) -> Response {
+async fn ready(app: AppState, visit: Extension<Visit>, uri: Uri) -> Response {
     let mut readiness = app.backend.readiness();
     let mut parameters = uri.query().unwrap_or_default().split('&');
     let needs_sync =
@@ -283,7 +279,7 @@ async fn ready(
     (status, Json(readiness)).into_response()
 }
 
-async fn metrics_text(State(app): State<Arc<App>>) -> Result<Response, AdminError> {
+async fn metrics_text(app: AppState) -> Reply {
     let text = app.ask(<dyn AdminBackend>::metrics).await?;
     Ok(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text).into_response())
 }
@@ -292,30 +288,27 @@ async fn openapi() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response()
 }
 
-async fn limits(State(app): State<Arc<App>>) -> Result<Response, AdminError> {
+async fn limits(app: AppState) -> Reply {
     let limits = app.backend.limits().ok_or_else(not_ready)?;
     Ok(Json(limits).into_response())
 }
 
-async fn cluster(State(app): State<Arc<App>>) -> Result<Response, AdminError> {
+async fn cluster(app: AppState) -> Reply {
     app.check_serving()?;
     Ok(Json(app.backend.cluster().await?).into_response())
 }
 
-async fn quorum(State(app): State<Arc<App>>) -> Result<Response, AdminError> {
+async fn quorum(app: AppState) -> Reply {
     app.check_serving()?;
     Ok(Json(app.backend.quorum().await?).into_response())
 }
 
-async fn moves(State(app): State<Arc<App>>) -> Result<Response, AdminError> {
+async fn moves(app: AppState) -> Reply {
     app.check_serving()?;
     Ok(Json(app.backend.moves().await?).into_response())
 }
 
-async fn topics(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-) -> Result<Response, AdminError> {
+async fn topics(app: AppState, visit: Extension<Visit>) -> Reply {
     #[derive(Serialize)]
     struct Topics {
         topics: Vec<super::TopicSummary>,
@@ -326,30 +319,19 @@ async fn topics(
     Ok(Json(Topics { topics }).into_response())
 }
 
-async fn topic(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    name: TopicPath,
-) -> Result<Response, AdminError> {
+async fn topic(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
     app.check_serving()?;
-    let name = name?.0;
+    let name = topic_name(path)?;
     let asked = name.clone();
-    match app.ask(move |backend| backend.topic(&asked)).await? {
-        Some(mut topic) => {
-            if !visit.may(DescribeConfigs, (Topic, &name)) {
-                topic.configs.clear();
-            }
-            Ok(Json(topic).into_response())
-        }
-        None => Err(unknown_topic(&name)),
+    let topic = app.ask(move |backend| backend.topic(&asked)).await?;
+    let mut topic = topic.ok_or_else(|| unknown_topic(&name))?;
+    if !visit.may(DescribeConfigs, (Topic, &name)) {
+        topic.configs.clear();
     }
+    Ok(Json(topic).into_response())
 }
 
-async fn create_topic(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    topic: Result<JsonBody<NewTopic>, AdminError>,
-) -> Result<Response, AdminError> {
+async fn create_topic(app: AppState, visit: Extension<Visit>, topic: Posted<NewTopic>) -> Reply {
     app.check_serving()?;
     let JsonBody(topic) = topic?;
     visit.check_that(|rights| rights.check_creation(&topic.name))?;
@@ -367,13 +349,10 @@ async fn create_topic(
     Ok(response)
 }
 
-async fn delete_topic(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    name: TopicPath,
-) -> Result<Response, AdminError> {
+async fn delete_topic(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
     app.check_serving()?;
-    app.backend.delete_topic(visit.origin(), name?.0).await?;
+    let name = topic_name(path)?;
+    app.backend.delete_topic(visit.origin(), name).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -387,13 +366,13 @@ struct NewReplicas {
 }
 
 async fn set_replicas(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    name: TopicPath,
-    body: Result<JsonBody<NewReplicas>, AdminError>,
-) -> Result<Response, AdminError> {
+    app: AppState,
+    visit: Extension<Visit>,
+    path: NamePath,
+    body: Posted<NewReplicas>,
+) -> Reply {
     app.check_serving()?;
-    let (name, JsonBody(new)) = (name?.0, body?);
+    let (name, JsonBody(new)) = (topic_name(path)?, body?);
     let request = SetReplicasRequest {
         topic: name.clone(),
         replicas: new.replicas,
@@ -441,30 +420,12 @@ pub(super) fn shown(text: &str) -> String {
 }
 
 /// The topic name in the path.
-type TopicPath = Result<ValidName, AdminError>;
-
-struct ValidName(String);
-
-impl<S: Send + Sync> axum::extract::FromRequestParts<S> for ValidName {
-    type Rejection = AdminError;
-
-    async fn from_request_parts(
-        parts: &mut axum::http::request::Parts,
-        state: &S,
-    ) -> Result<Self, AdminError> {
-        let name: Result<Path<String>, PathRejection> =
-            Path::from_request_parts(parts, state).await;
-        let Path(name) = name.map_err(|error| {
-            AdminError::of_broker(ErrorCode::InvalidTopic, shown(&error.body_text()))
-        })?;
-        match TopicName::new(&name) {
-            Ok(_) => Ok(Self(name)),
-            Err(error) => Err(AdminError::of_broker(
-                ErrorCode::InvalidTopic,
-                shown(&error.to_string()),
-            )),
-        }
-    }
+fn topic_name(path: NamePath) -> Result<String, AdminError> {
+    let name = name_in(path, ErrorCode::InvalidTopic)?;
+    TopicName::new(&name).map_err(|error| {
+        AdminError::of_broker(ErrorCode::InvalidTopic, shown(&error.to_string()))
+    })?;
+    Ok(name)
 }
 
 /// A JSON body, with errors as [`AdminError`].

@@ -1,15 +1,13 @@
 //! `GET /`: a page for somebody who has opened the admin port in a browser and is looking for the console.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::Html;
 
-use super::routes::App;
+use super::routes::AppState;
 
-pub(super) async fn page(State(app): State<Arc<App>>, headers: HeaderMap) -> Html<String> {
+pub(super) async fn page(app: AppState, headers: HeaderMap) -> Html<String> {
     let host = headers
         .get(header::HOST)
         .and_then(|host| host.to_str().ok());

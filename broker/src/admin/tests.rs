@@ -15,13 +15,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use self::fake::FakeBackend;
+use self::fake::{FakeBackend, readiness};
 use super::{AdminServer, ReadinessView, RecoveryView, Status};
 
 /// Nothing here takes a fraction of it; it keeps a fault from hanging the tests.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 const HEALTH: &str = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
+
+const JSON: &str = "Content-Type: application/json\r\n";
 
 /// A server, and what it talks to.
 struct Served {
@@ -122,15 +124,30 @@ impl Served {
             body.len()
         );
         let stream = self.begin(&request).await;
-        let began = timeout(DEADLINE, self.backend.creation_began());
-        began.await.unwrap();
+        in_time(self.backend.creation_began()).await;
         stream
     }
 
     async fn create(&self, body: &Value) -> Answer {
-        let json = "Content-Type: application/json\r\n";
-        self.request("POST", "/v1/topics", json, &body.to_string())
-            .await
+        self.send("POST", "/v1/topics", body).await
+    }
+
+    async fn send(&self, method: &str, path: &str, body: &Value) -> Answer {
+        self.request(method, path, JSON, &body.to_string()).await
+    }
+
+    async fn delete(&self, path: &str) -> Answer {
+        self.request("DELETE", path, "", "").await
+    }
+}
+
+async fn in_time<T>(work: impl Future<Output = T>) -> T {
+    timeout(DEADLINE, work).await.expect("done in time")
+}
+
+async fn until_port_is_closed(address: SocketAddr) {
+    while TcpStream::connect(address).await.is_ok() {
+        tokio::task::yield_now().await;
     }
 }
 
@@ -184,13 +201,7 @@ async fn health_and_readiness() {
     }
     assert_eq!(served.create(&json!({"name": "a"})).await.status, 503);
 
-    served.backend.be(ReadinessView {
-        status: Status::Stopping,
-        waits_for: None,
-        recovery: None,
-        partitions_offline: 0,
-        disk_is_low: false,
-    });
+    served.backend.be(readiness(Status::Stopping));
     assert_eq!(served.get("/readyz").await.status, 503);
     assert_eq!(served.get("/v1/topics").await.error(), "503 ShuttingDown");
 }
@@ -201,11 +212,8 @@ async fn a_fenced_broker_is_not_ready_and_still_tells_what_it_knows() {
     let served = Served::start().await;
     for (status, name) in [(Status::Fenced, "fenced"), (Status::Joining, "joining")] {
         served.backend.be(ReadinessView {
-            status,
             waits_for: Some("its lease has expired".to_owned()),
-            recovery: None,
-            partitions_offline: 0,
-            disk_is_low: false,
+            ..readiness(status)
         });
         let ready = served.get("/readyz").await;
         assert_eq!(ready.status, 503);
@@ -265,9 +273,9 @@ async fn topics_come_and_go() {
     assert_eq!(topic.json()["partitions"].as_array().map(Vec::len), Some(3));
     assert_eq!(topic.json()["partitions"][0]["log"]["log_end"], 4);
 
-    let deleted = served.request("DELETE", "/v1/topics/orders", "", "").await;
+    let deleted = served.delete("/v1/topics/orders").await;
     assert_eq!((deleted.status, deleted.body.as_str()), (204, ""));
-    let gone = served.request("DELETE", "/v1/topics/orders", "", "").await;
+    let gone = served.delete("/v1/topics/orders").await;
     assert_eq!(gone.error(), "404 UnknownTopicOrPartition");
     assert_eq!(served.get("/v1/topics/orders").await.status, 404);
 }
@@ -280,9 +288,8 @@ async fn groups_are_reset_and_deleted() {
     assert_eq!(listed, json!({"groups": [group], "loading": 0}));
 
     let reset = async |body: Value| {
-        let json = "Content-Type: application/json\r\n";
         let path = "/v1/groups/a%2Fb%20c/reset";
-        served.request("POST", path, json, &body.to_string()).await
+        served.send("POST", path, &body).await
     };
     let done = reset(json!({"topics": ["t"], "to": {"offset": 3}, "dry_run": true})).await;
     let offset = &done.json()["offsets"][0];
@@ -303,9 +310,7 @@ async fn groups_are_reset_and_deleted() {
     );
 
     for (name, status) in [("a%2Fb%20c", 204), ("b", 404), ("%ff", 400)] {
-        let deleted = served
-            .request("DELETE", &format!("/v1/groups/{name}"), "", "")
-            .await;
+        let deleted = served.delete(&format!("/v1/groups/{name}")).await;
         assert_eq!(deleted.status, status, "{name}");
     }
 }
@@ -369,8 +374,7 @@ async fn bodies_that_are_no_topic_are_refused() {
         assert!(message.contains(expected), "{body}: {message}");
     }
     let deep = "[".repeat(100_000);
-    let json = "Content-Type: application/json\r\n";
-    let answer = served.request("POST", "/v1/topics", json, &deep).await;
+    let answer = served.request("POST", "/v1/topics", JSON, &deep).await;
     assert_eq!(answer.status, 400);
 }
 
@@ -426,14 +430,9 @@ async fn a_connection_serves_many_requests() {
     for _ in 0..3 {
         stream.write_all(HEALTH.as_bytes()).await.unwrap();
         let mut buffer = vec![0; 4096];
-        let read = timeout(DEADLINE, stream.read(&mut buffer))
-            .await
-            .unwrap()
-            .unwrap();
-        assert_eq!(
-            Answer::parse(std::str::from_utf8(&buffer[..read]).unwrap()).status,
-            200
-        );
+        let read = in_time(stream.read(&mut buffer)).await.unwrap();
+        let answer = Answer::parse(std::str::from_utf8(&buffer[..read]).unwrap());
+        assert_eq!(answer.status, 200);
     }
 }
 
@@ -451,9 +450,7 @@ async fn shutdown_finishes_what_is_under_way_and_frees_the_port() {
 
     let shutdown = tokio::spawn(served.server.shutdown());
     // The port is closed first.
-    while TcpStream::connect(address).await.is_ok() {
-        tokio::task::yield_now().await;
-    }
+    until_port_is_closed(address).await;
     gate.notify_one();
     assert_eq!(Answer::parse(&read_to_end(&mut waiting).await).status, 201);
     assert_eq!(read_to_end(&mut idle).await, "");
@@ -466,10 +463,5 @@ async fn a_server_that_is_dropped_is_gone() {
     let served = Served::start().await;
     let address = served.address();
     drop(served);
-    let gone = async {
-        while TcpStream::connect(address).await.is_ok() {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(DEADLINE, gone).await.unwrap();
+    in_time(until_port_is_closed(address)).await;
 }

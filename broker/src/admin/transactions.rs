@@ -1,18 +1,15 @@
 //! Transactions over HTTP. The names are those of `highwater txn … -o json`.
 
-use std::sync::Arc;
-
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::ResourceKind::{Topic, TransactionalId};
 use highwater_protocol::views::{HangingTransaction, TransactionSummary};
 use serde::{Deserialize, Serialize};
 
-use super::routes::{App, JsonBody, shown};
+use super::routes::{AppState, JsonBody, Posted, Reply};
+use super::words::{NamePath, Parameters, name_in, parameters};
 use super::{AdminError, Visit};
 
 /// The open transactions of the cluster.
@@ -54,37 +51,24 @@ pub(super) struct Older {
     older_seconds: u32,
 }
 
-type IdPath = Result<Path<String>, PathRejection>;
-
-fn id(path: IdPath) -> Result<String, AdminError> {
-    let invalid = |error: PathRejection| {
-        AdminError::of_broker(ErrorCode::InvalidRequest, shown(&error.body_text()))
-    };
-    path.map(|Path(id)| id).map_err(invalid)
+fn id(path: NamePath) -> Result<String, AdminError> {
+    name_in(path, ErrorCode::InvalidRequest)
 }
 
 pub(super) async fn list(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    older: Result<Query<Older>, QueryRejection>,
-) -> Result<Response, AdminError> {
+    app: AppState,
+    visit: Extension<Visit>,
+    older: Parameters<Older>,
+) -> Reply {
     app.check_serving()?;
-    let invalid = |error: QueryRejection| {
-        AdminError::of_broker(ErrorCode::InvalidRequest, shown(&error.body_text()))
-    };
-    let Query(Older { older_seconds }) = older.map_err(invalid)?;
-    let older_ms = u64::from(older_seconds) * 1000;
+    let older_ms = u64::from(parameters(older)?.older_seconds) * 1000;
     let mut list = app.backend.transactions(older_ms).await?;
     list.transactions
         .retain(|one| visit.may_see((TransactionalId, &one.transactional_id)));
     Ok(Json(list).into_response())
 }
 
-pub(super) async fn one(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    path: IdPath,
-) -> Result<Response, AdminError> {
+pub(super) async fn one(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
     app.check_serving()?;
     let mut transaction = app.backend.transaction(id(path)?).await?;
     transaction.partitions.retain(|partition| {
@@ -94,11 +78,7 @@ pub(super) async fn one(
     Ok(Json(transaction).into_response())
 }
 
-pub(super) async fn abort(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    path: IdPath,
-) -> Result<Response, AdminError> {
+pub(super) async fn abort(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
     app.check_serving()?;
     app.backend
         .abort_transaction(visit.origin(), id(path)?)
@@ -106,16 +86,16 @@ pub(super) async fn abort(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(super) async fn hanging(State(app): State<Arc<App>>) -> Result<Response, AdminError> {
+pub(super) async fn hanging(app: AppState) -> Reply {
     app.check_serving()?;
     Ok(Json(app.backend.hanging_transactions().await?).into_response())
 }
 
 pub(super) async fn abort_hanging(
-    State(app): State<Arc<App>>,
-    Extension(visit): Extension<Visit>,
-    abort: Result<JsonBody<HangingAbort>, AdminError>,
-) -> Result<Response, AdminError> {
+    app: AppState,
+    visit: Extension<Visit>,
+    abort: Posted<HangingAbort>,
+) -> Reply {
     app.check_serving()?;
     let JsonBody(abort) = abort?;
     app.backend

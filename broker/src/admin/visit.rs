@@ -129,8 +129,7 @@ impl Visit {
             caller: Arc::clone(&self.origin.caller),
             ..Peer::default()
         };
-        let answer = carry_out(shared, peer, request).await;
-        answer.map_err(|refusal| AdminError::of_broker(refusal.code, refusal.message))
+        Ok(carry_out(shared, peer, request).await?)
     }
 }
 

@@ -1,7 +1,7 @@
-//! Reads the protocol's enums from the words that responses use for them, and the parameters of a query.
+//! Reads the protocol's enums from the words that responses use for them, the parameters of a query, and the name in a path.
 
-use axum::extract::Query;
-use axum::extract::rejection::QueryRejection;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
     AclOperation, AclPattern, AclPermission, QuotaEntity, QuotaLimit, ResourceKind,
@@ -55,4 +55,14 @@ pub(super) fn parameters<T>(query: Parameters<T>) -> Result<T, AdminError> {
         AdminError::of_broker(ErrorCode::InvalidRequest, shown(&error.body_text()))
     })?;
     Ok(parameters)
+}
+
+/// The name in a path. It may have any characters, escaped as in all paths.
+pub(super) type NamePath = Result<Path<String>, PathRejection>;
+
+/// `invalid` is the error of a path that cannot be decoded.
+pub(super) fn name_in(path: NamePath, invalid: ErrorCode) -> Result<String, AdminError> {
+    let Path(name) =
+        path.map_err(|error| AdminError::of_broker(invalid, shown(&error.body_text())))?;
+    Ok(name)
 }

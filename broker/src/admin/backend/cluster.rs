@@ -9,7 +9,6 @@ use highwater_protocol::messages::{
     DescribeQuorumResponse,
 };
 
-use super::refused;
 use crate::admin::{AdminError, ClusterView};
 use crate::api;
 use crate::api::controlled::Asker;
@@ -22,9 +21,8 @@ pub(super) async fn cluster(shared: Arc<Shared>) -> Result<ClusterView, AdminErr
     let request = DescribeClusterRequest {
         include_fenced: true,
     };
-    let described = api::cluster::describe(Arc::clone(&shared), None, Asker::Client, request)
-        .await
-        .map_err(refused)?;
+    let described =
+        api::cluster::describe(Arc::clone(&shared), None, Asker::Client, request).await?;
     let image = shared.metadata.image();
     let health = PartitionHealth::of_cluster(&image);
     Ok(ClusterView {
@@ -47,10 +45,7 @@ pub(super) async fn cluster(shared: Arc<Shared>) -> Result<ClusterView, AdminErr
 pub(super) async fn quorum(shared: Arc<Shared>) -> Result<DescribeQuorumResponse, AdminError> {
     let request = DescribeQuorumRequest { reserved: false };
     let client = &shared.controller_client;
-    client
-        .call(request, CONTROLLER_TIMEOUT)
-        .await
-        .map_err(refused)
+    Ok(client.call(request, CONTROLLER_TIMEOUT).await?)
 }
 
 pub(super) async fn moves(shared: Arc<Shared>) -> Result<BalanceResponse, AdminError> {
@@ -58,8 +53,5 @@ pub(super) async fn moves(shared: Arc<Shared>) -> Result<BalanceResponse, AdminE
         action: BalanceAction::Status,
     };
     let client = &shared.controller_client;
-    client
-        .call(request, CONTROLLER_TIMEOUT)
-        .await
-        .map_err(refused)
+    Ok(client.call(request, CONTROLLER_TIMEOUT).await?)
 }

@@ -74,16 +74,6 @@ fn case(method: &str, path: &str) -> Option<(Needs, Value)> {
 }
 
 async fn send(
-    world: &World,
-    token: Option<&str>,
-    method: &str,
-    path: &str,
-    body: &Value,
-) -> Answer {
-    send_to(&world.broker, token, method, path, body).await
-}
-
-async fn send_to(
     broker: &EmbeddedBroker,
     token: Option<&str>,
     method: &str,
@@ -105,7 +95,7 @@ async fn send_to(
 }
 
 async fn get(world: &World, token: Option<&str>, path: &str) -> Answer {
-    send(world, token, "get", path, &Value::Null).await
+    send(&world.broker, token, "get", path, &Value::Null).await
 }
 
 /// Creates a user, and a token whose name and text are the name of the user.
@@ -140,6 +130,7 @@ fn local_token(broker: &EmbeddedBroker) -> String {
 #[tokio::test]
 async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
     let world = World::start(SecurityMode::On, |_| {}).await;
+    let broker = &world.broker;
     let everything = |user| ResourceKind::ALL.map(|kind| allow(user, (All, kind)));
     add_bearer(&world, "nobody", None).await;
     add_bearer(&world, "expired", Some(world.shared().clock.now())).await;
@@ -184,7 +175,7 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
         world.add(rules).await;
         let before = world.state();
         for (token, status) in refused {
-            let answer = send(&world, token.as_deref(), method, &path, &body).await;
+            let answer = send(broker, token.as_deref(), method, &path, &body).await;
             assert_eq!(
                 answer.status, status,
                 "{method} {path} {token:?}: {answer:?}"
@@ -200,7 +191,7 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
     // Deletions last.
     permitted.sort_by_key(|(method, ..)| *method == "delete");
     for (method, path, body, exact) in permitted {
-        let answer = send(&world, Some(&exact), method, &path, &body).await;
+        let answer = send(broker, Some(&exact), method, &path, &body).await;
         assert!(
             !matches!(answer.status, 401 | 403 | 500),
             "{method} {path}: {answer:?}"
@@ -273,6 +264,7 @@ async fn the_load_has_the_requested_parts_and_only_topics_that_the_caller_may_se
 #[tokio::test]
 async fn the_local_token_makes_users_and_tokens() {
     let world = World::start(SecurityMode::On, |_| {}).await;
+    let broker = &world.broker;
     let local = local_token(&world.broker);
     let local = Some(local.as_str());
     let key = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
@@ -281,30 +273,30 @@ async fn the_local_token_makes_users_and_tokens() {
     });
     let change = json!({"administrator": true, "passwords": [password]});
     openapi::conforms(&change, "UserChange");
-    let user = send(&world, local, "put", "/v1/users/a%2Fb", &change).await;
+    let user = send(broker, local, "put", "/v1/users/a%2Fb", &change).await;
     let passwords = json!([{"hash": "sha256", "iterations": 4096}]);
     let expected = json!({"name": "a/b", "administrator": true, "passwords": passwords});
     assert_eq!(user.json(), expected);
 
     let mut new = json!({"name": "t", "user": "a/b"});
     assert_eq!(
-        send(&world, local, "post", "/v1/tokens", &new).await.status,
+        send(broker, local, "post", "/v1/tokens", &new).await.status,
         400
     );
     new["lifetime_seconds"] = 60.into();
     openapi::conforms(&new, "NewToken");
-    let created = send(&world, local, "post", "/v1/tokens", &new).await.json();
+    let created = send(broker, local, "post", "/v1/tokens", &new).await.json();
     openapi::conforms(&created, "CreatedToken");
     let token = created["token"].as_str();
     openapi::conforms(&get(&world, token, "/v1/users").await.json(), "Users");
     openapi::conforms(&get(&world, token, "/v1/tokens").await.json(), "Tokens");
 
-    let last = send(&world, token, "delete", "/v1/users/a%2Fb", &Value::Null).await;
+    let last = send(broker, token, "delete", "/v1/users/a%2Fb", &Value::Null).await;
     assert_eq!(last.status, 409, "{last:?}");
     let no_password = json!({"passwords": []});
-    let last = send(&world, token, "put", "/v1/users/a%2Fb", &no_password).await;
+    let last = send(broker, token, "put", "/v1/users/a%2Fb", &no_password).await;
     assert_eq!(last.status, 409, "{last:?}");
-    let revoked = send(&world, token, "delete", "/v1/tokens/t", &Value::Null).await;
+    let revoked = send(broker, token, "delete", "/v1/tokens/t", &Value::Null).await;
     assert_eq!(revoked.status, 204);
     assert_eq!(get(&world, token, "/v1/users").await.status, 401);
 }
@@ -341,8 +333,9 @@ async fn from_another_machine_a_token_needs_tls_and_the_local_one_is_refused() {
 #[tokio::test]
 async fn rules_and_quotas_are_listed_set_and_deleted() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
+    let broker = &world.broker;
     let ask = async |method, path, body: Value, schema| {
-        let answer = send(&world, None, method, path, &body).await;
+        let answer = send(broker, None, method, path, &body).await;
         assert_eq!(answer.status == 400, schema == "Error", "{path} {answer:?}");
         openapi::conforms(&answer.json(), schema);
         answer.json()
@@ -422,7 +415,7 @@ async fn the_controller_and_the_coordinator_record_the_caller_of_a_route() {
     ] {
         let deadline = Instant::now() + 6 * DEADLINE;
         loop {
-            let answer = send_to(entrance, Some(&token), method, path, &body).await;
+            let answer = send(entrance, Some(&token), method, path, &body).await;
             if answer.status < 300 {
                 break;
             }

@@ -37,6 +37,17 @@ fn nodes(ids: &[u32]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId::new).collect()
 }
 
+/// A broker in this state, with nothing else to report.
+pub(super) fn readiness(status: Status) -> ReadinessView {
+    ReadinessView {
+        status,
+        waits_for: None,
+        recovery: None,
+        partitions_offline: 0,
+        disk_is_low: false,
+    }
+}
+
 pub(super) struct FakeBackend {
     readiness: Mutex<ReadinessView>,
     topics: Arc<Mutex<BTreeMap<String, NewTopic>>>,
@@ -49,13 +60,7 @@ pub(super) struct FakeBackend {
 impl Default for FakeBackend {
     fn default() -> Self {
         Self {
-            readiness: Mutex::new(ReadinessView {
-                status: Status::Serving,
-                waits_for: None,
-                recovery: None,
-                partitions_offline: 0,
-                disk_is_low: false,
-            }),
+            readiness: Mutex::new(readiness(Status::Serving)),
             topics: Arc::default(),
             gate: Mutex::default(),
             began: Arc::default(),
@@ -122,7 +127,7 @@ impl AdminBackend for FakeBackend {
         self.metrics.lock().clone()
     }
 
-    fn cluster(&self) -> BackendFuture<Result<ClusterView, AdminError>> {
+    fn cluster(&self) -> BackendFuture<ClusterView> {
         let view = ClusterView {
             cluster_id: ClusterId::from_bytes([2; 16]),
             metadata_version: MetadataVersion::FIRST,
@@ -160,7 +165,7 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { Ok(view) })
     }
 
-    fn quorum(&self) -> BackendFuture<Result<DescribeQuorumResponse, AdminError>> {
+    fn quorum(&self) -> BackendFuture<DescribeQuorumResponse> {
         let view = DescribeQuorumResponse {
             leader_id: NODE,
             term: 2,
@@ -178,7 +183,7 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { Ok(view) })
     }
 
-    fn moves(&self) -> BackendFuture<Result<BalanceResponse, AdminError>> {
+    fn moves(&self) -> BackendFuture<BalanceResponse> {
         if !self.has_controller.load(Ordering::Relaxed) {
             let error = AdminError::of_broker(ErrorCode::NotController, "no controller is known");
             return Box::pin(async move { Err(error) });
@@ -260,11 +265,7 @@ impl AdminBackend for FakeBackend {
         })
     }
 
-    fn create_topic(
-        &self,
-        _: Origin,
-        topic: NewTopic,
-    ) -> BackendFuture<Result<CreatedTopic, AdminError>> {
+    fn create_topic(&self, _: Origin, topic: NewTopic) -> BackendFuture<CreatedTopic> {
         let (topics, gate) = (Arc::clone(&self.topics), self.gate.lock().clone());
         let began = Arc::clone(&self.began);
         Box::pin(async move {
@@ -272,25 +273,17 @@ impl AdminBackend for FakeBackend {
                 began.notify_one();
                 gate.notified().await;
             }
+            let refuse = |code, message: &str| Err(AdminError::of_broker(code, message));
             if let Err(error) = TopicName::new(&topic.name) {
-                return Err(AdminError::of_broker(
-                    ErrorCode::InvalidTopic,
-                    error.to_string(),
-                ));
+                return refuse(ErrorCode::InvalidTopic, &error.to_string());
             }
             if topic.name == "full" {
-                return Err(AdminError::of_broker(
-                    ErrorCode::DiskFull,
-                    "the disk is full",
-                ));
+                return refuse(ErrorCode::DiskFull, "the disk is full");
             }
             let mut topics = topics.lock();
             if topics.contains_key(&topic.name) {
                 let message = format!("topic {} exists", topic.name);
-                return Err(AdminError::of_broker(
-                    ErrorCode::TopicAlreadyExists,
-                    message,
-                ));
+                return refuse(ErrorCode::TopicAlreadyExists, &message);
             }
             let created = CreatedTopic {
                 name: topic.name.clone(),
@@ -305,7 +298,7 @@ impl AdminBackend for FakeBackend {
         })
     }
 
-    fn delete_topic(&self, _: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
+    fn delete_topic(&self, _: Origin, name: String) -> BackendFuture<()> {
         let topics = Arc::clone(&self.topics);
         Box::pin(async move {
             let message = format!("there is no topic {name}");
@@ -314,11 +307,7 @@ impl AdminBackend for FakeBackend {
         })
     }
 
-    fn set_replicas(
-        &self,
-        _: Origin,
-        _: SetReplicasRequest,
-    ) -> BackendFuture<Result<SetReplicasResponse, AdminError>> {
+    fn set_replicas(&self, _: Origin, _: SetReplicasRequest) -> BackendFuture<SetReplicasResponse> {
         let set = SetReplicasResponse {
             error: ErrorCode::None,
             message: None,
@@ -328,7 +317,7 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { Ok(set) })
     }
 
-    fn groups(&self) -> BackendFuture<Result<GroupsView, AdminError>> {
+    fn groups(&self) -> BackendFuture<GroupsView> {
         let group = GroupSummary {
             name: GROUP.to_owned(),
             state: GroupState::Stable,
@@ -339,7 +328,7 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { Ok(GroupsView { groups, loading: 0 }) })
     }
 
-    fn group(&self, name: String) -> BackendFuture<Result<GroupView, AdminError>> {
+    fn group(&self, name: String) -> BackendFuture<GroupView> {
         let partition = |partition, committed: Option<u64>| GroupPartitionView {
             topic: "t".to_owned(),
             partition: PartitionId::new(partition),
@@ -379,12 +368,7 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { known(&name).map(|()| group) })
     }
 
-    fn reset_group(
-        &self,
-        _: Origin,
-        name: String,
-        reset: GroupReset,
-    ) -> BackendFuture<Result<ResetView, AdminError>> {
+    fn reset_group(&self, _: Origin, name: String, reset: GroupReset) -> BackendFuture<ResetView> {
         let to = match reset.to {
             ResetTo::Offset(offset) => offset,
             ResetTo::Start | ResetTo::End | ResetTo::Time(_) => 0,
@@ -402,11 +386,11 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { known(&name).map(|()| ResetView { offsets }) })
     }
 
-    fn delete_group(&self, _: Origin, name: String) -> BackendFuture<Result<(), AdminError>> {
+    fn delete_group(&self, _: Origin, name: String) -> BackendFuture<()> {
         Box::pin(async move { known(&name) })
     }
 
-    fn transactions(&self, older_ms: u64) -> BackendFuture<Result<TransactionsView, AdminError>> {
+    fn transactions(&self, older_ms: u64) -> BackendFuture<TransactionsView> {
         let open = (older_ms <= 2500).then(transaction);
         let transactions = open.into_iter().collect();
         Box::pin(async move {
@@ -417,7 +401,7 @@ impl AdminBackend for FakeBackend {
         })
     }
 
-    fn transaction(&self, id: String) -> BackendFuture<Result<TransactionView, AdminError>> {
+    fn transaction(&self, id: String) -> BackendFuture<TransactionView> {
         let view = TransactionView {
             summary: transaction(),
             producer_epoch: ProducerEpoch::new(2),
@@ -428,11 +412,11 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { known_transaction(&id).map(|()| view) })
     }
 
-    fn abort_transaction(&self, _: Origin, id: String) -> BackendFuture<Result<(), AdminError>> {
+    fn abort_transaction(&self, _: Origin, id: String) -> BackendFuture<()> {
         Box::pin(async move { known_transaction(&id) })
     }
 
-    fn hanging_transactions(&self) -> BackendFuture<Result<HangingView, AdminError>> {
+    fn hanging_transactions(&self) -> BackendFuture<HangingView> {
         let hanging = HangingTransaction {
             topic: "t".to_owned(),
             partition: PartitionId::ZERO,
@@ -448,11 +432,7 @@ impl AdminBackend for FakeBackend {
         Box::pin(async move { Ok(view) })
     }
 
-    fn abort_hanging_transaction(
-        &self,
-        _: Origin,
-        abort: HangingAbort,
-    ) -> BackendFuture<Result<(), AdminError>> {
+    fn abort_hanging_transaction(&self, _: Origin, abort: HangingAbort) -> BackendFuture<()> {
         let found = abort.producer_id == 7;
         let unknown = || AdminError::of_broker(ErrorCode::TransactionNotFound, "there is none");
         Box::pin(async move { found.then_some(()).ok_or_else(unknown) })

@@ -5,10 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 
 async fn assert_alive(served: &Served) {
-    let answer = timeout(DEADLINE, served.get("/healthz"))
-        .await
-        .expect("others are served");
-    assert_eq!(answer.status, 200);
+    assert_eq!(in_time(served.get("/healthz")).await.status, 200);
 }
 
 #[tokio::test]
@@ -89,9 +86,8 @@ async fn heads_without_end_are_cut_off() {
 #[tokio::test]
 async fn bodies_over_the_limit_are_refused() {
     let served = Served::start_with(|config| config.request_bytes_max = 1024).await;
-    let json = "Content-Type: application/json\r\n";
     let body = format!(r#"{{"name": "{}"}}"#, "a".repeat(2000));
-    let answer = served.request("POST", "/v1/topics", json, &body).await;
+    let answer = served.request("POST", "/v1/topics", JSON, &body).await;
     assert_eq!(answer.error(), "413 BodyTooLarge");
 
     // Announced only: nothing is reserved, nothing waited for.
@@ -175,10 +171,7 @@ async fn a_client_that_does_not_read_its_answer_is_cut_off() {
         .begin("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
         .await;
     let mut first = [0; 16];
-    timeout(DEADLINE, deaf.read_exact(&mut first))
-        .await
-        .unwrap()
-        .unwrap();
+    in_time(deaf.read_exact(&mut first)).await.unwrap();
     // It holds the only place until it is given up.
     assert_alive(&served).await;
     let next = timeout(DEADLINE, served.get("/v1/topics")).await;
@@ -191,10 +184,7 @@ async fn hold_a_place(served: &Served) -> TcpStream {
     let mut stream = served.begin(head).await;
     // The server asks for the body once it handles the request.
     let mut first = [0; 12];
-    timeout(DEADLINE, stream.read_exact(&mut first))
-        .await
-        .unwrap()
-        .unwrap();
+    in_time(stream.read_exact(&mut first)).await.unwrap();
     assert_eq!(&first, b"HTTP/1.1 100");
     stream
 }

@@ -9,20 +9,24 @@ fn document() -> Value {
     serde_json::from_str(OPENAPI).unwrap()
 }
 
+/// The method, the path and the description of every operation.
+fn operations(document: &Value) -> Vec<(String, String, &Value)> {
+    let mut operations = Vec::new();
+    for (path, item) in document["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            if method != "parameters" {
+                operations.push((method.clone(), path.clone(), operation));
+            }
+        }
+    }
+    operations
+}
+
 #[test]
 fn it_names_exactly_the_routes() {
     let document = document();
-    let mut described = BTreeSet::new();
-    for (path, item) in document["paths"].as_object().unwrap() {
-        for method in item
-            .as_object()
-            .unwrap()
-            .keys()
-            .filter(|key| *key != "parameters")
-        {
-            described.insert((method.clone(), path.clone()));
-        }
-    }
+    let described = operations(&document).into_iter();
+    let described: BTreeSet<_> = described.map(|(method, path, _)| (method, path)).collect();
     let routed: BTreeSet<_> = ROUTES
         .iter()
         .map(|route| (route.method.to_owned(), route.path.to_owned()))
@@ -35,21 +39,12 @@ fn it_names_exactly_the_routes() {
 fn operations_are_complete_and_references_lead_somewhere() {
     let document = document();
     let mut ids = BTreeSet::new();
-    for (path, item) in document["paths"].as_object().unwrap() {
-        for (method, operation) in item
-            .as_object()
-            .unwrap()
-            .iter()
-            .filter(|(k, _)| *k != "parameters")
-        {
-            let id = operation["operationId"].as_str().unwrap();
-            assert!(ids.insert(id.to_owned()), "{id} twice");
-            assert!(operation["summary"].is_string(), "{method} {path}");
-            assert!(
-                !operation["responses"].as_object().unwrap().is_empty(),
-                "{method} {path}"
-            );
-        }
+    for (method, path, operation) in operations(&document) {
+        let id = operation["operationId"].as_str().unwrap();
+        assert!(ids.insert(id.to_owned()), "{id} twice");
+        assert!(operation["summary"].is_string(), "{method} {path}");
+        let responses = operation["responses"].as_object().unwrap();
+        assert!(!responses.is_empty(), "{method} {path}");
     }
     let mut used = BTreeSet::new();
     references(&document, &mut used);
@@ -99,20 +94,19 @@ async fn answers_are_what_it_says() {
     let again = served.create(&new).await;
     conforms(&again.json(), "Error");
     let reset = json!({"topics": ["t"], "to": {"offset": 3}});
-    let json = "Content-Type: application/json\r\n";
     let (path, more) = ("/v1/topics/a/replicas", json!({"replicas": 3}));
-    let begun = served.request("PUT", path, json, &more.to_string()).await;
+    let begun = served.send("PUT", path, &more).await;
     assert_eq!(begun.status, 202, "{begun:?}");
     conforms(&more, "NewReplicas");
     conforms(&begun.json(), "ReplicasChange");
     let path = "/v1/groups/a%2Fb%20c/reset";
-    let done = served.request("POST", path, json, &reset.to_string()).await;
+    let done = served.send("POST", path, &reset).await;
     conforms(&reset, "GroupReset");
     conforms(&done.json(), "ResetOffsets");
     let abort = json!({"topic": "t", "partition": 0, "producer_id": 7});
     conforms(&abort, "HangingAbort");
     let path = "/v1/hanging-transactions/abort";
-    let done = served.request("POST", path, json, &abort.to_string()).await;
+    let done = served.send("POST", path, &abort).await;
     assert_eq!(done.status, 204, "{done:?}");
     for (path, schema) in [
         ("/healthz", "Health"),
@@ -136,14 +130,12 @@ async fn answers_are_what_it_says() {
         conforms(&served.get(path).await.json(), schema);
     }
     served.backend.be(ReadinessView {
-        status: Status::Recovering,
         waits_for: Some("a seed".to_owned()),
         recovery: Some(RecoveryView {
             partitions_done: 0,
             partitions_total: 1,
         }),
-        partitions_offline: 0,
-        disk_is_low: false,
+        ..readiness(Status::Recovering)
     });
     conforms(&served.get("/readyz").await.json(), "Readiness");
 }
