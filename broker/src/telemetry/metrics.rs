@@ -7,6 +7,7 @@
 mod access;
 mod compaction;
 mod coordinators;
+mod families;
 mod histogram;
 mod kafka;
 mod logins;
@@ -26,7 +27,6 @@ use highwater_protocol::error_code::ErrorCode;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
@@ -35,6 +35,7 @@ use prometheus_client::registry::Registry;
 use self::access::AccessCounters;
 pub(crate) use self::compaction::CompactionCounters;
 pub(crate) use self::coordinators::CoordinatorMetrics;
+use self::families::Families;
 pub(crate) use self::histogram::BOUNDS_US;
 use self::histogram::DurationHistogram;
 use self::kafka::KafkaMetrics;
@@ -98,61 +99,39 @@ impl Metrics {
             registry.register(name, help, counter.clone());
             counter
         };
-        let received_bytes = counter("received_bytes", "Bytes received from clients");
-        let sent_bytes = counter("sent_bytes", "Bytes sent to clients");
-        let produced_bytes = counter("produced_bytes", "Bytes of record batches appended");
-        let produced_records = counter("produced_records", "Records appended, updated every 10 s");
-        let produced_batches = counter(
-            "produced_batches",
-            "Record batches appended, updated every 10 s",
-        );
-        let fetched_bytes = counter("fetched_bytes", "Bytes of record batches sent to readers");
-        let connections_opened = counter("connections_opened", "Connections accepted");
-        let connections_refused = counter(
-            "connections_refused",
-            "Connections closed at once because of a connection limit",
-        );
-
-        let scrubbed_bytes = counter(
-            "scrubbed_bytes",
-            "Bytes of complete segments that were scrubbed",
-        );
-        let scrubbed_segments =
-            counter("scrubbed_segments", "Complete segments that were scrubbed");
-        let scrub_damaged_segments = counter(
-            "scrub_damaged_segments",
-            "Scrubbed segments that were damaged",
-        );
-
-        let replication = Arc::new(ReplicationCounters::new(&mut counter));
-
-        let mut gauge = |name: &str, help: &str| {
-            let gauge = Gauge::default();
-            registry.register(name, help, gauge.clone());
-            gauge
-        };
-        let connections = gauge("connections", "Open connections");
-        let disk_free_bytes = gauge(
-            "disk_free_bytes",
-            "Free bytes of the disk that holds the data directory",
-        );
         Self {
+            received_bytes: counter("received_bytes", "Bytes received from clients"),
+            sent_bytes: counter("sent_bytes", "Bytes sent to clients"),
+            produced_bytes: counter("produced_bytes", "Bytes of record batches appended"),
+            produced_records: counter("produced_records", "Records appended, updated every 10 s"),
+            produced_batches: counter(
+                "produced_batches",
+                "Record batches appended, updated every 10 s",
+            ),
+            fetched_bytes: counter("fetched_bytes", "Bytes of record batches sent to readers"),
+            connections_opened: counter("connections_opened", "Connections accepted"),
+            connections_refused: counter(
+                "connections_refused",
+                "Connections closed at once because of a connection limit",
+            ),
+            scrubbed_bytes: counter(
+                "scrubbed_bytes",
+                "Bytes of complete segments that were scrubbed",
+            ),
+            scrubbed_segments: counter("scrubbed_segments", "Complete segments that were scrubbed"),
+            scrub_damaged_segments: counter(
+                "scrub_damaged_segments",
+                "Scrubbed segments that were damaged",
+            ),
+            replication: Arc::new(ReplicationCounters::new(&mut counter)),
+            connections: gauge(&mut registry, "connections", "Open connections"),
+            disk_free_bytes: gauge(
+                &mut registry,
+                "disk_free_bytes",
+                "Free bytes of the disk that holds the data directory",
+            ),
             registry,
             apis,
-            received_bytes,
-            sent_bytes,
-            produced_bytes,
-            produced_records,
-            produced_batches,
-            fetched_bytes,
-            connections,
-            connections_opened,
-            connections_refused,
-            disk_free_bytes,
-            scrubbed_bytes,
-            scrubbed_segments,
-            scrub_damaged_segments,
-            replication,
             coordinators,
             kafka,
             compaction,
@@ -296,6 +275,13 @@ impl Metrics {
     }
 }
 
+/// Creates a gauge that is registered with a name and a help text.
+fn gauge(registry: &mut Registry, name: &str, help: &str) -> Gauge {
+    let gauge = Gauge::default();
+    registry.register(name, help, gauge.clone());
+    gauge
+}
+
 /// The content type of [`Metrics::render`].
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -386,8 +372,7 @@ impl Codes {
 impl Collector for ApiMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Requests answered";
-        let mut requests =
-            encoder.encode_descriptor("requests", help, None, MetricType::Counter)?;
+        let mut requests = encoder.counters("requests", help)?;
         for metric in self.all() {
             let label = [("api", metric.api.name())];
             let count = ConstCounter::new(metric.duration.count());
@@ -395,8 +380,7 @@ impl Collector for ApiMetrics {
         }
 
         let help = "Requests that failed as a whole";
-        let mut errors =
-            encoder.encode_descriptor("request_errors", help, None, MetricType::Counter)?;
+        let mut errors = encoder.counters("request_errors", help)?;
         for metric in self.all() {
             for (code, count) in Codes::occurred(&metric.errors) {
                 let labels = [("api", metric.api.name()), ("code", code)];
@@ -405,19 +389,13 @@ impl Collector for ApiMetrics {
         }
 
         let help = "Rejected partitions of produce requests";
-        let mut refused =
-            encoder.encode_descriptor("produce_refused", help, None, MetricType::Counter)?;
+        let mut refused = encoder.counters("produce_refused", help)?;
         for (code, count) in Codes::occurred(&self.produce_refused) {
             ConstCounter::new(count).encode(refused.encode_family(&[("code", code)])?)?;
         }
 
         let help = "Time from the arrival of a request to its response, including requested waits";
-        let mut durations = encoder.encode_descriptor(
-            "request_duration_seconds",
-            help,
-            None,
-            MetricType::Histogram,
-        )?;
+        let mut durations = encoder.histograms("request_duration_seconds", help)?;
         for metric in self.all() {
             let label = [("api", metric.api.name())];
             metric.duration.encode(durations.encode_family(&label)?)?;

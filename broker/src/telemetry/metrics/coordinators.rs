@@ -6,9 +6,9 @@ use std::time::Duration;
 use highwater_coordination::groups::{RebalanceReason, Rebalances};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 
+use super::families::Families;
 use super::histogram::DurationHistogram;
 
 /// What coordinators have done; only atomics.
@@ -56,31 +56,19 @@ impl CoordinatorMetrics {
 impl Collector for CoordinatorMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Offsets that consumer groups have committed";
-        let metric =
-            encoder.encode_descriptor("offset_commits", help, None, MetricType::Counter)?;
+        let metric = encoder.counters("offset_commits", help)?;
         ConstCounter::new(self.offset_commits.get()).encode(metric)?;
         let help = "Rebalances of consumer groups that began";
-        let mut family =
-            encoder.encode_descriptor("group_rebalances", help, None, MetricType::Counter)?;
+        let mut family = encoder.counters("group_rebalances", help)?;
         for (counter, reason) in self.rebalances.iter().zip(RebalanceReason::ALL) {
             let label = [("reason", name(reason))];
             ConstCounter::new(counter.get()).encode(family.encode_family(&label)?)?;
         }
         let help = "Time until every member of a rebalancing group had its partitions";
-        let metric = encoder.encode_descriptor(
-            "group_rebalance_seconds",
-            help,
-            None,
-            MetricType::Histogram,
-        )?;
+        let metric = encoder.histograms("group_rebalance_seconds", help)?;
         self.rebalance_times.encode(metric)?;
         let help = "Time that a coordinator needed to read its log after a change of leaders";
-        let metric = encoder.encode_descriptor(
-            "coordinator_load_seconds",
-            help,
-            None,
-            MetricType::Histogram,
-        )?;
+        let metric = encoder.histograms("coordinator_load_seconds", help)?;
         self.loads.encode(metric)
     }
 }

@@ -24,19 +24,10 @@ pub(crate) const BOUNDS_US: [u64; BOUNDED] = {
 pub(crate) type Counts = [u64; BOUNDED + 1];
 
 /// Durations in buckets of doubling size.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct DurationHistogram {
     buckets: [AtomicU64; BOUNDED + 1],
     sum_nanos: AtomicU64,
-}
-
-impl Default for DurationHistogram {
-    fn default() -> Self {
-        Self {
-            buckets: [const { AtomicU64::new(0) }; BOUNDED + 1],
-            sum_nanos: AtomicU64::new(0),
-        }
-    }
 }
 
 impl DurationHistogram {

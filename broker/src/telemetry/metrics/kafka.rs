@@ -8,9 +8,9 @@ use highwater_kafka::api::ApiKey;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 
+use super::families::Families;
 use super::histogram::DurationHistogram;
 
 /// One counter for each API and version; only atomics. An old version tells of an old client, which may use an expensive
@@ -94,8 +94,7 @@ impl Collector for KafkaMetrics {
     /// Only what clients have used: most never use most APIs.
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Requests of clients with Kafka's protocol";
-        let mut family =
-            encoder.encode_descriptor("kafka_requests", help, None, MetricType::Counter)?;
+        let mut family = encoder.counters("kafka_requests", help)?;
         for api in &self.apis {
             for (counter, version) in api.versions.iter().zip(0..) {
                 if counter.get() > 0 {
@@ -109,7 +108,7 @@ impl Collector for KafkaMetrics {
         }
         let help = "Connections of clients with Kafka's protocol by their software, as far as they name it";
         let name = "kafka_client_connections";
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        let mut family = encoder.counters(name, help)?;
         let counts = self.software.lock().clone();
         for (software, connections) in counts {
             let label = [("software", software)];
@@ -117,7 +116,7 @@ impl Collector for KafkaMetrics {
         }
         let help = "Time from the arrival of a request with Kafka's protocol to its response, including requested waits";
         let name = "kafka_request_duration_seconds";
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        let mut family = encoder.histograms(name, help)?;
         for api in &self.apis {
             if api.versions.iter().any(|counter| counter.get() > 0) {
                 let label = [("api", api.key.name())];

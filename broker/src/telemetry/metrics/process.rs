@@ -5,9 +5,9 @@ use std::fs;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::gauge::ConstGauge;
+
+use super::families::Families;
 
 /// Clock ticks per second in `/proc`, which the kernel's interface fixes for all supported
 /// architectures.
@@ -35,9 +35,7 @@ struct Status {
 impl Collector for ProcessCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut gauge = |name, help, value: Option<f64>| {
-            let Some(value) = value else { return Ok(()) };
-            let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            ConstGauge::new(value).encode(metric)
+            value.map_or(Ok(()), |value| encoder.gauge(name, help, value))
         };
         let stat = fs::read_to_string("/proc/self/stat")
             .ok()
@@ -89,12 +87,7 @@ impl Collector for ProcessCollector {
 
         if let Some(stat) = stat {
             let help = "CPU time used";
-            let metric = encoder.encode_descriptor(
-                "process_cpu_seconds",
-                help,
-                None,
-                MetricType::Counter,
-            )?;
+            let metric = encoder.counters("process_cpu_seconds", help)?;
             ConstCounter::new(stat.cpu_seconds).encode(metric)?;
         }
         Ok(())

@@ -11,11 +11,12 @@ use std::fmt;
 use highwater_protocol::ids::TopicName;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
-    DescriptorEncoder, EncodeGaugeValue, EncodeLabelSet, EncodeMetric, LabelSetEncoder, NoLabelSet,
+    DescriptorEncoder, EncodeLabelSet, EncodeMetric, LabelSetEncoder, NoLabelSet,
 };
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+
+use super::families::Families;
 
 /// The state of a broker at one moment.
 #[derive(Debug, Clone, Default)]
@@ -121,59 +122,42 @@ pub(crate) struct DurationBuckets {
     pub(crate) sum_seconds: f64,
 }
 
-/// Labels of a partition, borrowed because there may be very many.
-#[derive(Debug)]
-struct PartitionLabels<'a> {
-    topic: &'a str,
-    partition: u32,
-}
-
-impl EncodeLabelSet for PartitionLabels<'_> {
+impl EncodeLabelSet for PartitionScrape {
     fn encode(&self, encoder: &mut LabelSetEncoder<'_>) -> fmt::Result {
         use prometheus_client::encoding::EncodeLabel;
-        ("topic", self.topic).encode(encoder.encode_label())?;
+        ("topic", self.topic.as_str()).encode(encoder.encode_label())?;
         ("partition", self.partition).encode(encoder.encode_label())
     }
-}
-
-fn gauge(
-    encoder: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    value: impl EncodeGaugeValue,
-) -> fmt::Result {
-    let metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    ConstGauge::new(value).encode(metric)
 }
 
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let encoder = &mut encoder;
-        gauge(encoder, "topics", "Number of topics", self.topics)?;
+        encoder.gauge("topics", "Number of topics", self.topics)?;
         let online = self.partitions.len() as u64;
         let help = "Online partitions on this broker";
-        gauge(encoder, "partitions", help, online)?;
+        encoder.gauge("partitions", help, online)?;
         let help = "Partitions whose storage failed or is damaged";
-        gauge(encoder, "partitions_offline", help, self.partitions_offline)?;
+        encoder.gauge("partitions_offline", help, self.partitions_offline)?;
         let help = "Memory reserved for requests in flight and unread responses";
-        gauge(encoder, "in_flight_bytes", help, self.in_flight_bytes)?;
+        encoder.gauge("in_flight_bytes", help, self.in_flight_bytes)?;
         let help = "Limit of the memory for requests in flight and unread responses";
         let limit = self.in_flight_bytes_max;
-        gauge(encoder, "in_flight_bytes_limit", help, limit)?;
+        encoder.gauge("in_flight_bytes_limit", help, limit)?;
         let help = "Connections that wait for request memory";
-        gauge(encoder, "admission_waiting", help, self.admission_waiting)?;
+        encoder.gauge("admission_waiting", help, self.admission_waiting)?;
         let help = "Whether appends are rejected because the disk is nearly full";
-        gauge(encoder, "disk_low", help, u64::from(self.disk_is_low))?;
+        encoder.gauge("disk_low", help, u64::from(self.disk_is_low))?;
         let help = "Size of the disk that holds the data directory";
-        gauge(encoder, "disk_total_bytes", help, self.disk_total_bytes)?;
+        encoder.gauge("disk_total_bytes", help, self.disk_total_bytes)?;
         let help = "Free bytes below which appends are rejected";
         let min_free = self.disk_min_free_bytes;
-        gauge(encoder, "disk_min_free_bytes", help, min_free)?;
+        encoder.gauge("disk_min_free_bytes", help, min_free)?;
         let help = "Whether the audit log cannot be written";
         let is_failing = u64::from(self.audit_is_failing);
-        gauge(encoder, "audit_failing", help, is_failing)?;
+        encoder.gauge("audit_failing", help, is_failing)?;
         let help = "The broker's wall clock, in seconds since the Unix epoch";
-        gauge(encoder, "clock_seconds", help, self.clock_seconds)?;
+        encoder.gauge("clock_seconds", help, self.clock_seconds)?;
         self.encode_partitions(encoder)?;
         if let Some(storage) = &self.storage {
             storage.encode(encoder)?;
@@ -215,13 +199,9 @@ impl Scrape {
             }),
         ];
         for (name, help, read) in families {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            let mut family = encoder.gauges(name, help)?;
             for partition in &self.partitions {
-                let labels = PartitionLabels {
-                    topic: partition.topic.as_str(),
-                    partition: partition.partition,
-                };
-                ConstGauge::new(read(partition)).encode(family.encode_family(&labels)?)?;
+                ConstGauge::new(read(partition)).encode(family.encode_family(partition)?)?;
             }
         }
         self.encode_unstable(encoder)
@@ -243,16 +223,12 @@ impl Scrape {
             ),
         ];
         for (name, help, read) in families {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            let mut family = encoder.gauges(name, help)?;
             for partition in &self.partitions {
                 let Some(unstable) = &partition.unstable else {
                     continue;
                 };
-                let labels = PartitionLabels {
-                    topic: partition.topic.as_str(),
-                    partition: partition.partition,
-                };
-                ConstGauge::new(read(unstable)).encode(family.encode_family(&labels)?)?;
+                ConstGauge::new(read(unstable)).encode(family.encode_family(partition)?)?;
             }
         }
         Ok(())
@@ -261,39 +237,19 @@ impl Scrape {
 
 impl StorageScrape {
     fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let counters = [
-            (
-                "sync_failures",
-                "Syncs of segment files that failed",
-                self.sync_failures,
-            ),
-            (
-                "segments_prepared",
-                "Segments that were prepared before they were needed",
-                self.segments_prepared,
-            ),
-            (
-                "segments_late",
-                "Appends that had to prepare a segment themselves",
-                self.segments_late,
-            ),
-            (
-                "disk_full",
-                "Appends that found no space on the disk",
-                self.disk_full,
-            ),
-        ];
-        for (name, help, value) in counters {
-            let metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            ConstCounter::new(value).encode(metric)?;
-        }
+        let mut counter = |name: &str, help: &str, value: u64| {
+            ConstCounter::new(value).encode(encoder.counters(name, help)?)
+        };
+        let help = "Syncs of segment files that failed";
+        counter("sync_failures", help, self.sync_failures)?;
+        let help = "Segments that were prepared before they were needed";
+        counter("segments_prepared", help, self.segments_prepared)?;
+        let help = "Appends that had to prepare a segment themselves";
+        counter("segments_late", help, self.segments_late)?;
+        let help = "Appends that found no space on the disk";
+        counter("disk_full", help, self.disk_full)?;
         let help = "Duration of syncs of segment files";
-        let mut metric = encoder.encode_descriptor(
-            "sync_duration_seconds",
-            help,
-            None,
-            MetricType::Histogram,
-        )?;
+        let mut metric = encoder.histograms("sync_duration_seconds", help)?;
         let mut buckets = self.sync_durations.buckets.clone();
         if buckets.last().is_none_or(|(bound, _)| bound.is_finite()) {
             buckets.push((f64::INFINITY, 0));

@@ -6,10 +6,9 @@ use std::time::Duration;
 use highwater_coordination::partition_health::PartitionHealth;
 use highwater_protocol::ids::NodeId;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use super::gauge;
+use crate::telemetry::metrics::families::Families;
 
 /// The cluster as this broker sees it.
 #[derive(Debug, Clone, Default)]
@@ -62,87 +61,45 @@ pub(crate) struct ControllerScrape {
 
 impl ClusterScrape {
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let gauges = [
-            (
-                "controller_active",
-                "Whether this broker is the active controller",
-                u64::from(self.controller.is_some()),
-            ),
-            (
-                "metadata_applied_index",
-                "Last metadata entry that this broker has applied",
-                self.metadata_applied,
-            ),
-            (
-                "metadata_published_index",
-                "Last metadata entry whose changes this broker has carried out",
-                self.metadata_published,
-            ),
-            (
-                "metadata_version",
-                "The metadata.version in force, which determines the formats that the cluster may use",
-                u64::from(self.metadata_version),
-            ),
-            (
-                "quorum_term",
-                "Term of the metadata quorum, which grows with every election",
-                self.quorum_term,
-            ),
-            (
-                "quorum_leader_known",
-                "Whether this broker has recent contact with the leader of the metadata quorum",
-                u64::from(self.quorum_has_leader),
-            ),
-            (
-                "quorum_voter",
-                "Whether this broker is a voter of the metadata quorum",
-                u64::from(self.is_voter),
-            ),
-            (
-                "cluster_forming",
-                "Whether this broker waits for new brokers to register, or to get their votes in the metadata quorum",
-                u64::from(self.is_forming),
-            ),
-            (
-                "broker_fenced",
-                "Whether this broker is fenced",
-                u64::from(self.is_fenced),
-            ),
-            (
-                "replicas",
-                "Replicas that this broker should have",
-                self.replicas,
-            ),
-            (
-                "partitions_led",
-                "Partitions that this broker leads",
-                self.led.partitions,
-            ),
-            (
-                "partitions_under_replicated",
-                "Partitions that this broker leads and that have replicas missing or out of sync",
-                self.led.under_replicated,
-            ),
-            (
-                "partitions_below_min_isr",
-                "Partitions that this broker leads with fewer in-sync replicas than min.insync.replicas",
-                self.led.below_min_isr,
-            ),
-            (
-                "partitions_leaderless",
-                "Partitions of the whole cluster without a leader, as far as this broker knows",
-                self.leaderless,
-            ),
-        ];
-        for (name, help, value) in gauges {
-            gauge(encoder, name, help, value)?;
-        }
+        let help = "Whether this broker is the active controller";
+        let is_active = u64::from(self.controller.is_some());
+        encoder.gauge("controller_active", help, is_active)?;
+        let help = "Last metadata entry that this broker has applied";
+        encoder.gauge("metadata_applied_index", help, self.metadata_applied)?;
+        let help = "Last metadata entry whose changes this broker has carried out";
+        encoder.gauge("metadata_published_index", help, self.metadata_published)?;
+        let help =
+            "The metadata.version in force, which determines the formats that the cluster may use";
+        encoder.gauge("metadata_version", help, u64::from(self.metadata_version))?;
+        let help = "Term of the metadata quorum, which grows with every election";
+        encoder.gauge("quorum_term", help, self.quorum_term)?;
+        let help = "Whether this broker has recent contact with the leader of the metadata quorum";
+        let has_leader = u64::from(self.quorum_has_leader);
+        encoder.gauge("quorum_leader_known", help, has_leader)?;
+        let help = "Whether this broker is a voter of the metadata quorum";
+        encoder.gauge("quorum_voter", help, u64::from(self.is_voter))?;
+        let help = "Whether this broker waits for new brokers to register, or to get their votes in the metadata quorum";
+        encoder.gauge("cluster_forming", help, u64::from(self.is_forming))?;
+        let help = "Whether this broker is fenced";
+        encoder.gauge("broker_fenced", help, u64::from(self.is_fenced))?;
+        let help = "Replicas that this broker should have";
+        encoder.gauge("replicas", help, self.replicas)?;
+        let led = &self.led;
+        let help = "Partitions that this broker leads";
+        encoder.gauge("partitions_led", help, led.partitions)?;
+        let help =
+            "Partitions that this broker leads and that have replicas missing or out of sync";
+        encoder.gauge("partitions_under_replicated", help, led.under_replicated)?;
+        let help = "Partitions that this broker leads with fewer in-sync replicas than min.insync.replicas";
+        encoder.gauge("partitions_below_min_isr", help, led.below_min_isr)?;
+        let help = "Partitions of the whole cluster without a leader, as far as this broker knows";
+        encoder.gauge("partitions_leaderless", help, self.leaderless)?;
         let help = "Remaining time for which this broker may serve clients without a new heartbeat";
         let lease = self.lease.as_secs_f64();
-        gauge(encoder, "lease_remaining_seconds", help, lease)?;
+        encoder.gauge("lease_remaining_seconds", help, lease)?;
         if let Some(age) = self.heartbeat_age {
             let help = "Time since the last answered heartbeat was sent";
-            gauge(encoder, "heartbeat_age_seconds", help, age.as_secs_f64())?;
+            encoder.gauge("heartbeat_age_seconds", help, age.as_secs_f64())?;
         }
         self.encode_lags(encoder)?;
         self.controller
@@ -151,8 +108,7 @@ impl ClusterScrape {
 
     fn encode_lags(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Lag of a follower in records in the partition where it is largest; the whole log if it has not fetched yet";
-        let mut family =
-            encoder.encode_descriptor("follower_lag_records", help, None, MetricType::Gauge)?;
+        let mut family = encoder.gauges("follower_lag_records", help)?;
         for (node, lag) in &self.follower_lags {
             let label = [("follower", node.get())];
             ConstGauge::new(*lag).encode(family.encode_family(&label)?)?;
@@ -163,31 +119,13 @@ impl ClusterScrape {
 
 impl ControllerScrape {
     fn encode(self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let gauges = [
-            (
-                "safe_mode",
-                "Whether the controller is in safe mode, in which it moves no replicas; only on the controller",
-                u64::from(self.safe_mode),
-            ),
-            (
-                "moves_under_way",
-                "Partitions with a replica move in progress; only on the controller",
-                self.moves_under_way,
-            ),
-            (
-                "moves_waiting",
-                "Replica moves that wait for their turn; only on the controller",
-                self.moves_waiting,
-            ),
-            (
-                "brokers_fenced",
-                "Fenced brokers; only on the controller",
-                self.brokers_fenced,
-            ),
-        ];
-        for (name, help, value) in gauges {
-            gauge(encoder, name, help, value)?;
-        }
-        Ok(())
+        let help = "Whether the controller is in safe mode, in which it moves no replicas; only on the controller";
+        encoder.gauge("safe_mode", help, u64::from(self.safe_mode))?;
+        let help = "Partitions with a replica move in progress; only on the controller";
+        encoder.gauge("moves_under_way", help, self.moves_under_way)?;
+        let help = "Replica moves that wait for their turn; only on the controller";
+        encoder.gauge("moves_waiting", help, self.moves_waiting)?;
+        let help = "Fenced brokers; only on the controller";
+        encoder.gauge("brokers_fenced", help, self.brokers_fenced)
     }
 }

@@ -4,8 +4,9 @@ use std::fmt;
 
 use highwater_protocol::ids::TopicName;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::telemetry::metrics::families::Families;
 
 /// The partitions of a compacted topic on this broker.
 #[derive(Debug, Clone)]
@@ -43,7 +44,7 @@ pub(super) fn encode(
         ),
     ];
     for (name, help, read) in families {
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        let mut family = encoder.gauges(name, help)?;
         for topic in topics {
             let label = [("topic", topic.topic.as_str())];
             if let Some(value) = read(topic) {

@@ -3,8 +3,9 @@
 use std::fmt;
 
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+
+use crate::telemetry::metrics::families::Families;
 
 /// The coordinators of one kind on this broker.
 #[derive(Debug, Clone, Default)]
@@ -26,7 +27,7 @@ pub(super) fn encode(
     encoder: &mut DescriptorEncoder<'_>,
 ) -> fmt::Result {
     let help = "Coordinators on this broker";
-    let mut family = encoder.encode_descriptor("coordinators", help, None, MetricType::Gauge)?;
+    let mut family = encoder.gauges("coordinators", help)?;
     for of_kind in coordinators {
         for (state, count) in [
             ("loaded", of_kind.loaded),
@@ -39,8 +40,7 @@ pub(super) fn encode(
     }
     let help =
         "Responses of coordinators that wait until the records that they rest on are committed";
-    let mut family =
-        encoder.encode_descriptor("coordinator_answers_parked", help, None, MetricType::Gauge)?;
+    let mut family = encoder.gauges("coordinator_answers_parked", help)?;
     for of_kind in coordinators {
         let label = [("kind", of_kind.kind)];
         ConstGauge::new(of_kind.parked).encode(family.encode_family(&label)?)?;

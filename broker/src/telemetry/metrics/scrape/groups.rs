@@ -7,11 +7,10 @@ use highwater_protocol::messages::{GroupEngine, GroupState};
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeLabel, EncodeLabelSet, EncodeMetric, LabelSetEncoder,
 };
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use super::gauge;
 use crate::telemetry::lag::{GroupLag, GroupLags};
+use crate::telemetry::metrics::families::Families;
 
 /// The groups that this broker coordinates.
 #[derive(Debug, Clone, Default)]
@@ -45,7 +44,7 @@ impl EncodeLabelSet for GroupLag {
 impl GroupScrape {
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Consumer groups that this broker coordinates";
-        let mut family = encoder.encode_descriptor("groups", help, None, MetricType::Gauge)?;
+        let mut family = encoder.gauges("groups", help)?;
         for (engine, engine_name) in ENGINES {
             for (state, state_name) in STATES {
                 let counts = self.groups.iter();
@@ -56,19 +55,17 @@ impl GroupScrape {
             }
         }
         let help = "Offsets that a group with members has not handled";
-        let mut family =
-            encoder.encode_descriptor("group_lag_records", help, None, MetricType::Gauge)?;
+        let mut family = encoder.gauges("group_lag_records", help)?;
         for lag in &self.lags.lags {
             ConstGauge::new(lag.lag.records).encode(family.encode_family(lag)?)?;
         }
         let help = "For how long the next record of a group with members has been waiting";
-        let mut family =
-            encoder.encode_descriptor("group_lag_seconds", help, None, MetricType::Gauge)?;
+        let mut family = encoder.gauges("group_lag_seconds", help)?;
         for lag in &self.lags.lags {
             let seconds = lag.lag.time.as_secs_f64();
             ConstGauge::new(seconds).encode(family.encode_family(lag)?)?;
         }
         let help = "Committed offsets whose lag is not in the metrics, because there are too many";
-        gauge(encoder, "group_lag_left_out", help, self.lags.left_out)
+        encoder.gauge("group_lag_left_out", help, self.lags.left_out)
     }
 }

@@ -4,10 +4,9 @@ use std::fmt;
 
 use highwater_protocol::transaction_record::TransactionState;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use super::gauge;
+use crate::telemetry::metrics::families::Families;
 
 /// The transactional ids that this broker coordinates.
 #[derive(Debug, Clone, Default)]
@@ -30,8 +29,7 @@ const STATES: [(TransactionState, &str); 6] = [
 impl TransactionScrape {
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let help = "Transactional ids that this broker coordinates";
-        let mut family =
-            encoder.encode_descriptor("transactional_ids", help, None, MetricType::Gauge)?;
+        let mut family = encoder.gauges("transactional_ids", help)?;
         for (state, name) in STATES {
             let counts = self.states.iter().filter(|(of, _)| *of == state);
             let count: usize = counts.map(|(_, count)| count).sum();
@@ -41,6 +39,6 @@ impl TransactionScrape {
         let help =
             "Age of the oldest transaction that this broker coordinates and that has not ended";
         let name = "transaction_oldest_seconds";
-        gauge(encoder, name, help, self.oldest_seconds)
+        encoder.gauge(name, help, self.oldest_seconds)
     }
 }
