@@ -140,6 +140,8 @@ impl ControllerSettings {
     }
 }
 
+type Decided<R> = Result<Decision<R>, ControllerError>;
+
 type Decide = Box<dyn FnOnce(&Situation<'_>) -> Result<Decision<Erased>, ChangeError> + Send>;
 
 /// Makes decisions while this broker leads the metadata quorum.
@@ -244,6 +246,26 @@ impl Controller {
         });
         let (reply, index) = self.change_erased(decide).await?;
         Ok((restore(reply), index))
+    }
+
+    /// [`Self::change`] for a decision that needs only the image. Returns the reply.
+    async fn change_image<R, D>(self: &Arc<Self>, decide: D) -> Result<R, ChangeError>
+    where
+        R: Send + 'static,
+        D: FnOnce(&ClusterImage) -> Decided<R> + Send + 'static,
+    {
+        Ok(self.change(move |now| Ok(decide(now.image)?)).await?.0)
+    }
+
+    /// [`Self::change`] for a decision of the policy.
+    async fn change_by_policy<R, D>(self: &Arc<Self>, decide: D) -> Result<(R, u64), ChangeError>
+    where
+        R: Send + 'static,
+        D: FnOnce(&mut ActiveController, &Situation<'_>) -> Decided<R> + Send + 'static,
+    {
+        let this = Arc::clone(self);
+        self.change(move |now| Ok(decide(&mut this.policy.lock(), now)?))
+            .await
     }
 
     async fn change_erased(self: &Arc<Self>, decide: Decide) -> Result<(Erased, u64), ChangeError> {

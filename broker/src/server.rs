@@ -195,8 +195,6 @@ struct Started {
     admin_address: Option<SocketAddr>,
     broker_address: Option<SocketAddr>,
     kafka_addresses: Vec<SocketAddr>,
-    node_id: NodeId,
-    cluster_id: ClusterId,
     shared: Arc<Shared>,
 }
 
@@ -318,13 +316,13 @@ impl RunningBroker {
     /// The node id of this broker.
     #[must_use]
     pub fn node_id(&self) -> NodeId {
-        self.started.node_id
+        self.started.shared.node_id
     }
 
     /// The id of its cluster.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
-        self.started.cluster_id
+        self.started.shared.cluster_id
     }
 
     /// The number of voters in the metadata quorum, as far as this broker knows; `None` while the
@@ -473,10 +471,7 @@ impl Control {
             spawn::here(Arc::clone(certificates).watch(config.tls.reload_interval));
         }
         // Bind the addresses first, so that a port in use is reported before a long recovery.
-        let listener = listener::bind(&config.listen, config.network.accept_backlog)
-            .await
-            .map_err(listen_error("listen", &config.listen))?;
-        let address = local_address(&listener, "listen", &config.listen)?;
+        let (listener, address) = bind(&config, "listen", &config.listen).await?;
         if !config.seeds.is_empty()
             && config.advertised_listen.is_none()
             && address.ip().is_unspecified()
@@ -578,23 +573,12 @@ impl Control {
             admin_address,
             broker_address,
             kafka_addresses,
-            node_id: shared.node_id,
-            cluster_id: shared.cluster_id,
             shared,
         })
     }
 
     async fn end(self, ending: Ending) -> Result<(), ShutdownError> {
-        let Self {
-            shared,
-            stop_network,
-            acceptor,
-            chores,
-            compactor,
-            cluster,
-            coordinators,
-            admin,
-        } = self;
+        let shared = self.shared;
         if ending == Ending::Orderly {
             hand_over(&shared).await;
         }
@@ -603,20 +587,20 @@ impl Control {
         if ending == Ending::Orderly {
             drain(&shared).await;
         }
-        for chore in chores {
+        for chore in self.chores {
             chore.abort();
         }
-        if let Some(compactor) = compactor
+        if let Some(compactor) = self.compactor
             && spawn::blocking(|| compactor.stop()).await.is_err()
         {
             error!("compaction could not be stopped");
         }
-        if let Some(coordinators) = coordinators {
+        if let Some(coordinators) = self.coordinators {
             coordinators.stop().await;
         }
-        cluster.stop(&shared).await;
-        stop_network.cancel();
-        let threads = acceptor.await.unwrap_or_default();
+        self.cluster.stop(&shared).await;
+        self.stop_network.cancel();
+        let threads = self.acceptor.await.unwrap_or_default();
         let joined = spawn::blocking(move || {
             for thread in threads {
                 thread.join();
@@ -635,7 +619,7 @@ impl Control {
             Ending::Abrupt => Ok(()),
         });
         let outcome = outcome.await.unwrap_or(Err(ShutdownError::Panicked));
-        if let Some(admin) = admin {
+        if let Some(admin) = self.admin {
             admin.shutdown().await;
         }
         match &outcome {
@@ -727,11 +711,7 @@ async fn bind_for_brokers(
         return Ok(None);
     }
     let listen = config.broker_listen();
-    let listener = listener::bind(&listen, config.network.accept_backlog)
-        .await
-        .map_err(listen_error("broker.listen", &listen))?;
-    let address = local_address(&listener, "broker.listen", &listen)?;
-    Ok(Some((listener, address)))
+    bind(config, "broker.listen", &listen).await.map(Some)
 }
 
 async fn start_admin(
@@ -742,9 +722,7 @@ async fn start_admin(
     let Some(listen) = &config.admin.listen else {
         return Ok(None);
     };
-    let listener = listener::bind(listen, config.network.accept_backlog)
-        .await
-        .map_err(listen_error("admin.listen", listen))?;
+    let (listener, _) = bind(config, "admin.listen", listen).await?;
     let backend = Arc::clone(backend);
     let mut admin = config.admin.clone();
     // The addresses of this broker are also valid host names for the endpoint.
@@ -760,12 +738,23 @@ async fn start_admin(
     Ok(Some(server))
 }
 
-fn local_address(
-    listener: &TcpListener,
+/// Listens on the address of the setting `key`. Returns the address that was bound, too.
+async fn bind(
+    config: &BrokerConfig,
     key: &'static str,
     listen: &str,
-) -> Result<SocketAddr, StartError> {
-    listener.local_addr().map_err(listen_error(key, listen))
+) -> Result<(TcpListener, SocketAddr), StartError> {
+    let listener = listener::bind(listen, config.network.accept_backlog).await;
+    let listener = listener.map_err(listen_error(key, listen))?;
+    let address = listener.local_addr().map_err(listen_error(key, listen))?;
+    Ok((listener, address))
+}
+
+/// Runs a step of the start on a thread that may block.
+async fn blocking_step<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, StartError> {
+    spawn::blocking(work).await.map_err(|_| StartError::Aborted)
 }
 
 fn listen_error<'a>(

@@ -7,16 +7,14 @@ use highwater_coordination::controller::acls::{create_acls, delete_acls};
 use highwater_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
 };
-use highwater_replica::refusal::Refusal;
 
 use super::Controller;
-use crate::controller::client::{ControllerRequest, IsVisible};
+use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 
 impl ControllerRequest for CreateAclsRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<CreateAclsResponse, Refusal> {
-        let change =
-            controller.change(move |situation| Ok(create_acls(situation.image, &self.acls)?));
-        Ok(change.await?.0)
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let change = controller.change_image(move |image| create_acls(image, &self.acls));
+        Ok(change.await?)
     }
 
     fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<CreateAclsResponse>> {
@@ -30,10 +28,9 @@ impl ControllerRequest for CreateAclsRequest {
 }
 
 impl ControllerRequest for DeleteAclsRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<DeleteAclsResponse, Refusal> {
-        let change =
-            controller.change(move |situation| Ok(delete_acls(situation.image, &self.filters)?));
-        Ok(change.await?.0)
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let change = controller.change_image(move |image| delete_acls(image, &self.filters));
+        Ok(change.await?)
     }
 
     fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<DeleteAclsResponse>> {

@@ -9,17 +9,15 @@ use highwater_coordination::controller as decide;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use highwater_protocol::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerHeartbeatRequest,
-    BrokerHeartbeatResponse, DrainNodeRequest, DrainNodeResponse, JoinClusterRequest,
-    JoinClusterResponse, RaiseMetadataVersionRequest, RaiseMetadataVersionResponse,
-    RegisterBrokerRequest, RegisterBrokerResponse, RemoveNodeRequest, RemoveNodeResponse,
-    ReportDeathRequest, ReportDeathResponse, SessionEnd,
+    AllocateProducerIdsRequest, BrokerHeartbeatRequest, DrainNodeRequest, JoinClusterRequest,
+    RaiseMetadataVersionRequest, RegisterBrokerRequest, RegisterBrokerResponse, RemoveNodeRequest,
+    ReportDeathRequest, SessionEnd,
 };
 use highwater_replica::refusal::Refusal;
 use tracing::{info, warn};
 
 use super::{ChangeError, Controller, now_ms, or_not_controller};
-use crate::controller::client::ControllerRequest;
+use crate::controller::client::{ControllerRequest, Outcome};
 
 impl Controller {
     /// Writes the first records of a cluster that this broker founds.
@@ -28,10 +26,8 @@ impl Controller {
         cluster_id: ClusterId,
         first: JoinClusterRequest,
     ) -> Result<(), ChangeError> {
-        self.change(move |situation| {
-            Ok(decide::create_cluster(situation.image, cluster_id, &first)?)
-        })
-        .await?;
+        self.change_image(move |image| decide::create_cluster(image, cluster_id, &first))
+            .await?;
         info!(cluster = %cluster_id, "cluster created");
         Ok(())
     }
@@ -70,16 +66,15 @@ impl Controller {
 }
 
 impl ControllerRequest for JoinClusterRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<JoinClusterResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.make_room_for(self.directory).await?;
         let request = self.clone();
         let (voters, _) = controller.quorum.members();
-        let (joined, _) = controller
-            .change(move |situation| {
-                decide::check_no_voter(situation.image, request.directory, &voters)?;
-                Ok(decide::join_cluster(situation.image, &request)?)
-            })
-            .await?;
+        let join = controller.change_image(move |image| {
+            decide::check_no_voter(image, request.directory, &voters)?;
+            decide::join_cluster(image, &request)
+        });
+        let joined = join.await?;
         let image = controller.image();
         if let Some(at) = image.broker(joined.node_id).map(BrokerImage::for_clients) {
             // If this fails, upkeep tries again: every node of the cluster is a learner of the metadata log.
@@ -96,26 +91,22 @@ impl ControllerRequest for JoinClusterRequest {
 }
 
 impl ControllerRequest for RegisterBrokerRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<RegisterBrokerResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
         controller.check_newcomer(self.node_id)?;
         let settings = Arc::clone(&controller.topic_settings);
-        let (this, request) = (Arc::clone(controller), self.clone());
+        let request = self.clone();
         let decided = controller
-            .change(move |now| {
+            .change_by_policy(move |policy, now| {
                 let is_synced = |topic: &TopicImage| settings.is_synced(topic);
-                let mut policy = this.policy.lock();
-                Ok(policy.decide_registration(now, &request, &is_synced)?)
+                policy.decide_registration(now, &request, &is_synced)
             })
             .await;
         if let Err(ChangeError::Refused(decide::ControllerError::DuplicateBroker { .. })) = &decided
         {
-            let (this, request) = (Arc::clone(controller), self.clone());
+            let request = self.clone();
             controller
-                .change(move |now| Ok(this.policy.lock().decide_claim(now, &request)?))
+                .change_by_policy(move |policy, now| policy.decide_claim(now, &request))
                 .await?;
         }
         let (registered, metadata_index) = decided?;
@@ -157,10 +148,10 @@ fn last_life(registration: Option<BrokerEpoch>, end: SessionEnd) -> &'static str
 impl ControllerRequest for ReportDeathRequest {
     const IS_OPTIONAL: bool = true;
 
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<ReportDeathResponse, Refusal> {
-        let (this, report) = (Arc::clone(controller), self.clone());
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let report = self.clone();
         let (response, _) = controller
-            .change(move |now| Ok(this.policy.lock().decide_death(now, &report)?))
+            .change_by_policy(move |policy, now| policy.decide_death(now, &report))
             .await?;
         if response.is_registered {
             info!(node = %self.node_id, epoch = %self.broker_epoch, "broker fenced: it was started again");
@@ -170,10 +161,7 @@ impl ControllerRequest for ReportDeathRequest {
 }
 
 impl ControllerRequest for BrokerHeartbeatRequest {
-    async fn carry_out(
-        mut self,
-        controller: &Arc<Controller>,
-    ) -> Result<BrokerHeartbeatResponse, Refusal> {
+    async fn carry_out(mut self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
         // A broker cannot have applied more than it has stored, whatever it reports. So a broker that stores nothing
         // never becomes active, and gets no replicas. The leader of the quorum may learn a little late what an honest
@@ -189,9 +177,9 @@ impl ControllerRequest for BrokerHeartbeatRequest {
         if let Some(answer) = answer.map_err(ChangeError::from)? {
             return Ok(answer);
         }
-        let (this, request) = (Arc::clone(controller), self.clone());
+        let request = self.clone();
         let (judged, index) = controller
-            .change(move |now| Ok(this.policy.lock().decide_heartbeat(now, &request)?))
+            .change_by_policy(move |policy, now| policy.decide_heartbeat(now, &request))
             .await?;
         info!(
             node = %self.node_id, fenced = judged.fenced(), stops = self.wants_shutdown,
@@ -203,11 +191,10 @@ impl ControllerRequest for BrokerHeartbeatRequest {
 }
 
 impl ControllerRequest for DrainNodeRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<DrainNodeResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let request = self.clone();
-        let (response, _) = controller
-            .change(move |situation| Ok(decide::drain_node(situation.image, &request)?))
-            .await?;
+        let change = controller.change_image(move |image| decide::drain_node(image, &request));
+        let response = change.await?;
         info!(node = %self.node_id, drain = self.drain, replicas = response.replicas_left, "draining changed");
         controller.upkeep_soon();
         Ok(response)
@@ -215,10 +202,10 @@ impl ControllerRequest for DrainNodeRequest {
 }
 
 impl ControllerRequest for RemoveNodeRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<RemoveNodeResponse, Refusal> {
-        let (this, request) = (Arc::clone(controller), self.clone());
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let request = self.clone();
         let (response, _) = controller
-            .change(move |now| Ok(this.policy.lock().decide_removal(now, &request)?))
+            .change_by_policy(move |policy, now| policy.decide_removal(now, &request))
             .await?;
         info!(node = %self.node_id, force = self.force, lost = response.replicas_lost, "node removed");
         controller.policy.lock().removed(self.node_id);
@@ -230,13 +217,10 @@ impl ControllerRequest for RemoveNodeRequest {
 }
 
 impl ControllerRequest for RaiseMetadataVersionRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<RaiseMetadataVersionResponse, Refusal> {
-        let (raised, _) = controller
-            .change(move |situation| Ok(decide::raise_metadata_version(situation.image, &self)?))
-            .await?;
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let raise =
+            controller.change_image(move |image| decide::raise_metadata_version(image, &self));
+        let raised = raise.await?;
         if raised.now != raised.before {
             info!(before = %raised.before, now = %raised.now, "metadata.version was raised: older builds cannot start in this cluster any more");
         }
@@ -245,14 +229,10 @@ impl ControllerRequest for RaiseMetadataVersionRequest {
 }
 
 impl ControllerRequest for AllocateProducerIdsRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<AllocateProducerIdsResponse, Refusal> {
-        let (response, _) = controller
-            .change(move |situation| Ok(decide::allocate_producer_ids(situation.image, &self)?))
-            .await?;
-        Ok(response)
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let change =
+            controller.change_image(move |image| decide::allocate_producer_ids(image, &self));
+        Ok(change.await?)
     }
 }
 

@@ -16,7 +16,6 @@ use highwater_protocol::api_key::{ApiKey, Repeat, Request};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, NodeId};
 use highwater_protocol::principal::Principal;
-use highwater_quorum::Quorum;
 use highwater_replica::refusal::Refusal;
 use highwater_transport::RequestError;
 use tokio::time::Instant;
@@ -39,19 +38,18 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(5);
 /// Whether an image has the change that a response reports.
 pub(crate) type IsVisible<T> = Box<dyn Fn(&T, &ClusterImage) -> bool + Send + Sync>;
 
+/// The response to a request of this type, or its refusal.
+pub(crate) type Outcome<R> = Result<<R as Request>::Response, Refusal>;
+
 /// A request that only the active controller answers.
-pub(crate) trait ControllerRequest: Request + Clone + Send + Sync + 'static
-where
-    Self::Response: Send,
+pub(crate) trait ControllerRequest:
+    Request<Response: Send> + Clone + Send + Sync + 'static
 {
     /// Whether the request is given up if the controller's build lacks the API, instead of waiting for another controller.
     const IS_OPTIONAL: bool = false;
 
     /// Executes the request on the active controller.
-    fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> impl Future<Output = Result<Self::Response, Refusal>> + Send;
+    fn carry_out(self, controller: &Arc<Controller>) -> impl Future<Output = Outcome<Self>> + Send;
 
     /// The version of the metadata from which on every controller knows all that the request has.
     fn since(&self) -> MetadataVersion {
@@ -90,10 +88,7 @@ trait Errand: Sync {
     ) -> BoxFuture<'a, Result<Erased, RequestError>>;
 }
 
-impl<R: ControllerRequest> Errand for R
-where
-    R::Response: Send,
-{
+impl<R: ControllerRequest> Errand for R {
     fn api(&self) -> ApiKey {
         R::API
     }
@@ -121,28 +116,20 @@ where
 /// Finds the controller.
 #[derive(Debug)]
 pub(crate) struct ControllerClient {
-    me: NodeId,
     mode: SecurityMode,
-    quorum: Arc<Quorum>,
-    peers: Arc<Peers>,
+    /// This broker's own, which may not be the active one.
     controller: Arc<Controller>,
     addresses: Arc<Addresses>,
 }
 
 impl ControllerClient {
     pub(crate) fn new(
-        me: NodeId,
         mode: SecurityMode,
-        quorum: Arc<Quorum>,
-        peers: Arc<Peers>,
         controller: Arc<Controller>,
         addresses: Arc<Addresses>,
     ) -> Self {
         Self {
-            me,
             mode,
-            quorum,
-            peers,
             controller,
             addresses,
         }
@@ -157,10 +144,7 @@ impl ControllerClient {
         &self,
         request: R,
         timeout: Duration,
-    ) -> Result<R::Response, Refusal>
-    where
-        R::Response: Send,
-    {
+    ) -> Outcome<R> {
         self.call_for(None, request, timeout).await
     }
 
@@ -170,10 +154,7 @@ impl ControllerClient {
         origin: Option<&Origin>,
         request: R,
         timeout: Duration,
-    ) -> Result<R::Response, Refusal>
-    where
-        R::Response: Send,
-    {
+    ) -> Outcome<R> {
         self.deliver(origin, &request, timeout).await.map(restore)
     }
 
@@ -199,13 +180,7 @@ impl ControllerClient {
     }
 
     /// Executes a request that another broker passed on: on this broker, or not at all.
-    pub(crate) async fn here<R: ControllerRequest>(
-        &self,
-        request: R,
-    ) -> Result<R::Response, Refusal>
-    where
-        R::Response: Send,
-    {
+    pub(crate) async fn here<R: ControllerRequest>(&self, request: R) -> Outcome<R> {
         request.carry_out(&self.controller).await
     }
 
@@ -215,17 +190,18 @@ impl ControllerClient {
         request: &dyn Errand,
         left: Duration,
     ) -> Attempt {
-        let api = request.api();
+        let (api, me) = (request.api(), self.controller.me);
         // A broker that was started at another address cannot reach the leader, nor be reached by it, until
         // it has registered there.
-        let known = self.quorum.leader().or_else(|| self.addresses.controller());
+        let known = self.controller.quorum.leader();
+        let known = known.or_else(|| self.addresses.controller());
         // A copy of the controller's data directory registers with the original, at the node's registered address. Otherwise
         // it would not be recognized, and would take over when the original stops.
         let asks_original = api == ApiKey::RegisterBroker && self.addresses.is_named_controller();
-        let Some(leader) = known.or(asks_original.then_some(self.me)) else {
+        let Some(leader) = known.or(asks_original.then_some(me)) else {
             return Attempt::Again(nobody("no controller is known"));
         };
-        if known == Some(self.me) {
+        if known == Some(me) {
             let work = request.here(&self.controller);
             return match tokio::time::timeout(left, work).await {
                 Ok(Err(refusal)) if may_go_elsewhere(api, refusal.code) => Attempt::Again(refusal),
@@ -276,30 +252,28 @@ impl ControllerClient {
         request: &dyn Errand,
         timeout: Duration,
     ) -> Result<Erased, RequestError> {
-        let api = request.api();
+        let (api, peers) = (request.api(), &self.controller.peers);
         let origin = origin.filter(|_| !is_on(Mutant::CallerNotForwarded));
         let is_anonymous = origin.is_some_and(|origin| *origin.caller == Caller::default())
             && api != ApiKey::JoinCluster;
         if self.mode == SecurityMode::Off || !is_wrapped(api) || is_anonymous {
-            return request.send(&self.peers, node, None, timeout).await;
+            return request.send(peers, node, None, timeout).await;
         }
         let own = || Origin {
             caller: Arc::new(Caller {
-                principal: Principal::Node(self.me),
+                principal: Principal::Node(self.controller.me),
                 ..Caller::default()
             }),
             ..Origin::default()
         };
         let origin = origin.cloned().unwrap_or_else(own);
-        request
-            .send(&self.peers, node, Some(&origin), timeout)
-            .await
+        request.send(peers, node, Some(&origin), timeout).await
     }
 
     /// The reason why no controller may be reachable: this broker's mode is `on`, and members have registered with `off`.
     pub(crate) fn open_members(&self) -> Option<ControllerError> {
-        let applied = self.quorum.applied();
-        let node_ids: Vec<_> = open_members(&applied.image, self.me).collect();
+        let image = self.controller.image();
+        let node_ids: Vec<_> = open_members(&image, self.controller.me).collect();
         (self.mode == SecurityMode::On && !node_ids.is_empty())
             .then_some(ControllerError::OpenMembers { node_ids })
     }

@@ -12,7 +12,6 @@ use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::messages::{
     AlterVotersRequest, AlterVotersResponse, BalanceAction, BalanceRequest, BalanceResponse,
     BrokerDescription, DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
-    DescribeQuorumResponse,
 };
 use highwater_quorum::ProposeError;
 use highwater_replica::refusal::Refusal;
@@ -20,7 +19,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{ChangeError, Controller, or_not_controller};
-use crate::controller::client::ControllerRequest;
+use crate::controller::client::{ControllerRequest, Outcome};
 use crate::telemetry::metrics::ControllerScrape;
 
 /// Describes the cluster by its image and by the brokers' heartbeats.
@@ -80,10 +79,7 @@ pub(crate) fn describe_cluster(
 }
 
 impl ControllerRequest for DescribeClusterRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<DescribeClusterResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
         let members = controller.members();
         let mut response = controller.ask_copy(|policy, now| {
@@ -96,10 +92,7 @@ impl ControllerRequest for DescribeClusterRequest {
 }
 
 impl ControllerRequest for DescribeQuorumRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<DescribeQuorumResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
         controller
             .quorum
@@ -109,7 +102,7 @@ impl ControllerRequest for DescribeQuorumRequest {
 }
 
 impl ControllerRequest for AlterVotersRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<AlterVotersResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
         let image = controller.image();
         let members = controller.members();
@@ -162,7 +155,7 @@ impl ControllerRequest for AlterVotersRequest {
 }
 
 impl ControllerRequest for BalanceRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<BalanceResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
         match self.action {
             BalanceAction::Plan => Ok(controller.ask_copy(ActiveController::plan_balancing).0),
@@ -173,9 +166,8 @@ impl ControllerRequest for BalanceRequest {
                 Ok(status)
             }
             BalanceAction::Cancel => {
-                let this = Arc::clone(controller);
                 controller
-                    .change(move |now| Ok(this.policy.lock().decide_end_of_balancing(now)?))
+                    .change_by_policy(ActiveController::decide_end_of_balancing)
                     .await?;
                 Ok(controller.moves_under_way())
             }

@@ -15,12 +15,11 @@ use highwater_protocol::messages::{
     DeleteUserRequest, DeleteUserResponse, PasswordDescription, RevokeTokenRequest,
     RevokeTokenResponse, TokenDescription, UserDescription,
 };
-use highwater_replica::refusal::Refusal;
 use highwater_security::{Secret, random, scram};
 use tracing::{debug, info};
 
 use super::{Controller, Mandate};
-use crate::controller::client::{ControllerRequest, IsVisible};
+use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 use crate::resources::spawn;
 
 fn new_secret() -> Masked {
@@ -53,7 +52,7 @@ impl Controller {
 }
 
 impl ControllerRequest for AlterUserRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<AlterUserResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let certified = Mandate::certified_user();
         let changed = controller.change(move |now| {
             let decision = alter_user(now.image, &self, &new_secret())?;
@@ -86,7 +85,7 @@ impl ControllerRequest for AlterUserRequest {
 }
 
 impl ControllerRequest for DeleteUserRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<DeleteUserResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let certified = Mandate::certified_user();
         let deleted = controller.change(move |now| {
             let decision = delete_user(now.image, &self.name)?;
@@ -107,7 +106,7 @@ impl ControllerRequest for DeleteUserRequest {
 }
 
 impl ControllerRequest for CreateTokenRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<CreateTokenResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let created = controller.change(move |now| {
             let decision = create_token(now.image, &self)?;
             Ok(decision.map(|token| describe_token(&self.name, &token)))
@@ -126,7 +125,7 @@ impl ControllerRequest for CreateTokenRequest {
 }
 
 impl ControllerRequest for RevokeTokenRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<RevokeTokenResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let revoked = controller.change(move |now| {
             let decision = revoke_token(now.image, &self.name)?;
             Ok(decision.map(|token| describe_token(&self.name, &token)))

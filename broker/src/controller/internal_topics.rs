@@ -8,10 +8,9 @@ use highwater_protocol::ids::TopicId;
 use highwater_protocol::messages::{
     ConfigEntry, CoordinatorKind, CreateInternalTopicRequest, CreateInternalTopicResponse,
 };
-use highwater_replica::refusal::Refusal;
 
 use super::Controller;
-use crate::controller::client::{ControllerRequest, IsVisible};
+use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 
 /// Size of a batch that has all changes of a coordinator's decision. Smaller frames only change the setting, which has to be
 /// valid, and not what coordinators write: replicas fetch batches of any size.
@@ -21,10 +20,7 @@ const BATCH_BYTES_MAX: u32 = 16 << 20;
 const FRAME_OVERHEAD_BYTES: u32 = 64 << 10;
 
 impl ControllerRequest for CreateInternalTopicRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<CreateInternalTopicResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let coordinators = &controller.settings.coordinators;
         let partitions = match self.kind {
             CoordinatorKind::Group => coordinators.group_partitions,
@@ -36,9 +32,8 @@ impl ControllerRequest for CreateInternalTopicRequest {
             partitions,
             configs: configs(controller.settings.frame_bytes_max),
         };
-        let (partitions, _) = controller
-            .change(move |situation| Ok(create_internal_topic(situation.image, &command)?))
-            .await?;
+        let change = controller.change_image(move |image| create_internal_topic(image, &command));
+        let partitions = change.await?;
         Ok(CreateInternalTopicResponse { partitions })
     }
 

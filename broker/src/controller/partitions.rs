@@ -9,36 +9,28 @@ use highwater_coordination::controller::{self as decide, Elect};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{
-    AlterPartitionRequest, AlterPartitionResponse, ElectLeadersRequest, ElectLeadersResponse,
-    ElectionKind, MoveReason, MoveReplicasRequest, MoveReplicasResponse, ReplicaLogsRequest,
-    ReplicaLogsResponse, TopicPartition,
+    AlterPartitionRequest, ElectLeadersRequest, ElectLeadersResponse, ElectionKind, MoveReason,
+    MoveReplicasRequest, MoveReplicasResponse, ReplicaLogsRequest, ReplicaLogsResponse,
+    TopicPartition,
 };
 use highwater_replica::refusal::Refusal;
 use tracing::{error, info, warn};
 
 use super::Controller;
-use crate::controller::client::ControllerRequest;
+use crate::controller::client::{ControllerRequest, Outcome};
 
 /// Longest time for a replica to report its log end.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ControllerRequest for AlterPartitionRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<AlterPartitionResponse, Refusal> {
-        let (response, _) = controller
-            .change(move |situation| Ok(decide::alter_partition(situation.image, &self)?))
-            .await?;
-        Ok(response)
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let change = controller.change_image(move |image| decide::alter_partition(image, &self));
+        Ok(change.await?)
     }
 }
 
 impl ControllerRequest for MoveReplicasRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<MoveReplicasResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let moves = self.moves.clone();
         let isr_min = controller.topic_settings.isr_min_default();
         let (results, _) = controller
@@ -61,10 +53,7 @@ impl ControllerRequest for MoveReplicasRequest {
 }
 
 impl ControllerRequest for ElectLeadersRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<ElectLeadersResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         controller.term()?;
         let logs = match (self.kind, &self.partitions) {
             (ElectionKind::Unclean, Some(partitions)) => controller.replica_logs(partitions).await,

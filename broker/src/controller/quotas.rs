@@ -6,16 +6,14 @@ use std::sync::Arc;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::controller::quotas::{alter_quotas, checked_quota};
 use highwater_protocol::messages::{AlterQuotasRequest, AlterQuotasResponse};
-use highwater_replica::refusal::Refusal;
 
 use super::Controller;
-use crate::controller::client::{ControllerRequest, IsVisible};
+use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 
 impl ControllerRequest for AlterQuotasRequest {
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<AlterQuotasResponse, Refusal> {
-        let change =
-            controller.change(move |situation| Ok(alter_quotas(situation.image, &self.quotas)?));
-        Ok(change.await?.0)
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
+        let change = controller.change_image(move |image| alter_quotas(image, &self.quotas));
+        Ok(change.await?)
     }
 
     fn is_visible(&self, _: &ClusterImage) -> Option<IsVisible<AlterQuotasResponse>> {

@@ -8,11 +8,10 @@ use highwater_coordination::controller as decide;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{MoveReason, SetReplicasRequest, SetReplicasResponse};
-use highwater_replica::refusal::Refusal;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
-use super::client::{ControllerRequest, IsVisible};
+use super::client::{ControllerRequest, IsVisible, Outcome};
 use super::topics::{known, validated};
 use super::{Controller, now_ms};
 use crate::mutant::{Mutant, is_on};
@@ -41,7 +40,7 @@ impl Controller {
 impl ControllerRequest for SetReplicasRequest {
     const IS_OPTIONAL: bool = true;
 
-    async fn carry_out(self, controller: &Arc<Controller>) -> Result<SetReplicasResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let topic = controller.image().topic(&self.topic).cloned();
         let has_more = |partition: &PartitionImage| partition.replicas.len() > self.replicas.into();
         let drops = topic.is_some_and(|topic| topic.partitions.iter().any(has_more));

@@ -20,7 +20,7 @@ use highwater_replica::topic_settings::WITH_STORED_DEFAULT;
 use tracing::info;
 
 use super::{ChangeError, Controller};
-use crate::controller::client::{ControllerRequest, IsVisible};
+use crate::controller::client::{ControllerRequest, IsVisible, Outcome};
 
 /// The response for a created topic.
 #[derive(Debug, Clone, Copy)]
@@ -227,10 +227,7 @@ fn or_elsewhere<T>(
 }
 
 impl ControllerRequest for CreateTopicsRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<CreateTopicsResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
             let outcome = controller.create_topic(&topic, self.validate_only).await;
@@ -285,10 +282,7 @@ impl ControllerRequest for CreateTopicsRequest {
 }
 
 impl ControllerRequest for DeleteTopicsRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<DeleteTopicsResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let mut topics = Vec::with_capacity(self.topics.len());
         let mut ids = self.ids.into_iter();
         for name in self.topics {
@@ -312,10 +306,7 @@ impl ControllerRequest for DeleteTopicsRequest {
 }
 
 impl ControllerRequest for CreatePartitionsRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<CreatePartitionsResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
             let outcome = controller.add_partitions(&topic, self.validate_only).await;
@@ -356,10 +347,7 @@ impl ControllerRequest for CreatePartitionsRequest {
 }
 
 impl ControllerRequest for AlterConfigsRequest {
-    async fn carry_out(
-        self,
-        controller: &Arc<Controller>,
-    ) -> Result<AlterConfigsResponse, Refusal> {
+    async fn carry_out(self, controller: &Arc<Controller>) -> Outcome<Self> {
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
             let outcome = controller
@@ -409,16 +397,10 @@ fn made<'a, T>(results: &'a [TopicResult], wanted: &'a [T]) -> impl Iterator<Ite
 }
 
 pub(super) fn result(name: String, outcome: Result<(), ChangeError>) -> TopicResult {
-    match outcome {
-        Ok(()) => TopicResult {
-            name,
-            error: ErrorCode::None,
-            message: None,
-        },
-        Err(error) => TopicResult {
-            name,
-            error: error.code(),
-            message: Some(error.to_string()),
-        },
+    let failure = outcome.err();
+    TopicResult {
+        name,
+        error: failure.as_ref().map_or(ErrorCode::None, ChangeError::code),
+        message: failure.map(|error| error.to_string()),
     }
 }

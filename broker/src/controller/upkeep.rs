@@ -73,9 +73,8 @@ impl Controller {
     async fn tick(self: &Arc<Self>, tick: Tick) -> Result<(), ChangeError> {
         let mut next = Some(tick);
         while let Some(tick) = next {
-            let this = Arc::clone(self);
             let (ticked, _) = self
-                .change(move |now| Ok(this.policy.lock().on_tick(now, tick)?))
+                .change_by_policy(move |policy, now| policy.on_tick(now, tick))
                 .await?;
             ticked.events.iter().for_each(log);
             next = ticked.next;

@@ -154,14 +154,7 @@ impl Newcomer {
         if self.seeds.is_empty() {
             return Ok((self.form(), 1));
         }
-        let me = DiscoverResponse {
-            incarnation: self.incarnation,
-            directory: self.directory,
-            cluster_id: None,
-            node_id: None,
-            controller: None,
-            quorum: QuorumGeneration::ZERO,
-        };
+        let me = self.introduction();
         tokio::select! {
             settled = self.find_cluster() => settled,
             never = answer_peers(asked, &me) => match never {},
@@ -179,13 +172,11 @@ impl Newcomer {
         own: &Identity,
     ) -> Result<Identity, FormationError> {
         let me = DiscoverResponse {
-            incarnation: self.incarnation,
-            directory: self.directory,
             // A node that looks for its cluster must learn that it exists, and not form another.
             cluster_id: Some(own.cluster_id),
             node_id: Some(own.node_id),
-            controller: None,
             quorum: own.quorum,
+            ..self.introduction()
         };
         let joining = async {
             loop {
@@ -221,6 +212,18 @@ impl Newcomer {
         let own: Vec<_> = self.listeners.iter().map(own).collect();
         let others = self.seeds.iter().filter(|seed| !own.contains(seed));
         others.cloned().collect()
+    }
+
+    /// The answer to Discover of a node without a cluster.
+    fn introduction(&self) -> DiscoverResponse {
+        DiscoverResponse {
+            incarnation: self.incarnation,
+            directory: self.directory,
+            cluster_id: None,
+            node_id: None,
+            controller: None,
+            quorum: QuorumGeneration::ZERO,
+        }
     }
 
     fn form(&self) -> Identity {

@@ -20,11 +20,8 @@ fn answer_of(
 ) -> Option<DiscoverResponse> {
     Some(DiscoverResponse {
         incarnation,
-        directory: DirectoryId::random(),
         cluster_id,
-        node_id: None,
-        controller: None,
-        quorum: QuorumGeneration::ZERO,
+        ..newcomer(&[]).introduction()
     })
 }
 

@@ -18,13 +18,11 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::cluster::lease::{self, BootTime};
-use crate::controller::client::ControllerClient;
 use crate::controller::millis;
 use crate::membership::stale_copy;
 use crate::resources::spawn;
 use crate::shared::Shared;
 use crate::shared::heartbeats::Wish;
-use crate::shared::readiness::Readiness;
 
 /// Longest time for one attempt to register.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,11 +39,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// # Errors
 /// The cluster refuses this broker, and waiting does not help; or the disk fails.
 pub(crate) async fn register(
-    client: &ControllerClient,
+    shared: &Shared,
     mut request: RegisterBrokerRequest,
-    engine: &Arc<Engine>,
-    readiness: &Readiness,
 ) -> Result<(BrokerEpoch, u64), Refusal> {
+    let (client, engine) = (&shared.controller_client, &shared.engine);
     let mut reported: Option<Instant> = None;
     loop {
         match client.call(request.clone(), REGISTER_TIMEOUT).await {
@@ -69,7 +66,7 @@ pub(crate) async fn register(
                     refusal.message =
                         format!("{}; by the last known metadata, {open}", refusal.message);
                 }
-                readiness.waits_for(&refusal.message);
+                shared.readiness.waits_for(&refusal.message);
                 if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
                     reported = Some(Instant::now());
                     info!(

@@ -27,8 +27,8 @@ use crate::membership::succession::{GivenUp, until_given_up};
 use crate::membership::{death_report, seeds};
 use crate::replication::{self, Replication, follow_metadata};
 use crate::resources::spawn::{self, Threads};
-use crate::server::StartError;
 use crate::server::opening::open_partitions;
+use crate::server::{StartError, blocking_step};
 use crate::shared::Shared;
 use crate::shared::heartbeats::Wish;
 
@@ -98,8 +98,7 @@ impl ClusterTasks {
         self.spawn(async move { watch_quorum(&watching).await });
         let searching = Arc::clone(shared);
         self.spawn(async move { seeds::search(&searching).await });
-        let upkeep = Arc::clone(&shared.controller);
-        self.spawn(async move { upkeep.keep_up().await });
+        self.spawn(Arc::clone(&shared.controller).keep_up());
         let reporting = Arc::clone(shared);
         self.spawn(async move { death_report::run(&reporting).await });
         if shared.identity.stage == Stage::Founding {
@@ -108,7 +107,7 @@ impl ClusterTasks {
             self.run(async move { found(&founding).await }).await??;
         }
         let opening = Arc::clone(shared);
-        let opened = spawn::blocking(move || {
+        let opened = blocking_step(move || {
             let image = Arc::clone(&opening.quorum.applied().image);
             open_partitions(
                 &opening.engine,
@@ -117,21 +116,17 @@ impl ClusterTasks {
                 &opening.readiness,
             )
         });
-        let opened = opened
-            .await
-            .map_err(|_| StartError::Aborted)?
-            .map_err(|source| StartError::Storage {
-                path: shared.config.data_dir.clone(),
-                source,
-            })?;
+        let opened = opened.await?.map_err(|source| StartError::Storage {
+            path: shared.config.data_dir.clone(),
+            source,
+        })?;
         self.register(shared, damaged(&opened)).await?;
 
         let reconcile = replication::reconcile(shared);
         let replication =
             Replication::start(shared, &reconcile, &self.runtime()).map_err(StartError::Thread)?;
         self.replication = Some(replication);
-        let following = Arc::clone(shared);
-        self.spawn(async move { follow_metadata(following, reconcile, opened).await });
+        self.spawn(follow_metadata(Arc::clone(shared), reconcile, opened));
         self.spawn(life::send_heartbeats(Arc::clone(shared)));
         shared.heartbeats.wish(Wish::Serve);
         shared
@@ -155,9 +150,7 @@ impl ClusterTasks {
             .waits_for("registering with the controller");
         let engine = Arc::clone(&shared.engine);
         // This may sync every recovered log.
-        let evidence = spawn::blocking(move || engine.session_evidence())
-            .await
-            .map_err(|_| StartError::Aborted)?;
+        let evidence = blocking_step(move || engine.session_evidence()).await?;
         if let Some(doubt) = &evidence.doubt
             && evidence.last_broker_epoch.is_some()
         {
@@ -180,14 +173,7 @@ impl ClusterTasks {
         let registering = Arc::clone(shared);
         let epoch = self
             .run(async move {
-                let register = |request| {
-                    life::register(
-                        &registering.controller_client,
-                        request,
-                        &registering.engine,
-                        &registering.readiness,
-                    )
-                };
+                let register = |request| life::register(&registering, request);
                 let (epoch, index) = match register(request.clone()).await {
                     Err(refusal)
                         if refusal.code == ErrorCode::NodeRefused
@@ -211,9 +197,8 @@ impl ClusterTasks {
         let engine = Arc::clone(&shared.engine);
         // Before anything is appended, so that a later start attributes the state on disk to this
         // incarnation.
-        spawn::blocking(move || engine.begin_life(epoch))
-            .await
-            .map_err(|_| StartError::Aborted)?
+        blocking_step(move || engine.begin_life(epoch))
+            .await?
             .map_err(|error| StartError::Register(error.to_string()))?;
         // A broker that has been closed must not open again because a setting is lost.
         let closes = shared.identity.is_open_by_default

@@ -10,6 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use highwater_config::BrokerConfig;
 use highwater_coordination::quorum_members::voters_of;
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -91,7 +92,7 @@ impl EmbeddedCluster {
         let starting = planned.into_iter().map(|(config, data_dir)| {
             EmbeddedBroker::launch(config, MetadataVersions::KNOWN, data_dir)
         });
-        let starting = futures_util::future::join_all(starting);
+        let starting = join_all(starting);
         Box::pin(async move {
             let brokers = starting.await.into_iter().collect::<Result<_, _>>()?;
             let cluster = Self { brokers, seeds };
@@ -219,10 +220,8 @@ impl EmbeddedCluster {
     /// [`EmbeddedError`].
     pub async fn restart_all(&mut self) -> Result<(), EmbeddedError> {
         let starting = self.brokers.iter_mut().filter(|broker| !broker.is_up());
-        for started in futures_util::future::join_all(starting.map(EmbeddedBroker::restart)).await {
-            started?;
-        }
-        Ok(())
+        let started = join_all(starting.map(EmbeddedBroker::restart)).await;
+        started.into_iter().collect()
     }
 
     /// Gives a stopped broker another address for its next start. All brokers keep their configured
@@ -263,11 +262,8 @@ impl EmbeddedCluster {
             .brokers
             .into_iter()
             .map(EmbeddedBroker::shutdown_and_keep);
-        let mut directories = Vec::new();
-        for stopped in futures_util::future::join_all(stopping).await {
-            directories.push(stopped?);
-        }
-        Ok(directories)
+        let stopped = join_all(stopping).await;
+        Ok(stopped.into_iter().collect::<Result<_, _>>()?)
     }
 
     /// Shuts all brokers down cleanly, one after the other, and removes their data.
@@ -277,7 +273,7 @@ impl EmbeddedCluster {
     /// nevertheless.
     pub async fn shutdown(self) -> Result<(), EmbeddedError> {
         let stopping = self.brokers.into_iter().map(EmbeddedBroker::shutdown);
-        for stopped in futures_util::future::join_all(stopping).await {
+        for stopped in join_all(stopping).await {
             stopped?;
         }
         Ok(())

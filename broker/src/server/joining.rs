@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use highwater_config::{BrokerConfig, Origins};
-use highwater_protocol::ids::{IncarnationId, NodeId};
+use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{AllocateProducerIdsRequest, Listener};
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_quorum::{Quorum, QuorumOptions, SNAPSHOT_ENTRIES, raft_dir};
@@ -35,10 +35,9 @@ use crate::resources::disk_space::DiskSpace;
 use crate::resources::disk_turns::DiskTurns;
 use crate::resources::machine::{Limits, Machine};
 use crate::resources::quotas::Accounts;
-use crate::resources::spawn;
-use crate::server::StartError;
 use crate::server::cluster_tasks::ClusterTasks;
 use crate::server::opening::{Directory, advertised};
+use crate::server::{StartError, blocking_step};
 use crate::shared::Shared;
 use crate::shared::coordinators::Coordinators;
 use crate::shared::heartbeats::{BrokerEpochCell, Heartbeats};
@@ -74,18 +73,14 @@ impl Joining {
         let mut listeners = vec![advertised(&self.config, self.address)];
         listeners.extend(self.others.iter().cloned());
         let opening = self.config.clone();
-        let directory = spawn::blocking(move || Directory::open(&opening))
-            .await
-            .map_err(|_| StartError::Aborted)??;
-        let directory_id = directory.engine.dir_id();
-        let incarnation = directory.engine.incarnation();
+        let directory = blocking_step(move || Directory::open(&opening)).await??;
         let newcomer = Newcomer {
             seeds: self.config.seeds.clone(),
             node_id: directory
                 .identity
                 .map_or(self.config.node_id, |own| Some(own.node_id)),
-            directory: directory_id,
-            incarnation,
+            directory: directory.engine.dir_id(),
+            incarnation: directory.engine.incarnation(),
             listeners: listeners.clone(),
             metadata_versions: self.metadata_versions.clone(),
             dialing: Dialing::new(self.certificates.clone()),
@@ -122,14 +117,7 @@ impl Joining {
             }
         };
         let tasks = ClusterTasks::start().map_err(StartError::Thread)?;
-        let assembled = self.assemble(
-            &tasks,
-            directory,
-            identity,
-            founders,
-            incarnation,
-            listeners,
-        );
+        let assembled = self.assemble(&tasks, directory, identity, founders, listeners);
         match assembled.await {
             Ok(shared) => Ok(Joined { shared, tasks }),
             Err(error) => {
@@ -145,7 +133,6 @@ impl Joining {
         directory: Directory,
         identity: Identity,
         founders: usize,
-        incarnation: IncarnationId,
         listeners: Vec<Listener>,
     ) -> Result<Arc<Shared>, StartError> {
         let Self {
@@ -162,6 +149,7 @@ impl Joining {
         let audit = Audit::start(&config, Arc::clone(&clock), Arc::clone(&metrics))
             .map_err(StartError::Audit)?;
         let engine = directory.engine;
+        let incarnation = engine.incarnation();
         let runtime = tasks.runtime();
         let addresses = Addresses::new(config.security_mode());
         let dialing = Dialing {
@@ -234,10 +222,7 @@ impl Joining {
             runtime.clone(),
         );
         let controller_client = Arc::new(ControllerClient::new(
-            identity.node_id,
             config.security_mode(),
-            Arc::clone(&quorum),
-            Arc::clone(&peers),
             Arc::clone(&controller),
             Arc::clone(&addresses),
         ));
