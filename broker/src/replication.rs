@@ -15,7 +15,7 @@ use highwater_quorum::Applied;
 use highwater_replica::following::Following;
 use highwater_replica::reconcile::{OpenedPartition, Reconcile, ReconcileDeps};
 use tokio::runtime::Handle;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{error, info};
 
 use self::isr_proposer::IsrProposer;
@@ -35,8 +35,8 @@ const ROLE_THREADS: usize = 16;
 /// The running tasks.
 #[derive(Debug)]
 pub(crate) struct Replication {
-    fetchers: Option<ReplicaFetchers>,
-    stop: CancellationToken,
+    stop: DropGuard,
+    fetchers: ReplicaFetchers,
 }
 
 /// Creates the reconciliation of this broker with the metadata.
@@ -98,27 +98,17 @@ impl Replication {
                 Box::pin(async move { peers.call(node, &request, timeout).await })
             })
         })?;
-        Ok(Self {
-            fetchers: Some(fetchers),
-            stop,
-        })
+        let stop = stop.drop_guard();
+        Ok(Self { stop, fetchers })
     }
 
     /// Ends the tasks after they have finished the current appends.
-    pub(crate) async fn stop(mut self) {
-        self.stop.cancel();
-        if let Some(fetchers) = self.fetchers.take() {
-            let ended = spawn::blocking(move || fetchers.shutdown());
-            if ended.await.is_err() {
-                error!("a task of the fetchers panicked");
-            }
+    pub(crate) async fn stop(self) {
+        let Self { stop, fetchers } = self;
+        drop(stop);
+        if spawn::blocking(move || fetchers.shutdown()).await.is_err() {
+            error!("a task of the fetchers panicked");
         }
-    }
-}
-
-impl Drop for Replication {
-    fn drop(&mut self) {
-        self.stop.cancel();
     }
 }
 

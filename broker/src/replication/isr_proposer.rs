@@ -56,14 +56,6 @@ pub(crate) struct IsrProposer {
     pub(crate) stop: CancellationToken,
 }
 
-impl std::fmt::Debug for IsrProposer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("IsrProposer")
-            .field("node", &self.node)
-            .finish_non_exhaustive()
-    }
-}
-
 // The refusal of a second copy says nothing about the first copy, which may still be applied. So the request
 // is never repeated automatically: the leaders repeat their proposals themselves, and remember that the
 // outcome is unknown.

@@ -23,11 +23,12 @@ use highwater_protocol::ids::{BrokerEpoch, NodeId};
 use highwater_protocol::messages::{FetchRequest, FetchResponse};
 use highwater_replica::following::Following;
 use highwater_transport::RequestError;
-use tokio::runtime::{Handle, Runtime};
-use tokio_util::sync::CancellationToken;
+use tokio::runtime::Handle;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::resources::clock::Clock;
 use crate::resources::disk_space::DiskSpace;
+use crate::resources::spawn::Threads;
 use crate::telemetry::metrics::ReplicationCounters;
 
 mod source;
@@ -63,14 +64,6 @@ pub(crate) struct FetcherDeps {
     pub(crate) replication: ReplicationConfig,
 }
 
-impl std::fmt::Debug for FetcherDeps {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("FetcherDeps")
-            .field("node", &self.node)
-            .finish_non_exhaustive()
-    }
-}
-
 /// State that the tasks share.
 struct Shared {
     deps: FetcherDeps,
@@ -82,8 +75,9 @@ struct Shared {
 /// The running fetchers.
 #[derive(Debug)]
 pub(crate) struct ReplicaFetchers {
-    runtime: Option<Runtime>,
-    stop: CancellationToken,
+    /// Before the threads, so that a drop cancels the tasks first.
+    stop: DropGuard,
+    threads: Threads,
 }
 
 impl ReplicaFetchers {
@@ -95,43 +89,24 @@ impl ReplicaFetchers {
         deps: FetcherDeps,
         transport: impl FnOnce(&Handle) -> FetchCall,
     ) -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(THREADS)
-            .max_blocking_threads(THREADS * 2)
-            .thread_name("hw-replica")
-            .enable_all()
-            .build()?;
+        let threads = Threads::start("hw-replica", THREADS, THREADS * 2)?;
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
-            call: transport(runtime.handle()),
+            call: transport(threads.handle()),
             throttle: Throttle::new(deps.replication.catchup_rate),
             stop: stop.clone(),
             deps,
         });
-        runtime.spawn(run(shared));
-        Ok(Self {
-            runtime: Some(runtime),
-            stop,
-        })
+        threads.handle().spawn(run(shared));
+        let stop = stop.drop_guard();
+        Ok(Self { stop, threads })
     }
 
     /// Ends the tasks after they have finished the current appends. Blocks for a moment, so it must not be
     /// called on a thread that others wait for.
-    pub(crate) fn shutdown(mut self) {
-        self.stop.cancel();
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_timeout(STOP_MAX);
-        }
-    }
-}
-
-impl Drop for ReplicaFetchers {
-    fn drop(&mut self) {
-        self.stop.cancel();
-        if let Some(runtime) = self.runtime.take() {
-            // Dropping a runtime blocks, which must not happen on a thread that others wait for.
-            runtime.shutdown_background();
-        }
+    pub(crate) fn shutdown(self) {
+        drop(self.stop);
+        self.threads.stop_blocking(STOP_MAX);
     }
 }
 

@@ -93,6 +93,13 @@ impl Threads {
             None => Ok(()),
         }
     }
+
+    /// As [`Self::stop`], on a thread that may block.
+    pub(crate) fn stop_blocking(mut self, within: Duration) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_timeout(within);
+        }
+    }
 }
 
 impl Drop for Threads {
