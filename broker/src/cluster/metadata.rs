@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// The published image.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Metadata {
     published: ArcSwap<ClusterImage>,
     index: watch::Sender<u64>,
@@ -27,18 +27,6 @@ pub(crate) struct Metadata {
     leaderships_given_up: watch::Sender<u64>,
     /// When each broker was last fenced without a controlled shutdown.
     failed: Mutex<BTreeMap<NodeId, Instant>>,
-}
-
-impl Default for Metadata {
-    fn default() -> Self {
-        Self {
-            published: ArcSwap::default(),
-            index: watch::channel(0).0,
-            reported: AtomicU64::new(0),
-            leaderships_given_up: watch::channel(0).0,
-            failed: Mutex::default(),
-        }
-    }
 }
 
 impl Metadata {

@@ -120,14 +120,8 @@ impl Peers {
         dialing: Dialing,
         runtime: Handle,
     ) -> Arc<Self> {
-        Self::with_frame_limit(
-            me,
-            cluster,
-            addresses,
-            dialing,
-            runtime,
-            FRAME_BYTES_MAX_DEFAULT,
-        )
+        let dialer = dialer(me, cluster, FRAME_BYTES_MAX_DEFAULT);
+        Self::with_dialer(dialer, addresses, dialing, runtime)
     }
 
     /// As [`Self::new`], but the brokers take this one for a client, and let it use the APIs for clients.
@@ -154,12 +148,8 @@ impl Peers {
         runtime: Handle,
         frame_bytes_max: u32,
     ) -> Arc<Self> {
-        Self::with_dialer(
-            dialer(me, cluster, frame_bytes_max),
-            addresses,
-            dialing,
-            runtime,
-        )
+        let dialer = dialer(me, cluster, frame_bytes_max);
+        Self::with_dialer(dialer, addresses, dialing, runtime)
     }
 
     fn with_dialer(

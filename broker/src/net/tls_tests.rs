@@ -18,6 +18,7 @@ use tempfile::TempDir;
 
 use crate::EmbeddedBroker;
 use crate::access::tests::{audit_of, eventually};
+use crate::cluster::peers::Peers;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 const ONE: NodeId = NodeId::new(1);
@@ -103,6 +104,11 @@ impl Closed {
         dialer.open(&address.to_string().into()).await
     }
 
+    /// Opens a connection that must succeed, without a node in Hello.
+    async fn connect(&self, address: SocketAddr, holder: &Holder) -> Connection {
+        self.open(address, holder, None).await.unwrap()
+    }
+
     /// Opens a connection that must fail.
     async fn refusal(
         &self,
@@ -148,7 +154,7 @@ async fn neither_a_stranger_nor_a_user_speaks_as_a_broker() {
     let (clients, brokers) = (closed.broker.address(), closed.for_brokers());
     let refused = closed.refusal(clients, &alice(), Some(TWO)).await;
     assert_eq!(refused.code(), "NotAuthorized", "{refused}");
-    let user = closed.open(clients, &alice(), None).await.unwrap();
+    let user = closed.connect(clients, &alice()).await;
     let refused = user.call(&joining(Some(TWO)), DEADLINE).await.unwrap_err();
     assert_eq!(refused.code(), "NotAuthorized", "{refused}");
     let discover = DiscoverRequest {
@@ -186,7 +192,7 @@ async fn a_node_speaks_only_for_itself() {
         &refused,
         "the certificate of node 2 is not valid for another node",
     );
-    let newcomer = closed.open(closed.for_brokers(), &two, None).await.unwrap();
+    let newcomer = closed.connect(closed.for_brokers(), &two).await;
     for other in [three, None] {
         let refused = newcomer.call(&joining(other), DEADLINE).await.unwrap_err();
         assert_eq!(refused.code(), "NotAuthorized", "{refused}");
@@ -200,21 +206,17 @@ async fn a_node_speaks_only_for_itself() {
 async fn the_node_of_another_cluster_is_refused() {
     let closed = Closed::start().await;
     let (address, two) = (closed.for_brokers().to_string().into(), Holder::Node(TWO));
+    let refusal = async |pki: &Pki| {
+        let dialer = closed.dialer(Some((pki, &two)), Some(TWO));
+        dialer.open(&address).await.unwrap_err()
+    };
     let (_dir, namesake) = pki("shop");
-    let refused = closed
-        .dialer(Some((&namesake, &two)), Some(TWO))
-        .open(&address)
-        .await;
-    assert_says(&refused.unwrap_err(), "does not trust the authority");
+    assert_says(&refusal(&namesake).await, "does not trust the authority");
     // The same authority, another domain.
     std::fs::write(closed.dir.path().join("ca/domain"), "bank").unwrap();
     let other = Pki::open(closed.dir.path()).unwrap();
     other.issue(&two, &[], end_of(&two, YEAR)).unwrap();
-    let refused = closed
-        .dialer(Some((&other, &two)), Some(TWO))
-        .open(&address)
-        .await;
-    assert_says(&refused.unwrap_err(), "refuses our certificate");
+    assert_says(&refusal(&other).await, "refuses our certificate");
 }
 
 /// The peer at the address of a node must have that node's certificate.
@@ -228,7 +230,7 @@ async fn a_broker_sends_nothing_to_the_wrong_certificate() {
     ] {
         let book = Arc::new(move |_| Some(address.to_string()));
         let runtime = tokio::runtime::Handle::current();
-        let peers = crate::cluster::peers::Peers::new(
+        let peers = Peers::new(
             ONE,
             shared.cluster_id,
             book,
@@ -247,7 +249,7 @@ async fn a_broker_sends_nothing_to_the_wrong_certificate() {
 async fn a_removed_node_is_refused_with_its_valid_certificate() {
     let closed = Closed::start().await;
     let (address, two) = (closed.for_brokers(), Holder::Node(TWO));
-    let newcomer = closed.open(address, &two, None).await.unwrap();
+    let newcomer = closed.connect(address, &two).await;
     newcomer.call(&joining(Some(TWO)), DEADLINE).await.unwrap();
     let node = closed.open(address, &two, Some(TWO)).await.unwrap();
     let probe = RaftProbeRequest {
@@ -306,13 +308,10 @@ async fn a_connection_ends_with_its_certificate() {
     let soon = SystemTime::UNIX_EPOCH
         + Duration::from_secs(highwater_security::tls::now().unsigned_abs() + 5);
     closed.pki.issue(&bob, &[], soon).unwrap();
-    let expiring = closed.open(clients, &bob, None).await.unwrap();
-    let user = closed.open(clients, &alice(), None).await.unwrap();
+    let expiring = closed.connect(clients, &bob).await;
+    let user = closed.connect(clients, &alice()).await;
     let node = closed.open(brokers, &two, Some(TWO)).await.unwrap();
-    let innocent = closed
-        .open(brokers, &Holder::Node(ONE), None)
-        .await
-        .unwrap();
+    let innocent = closed.connect(brokers, &Holder::Node(ONE)).await;
     closed.pki.revoke(&alice()).unwrap();
     closed.pki.revoke(&two).unwrap();
     assert!(closed.broker.running().reload_certificates().unwrap());
@@ -342,14 +341,10 @@ async fn a_stale_revocation_list_lets_nobody_in_again() {
 #[tokio::test]
 async fn logins_by_certificate_are_recorded() {
     let closed = Closed::start().await;
+    closed.connect(closed.broker.address(), &alice()).await;
     closed
-        .open(closed.broker.address(), &alice(), None)
-        .await
-        .unwrap();
-    closed
-        .open(closed.for_brokers(), &Holder::Node(TWO), None)
-        .await
-        .unwrap();
+        .connect(closed.for_brokers(), &Holder::Node(TWO))
+        .await;
     let bob = Holder::User("bob".to_owned());
     closed.pki.issue(&bob, &[], end_of(&bob, YEAR)).unwrap();
     let stream = tokio::net::TcpStream::connect(closed.broker.admin_address()).await;

@@ -516,15 +516,12 @@ mod tests {
     async fn one_address_cannot_reserve_the_whole_budget() {
         let budget = Budget::new(1 << 20, SHARE_PART);
         let (greedy, modest) = (budget.share(), budget.share());
+        let modest_reserves = || budget.resize(&mut Reservation::empty(&modest), 400 << 10);
         let mut first = Reservation::empty(&greedy);
         assert!(budget.resize(&mut first, 500 << 10).is_ok());
         let mut second = Reservation::empty(&greedy);
         assert!(budget.resize(&mut second, 100 << 10).is_err());
-        assert!(
-            budget
-                .resize(&mut Reservation::empty(&modest), 400 << 10)
-                .is_ok()
-        );
+        assert!(modest_reserves().is_ok());
         // A connection that waits for its own share takes nothing from other addresses.
         let _overdraft = Arc::clone(&budget.overdraft).acquire_owned().await;
         let waits = budget.reserve(&mut second, 400 << 10);
@@ -532,11 +529,7 @@ mod tests {
             () = waits => panic!("the share is used up"),
             () = tokio::task::yield_now() => {}
         }
-        assert!(
-            budget
-                .resize(&mut Reservation::empty(&modest), 400 << 10)
-                .is_ok()
-        );
+        assert!(modest_reserves().is_ok());
         drop(first);
         assert!(budget.resize(&mut second, 100 << 10).is_ok());
     }

@@ -15,9 +15,10 @@ use crate::cluster::lease::{BootTime, Lease};
 use crate::cluster::metadata::Metadata;
 
 /// What the broker asks of the controller in its heartbeats.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Wish {
     /// Stay fenced: the broker is not ready yet.
+    #[default]
     Wait,
     /// Be unfenced: the broker is ready to lead.
     Serve,
@@ -45,7 +46,7 @@ struct Answered {
 }
 
 /// The state of the heartbeats, whose answers renew the lease.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Heartbeats {
     wish: watch::Sender<Wish>,
     standing: watch::Sender<Standing>,
@@ -53,18 +54,6 @@ pub(crate) struct Heartbeats {
     nudge: Notify,
     /// The offline replicas when [`Self::nudge_about`] last triggered a heartbeat.
     offline: Mutex<Vec<PartitionsOfTopic>>,
-}
-
-impl Default for Heartbeats {
-    fn default() -> Self {
-        Self {
-            wish: watch::channel(Wish::Wait).0,
-            standing: watch::channel(Standing::default()).0,
-            answered: watch::channel(None).0,
-            nudge: Notify::new(),
-            offline: Mutex::default(),
-        }
-    }
 }
 
 impl Heartbeats {

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 /// The phase of a broker.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Opening the data directory.
+    #[default]
     Starting,
     /// Finding its cluster, or waiting to be admitted.
     Joining { waits_for: String },
@@ -24,18 +25,12 @@ pub(crate) enum Phase {
 }
 
 /// The current phase, which several tasks share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Readiness {
     phase: Mutex<Phase>,
 }
 
 impl Readiness {
-    pub(crate) fn new() -> Self {
-        Self {
-            phase: Mutex::new(Phase::Starting),
-        }
-    }
-
     pub(crate) fn set(&self, phase: Phase) {
         *self.phase.lock() = phase;
     }
@@ -53,14 +48,8 @@ impl Readiness {
 }
 
 /// How far the start of a broker is. Its text names no addresses, so strangers may see it.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct StartProgress(pub(crate) Arc<Readiness>);
-
-impl Default for StartProgress {
-    fn default() -> Self {
-        Self(Arc::new(Readiness::new()))
-    }
-}
 
 impl fmt::Display for StartProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

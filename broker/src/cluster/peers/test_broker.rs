@@ -73,20 +73,9 @@ impl TestBroker {
                 };
                 let Ok((stream, _)) = accepted else { continue };
                 connections.fetch_add(1, Ordering::SeqCst);
-                let serving = serve(
-                    stream,
-                    node,
-                    cluster,
-                    Arc::clone(&handler),
-                    Arc::clone(&hellos),
-                );
-                let stop = stop.clone();
-                tokio::spawn(async move {
-                    tokio::select! {
-                        () = serving => {}
-                        () = stop.cancelled() => {}
-                    }
-                });
+                let (handler, hellos) = (Arc::clone(&handler), Arc::clone(&hellos));
+                let serving = serve(stream, node, cluster, handler, hellos);
+                tokio::spawn(stop.clone().run_until_cancelled_owned(serving));
             }
         });
         broker

@@ -1,8 +1,9 @@
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::frame::{decode_body, encode_error_response};
+use highwater_protocol::frame::{RequestHeader, decode_body, encode_error_response};
 use highwater_protocol::ids::{PartitionId, ProducerEpoch, ProducerId};
 use highwater_protocol::messages::{
     ProducerIdentity, RaftProbeRequest, RaftProbeResponse, VerifyTransactionRequest,
@@ -11,7 +12,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::transaction_record::TransactionVersion;
 use tokio::sync::{Notify, Semaphore};
 
-use super::test_broker::{TestBroker, answer};
+use super::test_broker::{Handling, TestBroker, answer};
 use super::*;
 
 const ME: NodeId = NodeId::new(1);
@@ -35,14 +36,28 @@ fn echo(request: &RaftProbeRequest) -> RaftProbeResponse {
     }
 }
 
-async fn echoing(cluster: ClusterId) -> TestBroker {
-    TestBroker::start(OTHER, cluster, |header, input| {
-        Box::pin(async move {
-            let request = decode_body(input, header.version).expect("a probe");
-            answer(header, &echo(&request))
-        })
+/// The handler that answers every probe at once.
+fn echo_probes(header: RequestHeader, input: Decoder) -> Handling {
+    Box::pin(async move {
+        let request = decode_body(input, header.version).expect("a probe");
+        answer(header, &echo(&request))
     })
-    .await
+}
+
+async fn echoing(cluster: ClusterId) -> TestBroker {
+    TestBroker::start(OTHER, cluster, echo_probes).await
+}
+
+/// The error of a probe that must fail.
+async fn failure(peers: &Peers, number: u32) -> RequestError {
+    let answer = peers.call(OTHER, &probe(number), PATIENCE).await;
+    answer.expect_err("the probe fails")
+}
+
+/// Sends a probe, which must get its own answer.
+async fn assert_echoed(peers: &Peers, number: u32) {
+    let response = peers.call(OTHER, &probe(number), PATIENCE).await;
+    assert_eq!(response.expect("an answer").term, u64::from(number));
 }
 
 fn peers_at(cluster: ClusterId, address: std::net::SocketAddr) -> Arc<Peers> {
@@ -83,13 +98,7 @@ async fn answers_reach_their_requests_in_any_order_over_one_connection() {
     })
     .await;
     let peers = peers_at(cluster, broker.address);
-    let calls = (0..100).map(|number| {
-        let peers = Arc::clone(&peers);
-        async move {
-            let response = peers.call(OTHER, &probe(number), PATIENCE).await;
-            assert_eq!(response.expect("an answer").term, u64::from(number));
-        }
-    });
+    let calls = (0..100).map(|number| assert_echoed(&peers, number));
     futures_util::future::join_all(calls).await;
     assert_eq!(broker.connections(), 1);
 }
@@ -149,7 +158,7 @@ async fn a_node_that_is_not_the_wanted_one_gets_nothing_but_hello() {
     let cluster = ClusterId::random();
     let asked = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&asked);
-    let count = move |_, _| -> super::test_broker::Handling {
+    let count = move |_, _| -> Handling {
         counter.fetch_add(1, Ordering::SeqCst);
         Box::pin(async { None })
     };
@@ -157,8 +166,7 @@ async fn a_node_that_is_not_the_wanted_one_gets_nothing_but_hello() {
     let wrong_cluster = TestBroker::start(OTHER, ClusterId::random(), count).await;
     for broker in [&wrong_node, &wrong_cluster] {
         let peers = peers_at(cluster, broker.address);
-        let error = peers.call(OTHER, &probe(0), PATIENCE).await;
-        let error = error.expect_err("it is somebody else");
+        let error = failure(&peers, 0).await;
         let is_refused = matches!(
             error,
             RequestError::Connect(
@@ -203,8 +211,7 @@ async fn a_late_answer_is_not_taken_for_another_ones() {
     release.notify_one();
     late_is_sent.notified().await;
     for number in 2..10 {
-        let response = peers.call(OTHER, &probe(number), PATIENCE).await;
-        assert_eq!(response.expect("an answer").term, u64::from(number));
+        assert_echoed(&peers, number).await;
     }
     assert_eq!(broker.connections(), 1);
 }
@@ -245,12 +252,7 @@ async fn a_lost_connection_fails_its_calls_and_is_opened_again() {
         listener.is_some()
     })
     .await;
-    let again = TestBroker::on(listener.expect("bound"), OTHER, cluster, |header, input| {
-        Box::pin(async move {
-            let request = decode_body(input, header.version).expect("a probe");
-            answer(header, &echo(&request))
-        })
-    });
+    let again = TestBroker::on(listener.expect("bound"), OTHER, cluster, echo_probes);
     let deadline = Instant::now() + PATIENCE;
     while peers.call(OTHER, &probe(1), PATIENCE).await.is_err() {
         assert!(Instant::now() < deadline, "it is never connected again");
@@ -274,8 +276,7 @@ async fn bytes_that_are_no_answer_end_the_connection() {
         })
         .await;
         let peers = peers_at(cluster, broker.address);
-        let error = peers.call(OTHER, &probe(1), PATIENCE).await;
-        let error = error.expect_err("garbage");
+        let error = failure(&peers, 1).await;
         assert!(
             matches!(error, RequestError::ConnectionLost { .. }),
             "{error}"
@@ -337,15 +338,12 @@ async fn a_node_that_is_down_fails_at_once_and_is_not_stormed() {
     });
     let peers = peers_at(cluster, address);
     let started = Instant::now();
-    let mut calls = 0u32;
-    while calls < 2_000 {
-        let error = peers.call(OTHER, &probe(1), PATIENCE).await;
-        let error = error.expect_err("nobody is there");
+    for _ in 0..2_000 {
+        let error = failure(&peers, 1).await;
         assert!(
             matches!(error, RequestError::Connect(ConnectError::Io { .. })),
             "{error}"
         );
-        calls += 1;
     }
     // One attempt at the start, and at most one after each pause.
     let pauses = started.elapsed().as_millis() / BACKOFF_MIN.as_millis();
@@ -354,8 +352,7 @@ async fn a_node_that_is_down_fails_at_once_and_is_not_stormed() {
 
     let nobody: AddressBook = Arc::new(|_| None);
     let peers = Peers::new(ME, cluster, nobody, Dialing::default(), Handle::current());
-    let error = peers.call(OTHER, &probe(1), PATIENCE).await;
-    let error = error.expect_err("nobody is there");
+    let error = failure(&peers, 1).await;
     assert!(
         matches!(
             error,

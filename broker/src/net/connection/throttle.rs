@@ -168,18 +168,12 @@ impl Throttle {
     fn follow(&mut self, shared: &Shared, peer: &mut Peer) -> Result<Duration, Refusal> {
         let image = shared.metadata.published().load();
         let quotas = image.security().quotas();
+        let known = self.known.as_ref();
         let is_same_caller = self.had_name == peer.client.is_some()
-            && self
-                .known
-                .as_ref()
-                .is_some_and(|(_, caller)| Arc::ptr_eq(caller, &peer.caller));
+            && known.is_some_and(|(_, caller)| Arc::ptr_eq(caller, &peer.caller));
         // Hello is small, and may come from a broker.
         if peer.client.is_none() && peer.kafka_listener.is_none()
-            || is_same_caller
-                && self
-                    .known
-                    .as_ref()
-                    .is_some_and(|(known, _)| Arc::ptr_eq(known, quotas))
+            || is_same_caller && known.is_some_and(|(known, _)| Arc::ptr_eq(known, quotas))
         {
             return Ok(Duration::ZERO);
         }
