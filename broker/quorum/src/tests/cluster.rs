@@ -14,6 +14,7 @@ use highwater_protocol::frame::{
 };
 use highwater_protocol::ids::{ClusterId, NodeId, QuorumGeneration, TopicId, TopicName};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
+use highwater_protocol::messages::{RaftBallot, RaftLogId, RaftVoteRequest};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::refusal::Refusal;
@@ -118,6 +119,28 @@ pub(super) fn topic(number: u32) -> MetadataRecord {
     }
 }
 
+/// The request for a vote of a candidate whose log is longer than any other. Its last entry is from `last_leader`.
+pub(super) fn candidacy(
+    voter: u32,
+    candidate: u32,
+    term: u64,
+    (last_leader, last_term): (u32, u64),
+) -> RaftVoteRequest {
+    RaftVoteRequest {
+        target: node(voter),
+        ballot: RaftBallot {
+            term,
+            node: node(candidate),
+            committed: false,
+        },
+        last: Some(RaftLogId {
+            term: last_term,
+            node: node(last_leader),
+            index: 1 << 30,
+        }),
+    }
+}
+
 /// Whether this topic is in the image.
 pub(super) fn has_topic(applied: &Applied, number: u32) -> bool {
     applied.image.topic(&format!("topic-{number}")).is_some()
@@ -139,12 +162,10 @@ impl Cluster {
     /// A cluster with the voters 1 to `voters`.
     pub(super) async fn of(voters: u32) -> Self {
         let mut cluster = Self::new();
-        cluster.start(1).await;
-        cluster.quorum(1).form("127.0.0.1", 1).await.unwrap();
+        cluster.form().await;
         cluster.leader().await;
         for id in 2..=voters {
-            cluster.start(id).await;
-            cluster.add_learner(id).await;
+            cluster.join(id).await;
         }
         cluster.set_voters(1..=voters).await;
         cluster
@@ -154,8 +175,7 @@ impl Cluster {
     pub(super) async fn purged(topics: u32) -> Self {
         let mut cluster = Self::new();
         cluster.snapshot_entries = 20;
-        cluster.start(1).await;
-        cluster.quorum(1).form("127.0.0.1", 1).await.unwrap();
+        cluster.form().await;
         for number in 0..topics {
             cluster.propose(number).await;
         }
@@ -218,6 +238,23 @@ impl Cluster {
         self.nodes.insert(id, started);
     }
 
+    /// Starts node 1 as the only voter of a new quorum.
+    pub(super) async fn form(&mut self) {
+        self.start(1).await;
+        self.quorum(1).form("127.0.0.1", 1).await.unwrap();
+    }
+
+    /// Starts a node, and adds it as a learner.
+    pub(super) async fn join(&mut self, id: u32) {
+        self.start(id).await;
+        self.add_learner(id).await;
+    }
+
+    pub(super) async fn restart(&mut self, id: u32) {
+        self.stop(id).await;
+        self.start(id).await;
+    }
+
     /// Disconnects and stops a node. Its directory is kept.
     pub(super) async fn stop(&mut self, id: u32) {
         let stopped = self.nodes.remove(&node(id)).unwrap();
@@ -262,26 +299,23 @@ impl Cluster {
     }
 
     pub(super) async fn leader_other_than(&self, not: u32) -> (u32, u64) {
-        let mut found = None;
         let deadline = Instant::now() + PATIENCE;
-        while found.is_none() {
+        loop {
             assert!(
                 Instant::now() < deadline,
                 "there is no leader: {:#?}",
                 self.states()
             );
             tokio::time::sleep(Duration::from_millis(5)).await;
-            found = self
-                .nodes
-                .iter()
-                .filter(|(id, _)| id.get() != not)
-                .filter_map(|(id, node)| {
-                    let term = *node.quorum.watch_leadership().borrow();
-                    Some((id.get(), term?))
-                })
-                .max_by_key(|(_, term)| *term);
+            let others = self.nodes.iter().filter(|(id, _)| id.get() != not);
+            let leaders = others.filter_map(|(id, node)| {
+                let term = *node.quorum.watch_leadership().borrow();
+                Some((id.get(), term?))
+            });
+            if let Some(found) = leaders.max_by_key(|(_, term)| *term) {
+                return found;
+            }
         }
-        found.unwrap()
     }
 
     /// Proposes to the current leader until the change is applied. Returns the leader and its term.
@@ -296,6 +330,12 @@ impl Cluster {
                 Err(error) => assert!(Instant::now() < deadline, "{error}"),
             }
         }
+    }
+
+    /// Proposes a topic, and waits until each of these nodes has applied it.
+    pub(super) async fn replicate(&self, ids: impl IntoIterator<Item = u32>, number: u32) {
+        self.propose(number).await;
+        self.all_have(ids, number).await;
     }
 
     pub(super) async fn add_learner(&self, id: u32) {

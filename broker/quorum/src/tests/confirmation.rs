@@ -20,8 +20,7 @@ async fn confirmed_leader(cluster: &Cluster) -> u32 {
 async fn only_responses_after_the_question_confirm_a_leader() {
     let mut cluster = Cluster::of(3).await;
     // A learner goes on responding, and does not count.
-    cluster.start(4).await;
-    cluster.add_learner(4).await;
+    cluster.join(4).await;
     let leader = confirmed_leader(&cluster).await;
     let others = || (1..=3).filter(|voter| *voter != leader);
     for voter in others() {

@@ -2,25 +2,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::messages::{
-    RaftAppendRequest, RaftBallot, RaftLogId, RaftProbeRequest, RaftRecords, RaftVoteRequest,
-};
+use highwater_protocol::ids::{MetadataVersion, TopicId};
+use highwater_protocol::messages::{RaftAppendRequest, RaftBallot, RaftProbeRequest, RaftRecords};
+use highwater_protocol::metadata_record::MetadataRecord;
 use tokio::time::Instant;
 
-use super::cluster::{Cluster, ELECTION_TIMEOUT, PATIENCE, has_topic, node, topic, until};
+use super::cluster::{
+    Cluster, ELECTION_TIMEOUT, PATIENCE, candidacy, has_topic, node, topic, until,
+};
 use crate::ProposeError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_leads_decides_and_remembers() {
     let mut cluster = Cluster::of(1).await;
     let (_, first) = cluster.propose(1).await;
-    cluster
-        .quorum(1)
-        .confirm_leadership(Duration::ZERO)
-        .await
-        .unwrap();
-    cluster.stop(1).await;
-    cluster.start(1).await;
+    let confirmed = cluster.quorum(1).confirm_leadership(Duration::ZERO).await;
+    confirmed.unwrap();
+    cluster.restart(1).await;
     // Checked before there is a leader: the committed change must be visible at once.
     assert!(has_topic(&cluster.quorum(1).applied(), 1));
     let (_, term) = cluster.leader().await;
@@ -98,8 +96,7 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     tokio::time::sleep_until(quiet).await;
     cluster.heal();
     cluster.all_have([follower], 1).await;
-    cluster.propose(2).await;
-    cluster.all_have(1..=3, 2).await;
+    cluster.replicate(1..=3, 2).await;
     assert_eq!(cluster.leader().await, (leader, term));
     assert_eq!(cluster.quorum(follower).leader(), Some(node(leader)));
 }
@@ -142,8 +139,7 @@ async fn a_voter_gives_the_candidate_time_to_win() {
 /// so that the voter had to stand itself.
 async fn candidates_are_given_time() -> bool {
     let mut cluster = Cluster::of(3).await;
-    cluster.propose(1).await;
-    cluster.all_have(1..=3, 1).await;
+    cluster.replicate(1..=3, 1).await;
     let (leader, term) = cluster.leader().await;
     let mut others = (1..=3).filter(|id| *id != leader);
     let (voter, candidate) = (others.next().unwrap(), others.next().unwrap());
@@ -158,20 +154,7 @@ async fn candidates_are_given_time() -> bool {
     let mut last_vote = Instant::now();
     // Without a new vote the voter stands within one and a half election timeouts.
     for term in term + 1..term + 50 {
-        let ballot = RaftBallot {
-            term,
-            node: node(candidate),
-            committed: false,
-        };
-        let request = RaftVoteRequest {
-            target: node(voter),
-            ballot,
-            last: Some(RaftLogId {
-                term,
-                node: node(candidate),
-                index: 1 << 30,
-            }),
-        };
+        let request = candidacy(voter, candidate, term, (candidate, term));
         let since = last_vote;
         last_vote = Instant::now();
         let answer = cluster.quorum(voter).on_vote(request).await.unwrap();
@@ -240,10 +223,8 @@ async fn an_entry_is_applied_completely_or_not_at_all() {
     let quorum = cluster.quorum(1);
     let (_, term) = cluster.leader().await;
     let mut second = topic(1);
-    if let highwater_protocol::metadata_record::MetadataRecord::TopicCreated { id, .. } =
-        &mut second
-    {
-        *id = highwater_protocol::ids::TopicId::from_bytes([9; 16]);
+    if let MetadataRecord::TopicCreated { id, .. } = &mut second {
+        *id = TopicId::from_bytes([9; 16]);
     }
     let error = quorum.propose(term, &[topic(1), second.clone()]).await;
     assert!(matches!(error, Err(ProposeError::Contradiction(_))));
@@ -299,15 +280,12 @@ async fn nothing_is_decided_while_the_outcome_of_an_abandoned_change_is_unknown(
     cluster.start(other).await;
     // The abandoned change is in the leader's log, and is made before any other.
     cluster.all_have([1, 2], 1).await;
-    cluster.propose(2).await;
-    cluster.all_have([1, 2], 2).await;
+    cluster.replicate([1, 2], 2).await;
     assert!(quorum.doubts.watch().borrow().is_empty());
 }
 
-fn encoded(record: &highwater_protocol::metadata_record::MetadataRecord) -> bytes::Bytes {
-    record
-        .encode(highwater_protocol::ids::MetadataVersion::FIRST)
-        .unwrap()
+fn encoded(record: &MetadataRecord) -> bytes::Bytes {
+    record.encode(MetadataVersion::FIRST).unwrap()
 }
 
 /// Anyone who can reach the port can claim in Hello to be a certain voter.
@@ -322,29 +300,21 @@ async fn messages_in_the_name_of_another_voter_do_not_depose_the_leader() {
         (others[0], others[1]),
         (others[0], leader),
     ] {
-        let ballot = |committed| RaftBallot {
+        let ballot = RaftBallot {
             term: term + 5,
             node: node(name),
-            committed,
+            committed: true,
         };
         let claim = RaftAppendRequest {
             target: node(target),
-            ballot: ballot(true),
+            ballot,
             previous: None,
             entries: Vec::new(),
             commit: None,
         };
         let refused = cluster.quorum(target).on_append(claim).await.unwrap_err();
         assert_eq!(refused.code, ErrorCode::NodeRefused, "{refused:?}");
-        let candidate = RaftVoteRequest {
-            target: node(target),
-            ballot: ballot(false),
-            last: Some(RaftLogId {
-                term,
-                node: node(leader),
-                index: 1 << 30,
-            }),
-        };
+        let candidate = candidacy(target, name, term + 5, (leader, term));
         let answer = cluster.quorum(target).on_vote(candidate).await.unwrap();
         assert!(!answer.granted);
     }

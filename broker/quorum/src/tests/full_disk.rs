@@ -57,8 +57,7 @@ async fn a_snapshot_waits_for_space_while_the_leader_goes_on() {
     let Some((raft, _disk)) = on_small_disk(&mut cluster, 1) else {
         return;
     };
-    cluster.start(1).await;
-    cluster.quorum(1).form("127.0.0.1", 1).await.unwrap();
+    cluster.form().await;
     cluster.propose(0).await;
     let filler = Filler::fill(&raft, 0);
     for number in 1..100 {
@@ -87,8 +86,7 @@ async fn a_follower_takes_a_snapshot_as_soon_as_there_is_space() {
     };
     // Enough space for a vote, but not for the snapshot.
     let filler = Filler::fill(&raft, 3);
-    cluster.start(2).await;
-    cluster.add_learner(2).await;
+    cluster.join(2).await;
     until("the vote is stored", || raft.join("vote").exists()).await;
     for number in 300..330 {
         cluster.propose(number).await;
@@ -121,11 +119,9 @@ async fn a_leader_whose_disk_is_full_is_replaced_and_gives_up_soon() {
     let Some(_disk) = SmallDisk::mount(&dir, 64) else {
         return;
     };
-    cluster.start(1).await;
-    cluster.quorum(1).form("127.0.0.1", 1).await.unwrap();
+    cluster.form().await;
     for id in 2..=3 {
-        cluster.start(id).await;
-        cluster.add_learner(id).await;
+        cluster.join(id).await;
     }
     cluster.set_voters(1..=3).await;
     let (leader, term) = cluster.leader().await;
@@ -150,8 +146,7 @@ async fn a_leader_whose_disk_is_full_is_replaced_and_gives_up_soon() {
     assert_eq!(*cluster.quorum(1).watch_leadership().borrow(), None);
     assert_ne!(cluster.quorum(1).leader(), Some(super::cluster::node(1)));
     cluster.leader_other_than(1).await;
-    cluster.propose(1000).await;
-    cluster.all_have([2, 3], 1000).await;
+    cluster.replicate([2, 3], 1000).await;
     filler.remove();
     cluster.all_have([1], 1000).await;
     assert!(cluster.quorum(1).watch_failure().borrow().is_none());

@@ -133,8 +133,7 @@ async fn invalid_messages_are_rejected_and_the_node_continues() {
     });
     let told = quorum.on_append(late).await.unwrap();
     assert_eq!(told.outcome, RaftAppendOutcome::HigherBallot);
-    cluster.propose(2).await;
-    cluster.all_have([1], 2).await;
+    cluster.replicate([1], 2).await;
     cluster.stop(1).await;
 }
 
@@ -173,7 +172,6 @@ async fn a_damaged_snapshot_is_rejected_and_the_node_continues() {
     }
     assert!(quorum.watch_failure().borrow().is_none());
     quorum.form("127.0.0.1", 1).await.unwrap();
-    cluster.propose(2).await;
-    cluster.all_have([1], 2).await;
+    cluster.replicate([1], 2).await;
     cluster.stop(1).await;
 }

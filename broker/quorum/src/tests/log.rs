@@ -1,5 +1,6 @@
 //! The log store after restarts, failures and damage.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -47,6 +48,27 @@ fn open(disk: &Arc<SimDisk>) -> Result<LogStore, LogStoreError> {
     LogStore::open(&engine, dir(), (NodeId::new(7), QuorumGeneration::ZERO))
 }
 
+/// A store on a new disk, with a vote in this term.
+async fn voted_in(term: u64) -> (Arc<SimDisk>, LogStore) {
+    let disk = Arc::new(SimDisk::new());
+    let mut store = open(&disk).unwrap();
+    store.save_vote(&Vote::new(term, 1)).await.unwrap();
+    (disk, store)
+}
+
+/// The disk of a closed store with a vote and one entry, both of term 5.
+async fn disk_with_one_entry() -> Arc<SimDisk> {
+    let (disk, mut store) = voted_in(5).await;
+    append(&mut store, 5, 0..1).await;
+    store.close().await;
+    disk
+}
+
+async fn append(store: &mut LogStore, term: u64, indexes: Range<u64>) {
+    let entries: Vec<_> = indexes.map(|index| entry(term, index)).collect();
+    store.blocking_append(entries).await.unwrap();
+}
+
 async fn all(store: &mut LogStore) -> Vec<LogId> {
     let entries = store.try_get_log_entries(..).await.unwrap();
     entries.iter().map(|entry| entry.log_id).collect()
@@ -55,17 +77,11 @@ async fn all(store: &mut LogStore) -> Vec<LogId> {
 #[tokio::test]
 async fn acknowledged_writes_survive_a_power_loss() {
     for seed in 0..20 {
-        let disk = Arc::new(SimDisk::new());
-        let mut store = open(&disk).unwrap();
-        store.save_vote(&Vote::new(1, 1)).await.unwrap();
-        let entries = (0..10).map(|index| entry(1, index));
-        store.blocking_append(entries).await.unwrap();
+        let (disk, mut store) = voted_in(1).await;
+        append(&mut store, 1, 0..10).await;
         store.truncate(log_id(1, 7)).await.unwrap();
         store.save_vote(&Vote::new_committed(2, 1)).await.unwrap();
-        store
-            .blocking_append([entry(2, 7), entry(2, 8)])
-            .await
-            .unwrap();
+        append(&mut store, 2, 7..9).await;
         store.purge(log_id(1, 3)).await.unwrap();
         store.close().await;
         drop(store);
@@ -92,13 +108,8 @@ async fn acknowledged_writes_survive_a_power_loss() {
 async fn a_power_loss_at_any_step_leaves_a_prefix_with_all_acknowledged_writes() {
     let mut steps = 0;
     for step in 0.. {
-        let disk = Arc::new(SimDisk::new());
-        let mut store = open(&disk).unwrap();
-        store.save_vote(&Vote::new(1, 1)).await.unwrap();
-        store
-            .blocking_append([entry(1, 0), entry(1, 1)])
-            .await
-            .unwrap();
+        let (disk, mut store) = voted_in(1).await;
+        append(&mut store, 1, 0..2).await;
         disk.lose_power_at(disk.operations() + step);
         let mut acknowledged = vec![log_id(1, 1)];
         let mut voted = Vote::new(1, 1);
@@ -141,7 +152,7 @@ async fn a_power_loss_at_any_step_leaves_a_prefix_with_all_acknowledged_writes()
         // The log accepts new entries.
         let next = state.last_log_id.next_index();
         store.save_vote(&Vote::new(3, 1)).await.unwrap();
-        store.blocking_append([entry(3, next)]).await.unwrap();
+        append(&mut store, 3, next..next + 1).await;
         store.close().await;
         steps = step;
         if outcome.is_ok() {
@@ -153,10 +164,8 @@ async fn a_power_loss_at_any_step_leaves_a_prefix_with_all_acknowledged_writes()
 
 #[tokio::test]
 async fn after_a_failed_sync_nothing_is_written_any_more() {
-    let disk = Arc::new(SimDisk::new());
-    let mut store = open(&disk).unwrap();
-    store.save_vote(&Vote::new(1, 1)).await.unwrap();
-    store.blocking_append([entry(1, 0)]).await.unwrap();
+    let (disk, mut store) = voted_in(1).await;
+    append(&mut store, 1, 0..1).await;
     disk.fail_sync_after(0);
     assert!(store.blocking_append([entry(1, 1)]).await.is_err());
     assert!(store.save_vote(&Vote::new(2, 1)).await.is_err());
@@ -167,12 +176,7 @@ async fn after_a_failed_sync_nothing_is_written_any_more() {
 
 #[tokio::test]
 async fn a_node_that_lost_its_log_or_its_vote_does_not_start() {
-    let disk = Arc::new(SimDisk::new());
-    let mut store = open(&disk).unwrap();
-    store.save_vote(&Vote::new(5, 1)).await.unwrap();
-    store.blocking_append([entry(5, 0)]).await.unwrap();
-    store.close().await;
-    drop(store);
+    let disk = disk_with_one_entry().await;
     disk.remove_file(&dir().join("vote")).unwrap();
     let error = open(&disk).expect_err("a log without a vote");
     assert!(matches!(error, LogStoreError::Lost(_)), "{error}");
@@ -195,12 +199,7 @@ async fn a_node_that_lost_its_log_or_its_vote_does_not_start() {
 /// No bit flip turns an entry into another valid entry.
 #[tokio::test]
 async fn a_flipped_bit_of_an_entry_is_found_when_it_is_read() {
-    let disk = Arc::new(SimDisk::new());
-    let mut store = open(&disk).unwrap();
-    store.save_vote(&Vote::new(5, 1)).await.unwrap();
-    store.blocking_append([entry(5, 0)]).await.unwrap();
-    store.close().await;
-    drop(store);
+    let disk = disk_with_one_entry().await;
     let log = Path::new("/data").join(raft_partition(QuorumGeneration::ZERO).dir_name());
     let names = disk.list(&log).unwrap();
     let segment = names.iter().find(|entry| entry.name.ends_with(".log"));
@@ -226,23 +225,16 @@ async fn a_flipped_bit_of_an_entry_is_found_when_it_is_read() {
 
 #[tokio::test]
 async fn terms_beyond_what_a_batch_can_carry_are_refused() {
-    let disk = Arc::new(SimDisk::new());
-    let mut store = open(&disk).unwrap();
     let term = u64::from(u32::MAX);
-    store.save_vote(&Vote::new(term, 1)).await.unwrap();
+    let (_disk, mut store) = voted_in(term).await;
     assert!(store.blocking_append([entry(term, 0)]).await.is_err());
     store.close().await;
 }
 
 #[tokio::test]
 async fn the_commit_index_is_known_after_a_restart() {
-    let disk = Arc::new(SimDisk::new());
-    let mut store = open(&disk).unwrap();
-    store.save_vote(&Vote::new(1, 1)).await.unwrap();
-    store
-        .blocking_append((0..5).map(|index| entry(1, index)))
-        .await
-        .unwrap();
+    let (disk, mut store) = voted_in(1).await;
+    append(&mut store, 1, 0..5).await;
     for index in 0..4 {
         store.save_committed(Some(log_id(1, index))).await.unwrap();
     }

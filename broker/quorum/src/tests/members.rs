@@ -11,8 +11,7 @@ async fn a_quorum_grows_from_one_to_three_and_shrinks_again() {
     let mut cluster = Cluster::of(1).await;
     cluster.propose(1).await;
     for id in 2..=3 {
-        cluster.start(id).await;
-        cluster.add_learner(id).await;
+        cluster.join(id).await;
         cluster.add_learner(id).await;
     }
     cluster.all_have(1..=3, 1).await;
@@ -31,8 +30,7 @@ async fn a_quorum_grows_from_one_to_three_and_shrinks_again() {
 
     cluster.set_voters(1..=3).await;
     cluster.set_voters(1..=3).await;
-    cluster.propose(2).await;
-    cluster.all_have(1..=3, 2).await;
+    cluster.replicate(1..=3, 2).await;
     until("all know the voters", || {
         (1..=3).all(|id| cluster.quorum(id).members().0.len() == 3)
     })
@@ -47,8 +45,7 @@ async fn a_quorum_grows_from_one_to_three_and_shrinks_again() {
     cluster.set_voters(rest.iter().copied()).await;
     let (next, _) = cluster.leader_other_than(leader).await;
     assert!(rest.contains(&next));
-    cluster.propose(3).await;
-    cluster.all_have(1..=3, 3).await;
+    cluster.replicate(1..=3, 3).await;
 
     let error = cluster.quorum(next).remove_node(node(next)).await;
     assert!(matches!(error, Err(ProposeError::Members(_))));
@@ -111,8 +108,7 @@ async fn a_node_that_does_not_store_the_log_gets_no_vote() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_change_of_voters_is_completed() {
     let mut cluster = Cluster::of(1).await;
-    cluster.start(2).await;
-    cluster.add_learner(2).await;
+    cluster.join(2).await;
     let voters = BTreeSet::from([node(1), node(2)]);
     let leader = Arc::clone(cluster.quorum(1));
     until("node 2 keeps up", || leader.keeps_up(node(2))).await;
@@ -126,8 +122,7 @@ async fn an_interrupted_change_of_voters_is_completed() {
         leader.voters_to_come().is_none() && leader.members().0 == voters
     })
     .await;
-    cluster.propose(1).await;
-    cluster.all_have([1, 2], 1).await;
+    cluster.replicate([1, 2], 1).await;
 }
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -147,8 +142,7 @@ fn copy_dir(from: &Path, to: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_lost_its_last_entries_gets_them_again() {
     let mut cluster = Cluster::of(3).await;
-    cluster.propose(1).await;
-    cluster.all_have(1..=3, 1).await;
+    cluster.replicate(1..=3, 1).await;
     let (leader, _) = cluster.leader().await;
     let restored = leader % 3 + 1;
     cluster.stop(restored).await;
@@ -167,7 +161,6 @@ async fn a_follower_that_lost_its_last_entries_gets_them_again() {
     }
     copy_dir(backup.path(), dir);
     cluster.start(restored).await;
-    cluster.propose(6).await;
-    cluster.all_have(1..=3, 6).await;
+    cluster.replicate(1..=3, 6).await;
     assert_eq!(cluster.leader().await.0, leader, "it went on");
 }

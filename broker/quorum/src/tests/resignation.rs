@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use highwater_protocol::messages::{RaftBallot, RaftLogId, RaftResignRequest, RaftVoteRequest};
+use highwater_protocol::messages::RaftResignRequest;
 
-use super::cluster::{Cluster, ELECTION_TIMEOUT, node, until};
+use super::cluster::{Cluster, ELECTION_TIMEOUT, candidacy, node, until};
 
 /// Three voters. The followers, and nodes that are started later, never reach their election timeout. Returns the
 /// leader and its term.
@@ -12,11 +12,9 @@ async fn patient_cluster() -> (Cluster, u32, u64) {
     cluster.all_have(1..=3, 1).await;
     cluster.election_timeout = Duration::from_secs(3600);
     for follower in (1..=3).filter(|id| *id != leader) {
-        cluster.stop(follower).await;
-        cluster.start(follower).await;
+        cluster.restart(follower).await;
     }
-    cluster.propose(2).await;
-    cluster.all_have(1..=3, 2).await;
+    cluster.replicate(1..=3, 2).await;
     let (leader, term) = cluster.leader().await;
     (cluster, leader, term)
 }
@@ -24,14 +22,12 @@ async fn patient_cluster() -> (Cluster, u32, u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_started_again_is_replaced_without_an_election_timeout() {
     let (mut cluster, leader, term) = patient_cluster().await;
-    cluster.stop(leader).await;
-    cluster.start(leader).await;
+    cluster.restart(leader).await;
     cluster.quorum(leader).resign().await;
     let (next, next_term) = cluster.leader().await;
     assert_ne!(next, leader, "it never resumes its term");
     assert_eq!(next_term, term + 1);
-    cluster.propose(3).await;
-    cluster.all_have(1..=3, 3).await;
+    cluster.replicate(1..=3, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,23 +56,10 @@ async fn a_forged_resignation_deposes_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_stands_early_once_the_former_leader_has_voted_in_a_later_term() {
     let (mut cluster, leader, term) = patient_cluster().await;
-    cluster.stop(leader).await;
-    cluster.start(leader).await;
+    cluster.restart(leader).await;
     let mut others = (1..=3).filter(|id| *id != leader);
     let (voter, candidate) = (others.next().unwrap(), others.next().unwrap());
-    let request = RaftVoteRequest {
-        target: node(leader),
-        ballot: RaftBallot {
-            term: term + 1,
-            node: node(candidate),
-            committed: false,
-        },
-        last: Some(RaftLogId {
-            term,
-            node: node(leader),
-            index: 1 << 30,
-        }),
-    };
+    let request = candidacy(leader, candidate, term + 1, (leader, term));
     let former = cluster.quorum(leader);
     assert!(former.on_vote(request).await.unwrap().granted);
     until("the vote shows", || former.term() == term + 1).await;

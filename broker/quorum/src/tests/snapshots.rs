@@ -22,8 +22,7 @@ async fn a_node_that_is_far_behind_gets_a_snapshot() {
         snapshot.is_some() && cluster.quorum(1).log.purged().is_some()
     })
     .await;
-    cluster.start(2).await;
-    cluster.add_learner(2).await;
+    cluster.join(2).await;
     cluster.all_have([2], 69).await;
     let applied = cluster.quorum(2).applied();
     assert!((0..70).all(|number| has_topic(&applied, number)));
@@ -32,18 +31,15 @@ async fn a_node_that_is_far_behind_gets_a_snapshot() {
         "entries that were purged can only come in a snapshot"
     );
     // Both nodes continue from their snapshots and the log entries after them.
-    cluster.propose(70).await;
-    cluster.all_have([2], 70).await;
+    cluster.replicate([2], 70).await;
     for id in [1, 2] {
-        cluster.stop(id).await;
-        cluster.start(id).await;
+        cluster.restart(id).await;
         let applied = cluster.quorum(id).applied();
         assert!((0..=70).all(|number| has_topic(&applied, number)));
         let snapshots = snapshot_file::find(&cluster.dir(id).join("raft"));
         assert_eq!(snapshots.unwrap().len(), 1);
     }
-    cluster.propose(71).await;
-    cluster.all_have([1, 2], 71).await;
+    cluster.replicate([1, 2], 71).await;
     let images = [1, 2].map(|id| cluster.quorum(id).applied().image.snapshot());
     assert_eq!(images[0], images[1]);
 }
@@ -64,11 +60,16 @@ fn meta() -> SnapshotMeta {
     }
 }
 
+/// A snapshot of the image, in a directory of its own.
+fn written(image: &ClusterImage) -> (tempfile::TempDir, std::path::PathBuf) {
+    let dir = tempfile::tempdir().unwrap();
+    let unplaced = snapshot_file::write(dir.path(), &meta(), image).unwrap();
+    (dir, unplaced.place().unwrap())
+}
+
 #[test]
 fn a_snapshot_restores_its_image() {
-    let dir = tempfile::tempdir().unwrap();
-    let written = snapshot_file::write(dir.path(), &meta(), &image(100)).unwrap();
-    let path = written.place().unwrap();
+    let (dir, path) = written(&image(100));
     let loaded = snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN).unwrap();
     assert_eq!(loaded.meta, meta());
     assert_eq!(loaded.image, image(100));
@@ -80,13 +81,11 @@ fn a_snapshot_restores_its_image() {
 
 #[test]
 fn a_snapshot_of_newer_formats_is_refused_with_the_remedy() {
-    let dir = tempfile::tempdir().unwrap();
     let mut newer = image(3);
     let version = MetadataVersion::new(KNOWN.highest.get() + 1);
     let raised = MetadataRecord::MetadataVersionRaised { version };
     newer.apply(&raised).unwrap();
-    let written = snapshot_file::write(dir.path(), &meta(), &newer).unwrap();
-    let path = written.place().unwrap();
+    let (_dir, path) = written(&newer);
     let error = snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN).unwrap_err();
     assert!(matches!(error, SnapshotError::Build(_)), "{error}");
     let next = MetadataVersions {
@@ -99,9 +98,7 @@ fn a_snapshot_of_newer_formats_is_refused_with_the_remedy() {
 
 #[test]
 fn every_changed_byte_of_a_snapshot_is_detected() {
-    let dir = tempfile::tempdir().unwrap();
-    let written = snapshot_file::write(dir.path(), &meta(), &image(3)).unwrap();
-    let path = written.place().unwrap();
+    let (_dir, path) = written(&image(3));
     let length = std::fs::metadata(&path).unwrap().len();
     for at in 0..length {
         let mut file = File::options().read(true).write(true).open(&path).unwrap();
@@ -118,12 +115,8 @@ fn every_changed_byte_of_a_snapshot_is_detected() {
         put(byte[0]);
     }
     assert!(snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN).is_ok());
-    File::options()
-        .write(true)
-        .open(&path)
-        .unwrap()
-        .set_len(length - 1)
-        .unwrap();
+    let file = File::options().write(true).open(&path).unwrap();
+    file.set_len(length - 1).unwrap();
     let error = snapshot_file::read(&mut File::open(&path).unwrap(), &KNOWN);
     assert!(matches!(error, Err(SnapshotError::Io(_))));
 }
@@ -136,8 +129,7 @@ async fn a_damaged_snapshot_is_not_sent_to_others() {
     file.seek(SeekFrom::Start(100)).unwrap();
     file.write_all(b"rot").unwrap();
     drop(file);
-    cluster.start(2).await;
-    cluster.add_learner(2).await;
+    cluster.join(2).await;
     cluster.all_have([2], 49).await;
     assert!(cluster.quorum(2).watch_failure().borrow().is_none());
     assert!(cluster.quorum(1).watch_failure().borrow().is_none());
