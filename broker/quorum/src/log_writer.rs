@@ -21,7 +21,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, warn};
 
-use super::log_store::{Inner, LogStoreError, finish_purge};
+use super::log_store::{Inner, finish_purge};
 use super::patience::Patience;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 use super::wire::{encoded, entry_out};
@@ -91,12 +91,6 @@ impl Drop for WriterThread {
     }
 }
 
-impl fmt::Debug for LogWriter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogWriter").finish_non_exhaustive()
-    }
-}
-
 impl LogWriter {
     pub(super) fn start(inner: Arc<Inner>) -> std::io::Result<Self> {
         let (jobs, waiting) = mpsc::channel(JOBS_MAX);
@@ -159,45 +153,28 @@ struct Worker {
 impl Worker {
     fn run(mut self, mut waiting: mpsc::Receiver<Job>) {
         let mut next = None;
-        loop {
-            let Some(job) = next.take().or_else(|| waiting.blocking_recv()) else {
-                return;
-            };
+        let mut unsynced = Vec::new();
+        while let Some(job) = next.take().or_else(|| waiting.blocking_recv()) {
             match job {
                 Job::Append {
                     entries,
                     readable,
                     flushed,
                 } => {
-                    let mut unsynced = Vec::new();
                     self.append(&entries, readable, flushed, &mut unsynced);
-                    loop {
-                        match waiting.try_recv() {
-                            Ok(Job::Append {
-                                entries,
-                                readable,
-                                flushed,
-                            }) => self.append(&entries, readable, flushed, &mut unsynced),
-                            Ok(other) => {
-                                next = Some(other);
-                                break;
-                            }
-                            Err(_) => break,
-                        }
+                    next = waiting.try_recv().ok();
+                    if !matches!(next, Some(Job::Append { .. })) {
+                        self.sync(std::mem::take(&mut unsynced));
                     }
-                    self.sync(unsynced);
                 }
                 Job::Vote { vote, done } => {
-                    let result = self.unless_failed(|worker| worker.vote(&vote));
-                    let _ = done.send(result);
+                    let _ = done.send(self.unless_failed(|worker| worker.vote(&vote)));
                 }
                 Job::Truncate { from, done } => {
-                    let result = self.unless_failed(|worker| worker.truncate(from));
-                    let _ = done.send(result);
+                    let _ = done.send(self.unless_failed(|worker| worker.truncate(from)));
                 }
                 Job::Purge { upto, done } => {
-                    let result = self.unless_failed(|worker| worker.purge(upto));
-                    let _ = done.send(result);
+                    let _ = done.send(self.unless_failed(|worker| worker.purge(upto)));
                 }
                 Job::Close(done) => {
                     let _ = done.send(Ok(()));
@@ -244,16 +221,14 @@ impl Worker {
         let start = Offset::new(first.log_id.index);
         if log.log_start() == log.end() && log.end() < start {
             // The first entries after a snapshot that this node has received.
-            self.wait(|| log.restart_at(start), DiskError::is_transient)
-                .map_err(failed)?;
+            self.wait(|| log.restart_at(start), DiskError::is_transient)?;
         }
         // Entries need no timestamp. Records that need the time contain it.
         let now = Timestamp::default();
         self.wait(
             || log.append_replicated(&batches, now),
             AppendError::is_transient,
-        )
-        .map_err(failed)?;
+        )?;
         self.inner.state.lock().last = Some(last.log_id);
         Ok(())
     }
@@ -293,8 +268,7 @@ impl Worker {
 
     fn vote(&mut self, vote: &Vote) -> Result<(), WriteError> {
         let files = &self.inner.files;
-        self.wait(|| files.save_vote(vote), DurableFileError::is_transient)
-            .map_err(failed)?;
+        self.wait(|| files.save_vote(vote), DurableFileError::is_transient)?;
         self.inner.state.lock().vote = Some(*vote);
         Ok(())
     }
@@ -304,8 +278,7 @@ impl Worker {
         self.wait(
             || log.truncate_suffix(Offset::new(from)),
             DiskError::is_transient,
-        )
-        .map_err(failed)?;
+        )?;
         self.inner.find_last().map_err(failed)
     }
 
@@ -313,12 +286,10 @@ impl Worker {
         let files = &self.inner.files;
         // The state file is written first: a log that starts after the recorded position has lost
         // entries.
-        self.wait(|| files.save_purged(upto), DurableFileError::is_transient)
-            .map_err(failed)?;
+        self.wait(|| files.save_purged(upto), DurableFileError::is_transient)?;
         self.inner.state.lock().purged = Some(upto);
         let log = &self.inner.log;
-        self.wait(|| finish_purge(log, upto), DiskError::is_transient)
-            .map_err(failed)?;
+        self.wait(|| finish_purge(log, upto), DiskError::is_transient)?;
         self.inner.find_last().map_err(failed)
     }
 
@@ -327,17 +298,17 @@ impl Worker {
         &self,
         mut write: impl FnMut() -> Result<T, E>,
         is_transient: impl Fn(&E) -> bool,
-    ) -> Result<T, E> {
+    ) -> Result<T, WriteError> {
         let mut wait = self.patience.for_operation("the metadata log");
         loop {
             match write() {
                 Err(error) if is_transient(&error) => {
                     highwater_storage::ballast::release_if_full(self.inner.files.data_dir());
                     if !wait.again_blocking(&error.to_string()) {
-                        return Err(error);
+                        return Err(failed(error));
                     }
                 }
-                result => return result,
+                result => return result.map_err(failed),
             }
         }
     }
@@ -345,12 +316,6 @@ impl Worker {
 
 fn failed(error: impl fmt::Display) -> WriteError {
     WriteError(error.to_string())
-}
-
-impl From<LogStoreError> for WriteError {
-    fn from(error: LogStoreError) -> Self {
-        Self(error.to_string())
-    }
 }
 
 /// Encodes one batch per entry, so that the log can be truncated before any entry.

@@ -11,7 +11,7 @@ use openraft::ServerState;
 use openraft::error::{ClientWriteError, RaftError};
 use tokio_util::sync::CancellationToken;
 
-use super::types::{Member, node_id, raft_id};
+use super::types::{Member, Membership, node_id, raft_id};
 use super::{ProposeError, Quorum};
 use crate::mutant::{Mutant, is_on};
 
@@ -56,9 +56,7 @@ impl Quorum {
     ) -> BoxFuture<'a, Result<(), ProposeError>> {
         Box::pin(async move {
             let wanted: BTreeSet<u64> = voters.iter().map(|node| raft_id(*node)).collect();
-            let is_so = self.metrics(|metrics| {
-                metrics.membership_config.membership().get_joint_config()[..] == [wanted.clone()]
-            });
+            let is_so = self.membership(|now| now.get_joint_config()[..] == [wanted.clone()]);
             if is_so && self.leadership.borrow().is_some() {
                 return Ok(());
             }
@@ -102,11 +100,7 @@ impl Quorum {
     /// [`ProposeError::NotLeader`], [`ProposeError::Members`], [`ProposeError::Unknown`]
     pub fn remove_node(&self, node: NodeId) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
-            let votes = self.metrics(|metrics| {
-                let mut voters = metrics.membership_config.membership().voter_ids();
-                voters.any(|id| id == raft_id(node))
-            });
-            if votes {
+            if self.membership(|now| now.voter_ids().any(|id| id == raft_id(node))) {
                 return Err(ProposeError::Members(format!("node {node} is a voter")));
             }
             if !self.is_member(node) {
@@ -127,18 +121,15 @@ impl Quorum {
 
     /// The number of voters, as far as this node knows; `None` while the voters change.
     pub fn settled_voters(&self) -> Option<usize> {
-        self.metrics(
-            |metrics| match &metrics.membership_config.membership().get_joint_config()[..] {
-                [voters] => Some(voters.len()),
-                _ => None,
-            },
-        )
+        self.membership(|now| match &now.get_joint_config()[..] {
+            [voters] => Some(voters.len()),
+            _ => None,
+        })
     }
 
     /// Voters and learners, as far as this node knows. During a change, the voters of both sets.
     pub fn members(&self) -> (BTreeSet<NodeId>, BTreeSet<NodeId>) {
-        self.metrics(|metrics| {
-            let membership = metrics.membership_config.membership();
+        self.membership(|membership| {
             let voters = membership.voter_ids().map(node_id).collect();
             let learners = membership.learner_ids().map(node_id).collect();
             (voters, learners)
@@ -157,12 +148,9 @@ impl Quorum {
 
     /// The new voters of a change that is in progress or was interrupted; `None` without a change.
     pub(super) fn voters_to_come(&self) -> Option<BTreeSet<u64>> {
-        self.metrics(|metrics| {
-            let membership = metrics.membership_config.membership();
-            match &membership.get_joint_config()[..] {
-                [_, .., last] => Some(last.clone()),
-                _ => None,
-            }
+        self.membership(|now| match &now.get_joint_config()[..] {
+            [_, .., last] => Some(last.clone()),
+            _ => None,
         })
     }
 
@@ -226,11 +214,12 @@ impl Quorum {
         })
     }
 
+    fn membership<T>(&self, look: impl FnOnce(&Membership) -> T) -> T {
+        self.metrics(|metrics| look(metrics.membership_config.membership()))
+    }
+
     fn is_member(&self, node: NodeId) -> bool {
-        self.metrics(|metrics| {
-            let membership = metrics.membership_config.membership();
-            membership.get_node(&raft_id(node)).is_some()
-        })
+        self.membership(|now| now.get_node(&raft_id(node)).is_some())
     }
 
     async fn change(&self, change: ChangeMembers<u64, Member>) -> Result<(), ProposeError> {
