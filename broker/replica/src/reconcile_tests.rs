@@ -109,6 +109,13 @@ impl Broker {
         Self::with(EngineOptions::default())
     }
 
+    /// A broker that has applied the topic with this record of its partition.
+    fn holding(partition: MetadataRecord) -> Self {
+        let mut broker = Self::new();
+        broker.change(&[topic(), partition]);
+        broker
+    }
+
     fn on(disk: &SimDisk) -> Self {
         Self::with(EngineOptions {
             disk: Arc::new(disk.clone()),
@@ -147,6 +154,13 @@ impl Broker {
         let before = self.image.clone();
         self.record(records);
         self.reconcile.apply(&before, &self.image, &now, || {});
+    }
+
+    /// Gives up leaderships for the image after `record`, which the broker has not applied.
+    fn give_up_for(&self, seen: &ClusterImage, record: &MetadataRecord) {
+        let mut latest = self.image.clone();
+        latest.apply(record).unwrap();
+        self.reconcile.give_up_leaderships(seen, &Arc::new(latest));
     }
 
     /// Starts the broker again after its process died, with the metadata that this broker has.
@@ -216,8 +230,7 @@ impl Broker {
 
 #[test]
 fn roles_follow_the_metadata() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
+    let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
     let held = broker.held().unwrap();
     assert_eq!(held.leads_in(), Some(LeaderEpoch::new(1)));
     broker.append();
@@ -246,14 +259,10 @@ fn settings(isr_min: u16, changes: &[(&str, &str)]) -> MetadataRecord {
 /// and acknowledge from memory although the controller relies on the disk.
 #[test]
 fn settings_that_changed_while_a_broker_was_down_reach_its_logs() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME])]);
+    let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME]));
     broker.append();
-    let changed = settings(
-        1,
-        &[("durability", "replicated"), ("retention.ms", "123456s")],
-    );
-    broker.record(&[changed]);
+    let changes = [("durability", "replicated"), ("retention.ms", "123456s")];
+    broker.record(&[settings(1, &changes)]);
     let broker = broker.restart(true);
     let held = broker.held().unwrap();
     let options = held.log().options();
@@ -309,8 +318,7 @@ fn a_lower_minimum_that_comes_with_fewer_in_sync_replicas_commits_nothing() {
 
 #[test]
 fn a_replica_that_moved_away_and_a_topic_that_was_deleted_take_their_data_with_them() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME])]);
+    let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME]));
     broker.append();
     let dir = broker.dir_of_log();
     broker.change(&[partition(2, OTHER, &[OTHER], &[OTHER])]);
@@ -326,8 +334,7 @@ fn a_replica_that_moved_away_and_a_topic_that_was_deleted_take_their_data_with_t
 
 #[test]
 fn what_the_metadata_does_not_mention_is_kept() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(1, ME, &[ME], &[ME])]);
+    let mut broker = Broker::holding(partition(1, ME, &[ME], &[ME]));
     broker.append();
     let dir = broker.dir_of_log();
     broker.image = ClusterImage::default();
@@ -341,8 +348,7 @@ fn what_the_metadata_does_not_mention_is_kept() {
 
 #[test]
 fn a_partition_that_is_created_again_does_not_adopt_the_log_of_the_earlier_one() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME])]);
+    let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME]));
     broker.append();
     let dir = broker.dir_of_log();
     broker.image = ClusterImage::default();
@@ -355,8 +361,7 @@ fn a_partition_that_is_created_again_does_not_adopt_the_log_of_the_earlier_one()
 
 #[test]
 fn with_old_metadata_nothing_is_led_and_nothing_is_removed() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(5, ME, &[ME, OTHER], &[ME])]);
+    let mut broker = Broker::holding(partition(5, ME, &[ME, OTHER], &[ME]));
     broker.append();
     let mut broker = broker.restart(false);
     let held = broker.held().unwrap();
@@ -377,8 +382,7 @@ fn with_old_metadata_nothing_is_led_and_nothing_is_removed() {
 #[test]
 fn a_log_that_is_missing_is_begun_anew_only_where_nobody_counts_on_it() {
     for (isr, is_anew) in [(&[ME, OTHER][..], false), (&[OTHER][..], true)] {
-        let mut broker = Broker::new();
-        broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
+        let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
         broker.append();
         std::fs::remove_dir_all(broker.dir_of_log()).unwrap();
         broker.record(&[partition(2, OTHER, &[ME, OTHER], isr)]);
@@ -441,8 +445,7 @@ fn a_restored_directory_does_not_know_which_logs_have_existed() {
 
 #[test]
 fn a_replica_that_cannot_be_used_is_set_aside_once_nobody_counts_on_it() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
+    let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
     broker.append();
     broker.change(&[partition(2, OTHER, &[ME, OTHER], &[ME, OTHER])]);
     let held = broker.held().unwrap();
@@ -552,8 +555,7 @@ fn a_log_for_which_the_disk_has_no_room_is_made_later() {
 /// Every rebuild costs a leader epoch, so a bad disk must not cause too many.
 #[test]
 fn a_replica_that_fails_after_each_rebuild_is_begun_anew_less_and_less_often() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(1, OTHER, &[ME, OTHER], &[OTHER])]);
+    let mut broker = Broker::holding(partition(1, OTHER, &[ME, OTHER], &[OTHER]));
     let partitions = Arc::clone(&broker.reconcile.deps.partitions);
     let mut rebuilt_at = Vec::new();
     for second in 0..3600 {
@@ -617,13 +619,7 @@ fn a_leadership_that_began_in_a_skipped_image_is_given_up() {
         broker.change(&[partition(2, ME, &[ME, OTHER], &[ME, OTHER])]);
         let held = broker.held().unwrap();
         assert_eq!(held.leads_in(), Some(LeaderEpoch::new(2)));
-        let mut latest = broker.image.clone();
-        latest
-            .apply(&partition(3, OTHER, &[ME, OTHER], &[ME, OTHER]))
-            .unwrap();
-        broker
-            .reconcile
-            .give_up_leaderships(&seen, &Arc::new(latest));
+        broker.give_up_for(&seen, &partition(3, OTHER, &[ME, OTHER], &[ME, OTHER]));
         assert_eq!(held.leads_in(), None, "new topic: {is_new_topic}");
     }
 }
@@ -631,15 +627,8 @@ fn a_leadership_that_began_in_a_skipped_image_is_given_up() {
 /// The lease is renewed before the logs are removed, and a successor may have committed more records.
 #[test]
 fn the_leadership_of_a_deleted_topic_is_given_up() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
-    let mut latest = broker.image.clone();
-    latest
-        .apply(&MetadataRecord::TopicDeleted { id: TOPIC })
-        .unwrap();
-    broker
-        .reconcile
-        .give_up_leaderships(&broker.image, &Arc::new(latest));
+    let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
+    broker.give_up_for(&broker.image, &MetadataRecord::TopicDeleted { id: TOPIC });
     assert_eq!(broker.held().unwrap().leads_in(), None);
     // An earlier image that is applied late does not bring it back.
     broker.change(&[partition(2, ME, &[ME, OTHER], &[ME, OTHER])]);
@@ -650,8 +639,7 @@ fn the_leadership_of_a_deleted_topic_is_given_up() {
 /// follower.
 #[test]
 fn giving_up_leaderships_does_not_stop_a_follower() {
-    let mut broker = Broker::new();
-    broker.change(&[topic(), partition(1, ME, &[ME, OTHER], &[ME, OTHER])]);
+    let mut broker = Broker::holding(partition(1, ME, &[ME, OTHER], &[ME, OTHER]));
     let seen = broker.image.clone();
     broker.change(&[partition(2, OTHER, &[ME, OTHER], &[ME, OTHER])]);
     assert!(broker.is_followed());

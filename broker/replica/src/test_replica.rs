@@ -81,6 +81,16 @@ pub fn broker_epoch(node: NodeId) -> BrokerEpoch {
     BrokerEpoch::new(u64::from(node.get()) * 10)
 }
 
+/// The replicas on the brokers 1 to `count`, of which the first `active` are running.
+pub(crate) fn views(count: u32, active: u32) -> BTreeMap<NodeId, ReplicaView> {
+    let view = |node: NodeId| ReplicaView {
+        epoch: Some(broker_epoch(node)),
+        is_active: node.get() <= active,
+    };
+    let nodes = (1..=count).map(NodeId::new);
+    nodes.map(|node| (node, view(node))).collect()
+}
+
 fn three_brokers() -> ClusterImage {
     let mut image = ClusterImage::default();
     for node_id in (1..=3).map(NodeId::new) {
@@ -119,14 +129,20 @@ pub fn batch(records: usize, tag: &str) -> Bytes {
     builder.build()
 }
 
-/// The first batch of a producer's transaction.
-pub fn transactional(producer: u64, epoch: u16, records: usize) -> Bytes {
+/// An empty batch of a producer.
+pub(crate) fn stamped(producer: u64, epoch: u16, sequence: u32) -> BatchBuilder {
     let mut builder = BatchBuilder::new(Compression::None, None);
     builder.set_producer(Some(ProducerStamp {
         id: ProducerId::new(producer),
         epoch: ProducerEpoch::new(epoch),
-        base_sequence: Some(Sequence::ZERO),
+        base_sequence: Some(Sequence::new(sequence)),
     }));
+    builder
+}
+
+/// The first batch of a producer's transaction.
+pub fn transactional(producer: u64, epoch: u16, records: usize) -> Bytes {
+    let mut builder = stamped(producer, epoch, 0);
     for _ in 0..records {
         builder.push(Timestamp::from_millis(3), None, Some(b"value"), &[]);
     }
@@ -252,14 +268,7 @@ impl Replica {
 
     /// Leads three replicas in this epoch, with the given in-sync replicas.
     pub fn lead(&self, epoch: u32, isr: &[u32], isr_min: usize) {
-        let replicas = (1..=3).map(NodeId::new).map(|node| {
-            let view = ReplicaView {
-                epoch: Some(broker_epoch(node)),
-                is_active: true,
-            };
-            (node, view)
-        });
-        self.lead_with(epoch, isr, isr_min, replicas.collect());
+        self.lead_with(epoch, isr, isr_min, views(3, 3));
     }
 
     /// As [`Self::lead`], with other broker epochs or states of the replicas.
@@ -345,29 +354,40 @@ impl Replica {
             bytes_max: 1 << 20,
             clean_end: self.partition.clean_end(),
         };
+        let replica = FetchReplica {
+            node_id: self.node,
+            broker_epoch: broker_epoch(self.node),
+            session: None,
+        };
+        let mut result = leader.answer(Some(replica), Isolation::ReadUncommitted, asked);
+        change(&mut result);
+        self.partition
+            .on_followed(&ask, &result, Timestamp::from_millis(6))
+    }
+
+    /// Answers a fetch of the partition at once. Without a `replica` it is a consumer's.
+    pub(crate) fn answer(
+        &self,
+        replica: Option<FetchReplica>,
+        isolation: Isolation,
+        asked: FetchPartition,
+    ) -> FetchPartitionResult {
         let request = FetchRequest {
-            replica: Some(FetchReplica {
-                node_id: self.node,
-                broker_epoch: broker_epoch(self.node),
-                session: None,
-            }),
+            replica,
             wait_ms_max: 0,
             bytes_min: 1,
             bytes_max: 1 << 20,
-            isolation: Isolation::ReadUncommitted,
+            isolation,
             topics: vec![FetchTopic {
                 topic_id: key().0,
                 partitions: vec![asked],
             }],
         };
-        let fetches = leader.fetches();
-        let mut fetch = fetches.answer(request, (leader.now)()).unwrap();
+        let fetches = self.fetches();
+        let mut fetch = fetches.answer(request, (self.now)()).unwrap();
         fetch.bring_in();
         let mut answer = fetch.finish(fetches.sessions);
-        let mut result = answer.topics.remove(0).partitions.remove(0);
-        change(&mut result);
-        self.partition
-            .on_followed(&ask, &result, Timestamp::from_millis(6))
+        answer.topics.remove(0).partitions.remove(0)
     }
 
     /// Fetches until there is nothing new and the leader knows it. Returns how often the log was truncated.
@@ -421,6 +441,26 @@ impl Replica {
             ..EngineOptions::default()
         };
         Self::open(node, durability, options)
+    }
+
+    /// The only in-sync replica, which leads in epoch 1.
+    pub(crate) fn alone() -> Self {
+        let leader = Self::new(1, Durability::Replicated);
+        leader.lead(1, &[1], 1);
+        leader
+    }
+
+    /// The replicas 1 and 2, without roles.
+    pub(crate) fn two() -> [Self; 2] {
+        [1, 2].map(|node| Self::new(node, Durability::Replicated))
+    }
+
+    /// The leader of epoch 1 and its follower.
+    pub(crate) fn pair(isr: &[u32], isr_min: usize) -> [Self; 2] {
+        let [leader, follower] = Self::two();
+        leader.lead(1, isr, isr_min);
+        follower.follow(&leader, 1, false);
+        [leader, follower]
     }
 
     /// Leads these replicas, whose brokers are unknown, with a minimum of one.

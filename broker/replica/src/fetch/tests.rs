@@ -7,9 +7,7 @@ use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::FollowerProgress;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, Offset, Timestamp};
-use highwater_protocol::messages::{
-    Acks, FetchPartition, FetchRequest, FetchResponse, FetchTopic, Isolation,
-};
+use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchResponse, Isolation};
 use highwater_protocol::record_batch::Batches;
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::{CompactionStep, Durability};
@@ -138,18 +136,15 @@ fn an_idle_session_is_examined_only_as_often_as_staying_in_sync_needs() {
     for millis in (501..7000).step_by(500) {
         let (request, sent) = pair.plan();
         let fetches = pair.leader.fetches();
-        let fetch = fetches
-            .answer(request, Moment::from_millis(millis))
-            .unwrap();
+        let now = Moment::from_millis(millis);
+        let fetch = fetches.answer(request, now).unwrap();
         assert!(fetch.found.topics.is_empty(), "nothing is read");
         let response = FetchResponse {
             throttle_ms: 0,
             topics: fetch.finish(fetches.sessions).topics,
         };
         pair.fetcher.on_answer(sent, response).unwrap();
-        pair.leader
-            .partition
-            .on_isr_tick(Moment::from_millis(millis));
+        pair.leader.partition.on_isr_tick(now);
     }
     // The last examination was at 6001, and the follower has the lag time from then on.
     pair.leader.append(1, "x", Acks::All).unwrap();
@@ -216,11 +211,8 @@ fn a_session_does_not_take_a_report_back() {
     follower.log().roll().unwrap();
     follower.engine.run_pending();
     let now = Timestamp::from_millis(5);
-    let mut pass = follower
-        .partition
-        .begin_compaction(now, 1 << 20)
-        .unwrap()
-        .unwrap();
+    let begun = follower.partition.begin_compaction(now, 1 << 20);
+    let mut pass = begun.unwrap().unwrap();
     while let CompactionStep::Working { .. } = pass.step(1 << 20, now).unwrap() {}
     follower.partition.on_compacted();
     let keys = pair.source.reports().take();
@@ -308,8 +300,7 @@ fn on_a_full_disk_an_empty_replica_does_not_pass_for_the_one_that_it_replaces() 
 
 #[test]
 fn readers_of_committed_records_get_ended_transactions_and_learn_which_were_aborted() {
-    let leader = Replica::new(1, Durability::Replicated);
-    leader.lead(1, &[1], 1);
+    let leader = Replica::alone();
     let fetch = |offset: u64, isolation| {
         let asked = FetchPartition {
             partition: key().1,
@@ -321,22 +312,7 @@ fn readers_of_committed_records_get_ended_transactions_and_learn_which_were_abor
             bytes_max: 1 << 20,
             clean_end: None,
         };
-        let request = FetchRequest {
-            replica: None,
-            wait_ms_max: 0,
-            bytes_min: 1,
-            bytes_max: 1 << 20,
-            isolation,
-            topics: vec![FetchTopic {
-                topic_id: key().0,
-                partitions: vec![asked],
-            }],
-        };
-        let fetches = leader.fetches();
-        let mut fetch = fetches.answer(request, NOW).unwrap();
-        fetch.bring_in();
-        let mut topics = fetch.finish(fetches.sessions).topics;
-        let result = topics.remove(0).partitions.remove(0);
+        let result = leader.answer(None, isolation, asked);
         let batches = Batches::new(&result.records);
         let offsets: Vec<_> = batches
             .map(|batch| batch.unwrap().0.base_offset.get())

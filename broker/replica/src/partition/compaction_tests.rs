@@ -6,18 +6,17 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use highwater_config::CleanupPolicy;
-use highwater_coordination::partition_leader::ReplicaView;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{NodeId, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use highwater_protocol::ids::{Offset, Timestamp};
 use highwater_protocol::messages::Acks;
 use highwater_protocol::record::RecordIter;
-use highwater_protocol::record_batch::{Batches, ProducerStamp, set_transactional};
+use highwater_protocol::record_batch::{BatchHeader, Batches, set_transactional};
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_storage::{CompactionStep, Durability};
 
 use super::Followed;
-use crate::test_replica::{Replica, broker_epoch, end_transaction, transactional};
+use crate::test_replica::{Replica, end_transaction, stamped, transactional, views};
 
 const NOW: Timestamp = Timestamp::from_millis(1000);
 
@@ -53,16 +52,36 @@ fn compact(replica: &Replica) {
     replica.partition.on_compacted();
 }
 
-/// Leads three replicas, of which the broker of the third is down.
-fn lead_while_c_is_away(a: &Replica) {
-    let replicas = (1..=3).map(NodeId::new).map(|node| {
-        let view = ReplicaView {
-            epoch: Some(broker_epoch(node)),
-            is_active: node.get() < 3,
-        };
-        (node, view)
-    });
-    a.lead_with(1, &[1, 2], 1, replicas.collect());
+/// The leader of epoch 1 and two followers. The broker of the third replica is down.
+fn three_with_c_away() -> [Replica; 3] {
+    let [a, b, c] = [1, 2, 3].map(compacted);
+    a.lead_with(1, &[1, 2], 1, views(3, 2));
+    b.follow(&a, 1, false);
+    c.follow(&a, 1, false);
+    [a, b, c]
+}
+
+/// The leader of epoch 1, its follower, and a replica that does not belong to the partition yet.
+fn two_and_a_new_one() -> [Replica; 3] {
+    let [a, b, c] = [1, 2, 3].map(compacted);
+    a.lead_among(1, &[1, 2], &[1, 2]);
+    b.follow(&a, 1, false);
+    [a, b, c]
+}
+
+/// `a` leads three replicas in this epoch, and `b` and `c` follow. Only `c` is not in sync.
+fn lead_both(a: &Replica, epoch: u32, b: &Replica, c: &Replica) {
+    a.lead(epoch, &[1, 2], 1);
+    b.follow(a, epoch, false);
+    c.follow(a, epoch, false);
+}
+
+/// Rounds in which a leader gives a key the number of the round, and compacts.
+fn overwrite_and_compact(leader: &Replica, key: &str, rounds: u32) {
+    for n in 0..rounds {
+        put(leader, key, Some(&n.to_string()));
+        compact(leader);
+    }
 }
 
 /// What a consumer knows that reads the log from its start.
@@ -128,10 +147,7 @@ fn one_without_a_tombstone() -> [Replica; 2] {
     put(&a, "k", Some("v"));
     put(&a, "k", None);
     copy_log(&a, &stale);
-    for n in 0..6 {
-        put(&a, "other", Some(&n.to_string()));
-        compact(&a);
-    }
+    overwrite_and_compact(&a, "other", 6);
     assert!(!is_kept(&a, 2), "the tombstone is gone");
     [a, stale]
 }
@@ -143,13 +159,14 @@ fn copy_log(from: &Replica, to: &Replica) {
     }
 }
 
+/// The header of the batch that has this offset.
+fn header_at(replica: &Replica, offset: Offset) -> BatchHeader {
+    let slice = replica.log().read(offset, replica.log().end(), 1).unwrap();
+    Batches::new(&slice.records).next().unwrap().unwrap().0
+}
+
 fn is_kept(replica: &Replica, offset: u64) -> bool {
-    let slice = replica
-        .log()
-        .read(Offset::new(offset), replica.log().end(), 1)
-        .unwrap();
-    let header = Batches::new(&slice.records).next().unwrap().unwrap().0;
-    header.record_count > 0
+    header_at(replica, Offset::new(offset)).record_count > 0
 }
 
 /// Rounds in which the leader, which comes first, appends a record, the others catch up, and all compact.
@@ -169,10 +186,7 @@ fn compact_everywhere(replicas: [&Replica; 3], rounds: u32) {
 
 #[test]
 fn a_tombstone_waits_for_a_replica_that_is_away() {
-    let [a, b, c] = [1, 2, 3].map(compacted);
-    lead_while_c_is_away(&a);
-    b.follow(&a, 1, false);
-    c.follow(&a, 1, false);
+    let [a, b, c] = three_with_c_away();
     after_passes(&a, &b, Some(&c));
     assert!(!is_kept(&a, 0), "the value is gone");
     assert!(is_kept(&a, 2), "the tombstone is not");
@@ -189,10 +203,7 @@ fn a_tombstone_waits_for_a_replica_that_is_away() {
 
 #[test]
 fn a_follower_comes_back_in_the_middle_of_a_filler() {
-    let [a, b, c] = [1, 2, 3].map(compacted);
-    lead_while_c_is_away(&a);
-    b.follow(&a, 1, false);
-    c.follow(&a, 1, false);
+    let [a, b, c] = three_with_c_away();
     put(&a, "k", Some("0"));
     put(&a, "k", Some("1"));
     c.catch_up(&a);
@@ -203,8 +214,7 @@ fn a_follower_comes_back_in_the_middle_of_a_filler() {
     b.catch_up(&a);
     b.catch_up(&a);
     compact(&a);
-    let slice = a.log().read(end, a.log().end(), 1).unwrap();
-    let header = Batches::new(&slice.records).next().unwrap().unwrap().0;
+    let header = header_at(&a, end);
     assert!(header.is_filler() && header.base_offset < end && end < header.next_offset());
     assert_eq!(c.catch_up(&a), 0, "nothing is cut");
     assert_eq!(c.log().end(), a.log().end());
@@ -222,20 +232,11 @@ fn a_replica_that_did_not_count_is_filled_anew() {
 
 fn a_replica_that_did_not_count_comes_back(policy: CleanupPolicy) {
     let [a, b, c] = [1, 2, 3].map(compacted);
-    let two = (1..=2).map(NodeId::new).map(|node| {
-        let view = ReplicaView {
-            epoch: Some(broker_epoch(node)),
-            is_active: true,
-        };
-        (node, view)
-    });
-    a.lead(1, &[1, 2], 1);
-    b.follow(&a, 1, false);
-    c.follow(&a, 1, false);
+    lead_both(&a, 1, &b, &c);
     put(&a, "k", Some("v"));
     c.catch_up(&a);
     assert!(map(&c).contains_key("k"));
-    a.lead_with(2, &[1, 2], 1, two.collect());
+    a.lead_with(2, &[1, 2], 1, views(2, 2));
     b.follow(&a, 2, false);
     put(&a, "k", None);
     after_passes(&a, &b, None);
@@ -243,9 +244,7 @@ fn a_replica_that_did_not_count_comes_back(policy: CleanupPolicy) {
     for replica in [&a, &b, &c] {
         replica.set_policy(policy);
     }
-    a.lead(3, &[1, 2], 1);
-    b.follow(&a, 3, false);
-    c.follow(&a, 3, false);
+    lead_both(&a, 3, &b, &c);
     assert!(matches!(c.pull(&a), Followed::Cut));
     assert_eq!(c.catch_up(&a), 0, "once is enough");
     assert!(!map(&c).contains_key("k"));
@@ -262,10 +261,8 @@ fn a_new_replica_that_two_leaders_fill_gets_no_value_without_its_tombstone() {
         let new = compacted(3);
         a.lead(2, &[1], 1);
         new.follow(&a, 2, false);
-        assert!(matches!(
-            pull_batches(&new, &a, batches_of_first),
-            Followed::Took
-        ));
+        let pulled = pull_batches(&new, &a, batches_of_first);
+        assert!(matches!(pulled, Followed::Took));
         assert_eq!(new.log().end().get(), batches_of_first as u64);
         stale.lead(3, &[2], 1);
         new.follow(&stale, 3, false);
@@ -312,10 +309,7 @@ fn a_leader_that_was_being_filled_keeps_its_new_tombstones() {
     put(&new, "again", Some("v"));
     follower.catch_up(&new);
     put(&new, "again", None);
-    for n in 0..6 {
-        put(&new, "other", Some(&n.to_string()));
-        compact(&new);
-    }
+    overwrite_and_compact(&new, "other", 6);
     assert!(!is_kept(&new, 1), "the value is gone");
     assert!(is_kept(&new, 2), "the tombstone is not");
     assert_eq!(follower.catch_up(&new), 0);
@@ -325,15 +319,11 @@ fn a_leader_that_was_being_filled_keeps_its_new_tombstones() {
 /// A new replica gets what the others have left, and compaction goes on.
 #[test]
 fn a_new_replica_is_filled_from_a_compacted_log() {
-    let [a, b, c] = [1, 2, 3].map(compacted);
-    a.lead_among(1, &[1, 2], &[1, 2]);
-    b.follow(&a, 1, false);
+    let [a, b, c] = two_and_a_new_one();
     after_passes(&a, &b, None);
     let settled = a.log().settled_end();
     assert!(settled > Offset::ZERO);
-    a.lead(2, &[1, 2], 1);
-    b.follow(&a, 2, false);
-    c.follow(&a, 2, false);
+    lead_both(&a, 2, &b, &c);
     assert_eq!(c.catch_up(&a), 0);
     assert_eq!(c.log().settled_end(), settled);
     assert_eq!((map(&c), records(&c)), (map(&a), records(&a)));
@@ -343,9 +333,7 @@ fn a_new_replica_is_filled_from_a_compacted_log() {
 /// answer must not forget it.
 #[test]
 fn a_new_replica_is_filled_from_a_compacted_log_that_starts_within_a_batch() {
-    let [a, b, c] = [1, 2, 3].map(compacted);
-    a.lead_among(1, &[1, 2], &[1, 2]);
-    b.follow(&a, 1, false);
+    let [a, b, c] = two_and_a_new_one();
     let mut first = BatchBuilder::new(Compression::None, None);
     for key in ["x", "y", "z"] {
         first.push(NOW, Some(key.as_bytes()), Some(b"1"), &[]);
@@ -370,12 +358,7 @@ fn a_new_replica_is_filled_from_a_compacted_log_that_starts_within_a_batch() {
 
 /// Writes a record in a transaction of its own.
 fn put_in_transaction(leader: &Replica, key: &str, result: TransactionResult) {
-    let mut builder = BatchBuilder::new(Compression::None, None);
-    builder.set_producer(Some(ProducerStamp {
-        id: ProducerId::new(7),
-        epoch: ProducerEpoch::ZERO,
-        base_sequence: Some(Sequence::ZERO),
-    }));
+    let mut builder = stamped(7, 0, 0);
     builder.push(NOW, Some(key.as_bytes()), Some(b"1"), &[]);
     let mut batch = builder.build().to_vec();
     set_transactional(&mut batch);
@@ -387,17 +370,13 @@ fn put_in_transaction(leader: &Replica, key: &str, result: TransactionResult) {
 /// logs were compacted as far before the replica was added.
 #[test]
 fn a_marker_waits_for_a_new_replica_that_has_the_batch() {
-    let [a, b, c] = [1, 2, 3].map(compacted);
-    a.lead_among(1, &[1, 2], &[1, 2]);
-    b.follow(&a, 1, false);
+    let [a, b, c] = two_and_a_new_one();
     put_in_transaction(&a, "t", TransactionResult::Commit);
     after_passes(&a, &b, None);
     assert!(a.log().settled_end() > Offset::new(2));
     assert!(is_kept(&a, 1), "the marker is not gone");
 
-    a.lead(2, &[1, 2], 1);
-    b.follow(&a, 2, false);
-    c.follow(&a, 2, false);
+    lead_both(&a, 2, &b, &c);
     assert!(matches!(pull_batches(&c, &a, 1), Followed::Took));
     assert_eq!(c.log().open_transactions(2).len(), 1);
 
@@ -423,10 +402,7 @@ fn a_new_replica_does_not_wait_for_a_marker_that_is_gone() {
     a.lead_among(1, &[1], &[1]);
     put_in_transaction(&a, "t", TransactionResult::Commit);
     copy_log(&a, &other);
-    for n in 0..8 {
-        put(&a, "t", Some(&n.to_string()));
-        compact(&a);
-    }
+    overwrite_and_compact(&a, "t", 8);
     assert!(!is_kept(&a, 1), "the marker is gone");
 
     other.lead(2, &[2], 1);
@@ -447,9 +423,7 @@ fn a_new_replica_does_not_wait_for_a_marker_that_is_gone() {
 #[test]
 fn a_new_replica_keeps_open_transactions() {
     let [a, b, c] = [1, 2, 3].map(compacted);
-    a.lead(1, &[1, 2], 1);
-    b.follow(&a, 1, false);
-    c.follow(&a, 1, false);
+    lead_both(&a, 1, &b, &c);
     for producer in 1..=3 {
         a.begin(&transactional(producer, 0, 1));
     }

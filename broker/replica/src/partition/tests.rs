@@ -17,16 +17,17 @@ fn at(offset: u64) -> Offset {
     Offset::new(offset)
 }
 
-fn three(durability: Durability) -> [Replica; 3] {
-    [1, 2, 3].map(|node| Replica::new(node, durability))
+/// The leader of epoch 1 and its two followers.
+fn three_in_sync(isr_min: usize) -> [Replica; 3] {
+    let [a, b] = Replica::pair(&[1, 2, 3], isr_min);
+    let c = Replica::new(3, Durability::Replicated);
+    c.follow(&a, 1, false);
+    [a, b, c]
 }
 
 #[test]
 fn followers_have_what_the_leader_has_and_learn_what_is_committed() {
-    let [a, b, c] = three(Durability::Replicated);
-    a.lead(1, &[1, 2, 3], 2);
-    b.follow(&a, 1, false);
-    c.follow(&a, 1, false);
+    let [a, b, c] = three_in_sync(2);
     let appended = a.append(3, "x", Acks::All).unwrap();
     assert_eq!(appended.ack, AckWhen::Committed(at(3)));
     b.catch_up(&a);
@@ -68,10 +69,7 @@ fn alone_everything_is_as_quick_as_before() {
 
 #[test]
 fn after_a_failover_the_old_leader_cuts_what_was_never_committed() {
-    let [a, b, c] = three(Durability::Replicated);
-    a.lead(1, &[1, 2, 3], 2);
-    b.follow(&a, 1, false);
-    c.follow(&a, 1, false);
+    let [a, b, c] = three_in_sync(2);
     a.append(2, "kept", Acks::Leader).unwrap();
     b.catch_up(&a);
     c.catch_up(&a);
@@ -98,11 +96,7 @@ fn after_a_failover_the_old_leader_cuts_what_was_never_committed() {
 
 #[test]
 fn two_quick_failovers_are_survived_as_well() {
-    let [a, b, c] = three(Durability::Replicated);
-    a.lead(1, &[1, 2, 3], 1);
-    for follower in [&b, &c] {
-        follower.follow(&a, 1, false);
-    }
+    let [a, b, c] = three_in_sync(1);
     a.append(1, "both", Acks::Leader).unwrap();
     b.catch_up(&a);
     c.catch_up(&a);
@@ -125,7 +119,7 @@ fn two_quick_failovers_are_survived_as_well() {
 
 #[test]
 fn what_was_committed_is_not_cut_unless_the_election_was_unclean() {
-    let [a, b, _c] = three(Durability::Replicated);
+    let [a, b] = Replica::two();
     a.lead(1, &[1], 1);
     a.append(2, "committed alone", Acks::All).unwrap();
     assert_eq!(a.partition.high_watermark(), at(2));
@@ -149,7 +143,7 @@ fn what_was_committed_is_not_cut_unless_the_election_was_unclean() {
 
 #[test]
 fn a_leader_of_an_earlier_time_is_not_followed() {
-    let [a, b, _c] = three(Durability::Replicated);
+    let [a, b] = Replica::two();
     a.lead(9, &[1], 1);
     a.append(1, "later", Acks::Leader).unwrap();
     b.lead(10, &[2], 1);
@@ -162,27 +156,22 @@ fn a_leader_of_an_earlier_time_is_not_followed() {
 
 #[test]
 fn in_synced_mode_an_acknowledgement_waits_for_the_followers_disk() {
-    let [a, b, _c] = three(Durability::Synced);
+    let [a, b] = [1, 2].map(|node| Replica::new(node, Durability::Synced));
     a.lead(1, &[1, 2], 2);
     b.follow(&a, 1, false);
     let appended = a.append(1, "x", Acks::All).unwrap();
     wait_for("the leader's own disk", || a.log().durable_end() == at(1));
     assert!(matches!(b.pull(&a), Followed::Took));
-    assert_eq!(
-        a.partition.acknowledgement(appended.epoch, appended.ack),
-        Acknowledgement::Waiting
-    );
+    let outcome = || a.partition.acknowledgement(appended.epoch, appended.ack);
+    assert_eq!(outcome(), Acknowledgement::Waiting);
     wait_for("the follower's disk", || b.log().durable_end() == at(1));
     b.pull(&a);
-    assert_eq!(
-        a.partition.acknowledgement(appended.epoch, appended.ack),
-        Acknowledgement::Done
-    );
+    assert_eq!(outcome(), Acknowledgement::Done);
 }
 
 #[test]
 fn whoever_waits_learns_that_another_leads_even_if_the_same_broker_leads_again() {
-    let [a, b, _c] = three(Durability::Replicated);
+    let [a, b] = Replica::two();
     a.lead(1, &[1, 2], 2);
     let appended = a.append(1, "mine", Acks::All).unwrap();
     a.follow(&b, 2, false);
@@ -201,7 +190,7 @@ fn whoever_waits_learns_that_another_leads_even_if_the_same_broker_leads_again()
 
 #[test]
 fn an_epoch_that_is_over_changes_nothing() {
-    let [a, b, _c] = three(Durability::Replicated);
+    let [a, b] = Replica::two();
     a.lead(5, &[1, 2], 1);
     a.follow(&b, 4, false);
     assert_eq!(a.partition.leads_in().map(LeaderEpoch::get), Some(5));
@@ -233,50 +222,41 @@ fn an_epoch_that_is_over_changes_nothing() {
     assert_eq!(a.log().end(), at(0));
 }
 
-#[test]
-fn a_batch_that_was_damaged_on_its_way_is_not_appended() {
-    let [a, b, _c] = three(Durability::Replicated);
-    a.lead(1, &[1, 2], 1);
-    b.follow(&a, 1, false);
+/// Returns what a follower does with a batch that is changed on its way. It must not append it, and must catch up later.
+fn pull_changed_batch(change: fn(&mut [u8])) -> Followed {
+    let [a, b] = Replica::pair(&[1, 2], 1);
     a.append(1, "x", Acks::Leader).unwrap();
     let followed = b.pull_changed(&a, |result| {
         let mut bytes = result.records.to_vec();
-        *bytes.last_mut().unwrap() ^= 1;
+        change(&mut bytes);
         result.records = bytes.into();
     });
-    assert!(matches!(followed, Followed::Failed(_)), "{followed:?}");
     assert_eq!(b.log().end(), at(0));
     b.catch_up(&a);
     assert_eq!(b.bytes(), a.bytes());
+    followed
+}
+
+#[test]
+fn a_batch_that_was_damaged_on_its_way_is_not_appended() {
+    let followed = pull_changed_batch(|bytes| *bytes.last_mut().unwrap() ^= 1);
+    assert!(matches!(followed, Followed::Failed(_)), "{followed:?}");
 }
 
 /// A leader has only batches of its own epoch and earlier ones, so a batch of a later epoch is refused.
 #[test]
 fn a_batch_of_a_later_epoch_than_its_leaders_is_not_appended() {
-    let [a, b, _c] = three(Durability::Replicated);
-    a.lead(1, &[1, 2], 1);
-    b.follow(&a, 1, false);
-    a.append(1, "x", Acks::Leader).unwrap();
-    let followed = b.pull_changed(&a, |result| {
-        let mut bytes = result.records.to_vec();
-        // The checksum does not cover the leader epoch.
-        bytes[12..16].copy_from_slice(&2u32.to_be_bytes());
-        result.records = bytes.into();
-    });
+    // The checksum does not cover the leader epoch.
+    let followed = pull_changed_batch(|bytes| bytes[12..16].copy_from_slice(&2u32.to_be_bytes()));
     assert!(
         matches!(followed, Followed::Failed(FollowError::Epoch { .. })),
         "{followed:?}"
     );
-    assert_eq!(b.log().end(), at(0));
-    b.catch_up(&a);
-    assert_eq!(b.bytes(), a.bytes());
 }
 
 #[test]
 fn a_follower_begins_where_the_leaders_log_begins_and_trims_with_it() {
-    let [a, b, _c] = three(Durability::Replicated);
-    a.lead(1, &[1], 1);
-    b.follow(&a, 1, false);
+    let [a, b] = Replica::pair(&[1], 1);
     for tag in ["a", "b", "c"] {
         a.append(4, tag, Acks::Leader).unwrap();
     }
@@ -293,10 +273,7 @@ fn a_follower_begins_where_the_leaders_log_begins_and_trims_with_it() {
 
 #[test]
 fn a_new_leader_does_not_tell_the_end_before_it_knows_it() {
-    let [a, b, c] = three(Durability::Replicated);
-    a.lead(1, &[1, 2, 3], 2);
-    b.follow(&a, 1, false);
-    c.follow(&a, 1, false);
+    let [a, b, c] = three_in_sync(2);
     a.append(4, "x", Acks::Leader).unwrap();
     assert!(matches!(b.pull(&a), Followed::Took));
     assert!(matches!(c.pull(&a), Followed::Took));
@@ -318,7 +295,7 @@ fn a_new_leader_does_not_tell_the_end_before_it_knows_it() {
 #[test]
 fn a_follower_that_is_cut_at_its_start_within_a_batch_goes_on() {
     for start in [3, 5] {
-        let [a, b, _c] = three(Durability::Replicated);
+        let [a, b] = Replica::two();
         a.lead(1, &[1], 1);
         a.append(10, "given up", Acks::All).unwrap();
         a.log().trim_prefix(at(start)).unwrap();
@@ -335,7 +312,7 @@ fn a_follower_that_is_cut_at_its_start_within_a_batch_goes_on() {
 /// records that no other replica has. The leader can only send the whole batch.
 #[test]
 fn a_follower_that_ends_where_its_leader_starts_within_a_batch_goes_on() {
-    let [a, b, _c] = three(Durability::Replicated);
+    let [a, b] = Replica::two();
     a.lead(1, &[1, 2, 3], 2);
     a.append(5, "never committed", Acks::Leader).unwrap();
     b.lead(2, &[2], 1);
@@ -376,9 +353,7 @@ fn without_a_leader_retention_deletes_nothing() {
 /// appended.
 #[tokio::test]
 async fn inherited_records_wake_a_long_poll_for_many_bytes() {
-    let [a, b, _] = three(Durability::Replicated);
-    a.lead(1, &[1, 2], 2);
-    b.follow(&a, 1, false);
+    let [a, b] = Replica::pair(&[1, 2], 2);
     a.append(3, "x", Acks::Leader).unwrap();
     b.pull(&a);
     b.lead(2, &[1, 2], 2);

@@ -127,7 +127,7 @@ mod tests {
     use highwater_protocol::error_code::ErrorCode;
     use highwater_protocol::ids::{NodeId, ProducerEpoch, ProducerId};
     use highwater_protocol::transaction_record::TransactionResult;
-    use highwater_storage::{AppendError, Durability, OpenTransaction};
+    use highwater_storage::{AppendError, OpenTransaction};
 
     use super::super::Acknowledgement;
     use super::*;
@@ -139,9 +139,7 @@ mod tests {
 
     #[test]
     fn a_transaction_is_stable_when_its_marker_is_committed() {
-        let [a, b] = [1, 2].map(|node| Replica::new(node, Durability::Replicated));
-        a.lead(1, &[1, 2], 2);
-        b.follow(&a, 1, false);
+        let [a, b] = Replica::pair(&[1, 2], 2);
         a.append(1, "x", Acks::All).unwrap();
         let appended = a.begin(&transactional(7, 0, 1));
         assert_eq!(appended.ack, AckWhen::Committed(Offset::new(2)));
@@ -182,8 +180,7 @@ mod tests {
     /// their markers are not there, it empties its log.
     #[test]
     fn a_follower_gets_the_last_stable_offset_of_its_high_watermark() {
-        let a = Replica::new(1, Durability::Replicated);
-        a.lead(1, &[1], 1);
+        let a = Replica::alone();
         a.begin(&transactional(7, 0, 1));
         let follower = NodeId::new(2);
         let fetch = FollowerFetch {
@@ -210,7 +207,7 @@ mod tests {
     /// Another leader may have ended the transaction in the meantime.
     #[test]
     fn a_guard_is_void_after_a_change_of_leaders() {
-        let [a, b] = [1, 2].map(|node| Replica::new(node, Durability::Replicated));
+        let [a, b] = Replica::two();
         a.lead(1, &[1], 1);
         let first = transactional(7, 0, 1);
         let guard = guard_for(&a.partition, &first);
@@ -227,9 +224,7 @@ mod tests {
 
     #[test]
     fn a_leader_bounds_the_open_transactions_and_a_follower_takes_what_comes() {
-        let [a, b] = [1, 2].map(|node| Replica::new(node, Durability::Replicated));
-        a.lead(1, &[1], 1);
-        b.follow(&a, 1, false);
+        let [a, b] = Replica::pair(&[1], 1);
         let begin = |id| {
             a.begin(&transactional(id, 0, 1));
         };

@@ -9,7 +9,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::Acks;
 use highwater_protocol::shard_record::encode_key;
-use highwater_storage::{Durability, LogOptions};
+use highwater_storage::LogOptions;
 
 use super::*;
 use crate::counters::{Count, CounterReply, CounterRequest, Counters, PANICS_AT};
@@ -17,6 +17,8 @@ use crate::partition::Lead;
 use crate::test_replica::{LAG_MS, Replica};
 
 type Receiver = oneshot::Receiver<Outcome<Counters>>;
+
+const NOT_COORDINATOR: Option<Result<u64, ErrorCode>> = Some(Err(ErrorCode::NotCoordinator));
 
 fn at(image: &ClusterImage, now_ms: u64) -> At<'_> {
     At {
@@ -32,12 +34,8 @@ fn at(image: &ClusterImage, now_ms: u64) -> At<'_> {
 /// A shard on a replica that leads in this epoch, not loaded yet.
 fn new_shard(replica: &Replica, epoch: u32) -> Shard<Counters> {
     let partition = Arc::clone(&replica.partition);
-    Shard::new(
-        partition,
-        LeaderEpoch::new(epoch),
-        Arc::new(()),
-        Arc::new(|| true),
-    )
+    let epoch = LeaderEpoch::new(epoch);
+    Shard::new(partition, epoch, Arc::new(()), Arc::new(|| true))
 }
 
 fn load(shard: &Shard<Counters>) -> LoadStep {
@@ -67,9 +65,17 @@ fn add(shard: &Shard<Counters>, change: u64) -> Receiver {
     ask(shard, CounterRequest::Add { name, change }).unwrap()
 }
 
-fn read(shard: &Shard<Counters>) -> Receiver {
+fn read_request() -> CounterRequest {
     let name = "a".to_owned();
-    ask(shard, CounterRequest::Read { name }).unwrap()
+    CounterRequest::Read { name }
+}
+
+fn read(shard: &Shard<Counters>) -> Receiver {
+    ask(shard, read_request()).unwrap()
+}
+
+fn tick(shard: &Shard<Counters>, now_ms: u64) {
+    shard.tick(&at(&ClusterImage::default(), now_ms));
 }
 
 fn wait_above(shard: &Shard<Counters>, above: u64) -> Receiver {
@@ -93,15 +99,8 @@ fn count(receiver: &mut Receiver) -> Option<Result<u64, ErrorCode>> {
     })
 }
 
-/// The only in-sync replica, which leads in epoch 1.
-fn alone() -> Replica {
-    let leader = Replica::new(1, Durability::Replicated);
-    leader.lead(1, &[1], 1);
-    leader
-}
-
 fn pair() -> (Replica, Replica) {
-    let [leader, follower] = [1, 2].map(|node| Replica::new(node, Durability::Replicated));
+    let [leader, follower] = Replica::two();
     leader.lead(5, &[1, 2], 2);
     follower.follow(&leader, 5, false);
     follower.catch_up(&leader);
@@ -188,8 +187,8 @@ fn a_decision_never_lands_on_a_log_that_it_was_not_computed_from() {
 
     one.lead(7, &[1, 2], 1);
     let mut late = add(&old, 3);
-    assert_eq!(count(&mut late), Some(Err(ErrorCode::NotCoordinator)));
-    assert_eq!(count(&mut lost), Some(Err(ErrorCode::NotCoordinator)));
+    assert_eq!(count(&mut late), NOT_COORDINATOR);
+    assert_eq!(count(&mut lost), NOT_COORDINATOR);
     assert_eq!(one.log().end(), end);
     assert!(old.is_over());
     let new = loaded(&one, 7);
@@ -207,7 +206,7 @@ fn a_decision_never_lands_on_a_log_that_it_was_not_computed_from() {
 
 #[test]
 fn a_refused_append_changes_nothing_and_the_machine_learns_of_it() {
-    let leader = alone();
+    let leader = Replica::alone();
     let has_room = Arc::new(AtomicBool::new(true));
     let may_append = {
         let has_room = Arc::clone(&has_room);
@@ -238,7 +237,7 @@ fn a_refused_append_changes_nothing_and_the_machine_learns_of_it() {
 /// written, or a rebalance or a transaction never ends.
 #[test]
 fn the_largest_batch_of_the_topic_does_not_limit_decisions() {
-    let leader = alone();
+    let leader = Replica::alone();
     let config = TopicConfig {
         max_message_bytes: 1 << 10,
         ..TopicConfig::default()
@@ -269,16 +268,11 @@ fn a_change_that_cannot_be_committed_is_in_doubt() {
 
 #[test]
 fn held_requests_end_with_a_change_their_time_their_sender_or_the_lease() {
-    let leader = alone();
+    let leader = Replica::alone();
     let shard = loaded(&leader, 1);
-    let image = ClusterImage::default();
     let held = || shard.look(Counters::held).unwrap();
-    let (mut first, mut second, gone) = (
-        wait_above(&shard, 0),
-        wait_above(&shard, 1),
-        wait_above(&shard, 9),
-    );
-    shard.tick(&at(&image, 100));
+    let [mut first, mut second, gone] = [0, 1, 9].map(|above| wait_above(&shard, above));
+    tick(&shard, 100);
     assert_eq!(
         (held(), shard.gauges().parked),
         (3, 0),
@@ -287,30 +281,29 @@ fn held_requests_end_with_a_change_their_time_their_sender_or_the_lease() {
     drop(gone);
     assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
     assert_eq!((count(&mut first), count(&mut second)), (Some(Ok(1)), None));
-    shard.tick(&at(&image, 200));
+    tick(&shard, 200);
     assert_eq!(held(), 1);
-    shard.tick(&at(&image, 1000));
+    tick(&shard, 1000);
     assert_eq!(count(&mut second), Some(Ok(1)));
 
-    let not_coordinator = Some(Err(ErrorCode::NotCoordinator));
     let mut held_now = wait_above(&shard, 5);
     shard.pause();
-    assert_eq!((count(&mut held_now), held()), (not_coordinator, 0));
+    assert_eq!((count(&mut held_now), held()), (NOT_COORDINATOR, 0));
     let resumed = || shard.look(|counters| counters.resumed);
     assert_eq!(resumed(), Some(0));
     assert_eq!(count(&mut read(&shard)), Some(Ok(1)), "the lease is back");
     assert_eq!(resumed(), Some(1));
-    shard.tick(&at(&image, 1100));
+    tick(&shard, 1100);
     // The process stood still, and heard nobody.
     let mut held_now = wait_above(&shard, 5);
-    shard.tick(&at(&image, 1100 + PAUSE_MS + 1));
+    tick(&shard, 1100 + PAUSE_MS + 1);
     let suspended = Some(Err(ErrorCode::CoordinatorUnavailable));
     assert_eq!((count(&mut held_now), resumed()), (suspended, Some(2)));
 }
 
 #[test]
 fn a_load_that_panics_begins_again() {
-    let leader = alone();
+    let leader = Replica::alone();
     assert_eq!(count(&mut add(&loaded(&leader, 1), 1)), Some(Ok(1)));
     let shard = new_shard(&leader, 1);
     let image = ClusterImage::default();
@@ -323,15 +316,14 @@ fn a_load_that_panics_begins_again() {
 
 #[test]
 fn time_never_goes_back() {
-    let leader = alone();
+    let leader = Replica::alone();
     let shard = loaded(&leader, 1);
-    let image = ClusterImage::default();
-    shard.tick(&at(&image, 900));
+    tick(&shard, 900);
     // It looked at the clock long before, and waits for 1000 ms.
     let mut held = wait_above(&shard, 0);
-    shard.tick(&at(&image, 1000));
+    tick(&shard, 1000);
     assert_eq!(count(&mut held), None);
-    shard.tick(&at(&image, 1900));
+    tick(&shard, 1900);
     assert_eq!(count(&mut held), Some(Ok(0)));
 }
 
@@ -341,10 +333,7 @@ fn too_many_responses_in_the_way_of_the_log_are_refused() {
     let shard = loaded(&leader, 5);
     let first = add(&shard, 1);
     let reads: Vec<_> = (1..PARKED_MAX).map(|_| read(&shard)).collect();
-    let one_more = CounterRequest::Read {
-        name: "a".to_owned(),
-    };
-    assert_eq!(ask(&shard, one_more).unwrap_err(), ErrorCode::Busy);
+    assert_eq!(ask(&shard, read_request()).unwrap_err(), ErrorCode::Busy);
     follower.catch_up(&leader);
     shard.deliver();
     assert_eq!(count(&mut read(&shard)), Some(Ok(1)));
@@ -353,7 +342,7 @@ fn too_many_responses_in_the_way_of_the_log_are_refused() {
 
 #[test]
 fn what_this_build_cannot_read_makes_the_shard_unavailable_and_not_the_partition() {
-    let leader = alone();
+    let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
     let mut newer = BatchBuilder::new(Compression::None, None);
@@ -364,10 +353,7 @@ fn what_this_build_cannot_read_makes_the_shard_unavailable_and_not_the_partition
         .append_as_leader(&newer.build(), Acks::All, Timestamp::from_millis(1))
         .unwrap();
     // Somebody else wrote to the log of a coordinator, whose map is no longer the log's.
-    assert_eq!(
-        count(&mut add(&shard, 2)),
-        Some(Err(ErrorCode::NotCoordinator))
-    );
+    assert_eq!(count(&mut add(&shard, 2)), NOT_COORDINATOR);
     assert!(shard.is_over());
     let again = new_shard(&leader, 1);
     let LoadStep::Unreadable(reason) = load(&again) else {
@@ -377,20 +363,15 @@ fn what_this_build_cannot_read_makes_the_shard_unavailable_and_not_the_partition
         reason.contains("offset 2") && reason.contains("kind 77"),
         "{reason}"
     );
-    let read = CounterRequest::Read {
-        name: "a".to_owned(),
-    };
-    assert_eq!(
-        ask(&again, read).unwrap_err(),
-        ErrorCode::CoordinatorUnavailable
-    );
+    let refused = ask(&again, read_request()).unwrap_err();
+    assert_eq!(refused, ErrorCode::CoordinatorUnavailable);
     assert!(again.gauges().is_unreadable);
     assert_eq!(leader.partition.offline_reason(), None);
 }
 
 #[test]
 fn a_load_takes_steps_and_begins_again_when_the_log_cannot_be_read() {
-    let leader = alone();
+    let leader = Replica::alone();
     let shard = loaded(&leader, 1);
     for change in 1..=20 {
         drop(add(&shard, change));
@@ -420,10 +401,9 @@ fn a_load_takes_steps_and_begins_again_when_the_log_cannot_be_read() {
 /// Its map may have changed by half, so nobody may see it any more.
 #[test]
 fn a_coordinator_that_panics_loads_its_log_again() {
-    let leader = alone();
+    let leader = Replica::alone();
     let image = ClusterImage::default();
     let now = at(&image, PANICS_AT.millis());
-    let name = || "a".to_owned();
     for panics_in_tick in [true, false] {
         let shard = loaded(&leader, 1);
         let before = count(&mut read(&shard)).unwrap().unwrap();
@@ -432,7 +412,7 @@ fn a_coordinator_that_panics_loads_its_log_again() {
         if panics_in_tick {
             shard.tick(&now);
         } else {
-            let refused = shard.request(CounterRequest::Read { name: name() }, &now);
+            let refused = shard.request(read_request(), &now);
             assert_eq!(refused.unwrap_err().code, ErrorCode::NotCoordinator);
         }
         assert!(shard.is_over());
@@ -449,34 +429,34 @@ fn a_coordinator_that_panics_loads_its_log_again() {
 /// Otherwise a member whose heartbeats the former coordinator answers would lose its partitions without knowing it.
 #[test]
 fn timeouts_begin_when_no_former_coordinator_can_answer() {
-    let [leader, former] = [1, 2].map(|node| Replica::new(node, Durability::Replicated));
+    let [leader, former] = Replica::two();
     change_isr(&leader, 0, &[1, 2], 2);
-    let (shard, image) = (loaded(&leader, 5), ClusterImage::default());
+    let shard = loaded(&leader, 5);
     let mut waiting = wait_above(&shard, 0);
-    shard.tick(&at(&image, 1500));
-    assert_eq!(count(&mut waiting), Some(Err(ErrorCode::NotCoordinator)));
+    tick(&shard, 1500);
+    assert_eq!(count(&mut waiting), NOT_COORDINATOR);
 
     former.follow(&leader, 5, false);
     former.catch_up(&leader);
     let mut early = wait_above(&shard, 0);
-    shard.tick(&at(&image, 1600));
-    assert_eq!(count(&mut early), Some(Err(ErrorCode::NotCoordinator)));
-    shard.tick(&at(&image, 1700));
+    tick(&shard, 1600);
+    assert_eq!(count(&mut early), NOT_COORDINATOR);
+    tick(&shard, 1700);
     let mut waiting = wait_above(&shard, 0);
-    shard.tick(&at(&image, 3000));
+    tick(&shard, 3000);
     assert_eq!(count(&mut waiting), Some(Ok(0)));
 }
 
 #[test]
 fn a_change_in_flight_is_answered_when_the_former_coordinator_is_gone() {
-    let [leader, former] = [1, 2].map(|node| Replica::new(node, Durability::Replicated));
+    let [leader, former] = Replica::two();
     change_isr(&leader, 0, &[1, 2], 2);
-    let (shard, image) = (loaded(&leader, 5), ClusterImage::default());
-    shard.tick(&at(&image, 100));
+    let shard = loaded(&leader, 5);
+    tick(&shard, 100);
     former.follow(&leader, 5, false);
     former.catch_up(&leader);
     let mut change = add(&shard, 1);
-    shard.tick(&at(&image, 200));
+    tick(&shard, 200);
     assert_eq!(count(&mut change), None);
     former.catch_up(&leader);
     shard.deliver();
@@ -489,8 +469,7 @@ fn a_leader_whose_log_is_offline_answers_nothing() {
     let (leader, _follower) = pair();
     let shard = loaded(&leader, 5);
     leader.engine.close().unwrap();
-    let refused = Some(Err(ErrorCode::NotCoordinator));
-    assert_eq!(count(&mut read(&shard)), refused);
+    assert_eq!(count(&mut read(&shard)), NOT_COORDINATOR);
     let found = leader.fetches().leaders.find(leader.partition.key(), None);
     assert_eq!(found.unwrap_err().code, ErrorCode::PartitionOffline);
 }
