@@ -223,15 +223,11 @@ impl Machine for Counters {
 
     fn tick(&mut self, at: &At<'_>) -> Decision<Self> {
         panic_if_wanted(at);
-        let due = self.awaited.iter().filter(|(_, held)| held.until <= at.now);
-        let due: Vec<_> = due.map(|(ticket, _)| *ticket).collect();
+        let due = self.awaited.extract_if(.., |_, held| held.until <= at.now);
+        let due: Vec<_> = due.collect();
         let mut decision = Decision::default();
-        for ticket in due {
-            if let Some(awaited) = self.awaited.remove(&ticket) {
-                decision
-                    .replies
-                    .push((ticket, self.count_of(&awaited.name)));
-            }
+        for (ticket, Awaited { name, .. }) in due {
+            decision.replies.push((ticket, self.count_of(&name)));
         }
         decision
     }

@@ -208,27 +208,22 @@ impl Partitions {
         let logs = asked.map(|key| {
             let found = self.online_one(key);
             let usable = found.filter(|partition| partition.offline_reason().is_none());
-            match usable {
-                Some(partition) => {
-                    let position = partition.log().position();
-                    ReplicaLog {
-                        topic_id: key.0,
-                        partition: key.1,
-                        error: ErrorCode::None,
-                        last_epoch: position.latest_epoch,
-                        end: position.end,
-                        high_watermark: partition.high_watermark(),
-                    }
-                }
-                None => ReplicaLog {
-                    topic_id: key.0,
-                    partition: key.1,
-                    error: ErrorCode::PartitionOffline,
-                    last_epoch: None,
-                    end: Offset::ZERO,
-                    high_watermark: Offset::ZERO,
-                },
+            let mut log = ReplicaLog {
+                topic_id: key.0,
+                partition: key.1,
+                error: ErrorCode::PartitionOffline,
+                last_epoch: None,
+                end: Offset::ZERO,
+                high_watermark: Offset::ZERO,
+            };
+            if let Some(partition) = usable {
+                let position = partition.log().position();
+                log.error = ErrorCode::None;
+                log.last_epoch = position.latest_epoch;
+                log.end = position.end;
+                log.high_watermark = partition.high_watermark();
             }
+            log
         });
         ReplicaLogsResponse {
             broker_epoch,

@@ -10,3 +10,10 @@ pub struct Refusal {
     /// The reason, for people.
     pub message: String,
 }
+
+impl Refusal {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self { code, message }
+    }
+}

@@ -179,21 +179,14 @@ impl<M: Machine> Shard<M> {
 
     /// Numbers for operators.
     pub fn gauges(&self) -> ShardGauges {
+        let mut gauges = ShardGauges::default();
         match &*self.state.lock() {
-            State::Serving(serving) => ShardGauges {
-                parked: serving.parked.len(),
-                ..ShardGauges::default()
-            },
-            State::Loading => ShardGauges {
-                is_loading: true,
-                ..ShardGauges::default()
-            },
-            State::Unreadable(_) => ShardGauges {
-                is_unreadable: true,
-                ..ShardGauges::default()
-            },
-            State::Over => ShardGauges::default(),
+            State::Serving(serving) => gauges.parked = serving.parked.len(),
+            State::Loading => gauges.is_loading = true,
+            State::Unreadable(_) => gauges.is_unreadable = true,
+            State::Over => {}
         }
+        gauges
     }
 
     /// Looks at the machine, for metrics only: its map may have changes that are not committed. `None` if the shard does

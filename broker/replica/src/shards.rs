@@ -148,12 +148,7 @@ impl<M: Machine> Shards<M> {
     /// Delivers the responses that were committed since the last call.
     pub fn deliver(&self) {
         for (_, index) in self.progress.take() {
-            let shard = self
-                .shards
-                .read()
-                .get(&index)
-                .map(|hosted| Arc::clone(&hosted.shard));
-            if let Some(shard) = shard {
+            if let Ok(shard) = self.get(index) {
                 shard.deliver();
             }
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::partition_leader::{FetchAnswer, FetchRefusal, FollowerFetch};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{LeaderEpoch, Offset, TopicId};
+use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
     AbortedBatches, FetchPartition, FetchPartitionResult, FetchReplica, FetchRequest,
     FetchTopicResult, Isolation,
@@ -133,18 +133,8 @@ impl Found {
         partition.check_live(ErrorCode::OffsetNotAvailable)?;
         let high_watermark = partition.high_watermark();
         let last_stable = partition.log().last_stable(high_watermark);
-        let mut result = FetchPartitionResult {
-            aborted: Vec::new(),
-            partition: asked.partition,
-            error: ErrorCode::None,
-            message: None,
-            high_watermark,
-            last_stable,
-            log_start: partition.log().log_start(),
-            diverging: None,
-            records: Bytes::new(),
-            settled_end: None,
-        };
+        let log_start = partition.log().log_start();
+        let mut result = without_records(asked.partition, high_watermark, last_stable, log_start);
         let is_committed =
             isolation == Isolation::ReadCommitted && !is_on(Mutant::OpenTransactionReadable);
         let bounds = Bounds {
@@ -193,16 +183,12 @@ impl Found {
         if let Some(offset) = slice.empty_until.filter(|offset| *offset < bounds.end)
             && let Some(skips) = bounds.skips.checked_sub(1)
         {
-            return self.read_records(
-                partition,
-                Bounds {
-                    offset,
-                    skips,
-                    ..bounds
-                },
-                place,
-                result,
-            );
+            let behind = Bounds {
+                offset,
+                skips,
+                ..bounds
+            };
+            return self.read_records(partition, behind, place, result);
         }
         self.bytes += slice.records.len() + aborted.len() * size_of::<AbortedBatches>();
         let aborted = aborted.iter().map(|one| AbortedBatches {
@@ -334,30 +320,18 @@ impl Found {
         let asked = fetch.asked;
         let partition = fetches.leaders.find(key, None)?;
         let Some(leader_epoch) = asked.leader_epoch else {
-            return Err(Refusal {
-                code: ErrorCode::InvalidRequest,
-                message: "a follower says in which leader epoch it follows".to_owned(),
-            });
+            let message = "a follower says in which leader epoch it follows";
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         };
         let reported = fetch.progress(leader_epoch);
+        let (is_new, now) = (fetch.seen.is_some(), fetch.seen.unwrap_or_default());
         let found = partition
-            .on_follower_fetch(
-                &reported,
-                fetch.seen.is_some(),
-                fetch.seen.unwrap_or_default(),
-            )
+            .on_follower_fetch(&reported, is_new, now)
             .map_err(|refused| refusal(&partition, refused))?;
+        let log_start = partition.log().log_start();
         let mut result = FetchPartitionResult {
-            aborted: Vec::new(),
-            partition: asked.partition,
-            error: ErrorCode::None,
-            message: None,
-            high_watermark: found.high_watermark,
-            last_stable: found.last_stable,
-            log_start: partition.log().log_start(),
-            diverging: None,
-            records: Bytes::new(),
             settled_end: found.settled_end,
+            ..without_records(key.1, found.high_watermark, found.last_stable, log_start)
         };
         match found.answer {
             FetchAnswer::Diverging(end) => {
@@ -420,29 +394,38 @@ fn refusal(partition: &Partition, refused: FollowerRefusal) -> Refusal {
             "the follower has records of an epoch that its leader does not have",
         ),
     };
-    Refusal {
-        code,
-        message: message.to_owned(),
-    }
+    Refusal::new(code, message)
 }
 
 /// The error tells the reader where the log starts and ends.
 fn refused(fetches: &Fetches<'_>, key: Key, refusal: Refusal) -> FetchPartitionResult {
-    let here = fetches.leaders.find(key, None).ok();
-    let high_watermark = here
-        .as_ref()
-        .map_or(Offset::ZERO, |here| here.high_watermark());
-    let last_stable = here
-        .as_ref()
-        .map_or(Offset::ZERO, |here| here.log().last_stable(high_watermark));
+    let mut result = match fetches.leaders.find(key, None) {
+        Ok(here) => {
+            let high_watermark = here.high_watermark();
+            let last_stable = here.log().last_stable(high_watermark);
+            without_records(key.1, high_watermark, last_stable, here.log().log_start())
+        }
+        Err(_) => without_records(key.1, Offset::ZERO, Offset::ZERO, Offset::ZERO),
+    };
+    result.error = refusal.code;
+    result.message = Some(refusal.message);
+    result
+}
+
+fn without_records(
+    partition: PartitionId,
+    high_watermark: Offset,
+    last_stable: Offset,
+    log_start: Offset,
+) -> FetchPartitionResult {
     FetchPartitionResult {
         aborted: Vec::new(),
-        partition: key.1,
-        error: refusal.code,
-        message: Some(refusal.message),
+        partition,
+        error: ErrorCode::None,
+        message: None,
         high_watermark,
         last_stable,
-        log_start: here.map_or(Offset::ZERO, |here| here.log().log_start()),
+        log_start,
         diverging: None,
         records: Bytes::new(),
         settled_end: None,

@@ -114,11 +114,8 @@ impl FetchSessions {
             0 => self.begin(replica, asked.id, now),
             _ => self.resume(replica, asked),
         };
-        found.ok_or_else(|| Refusal {
-            code: ErrorCode::PreconditionFailed,
-            message: "this is not the next fetch of the follower's session; it begins another"
-                .to_owned(),
-        })
+        let message = "this is not the next fetch of the follower's session; it begins another";
+        found.ok_or_else(|| Refusal::new(ErrorCode::PreconditionFailed, message))
     }
 
     /// Begins a session, and replaces any other of the follower. A session begins once: the answer to a copy of its first
@@ -184,10 +181,8 @@ impl Session {
     ) -> Result<Fetch, Refusal> {
         let requested = self.take_over(fetches, std::mem::take(&mut request.topics));
         if self.entries.len() > PARTITIONS_MAX {
-            return Err(Refusal {
-                code: ErrorCode::InvalidRequest,
-                message: "no follower has that many partitions".to_owned(),
-            });
+            let message = "no follower has that many partitions";
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         self.is_idle &= requested.is_empty();
         let longest = match self.is_idle {

@@ -60,17 +60,13 @@ impl Fence {
         key: Key,
     ) -> Result<Option<LeaderEpoch>, Refusal> {
         let Some(epoch) = self.epochs.get(&key) else {
-            return Err(Refusal {
-                code: ErrorCode::InvalidRequest,
-                message: "the fence names no leader epoch for the partition".to_owned(),
-            });
+            let message = "the fence names no leader epoch for the partition";
+            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         };
         let sent = (coordinator_epoch, self.sent_ms);
         if sent < *newest && !is_on(Mutant::OvertakenMarkerWritten) {
-            return Err(Refusal {
-                code: ErrorCode::CoordinatorFenced,
-                message: "a later request of the coordinator has arrived".to_owned(),
-            });
+            let message = "a later request of the coordinator has arrived";
+            return Err(Refusal::new(ErrorCode::CoordinatorFenced, message));
         }
         *newest = sent;
         Ok((!is_on(Mutant::MarkerInAnyEpoch)).then_some(*epoch))

@@ -109,10 +109,7 @@ pub enum FollowerRefusal {
 impl Partition {
     /// The epoch in which this broker leads the partition, if it does.
     pub fn leads_in(&self) -> Option<LeaderEpoch> {
-        match &self.state.lock().role {
-            Role::Leader(leader) => Some(leader.epoch()),
-            Role::Idle | Role::Follower(_) => None,
-        }
+        self.with_leader(|leader| leader.map(PartitionLeader::epoch))
     }
 
     /// Calls `look` with the leader's state; with `None` if this broker does not lead the partition.
@@ -125,10 +122,7 @@ impl Partition {
 
     /// Whether readers may be given the high watermark as the end of the partition.
     pub fn high_watermark_is_known(&self) -> bool {
-        match &self.state.lock().role {
-            Role::Leader(leader) => leader.high_watermark_is_known(),
-            Role::Idle | Role::Follower(_) => false,
-        }
+        self.with_leader(|leader| leader.is_some_and(PartitionLeader::high_watermark_is_known))
     }
 
     /// By how many records each follower lags behind the log of this leader. A follower that has not fetched

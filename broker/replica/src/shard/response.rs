@@ -7,13 +7,6 @@ use highwater_protocol::error_code::ErrorCode;
 use crate::mutant::{Mutant, is_on};
 use crate::refusal::Refusal;
 
-fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
-    Refusal {
-        code,
-        message: message.into(),
-    }
-}
-
 /// The last step before a response: without a lease, another broker may already be the coordinator, and this one may have
 /// lost the records that the response rests on.
 ///
@@ -29,42 +22,32 @@ pub fn check_lease<T>(outcome: Result<T, Refusal>, has_lease: bool) -> Result<T,
 
 /// This broker is not the coordinator.
 pub fn not_coordinator() -> Refusal {
-    refusal(
-        ErrorCode::NotCoordinator,
-        "this broker is not the coordinator: find it again; if the request was a change, it may have been made",
-    )
+    let message = "this broker is not the coordinator: find it again; if the request was a change, it may have been made";
+    Refusal::new(ErrorCode::NotCoordinator, message)
 }
 
 pub(super) fn loading() -> Refusal {
-    refusal(
-        ErrorCode::CoordinatorLoading,
-        "the coordinator is reading its log; try again",
-    )
+    let message = "the coordinator is reading its log; try again";
+    Refusal::new(ErrorCode::CoordinatorLoading, message)
 }
 
 pub(super) fn unreadable(reason: &str) -> Refusal {
-    refusal(ErrorCode::CoordinatorUnavailable, reason)
+    Refusal::new(ErrorCode::CoordinatorUnavailable, reason)
 }
 
 pub(super) fn busy() -> Refusal {
-    refusal(
-        ErrorCode::Busy,
-        "too many requests wait for the coordinator's log; try again later",
-    )
+    let message = "too many requests wait for the coordinator's log; try again later";
+    Refusal::new(ErrorCode::Busy, message)
 }
 
 pub(super) fn suspended() -> Refusal {
-    refusal(
-        ErrorCode::CoordinatorUnavailable,
-        "the coordinator was suspended; try again",
-    )
+    let message = "the coordinator was suspended; try again";
+    Refusal::new(ErrorCode::CoordinatorUnavailable, message)
 }
 
 pub(super) fn not_appended(reason: &dyn fmt::Display) -> Refusal {
-    refusal(
-        ErrorCode::CoordinatorUnavailable,
-        format!("the coordinator cannot write, and nothing was changed: {reason}"),
-    )
+    let message = format!("the coordinator cannot write, and nothing was changed: {reason}");
+    Refusal::new(ErrorCode::CoordinatorUnavailable, message)
 }
 
 pub(super) fn not_committed(is_change: bool) -> Refusal {
@@ -73,12 +56,11 @@ pub(super) fn not_committed(is_change: bool) -> Refusal {
     } else {
         "too few replicas of the coordinator's log are in sync; try again"
     };
-    refusal(ErrorCode::CoordinatorUnavailable, message)
+    Refusal::new(ErrorCode::CoordinatorUnavailable, message)
 }
 
 pub(super) fn too_large(bytes_max: usize) -> Refusal {
-    refusal(
-        ErrorCode::InvalidRequest,
-        format!("the change takes more than {bytes_max} bytes in the log; send it in parts"),
-    )
+    let message =
+        format!("the change takes more than {bytes_max} bytes in the log; send it in parts");
+    Refusal::new(ErrorCode::InvalidRequest, message)
 }
