@@ -1,9 +1,7 @@
 //! The simulation detects broken rules: each mutant within 200 seeds, or with its own scenario if the violation needs
 //! several rare events at once.
 //!
-//! ```text
-//! cargo test --workspace --features highwater-simulation/mutants --test simulation_mutants -- --nocapture
-//! ```
+//! `.ci/run simulation` runs it in an optimized build.
 #![cfg(feature = "mutants")]
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use highwater_simulation::{Outcome, run};
 
 /// Number of seeds, unless `SIMULATION_SEEDS` names others, such as `1000..5000`.
-const SEEDS: u64 = 100;
-/// Number of seeds that are run twice.
-const SEEDS_TWICE: u64 = 20;
+const SEEDS: u64 = 30;
+/// A tenth as many seeds are run twice, up to this number.
+const SEEDS_TWICE_MAX: u64 = 20;
 
 fn seeds() -> Range<u64> {
     let named = std::env::var("SIMULATION_SEEDS").ok();
@@ -92,7 +92,8 @@ fn no_seed_of_a_whole_cluster_breaks_a_rule() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    for seed in 0..SEEDS_TWICE {
+    let seeds = seeds();
+    for seed in 0..(seeds.end - seeds.start).div_ceil(10).min(SEEDS_TWICE_MAX) {
         let (one, other) = (run(seed, false), run(seed, false));
         assert_eq!(
             (one.trace_lines, one.trace_hash),

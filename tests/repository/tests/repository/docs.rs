@@ -1,5 +1,6 @@
 //! The README and the manual are short, and what they name exists.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use highwater_repository::{read, workspace_root};
@@ -210,20 +211,20 @@ fn documents_name_sources_that_exist() {
 fn documents_name_tests_that_exist() {
     let sources: String = source_files().into_iter().map(|(_, text)| text).collect();
     let is_in_a_name = |c: char| c.is_ascii_lowercase() || c == '_' || c.is_numeric();
+    let mut known = HashSet::new();
+    for (before, after) in [("fn ", '('), ("pub ", ':'), ("\"", '"')] {
+        for (at, _) in sources.match_indices(before) {
+            let rest = &sources[at + before.len()..];
+            let (name, rest) = rest.split_at(rest.find(|c| !is_in_a_name(c)).unwrap_or(0));
+            known.extend(rest.starts_with(after).then_some(name));
+        }
+    }
     let mut checked = 0;
     for (document, text) in documents() {
         let names = quoted(&text)
             .filter(|name| name.matches('_').count() >= 3 && name.chars().all(is_in_a_name));
         for name in names.filter(|name| !name.starts_with("highwater_")) {
-            let forms = [
-                format!("fn {name}("),
-                format!("pub {name}:"),
-                format!("\"{name}\""),
-            ];
-            assert!(
-                forms.iter().any(|form| sources.contains(form)),
-                "{document} names {name}"
-            );
+            assert!(known.contains(name), "{document} names {name}");
             checked += 1;
         }
     }
