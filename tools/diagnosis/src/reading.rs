@@ -82,6 +82,11 @@ impl Reading {
             .reduce(|a, b| a + b)
     }
 
+    /// The same for gauges that count something; `None` unless there is some.
+    pub(crate) fn present(&self, selector: &str) -> Option<u64> {
+        self.gauge(selector).filter(|n| *n > 0.0).map(|n| n as u64)
+    }
+
     /// The recent growth of the selected counters.
     pub(crate) fn growth(&self, selector: &str) -> u64 {
         let growths = self.series(selector).filter_map(|one| one.growth);

@@ -70,11 +70,8 @@ pub fn verdict(survey: &Survey, findings: &[Finding]) -> Verdict {
                 None => "Every broker is active and every replica is in sync",
                 Some(_) => "Every replica of the visible topics is in sync",
             };
-            match findings
-                .iter()
-                .filter(|f| f.severity < Severity::Note)
-                .count()
-            {
+            let warnings = findings.iter().filter(|f| f.severity < Severity::Note);
+            match warnings.count() {
                 0 => format!("{good}."),
                 1 => format!("{good}; there is 1 warning."),
                 warnings => format!("{good}; there are {}.", count(warnings as u64, "warning")),

@@ -10,9 +10,10 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Mutex;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use highwater_client::moment::now;
 use highwater_client::{
     Admin, AdminError, BalanceStatus, BrokerDescription, BrokerEpoch, ClusterDescription,
     ErrorCode, LoadQuery, NodeId, PartitionDescription, QuorumDescription, Timestamp,
@@ -195,6 +196,11 @@ impl Survey {
     #[must_use]
     pub fn condition(&self, topic: &str, partition: &PartitionDescription) -> Condition {
         self.isr_mins.condition(topic, partition)
+    }
+
+    /// The groups that the survey has found.
+    pub fn all_groups(&self) -> impl Iterator<Item = &Group> {
+        self.groups.iter().flat_map(|all| &all.groups)
     }
 
     /// The loads of the brokers that responded.
@@ -415,12 +421,6 @@ impl Surveyor {
         });
         loads.await.into_iter().collect()
     }
-}
-
-fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let millis = since.unwrap_or_default().as_millis();
-    Timestamp::from_millis(millis.try_into().unwrap_or(i64::MAX))
 }
 
 async fn within<T>(

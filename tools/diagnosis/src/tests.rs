@@ -11,10 +11,10 @@ use std::os::unix::fs::FileExt as _;
 use std::time::{Duration, Instant};
 
 use highwater_broker::EmbeddedBroker;
-use highwater_client::{Client, NewTopic, ProducerRecord};
+use highwater_client::{Client, NewTopic, PartitionId, PartitionName, ProducerRecord};
 use highwater_config::BrokerConfig;
 
-use crate::{Finding, Report, Scope, Survey, Surveyor, checks, findings};
+use crate::{Finding, Report, Scope, State, Survey, Surveyor, checks, findings};
 
 /// No condition in these tests takes this long unless it never comes.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -42,6 +42,11 @@ impl Patient {
 
     async fn create(&self, topic: NewTopic) {
         self.client.admin().create_topic(topic).await.unwrap();
+    }
+
+    async fn create_with(&self, name: &str, partitions: u32, replicas: u16) {
+        let topic = NewTopic::new(name).partitions(partitions);
+        self.create(topic.replicas(replicas)).await;
     }
 
     async fn write(&self, topic: &str, records: usize) {
@@ -90,12 +95,22 @@ impl Patient {
         self.until("well", is_well).await
     }
 
+    /// Waits until the verdict is this state.
+    async fn becomes(&self, state: State) {
+        let is_so = |survey: &Survey| Report::of(survey).verdict.state == state;
+        self.until(state.name(), is_so).await;
+    }
+
     /// Waits for a finding with this code and this text in its evidence.
     async fn has(&self, code: &str, evidence: &str) -> Finding {
         let fits = |survey: &Survey| find(survey, code).filter(|f| f.evidence.contains(evidence));
         let survey = self.until(code, |survey| fits(survey).is_some()).await;
         fits(&survey).unwrap()
     }
+}
+
+fn partition(topic: &str, number: u32) -> PartitionName {
+    PartitionName::new(topic, PartitionId::new(number))
 }
 
 fn find(survey: &Survey, code: &str) -> Option<Finding> {

@@ -48,14 +48,10 @@ pub fn short_duration(duration: Duration) -> String {
 /// What a reset skips in partitions without a committed offset, if anything.
 #[must_use]
 pub fn maybe_skipped<'a>(resets: impl Iterator<Item = &'a Reset>) -> Option<String> {
-    let skipped: Vec<u64> = resets
-        .map(|reset| reset.maybe_skipped)
-        .filter(|n| *n > 0)
-        .collect();
-    let records = count(
-        skipped.iter().copied().fold(0, u64::saturating_add),
-        "record",
-    );
+    let skipped = resets.map(|reset| reset.maybe_skipped);
+    let skipped: Vec<u64> = skipped.filter(|n| *n > 0).collect();
+    let records = skipped.iter().copied().fold(0, u64::saturating_add);
+    let records = count(records, "record");
     let partitions = count(skipped.len() as u64, "partition");
     (!skipped.is_empty())
         .then(|| format!("This skips up to {records} in {partitions} without a committed offset."))

@@ -197,10 +197,8 @@ fn unreachable(survey: &Survey) -> Part<Option<Seen>> {
     let is_fenced = |node| fenced.iter().any(|b| b.node_id == node && b.fenced);
     let cases = survey.loads.iter().filter_map(|(node, load)| match load {
         Err(gap @ (Gap::TimedOut(_) | Gap::Unreachable(_))) if !is_fenced(*node) => {
-            let seen = Seen::broker(
-                *node,
-                &format!("counts as active, but does not respond: {gap}"),
-            );
+            let predicate = format!("counts as active, but does not respond: {gap}");
+            let seen = Seen::broker(*node, &predicate);
             Some(seen.command(format!("highwater node describe {node}")))
         }
         _ => None,

@@ -31,13 +31,9 @@ pub(super) const CHECKS: &[Check] = &[
         see: Some("OPERATIONS.md#consumer-groups"),
         alert: alert("highwater_coordinators{state=\"unavailable\"} > 0", 1),
         judge: Judge::Broker(|reading| {
-            let number = reading
-                .gauge("coordinators{state=\"unavailable\"}")
-                .filter(|n| *n > 0.0)?;
-            Some(format!(
-                "has {}",
-                count(number as u64, "unavailable coordinator")
-            ))
+            let number = reading.present("coordinators{state=\"unavailable\"}")?;
+            let number = count(number, "unavailable coordinator");
+            Some(format!("has {number}"))
         }),
     },
     Check {
@@ -51,13 +47,9 @@ pub(super) const CHECKS: &[Check] = &[
         see: Some("OPERATIONS.md#consumer-groups"),
         alert: alert("highwater_coordinators{state=\"loading\"} > 0", 5),
         judge: Judge::Passing(|reading| {
-            let number = reading
-                .gauge("coordinators{state=\"loading\"}")
-                .filter(|n| *n > 0.0)?;
-            Some(format!(
-                "is loading {}",
-                count(number as u64, "coordinator")
-            ))
+            let number = reading.present("coordinators{state=\"loading\"}")?;
+            let number = count(number, "coordinator");
+            Some(format!("is loading {number}"))
         }),
     },
     Check {
@@ -122,10 +114,8 @@ pub(super) const CHECKS: &[Check] = &[
                 let (partitions, records): (Vec<_>, Vec<u64>) = missed.unzip();
                 let records = count(records.into_iter().reduce(u64::saturating_add)?, "record");
                 let partitions = listed(partitions.iter());
-                Some(seen(
-                    group,
-                    &format!("has missed up to {records} of {partitions}"),
-                ))
+                let predicate = format!("has missed up to {records} of {partitions}");
+                Some(seen(group, &predicate))
             })
         }),
     },
@@ -207,11 +197,9 @@ fn groups(survey: &Survey, judge: impl Fn(&Group) -> Option<Seen>) -> Part<Optio
 /// `predicate` is the rest of a sentence that begins with the group.
 fn seen(group: &Group, predicate: &str) -> Seen {
     let name = &group.name;
-    Seen::new(
-        Subject::Group(name.clone()),
-        format!("Group {name} {predicate}."),
-    )
-    .command(format!("highwater group describe {}", argument(name)))
+    let command = format!("highwater group describe {}", argument(name));
+    let evidence = format!("Group {name} {predicate}.");
+    Seen::new(Subject::Group(name.clone()), evidence).command(command)
 }
 
 /// Both the record and the commit must be old: a group that replays old records commits, and a group on a quiet topic has
@@ -221,23 +209,12 @@ fn stuck(survey: &Survey, group: &Group) -> Option<Seen> {
         let since_commit = survey.age(group.coordinator, position.committed_at?);
         Some(since_commit.min(position.waiting?)).filter(|time| *time > STUCK)
     };
-    let positions = group
-        .positions
-        .as_ref()
-        .ok()
-        .filter(|_| group.members > 0)?;
-    let stuck: Vec<_> = positions
-        .iter()
-        .filter(|p| standstill(p).is_some())
-        .collect();
-    let since = stuck
-        .iter()
-        .filter_map(|position| standstill(position))
-        .max()?;
-    let records = stuck
-        .iter()
-        .filter_map(|p| p.lag())
-        .fold(0, u64::saturating_add);
+    let positions = group.positions.iter().flatten();
+    let standing = positions.filter_map(|one| Some((one, standstill(one)?)));
+    let (stuck, times): (Vec<_>, Vec<_>) = standing.unzip();
+    let since = times.into_iter().max().filter(|_| group.members > 0)?;
+    let lags = stuck.iter().filter_map(|p| p.lag());
+    let records = lags.fold(0, u64::saturating_add);
     let predicate = format!(
         "has not moved in {} for {}, and is {} behind there",
         listed(stuck.iter().map(|position| &position.partition)),

@@ -77,11 +77,9 @@ pub(super) const CHECKS: &[Check] = &[
         see: Some("OPERATIONS.md#limits-for-clients"),
         alert: alert("highwater_admission_waiting > 0", 10),
         judge: Judge::Passing(|reading| {
-            let waiting = reading.gauge("admission_waiting").filter(|n| *n > 0.0)?;
-            Some(format!(
-                "lets {} wait for memory",
-                count(waiting as u64, "connection")
-            ))
+            let waiting = reading.present("admission_waiting")?;
+            let waiting = count(waiting, "connection");
+            Some(format!("lets {waiting} wait for memory"))
         }),
     },
     Check {
@@ -133,13 +131,10 @@ fn clock_skew(survey: &Survey) -> Part<Option<Seen>> {
             format!("The clock of this machine is {offset} {direction} those of all brokers.");
         return Ok(Some(Seen::new(Subject::Cluster, evidence)));
     }
-    Ok(Seen::fold(skews.into_iter().map(
-        |(node, (offset, is_ahead))| {
-            let (offset, direction) = (short_duration(offset), direction(is_ahead));
-            Seen::broker(
-                node,
-                &format!("has a clock that is {offset} {direction} this machine's"),
-            )
-        },
-    )))
+    let cases = skews.into_iter().map(|(node, (offset, is_ahead))| {
+        let (offset, direction) = (short_duration(offset), direction(is_ahead));
+        let predicate = format!("has a clock that is {offset} {direction} this machine's");
+        Seen::broker(node, &predicate)
+    });
+    Ok(Seen::fold(cases))
 }

@@ -144,11 +144,8 @@ pub(super) const CHECKS: &[Check] = &[
                 has_more && !is_moving && !is_internal(&topic.name)
             });
             let topics = topics.map(|topic| Subject::Topic(topic.name.clone()));
-            Ok(Seen::have(
-                topics.collect(),
-                "topic",
-                "uneven numbers of replicas",
-            ))
+            let object = "uneven numbers of replicas";
+            Ok(Seen::have(topics.collect(), "topic", object))
         }),
     },
     Check {

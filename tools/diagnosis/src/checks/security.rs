@@ -40,19 +40,11 @@ pub(super) const CHECKS: &[Check] = &[
         see: Some("SECURITY.md#rotation"),
         alert: alert("highwater_tls_certificate_expiry_seconds < 30 * 86400", 10),
         judge: Judge::Broker(|reading| {
-            let first = reading
-                .load
-                .certificates
-                .iter()
-                .min_by_key(|one| one.expires)?;
-            let left = first
-                .expires
-                .millis()
-                .saturating_sub(reading.load.current.end.millis());
-            let (role, span) = (
-                &first.certificate,
-                Duration::from_millis(left.unsigned_abs()),
-            );
+            let (all, now) = (&reading.load.certificates, reading.load.current.end);
+            let first = all.iter().min_by_key(|one| one.expires)?;
+            let left = first.expires.millis().saturating_sub(now.millis());
+            let role = &first.certificate;
+            let span = Duration::from_millis(left.unsigned_abs());
             let time = short_duration(span);
             match left {
                 ..=0 => Some(format!(

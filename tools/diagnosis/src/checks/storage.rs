@@ -86,13 +86,9 @@ pub(super) const CHECKS: &[Check] = &[
             0,
         ),
         judge: Judge::Broker(|r| {
-            grown(
-                r,
-                "scrub_damaged_segments",
-                1,
-                ("has found", "damaged segment"),
-            )
-            .or_else(|| grown(r, "sync_failures", 1, ("has had", "failed sync")))
+            let damage = ("has found", "damaged segment");
+            grown(r, "scrub_damaged_segments", 1, damage)
+                .or_else(|| grown(r, "sync_failures", 1, ("has had", "failed sync")))
         }),
     },
     Check {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::panels::{CLUSTER, Panel, Row, Shape, TOPIC};
+use super::panels::{Panel, Row, Shape, cluster, topic};
 use crate::checks::checks;
 
 /// Grafana's grid has this many columns.
@@ -11,7 +11,7 @@ const COLUMNS: usize = 24;
 /// The dashboard of a cluster. Its last panel shows when the condition of each alert rule held.
 #[must_use]
 pub fn cluster_dashboard() -> Value {
-    let mut grid = Grid::of(CLUSTER, r#"job="$job""#);
+    let mut grid = Grid::of(&cluster(), r#"job="$job""#);
     grid.row("Findings");
     let conditions = checks().filter_map(|check| {
         let expression = check.alert?.expression;
@@ -35,13 +35,10 @@ pub fn cluster_dashboard() -> Value {
 /// The dashboard of one topic.
 #[must_use]
 pub fn topic_dashboard() -> Value {
-    let grid = Grid::of(TOPIC, r#"job="$job",topic="$topic""#);
+    let grid = Grid::of(&topic(), r#"job="$job",topic="$topic""#);
     let query = r#"label_values(highwater_partition_log_end{job="$job"}, topic)"#;
-    dashboard(
-        "topic",
-        grid.panels,
-        Some(variable("topic", "Topic", query)),
-    )
+    let further = variable("topic", "Topic", query);
+    dashboard("topic", grid.panels, Some(further))
 }
 
 fn dashboard(name: &str, panels: Vec<Value>, further: Option<Value>) -> Value {
@@ -105,15 +102,13 @@ impl Grid {
     /// `selector` replaces `@` in the expressions.
     fn of(rows: &[Row], selector: &str) -> Self {
         let mut grid = Self::default();
-        for row in rows {
-            grid.row(row.title);
-            let has_graphs = row.panels.iter().any(|panel| panel.shape == Shape::Graph);
+        for (title, panels) in rows {
+            grid.row(title);
+            let has_graphs = panels.iter().any(|panel| panel.shape == Shape::Graph);
             let (across, height) = if has_graphs { (3, 8) } else { (6, 4) };
-            for line in row.panels.chunks(across) {
-                grid.line(
-                    line.iter().map(|one| panel(one, selector)).collect(),
-                    height,
-                );
+            for line in panels.chunks(across) {
+                let line = line.iter().map(|one| panel(one, selector)).collect();
+                grid.line(line, height);
             }
         }
         grid

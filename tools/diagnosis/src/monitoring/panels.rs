@@ -4,14 +4,11 @@
 mod cluster;
 mod topic;
 
-pub(super) use self::cluster::CLUSTER;
-pub(super) use self::topic::TOPIC;
+pub(super) use self::cluster::cluster;
+pub(super) use self::topic::topic;
 
-/// A group of panels.
-pub(super) struct Row {
-    pub(super) title: &'static str,
-    pub(super) panels: &'static [Panel],
-}
+/// A group of panels with its title.
+pub(super) type Row = (&'static str, Vec<Panel>);
 
 /// The way in which a panel shows its values.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,22 +21,53 @@ pub(super) enum Shape {
     Alarm,
 }
 
-/// Expressions with their legends.
-type Queries = &'static [(&'static str, &'static str)];
-
 pub(super) struct Panel {
     pub(super) shape: Shape,
     pub(super) title: &'static str,
     /// Grafana's name of the unit.
     pub(super) unit: &'static str,
-    pub(super) queries: Queries,
+    /// Expressions with their legends.
+    pub(super) queries: Vec<(&'static str, &'static str)>,
 }
 
-const fn panel(shape: Shape, title: &'static str, unit: &'static str, queries: Queries) -> Panel {
-    Panel {
-        shape,
-        title,
-        unit,
-        queries,
+fn graph(title: &'static str, unit: &'static str) -> Panel {
+    Panel::new(Shape::Graph, title, unit)
+}
+
+fn number(title: &'static str, unit: &'static str) -> Panel {
+    Panel::new(Shape::Number, title, unit)
+}
+
+fn alarm(title: &'static str, unit: &'static str) -> Panel {
+    Panel::new(Shape::Alarm, title, unit)
+}
+
+impl Panel {
+    fn new(shape: Shape, title: &'static str, unit: &'static str) -> Self {
+        Self {
+            shape,
+            title,
+            unit,
+            queries: Vec::new(),
+        }
+    }
+
+    fn query(mut self, expression: &'static str) -> Self {
+        self.queries.push((expression, ""));
+        self
+    }
+
+    /// Names the series of the last query.
+    fn legend(mut self, legend: &'static str) -> Self {
+        self.queries.last_mut().expect("a legend follows a query").1 = legend;
+        self
+    }
+
+    fn per_broker(self, expression: &'static str) -> Self {
+        self.query(expression).legend("{{instance}}")
+    }
+
+    fn per_partition(self, expression: &'static str) -> Self {
+        self.query(expression).legend("partition {{partition}}")
     }
 }

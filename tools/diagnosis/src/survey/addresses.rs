@@ -44,14 +44,9 @@ pub(super) async fn probe(
                 continue;
             }
             // In place of a wildcard, a broker tells each client the address that it has connected to.
-            let is_wildcard = listener
-                .host
-                .parse()
-                .is_ok_and(|ip: IpAddr| ip.is_unspecified());
-            let host = if is_wildcard {
-                &broker.host
-            } else {
-                &listener.host
+            let host = match listener.host.parse::<IpAddr>() {
+                Ok(ip) if ip.is_unspecified() => &broker.host,
+                _ => &listener.host,
             };
             attempts.push(attempt(node, true, host, listener.port, deadline));
         }

@@ -187,11 +187,8 @@ async fn find_committed(
             (None, Some(gap)) => Err(gap.into()),
             (None, None) => Err(Gap::Failed("the response lacks the group".to_owned())),
         };
-        group.partitions = group
-            .topics()
-            .iter()
-            .filter_map(|name| sizes.get(name))
-            .sum();
+        let topics = group.topics();
+        group.partitions = topics.iter().filter_map(|name| sizes.get(name)).sum();
     }
 }
 
@@ -291,10 +288,8 @@ impl Leaders<'_> {
             .topics
             .binary_search_by(|topic| topic.name.cmp(&name.topic));
         let topic = &self.topics[place.ok()?];
-        let leader = topic
-            .partitions
-            .get(name.partition.get() as usize)?
-            .leader?;
+        let partition = topic.partitions.get(name.partition.get() as usize)?;
+        let leader = partition.leader?;
         let is_silent = self.silent.iter().any(|(node, _)| *node == leader);
         (!is_silent).then_some(Led {
             leader,
@@ -329,19 +324,14 @@ impl Leaders<'_> {
             let mut found = Vec::new();
             for (_, lookups) in rounds.range((node, 0)..=(node, usize::MAX)) {
                 let response = self.admin.ask_broker(node, &request(lookups)).await?;
-                let results = response
-                    .topics
-                    .into_iter()
-                    .flat_map(|topic| topic.partitions);
+                let topics = response.topics.into_iter();
+                let results = topics.flat_map(|topic| topic.partitions);
                 found.extend(lookups.iter().copied().zip(results));
             }
             Ok(found)
         });
-        let found = asking
-            .await
-            .into_iter()
-            .flat_map(|(_, found)| found)
-            .flatten();
+        let answers = asking.await.into_iter();
+        let found = answers.flat_map(|(_, found)| found).flatten();
         found
             .filter(|(_, result)| result.error == ErrorCode::None)
             .collect()

@@ -76,10 +76,8 @@ async fn metrics_of_the_broker_become_findings() {
     for metric in &mut load(&mut survey).metrics {
         metric.value = "1".to_owned();
     }
-    assert_eq!(
-        find(&survey, "overloaded").unwrap().severity,
-        Severity::Note
-    );
+    let overloaded = find(&survey, "overloaded").unwrap();
+    assert_eq!(overloaded.severity, Severity::Note);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,21 +108,12 @@ async fn the_disk_is_slow_or_fills_up() {
     let steady = |step| 100 * GIB - step * GIB / 10;
     assert!(forecast(360, steady).contains("lasts for 1h45m"));
     assert_eq!(forecast(30, steady), "", "too little history");
-    assert_eq!(
-        forecast(360, |step| 100 * GIB - step * 1000),
-        "",
-        "too slow"
-    );
-    assert_eq!(
-        forecast(360, |step| 100 * GIB - step % 50 * GIB),
-        "",
-        "retention"
-    );
-    assert_eq!(
-        forecast(360, |step| 100 * GIB - step / 200 * 50 * GIB),
-        "",
-        "one large file"
-    );
+    let slow = |step| 100 * GIB - step * 1000;
+    assert_eq!(forecast(360, slow), "", "too slow");
+    let sawtooth = |step| 100 * GIB - step % 50 * GIB;
+    assert_eq!(forecast(360, sawtooth), "", "retention");
+    let sudden = |step| 100 * GIB - step / 200 * 50 * GIB;
+    assert_eq!(forecast(360, sudden), "", "one large file");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,19 +5,14 @@ use std::time::Duration;
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::{
-    Commit, Election, NewTopic, NodeId, Offset, PartitionId, PartitionName, ProducerRecord,
-    ReplicaMove,
+    Commit, Election, NewTopic, NodeId, Offset, PartitionId, ProducerRecord, ReplicaMove,
 };
 use highwater_config::SecurityMode;
 
-use super::{Patient, WITHIN, find};
+use super::{Patient, WITHIN, find, partition};
 use crate::{Report, State, Subject, Survey};
 
 const MINUTE_MS: i64 = 60_000;
-
-fn partition(topic: &str, number: u32) -> PartitionName {
-    PartitionName::new(topic, PartitionId::new(number))
-}
 
 fn state(survey: &Survey) -> State {
     Report::of(survey).verdict.state
@@ -30,25 +25,19 @@ async fn brokers_fail_one_after_the_other() {
     });
     let mut cluster = cluster.await.unwrap();
     let patient = Patient::at(&cluster.addresses()[0]).await;
-    patient
-        .create(NewTopic::new("orders").partitions(5).replicas(3))
-        .await;
+    patient.create_with("orders", 5, 3).await;
     patient.is_well().await;
     let strict = NewTopic::new("strict").replicas(3);
     patient
         .create(strict.config("min.insync.replicas", "3"))
         .await;
-    patient
-        .create(NewTopic::new("single").partitions(3).replicas(1))
-        .await;
-    patient
-        .has("single-replica", "1 topic has only one replica: single.")
-        .await;
+    patient.create_with("single", 3, 1).await;
+    let evidence = "1 topic has only one replica: single.";
+    patient.has("single-replica", evidence).await;
 
     cluster.kill(2).await.unwrap();
-    let down = patient
-        .has("broker-down", "Broker 3 serves no clients")
-        .await;
+    let evidence = "Broker 3 serves no clients";
+    let down = patient.has("broker-down", evidence).await;
     assert_eq!(down.subjects, [Subject::Broker(NodeId::new(3))]);
     assert_eq!(down.command.as_deref(), Some("highwater node describe 3"));
     assert!(
@@ -59,27 +48,16 @@ async fn brokers_fail_one_after_the_other() {
         "5 partitions have a replica out of sync: orders/0, orders/1, orders/2 and 2 more.";
     assert_eq!(patient.has("under-replicated", evidence).await.count, 5);
     patient.has("below-min-isr", "strict/0").await;
-    patient
-        .has("partition-offline", "1 partition has no leader: single/")
-        .await;
-    patient
-        .until("impaired", |s| state(s) == State::Impaired)
-        .await;
+    let evidence = "1 partition has no leader: single/";
+    patient.has("partition-offline", evidence).await;
+    patient.becomes(State::Impaired).await;
     for topic in ["strict", "single"] {
         patient.client.admin().delete_topic(topic).await.unwrap();
     }
-    let survey = patient
-        .until("degraded", |s| {
-            state(s) == State::Degraded && s.readings().count() == 2
-        })
-        .await;
-    let report = Report::of(&survey);
-    assert!(
-        report
-            .unchecked
-            .iter()
-            .any(|one| one.reason.contains("broker 3"))
-    );
+    let is_degraded = |s: &Survey| state(s) == State::Degraded && s.readings().count() == 2;
+    let survey = patient.until("degraded", is_degraded).await;
+    let unchecked = Report::of(&survey).unchecked;
+    assert!(unchecked.iter().any(|one| one.reason.contains("broker 3")));
 
     cluster.kill(1).await.unwrap();
     patient.has("no-controller", "reaches no controller").await;
@@ -102,9 +80,7 @@ async fn brokers_without_their_votes_are_not_a_healthy_cluster() {
     let join = || EmbeddedBroker::start_with(|config| config.seeds.clone_from(&seeds));
     let _others = (join().await.unwrap(), join().await.unwrap());
     patient.has("cluster-forming", "Broker 1 waits").await;
-    patient
-        .until("degraded", |s| state(s) == State::Degraded)
-        .await;
+    patient.becomes(State::Degraded).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,9 +93,7 @@ async fn replicas_and_leaders_are_badly_placed() {
     let patient = Patient::at(&cluster.addresses()[0]).await;
     let admin = patient.client.admin();
     patient.create(NewTopic::new("pair").replicas(2)).await;
-    patient
-        .create(NewTopic::new("orders").partitions(12).replicas(3))
-        .await;
+    patient.create_with("orders", 12, 3).await;
     assert!(find(&patient.is_well().await, "leader-skew").is_none());
 
     let all: Vec<_> = (0..12).map(|number| partition("orders", number)).collect();
@@ -127,24 +101,17 @@ async fn replicas_and_leaders_are_badly_placed() {
     election.await.unwrap();
     patient.has("leader-skew", "Broker 2 leads 1").await;
 
-    let into_one_rack = ReplicaMove {
-        topic: "pair".to_owned(),
+    let first_to = |topic: &str, nodes: [u32; 2]| ReplicaMove {
+        topic: topic.to_owned(),
         partition: PartitionId::new(0),
-        replicas: Some(vec![NodeId::new(1), NodeId::new(2)]),
+        replicas: Some(nodes.map(NodeId::new).to_vec()),
     };
+    let into_one_rack = first_to("pair", [1, 2]);
     admin.move_replicas(vec![into_one_rack]).await.unwrap();
-    patient
-        .has(
-            "single-rack",
-            "1 partition has all replicas in one rack: pair/0.",
-        )
-        .await;
+    let evidence = "1 partition has all replicas in one rack: pair/0.";
+    patient.has("single-rack", evidence).await;
 
-    let to_fewer = ReplicaMove {
-        topic: "orders".to_owned(),
-        partition: PartitionId::new(0),
-        replicas: Some(vec![NodeId::new(2), NodeId::new(3)]),
-    };
+    let to_fewer = first_to("orders", [2, 3]);
     admin.move_replicas(vec![to_fewer]).await.unwrap();
     let evidence = "1 topic has uneven numbers of replicas: orders.";
     patient.has("uneven-replicas", evidence).await;
@@ -161,28 +128,17 @@ async fn two_brokers_are_set_up_carelessly() {
     let mut cluster = cluster.await.unwrap();
     let patient = Patient::at(&cluster.addresses()[0]).await;
     patient.has("rack-missing", "broker 2").await;
-    let voter = patient
-        .has("single-voter", "the only voter among 2 brokers")
-        .await;
+    let evidence = "the only voter among 2 brokers";
+    let voter = patient.has("single-voter", evidence).await;
 
-    cluster
-        .broker(1)
-        .running()
-        .jump_clock(-90 * MINUTE_MS - 30_000);
-    let skew = patient
-        .has("clock-skew", "Broker 2 has a clock that is 1h30m behind")
-        .await;
+    let jump = -90 * MINUTE_MS - 30_000;
+    cluster.broker(1).running().jump_clock(jump);
+    let evidence = "Broker 2 has a clock that is 1h30m behind";
+    let skew = patient.has("clock-skew", evidence).await;
     assert_eq!(skew.count, 1);
-    cluster
-        .broker(0)
-        .running()
-        .jump_clock(-90 * MINUTE_MS - 30_000);
-    patient
-        .has(
-            "clock-skew",
-            "this machine is 1h30m ahead of those of all brokers",
-        )
-        .await;
+    cluster.broker(0).running().jump_clock(jump);
+    let evidence = "this machine is 1h30m ahead of those of all brokers";
+    patient.has("clock-skew", evidence).await;
 
     let learner = usize::from(voter.subjects == [Subject::Broker(NodeId::new(1))]);
     cluster.kill(learner).await.unwrap();
@@ -207,18 +163,10 @@ async fn one_broker_is_set_up_carelessly() {
     let address = format!("127.0.0.1:{}", broker.address().port());
     let patient = Patient::at(&address).await;
     patient.has("cluster-open", "security.mode off").await;
-    patient
-        .has(
-            "address-unreachable",
-            "tells clients to connect to 127.0.0.1:1",
-        )
-        .await;
-    patient
-        .has(
-            "address-unreachable",
-            "tells Kafka's clients to connect to 127.0.0.1:2",
-        )
-        .await;
+    let evidence = "tells clients to connect to 127.0.0.1:1";
+    patient.has("address-unreachable", evidence).await;
+    let evidence = "tells Kafka's clients to connect to 127.0.0.1:2";
+    patient.has("address-unreachable", evidence).await;
     patient.has("disk-low", "refuses writes").await;
     let _many: Vec<_> = (0..100)
         .map(|_| std::net::TcpStream::connect(&address))
@@ -279,16 +227,13 @@ async fn a_group_and_a_transaction_stand_still() {
         .timeout(Duration::from_secs(3600));
     let mut producer = producer.build().await.unwrap();
     let transaction = producer.begin().await.unwrap();
-    transaction
-        .send(ProducerRecord::new("invoices", "open"))
-        .await
-        .unwrap();
+    let record = ProducerRecord::new("invoices", "open");
+    transaction.send(record).await.unwrap();
     patient.is_well().await;
 
     broker.running().jump_clock(6 * MINUTE_MS);
-    let stuck = patient
-        .has("group-stuck", "has not moved in orders/0 for 6m")
-        .await;
+    let evidence = "has not moved in orders/0 for 6m";
+    let stuck = patient.has("group-stuck", evidence).await;
     assert!(
         stuck.evidence.contains("7 records") && stuck.count == 1,
         "{stuck:?}"
@@ -297,34 +242,25 @@ async fn a_group_and_a_transaction_stand_still() {
         stuck.command.as_deref(),
         Some(r"highwater group describe 'it'\''s billing'")
     );
-    patient
-        .has(
-            "transaction-stuck",
-            "The transaction of import has been open for 6m",
-        )
-        .await;
+    let evidence = "The transaction of import has been open for 6m";
+    patient.has("transaction-stuck", evidence).await;
     broker.running().jump_clock(15 * MINUTE_MS);
     patient.has("transaction-hanging", "began 21m").await;
 
     // A group that has just committed is not stuck, however old its next record is.
     admin.set_group_offsets("replay", &offsets).await.unwrap();
-    let replay = client
-        .consumer("replay")
-        .topics(["orders"])
-        .commit(Commit::Manual);
-    let mut replay = replay.build().await.unwrap();
+    let replay = client.consumer("replay").topics(["orders"]);
+    let mut replay = replay.commit(Commit::Manual).build().await.unwrap();
     let _unhandled = replay.next_batch().await.unwrap();
-    let behind = patient
-        .has("group-behind", "Group replay is 7 records and 2")
-        .await;
+    let evidence = "Group replay is 7 records and 2";
+    let behind = patient.has("group-behind", evidence).await;
     assert_eq!(behind.count, 1);
     assert_eq!(patient.has("group-stuck", "").await.count, 1);
 
     let before = [(PartitionId::new(0), Some(Offset::new(8)))];
     admin.delete_records("orders", &before).await.unwrap();
-    let overtaken = patient
-        .has("group-overtaken", "has missed up to 5 records of orders/0")
-        .await;
+    let evidence = "has missed up to 5 records of orders/0";
+    let overtaken = patient.has("group-overtaken", evidence).await;
     assert_eq!(overtaken.count, 3);
 }
 
@@ -339,17 +275,13 @@ async fn a_segment_is_damaged() {
         .await;
     let producer = patient.client.producer().build();
     for _ in 0..3 {
-        producer
-            .send(ProducerRecord::new("orders", vec![7; 1_800_000]))
-            .await
-            .unwrap();
+        let record = ProducerRecord::new("orders", vec![7; 1_800_000]);
+        producer.send(record).await.unwrap();
     }
     patient.is_well().await;
     patient.damage(&broker, "orders").await;
-    patient
-        .has("disk-errors", "has found 1 damaged segment")
-        .await;
-    patient
-        .has("replica-offline", "has 1 replica offline")
-        .await;
+    let evidence = "has found 1 damaged segment";
+    patient.has("disk-errors", evidence).await;
+    let evidence = "has 1 replica offline";
+    patient.has("replica-offline", evidence).await;
 }

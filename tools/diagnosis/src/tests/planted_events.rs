@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{
-    Election, ErrorCode, NewTopic, NodeId, PartitionDescription, PartitionId, PartitionName,
-    ProducerRecord,
+    Election, ErrorCode, NewTopic, NodeId, PartitionDescription, ProducerRecord,
 };
 use highwater_config::BrokerConfig;
 use highwater_protocol::ids::GroupEpoch;
 use highwater_protocol::messages::{GroupHeartbeatRequest, GroupIntent, GroupSubscription};
 
-use super::{Patient, WITHIN, find};
+use super::{Patient, WITHIN, find, partition};
 use crate::Survey;
 
 async fn three_brokers(change: fn(&mut BrokerConfig)) -> EmbeddedCluster {
@@ -26,10 +25,8 @@ async fn three_brokers(change: fn(&mut BrokerConfig)) -> EmbeddedCluster {
 /// The only partition of `orders`.
 fn only_partition(survey: &Survey) -> Option<&PartitionDescription> {
     let mut topics = survey.topics.iter().flatten();
-    topics
-        .find(|topic| topic.name == "orders")?
-        .partitions
-        .first()
+    let orders = topics.find(|topic| topic.name == "orders")?;
+    orders.partitions.first()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -37,10 +34,9 @@ async fn a_follower_keeps_restarting() {
     const PARTITIONS: u32 = 12;
     let mut cluster = three_brokers(|_| {}).await;
     let patient = Patient::at(&cluster.addresses()[0]).await;
-    let orders = NewTopic::new("orders").partitions(PARTITIONS).replicas(3);
-    patient.create(orders).await;
+    patient.create_with("orders", PARTITIONS, 3).await;
     patient.is_well().await;
-    let all = (0..PARTITIONS).map(|number| PartitionName::new("orders", PartitionId::new(number)));
+    let all = (0..PARTITIONS).map(|number| partition("orders", number));
     let (all, admin): (Vec<_>, _) = (all.collect(), patient.client.admin());
     let election = admin.elect_leaders(Election::Node(NodeId::new(1)), Some(&all));
     election.await.unwrap();
@@ -87,7 +83,7 @@ async fn an_operator_elects_a_replica_that_is_behind() {
     let survey = patient.until("offline", is_ready).await;
     assert!(find(&survey, "unclean-election").is_none());
 
-    let orders = [PartitionName::new("orders", PartitionId::new(0))];
+    let orders = [partition("orders", 0)];
     let admin = patient.client.admin();
     // The replica may not report its log in time at first.
     let elect = async || admin.elect_leaders(Election::Unclean, Some(&orders)).await;
@@ -144,9 +140,8 @@ async fn compaction_meets_a_damaged_segment() {
     patient.is_well().await;
     patient.damage(&broker, "prices").await;
     compact_prices(&patient).await;
-    patient
-        .has("compaction-failing", "1 failed compaction")
-        .await;
+    let evidence = "1 failed compaction";
+    patient.has("compaction-failing", evidence).await;
 }
 
 /// A pass that ends before a batch that does not fit reports all of its memory as used.
@@ -157,9 +152,8 @@ async fn compaction_has_more_keys_than_memory() {
         Patient::start(|config| config.compaction.memory_bytes = 1 << 20).await;
     write_prices(&patient, 60_000).await;
     compact_prices(&patient).await;
-    patient
-        .has("compaction-memory", "all of compaction.memory")
-        .await;
+    let evidence = "all of compaction.memory";
+    patient.has("compaction-memory", evidence).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
-use highwater_client::{Commit, NewTopic, Offset, PartitionId, PartitionName};
+use highwater_client::{Commit, NewTopic, Offset};
 
-use super::{Patient, WITHIN};
+use super::{Patient, WITHIN, partition};
 use crate::{Gap, GroupScope, Lag, Report, Scope, State, Survey, checks};
+
+fn surveyed_checks() -> usize {
+    checks().filter(|c| c.is_surveyed()).count()
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_broker_passes_every_check() {
@@ -21,21 +25,14 @@ async fn a_new_broker_passes_every_check() {
     let survey = survey.await.unwrap();
     let report = Report::of(&survey);
     assert_eq!(report.verdict.state, State::Healthy);
-    assert_eq!(
-        report.passed.len(),
-        checks().filter(|c| c.is_surveyed()).count(),
-        "{report:#?}"
-    );
+    assert_eq!(report.passed.len(), surveyed_checks(), "{report:#?}");
     let probes = survey.addresses.unwrap();
-    assert_eq!(
-        probes.iter().map(|p| p.is_kafka).collect::<Vec<_>>(),
-        [false, true]
-    );
+    let kinds: Vec<_> = probes.iter().map(|p| p.is_kafka).collect();
+    assert_eq!(kinds, [false, true]);
 }
 
 fn lags(survey: &Survey) -> Vec<Option<Lag>> {
-    let groups = survey.groups.iter().flat_map(|groups| &groups.groups);
-    groups.map(crate::Group::lag).collect()
+    survey.all_groups().map(crate::Group::lag).collect()
 }
 
 /// Requests that only clients send.
@@ -66,36 +63,23 @@ async fn a_new_cluster_is_well_and_many_groups_take_few_requests() {
     let admin = patient.client.admin();
     // More different offsets in one partition than a request may look up.
     for number in 1..=GROUPS {
-        let offsets = BTreeMap::from([(
-            PartitionName::new("orders", PartitionId::new(0)),
-            Offset::new(number),
-        )]);
-        admin
-            .set_group_offsets(&format!("g{number:02}"), &offsets)
-            .await
-            .unwrap();
+        let offsets = BTreeMap::from([(partition("orders", 0), Offset::new(number))]);
+        let group = format!("g{number:02}");
+        admin.set_group_offsets(&group, &offsets).await.unwrap();
     }
     patient.is_well().await;
     let is_whole = |survey: &Survey| {
-        let complete = lags(survey)
-            .into_iter()
-            .flatten()
-            .filter(|lag| lag.is_complete);
+        let lags = lags(survey).into_iter().flatten();
+        let complete = lags.filter(|lag| lag.is_complete);
         complete.count() == GROUPS as usize && survey.readings().count() == 3
     };
     let before = patient.until("measured", is_whole).await;
-    let records: Vec<u64> = lags(&before)
-        .iter()
-        .flatten()
-        .map(|lag| lag.records)
-        .collect();
+    let before = lags(&before);
+    let records: Vec<u64> = before.iter().flatten().map(|lag| lag.records).collect();
     assert_eq!(records, (0..GROUPS).rev().collect::<Vec<_>>());
     let one_by_one = Lag::of(&admin.group_positions("g07").await.unwrap(), 1);
     assert_eq!(one_by_one.records, records[6]);
-    assert_eq!(
-        one_by_one.last_commit,
-        lags(&before)[6].unwrap().last_commit
-    );
+    assert_eq!(one_by_one.last_commit, before[6].unwrap().last_commit);
 
     let mut scope = Scope::OVERVIEW;
     scope.deadline = WITHIN;
@@ -105,7 +89,7 @@ async fn a_new_cluster_is_well_and_many_groups_take_few_requests() {
 
     patient.write("orders", 100).await;
     let is_growing = |survey: &Survey| {
-        let mut groups = survey.groups.iter().flat_map(|groups| &groups.groups);
+        let mut groups = survey.all_groups();
         groups.any(|group| group.pace.is_some_and(|pace| pace.written_per_second > 0.0))
     };
     patient.until("a pace", is_growing).await;
@@ -127,10 +111,7 @@ async fn a_cluster_that_is_gone_is_unknown_and_passes_nothing() {
         report.passed.is_empty() && report.findings.is_empty(),
         "{report:#?}"
     );
-    assert_eq!(
-        report.unchecked.len(),
-        checks().filter(|c| c.is_surveyed()).count()
-    );
+    assert_eq!(report.unchecked.len(), surveyed_checks());
 }
 
 /// It must not be shown as 0 records behind.
@@ -143,7 +124,7 @@ async fn the_lag_of_a_group_that_has_never_committed_is_unknown() {
     let member = patient.client.consumer("billing").topics(["orders"]);
     let _member = member.commit(Commit::Manual).build().await.unwrap();
     let is_measured = |survey: &Survey| {
-        let mut groups = survey.groups.iter().flat_map(|all| &all.groups);
+        let mut groups = survey.all_groups();
         groups.any(|group| group.positions.is_ok())
     };
     let survey = patient.until("measured", is_measured).await;
@@ -156,17 +137,14 @@ async fn the_lag_is_a_lower_bound_while_a_partition_has_no_commit() {
     let (_broker, patient) =
         Patient::start(|config| config.coordinators.group_partitions = 1).await;
     patient.create(NewTopic::new("orders").partitions(2)).await;
-    for (partition, is_complete) in [(0, false), (1, true)] {
-        let at = PartitionName::new("orders", PartitionId::new(partition));
-        let (admin, offsets) = (
-            patient.client.admin(),
-            BTreeMap::from([(at, Offset::new(0))]),
-        );
+    for (number, is_complete) in [(0, false), (1, true)] {
+        let offsets = BTreeMap::from([(partition("orders", number), Offset::new(0))]);
+        let admin = patient.client.admin();
         admin.set_group_offsets("g", &offsets).await.unwrap();
         let is_measured = |survey: &Survey| {
-            let groups = survey.groups.iter().flat_map(|all| &all.groups);
+            let groups = survey.all_groups();
             let positions = groups.flat_map(|group| group.positions.iter().flatten());
-            positions.filter(|one| one.waiting.is_some()).count() > partition as usize
+            positions.filter(|one| one.waiting.is_some()).count() > number as usize
         };
         let survey = patient.until("measured", is_measured).await;
         assert_eq!(lags(&survey)[0].unwrap().is_complete, is_complete);

@@ -1,162 +1,56 @@
 //! The panels of the dashboard of one topic.
 
-use super::Shape::{Graph, Number};
-use super::{Row, panel};
+use super::{Row, graph, number};
 
-pub(in crate::monitoring) const TOPIC: &[Row] = &[
-    Row {
-        title: "State",
-        panels: &[
-            panel(
-                Number,
-                "Partitions",
-                "short",
-                &[(
-                    "count(max by (partition) (highwater_partition_high_watermark{@}))",
-                    "",
-                )],
-            ),
-            panel(
-                Number,
-                "Replicas",
-                "short",
-                &[("count(highwater_partition_log_end{@})", "")],
-            ),
-            panel(
-                Number,
-                "Records",
-                "short",
-                &[(
-                    "sum(max by (partition) (highwater_partition_high_watermark{@}) - max by (partition) (highwater_partition_log_start{@}))",
-                    "",
-                )],
-            ),
-            panel(
-                Number,
-                "Size of all replicas",
-                "bytes",
-                &[("sum(highwater_partition_size_bytes{@})", "")],
-            ),
-        ],
-    },
-    Row {
-        title: "Partitions",
-        panels: &[
-            panel(
-                Graph,
-                "Records written",
-                "ops",
-                &[(
-                    "max by (partition) (clamp_min(deriv(highwater_partition_high_watermark{@}[]), 0))",
-                    "partition {{partition}}",
-                )],
-            ),
-            panel(
-                Graph,
-                "Size",
-                "bytes",
-                &[(
-                    "max by (partition) (highwater_partition_size_bytes{@})",
-                    "partition {{partition}}",
-                )],
-            ),
-            panel(
-                Graph,
-                "Size by broker",
-                "bytes",
-                &[(
-                    "sum by (instance) (highwater_partition_size_bytes{@})",
-                    "{{instance}}",
-                )],
-            ),
-            panel(
-                Graph,
-                "Records that are not committed yet",
-                "short",
-                &[(
-                    "max by (partition) (highwater_partition_log_end{@} - highwater_partition_high_watermark{@})",
-                    "partition {{partition}}",
-                )],
-            ),
-            panel(
-                Graph,
-                "Records that are not synced yet",
-                "short",
-                &[(
-                    "max by (partition) (highwater_partition_log_end{@} - highwater_partition_durable_end{@})",
-                    "partition {{partition}}",
-                )],
-            ),
-            panel(
-                Graph,
-                "Segments",
-                "short",
-                &[(
-                    "max by (partition) (highwater_partition_segments{@})",
-                    "partition {{partition}}",
-                )],
-            ),
-        ],
-    },
-    Row {
-        title: "Groups",
-        panels: &[
-            panel(
-                Graph,
-                "Lag in time",
-                "s",
-                &[(
-                    "max by (group) (highwater_group_lag_seconds{@})",
-                    "{{group}}",
-                )],
-            ),
-            panel(
-                Graph,
-                "Lag in records",
-                "short",
-                &[(
-                    "sum by (group) (highwater_group_lag_records{@})",
-                    "{{group}}",
-                )],
-            ),
-            panel(
-                Graph,
-                "Lag by partition, the ten largest",
-                "short",
-                &[(
-                    "topk(10, highwater_group_lag_records{@})",
-                    "{{group}}, partition {{partition}}",
-                )],
-            ),
-        ],
-    },
-    Row {
-        title: "Transactions and compaction",
-        panels: &[
-            panel(
-                Graph,
-                "Oldest open transaction",
-                "s",
-                &[(
-                    "max by (partition) (highwater_partition_oldest_transaction_seconds{@})",
-                    "partition {{partition}}",
-                )],
-            ),
-            panel(
-                Graph,
-                "Records held back by open transactions",
-                "short",
-                &[(
-                    "max by (partition) (highwater_partition_unstable_records{@})",
-                    "partition {{partition}}",
-                )],
-            ),
-            panel(
-                Graph,
-                "Bytes that wait for compaction",
-                "bytes",
-                &[("highwater_compaction_dirty_bytes{@}", "{{instance}}")],
-            ),
-        ],
-    },
-];
+pub(in crate::monitoring) fn topic() -> Vec<Row> {
+    let state = vec![
+        number("Partitions", "short")
+            .query("count(max by (partition) (highwater_partition_high_watermark{@}))"),
+        number("Replicas", "short")
+            .query("count(highwater_partition_log_end{@})"),
+        number("Records", "short")
+            .query("sum(max by (partition) (highwater_partition_high_watermark{@}) - max by (partition) (highwater_partition_log_start{@}))"),
+        number("Size of all replicas", "bytes")
+            .query("sum(highwater_partition_size_bytes{@})"),
+    ];
+    let partitions = vec![
+        graph("Records written", "ops")
+            .per_partition("max by (partition) (clamp_min(deriv(highwater_partition_high_watermark{@}[]), 0))"),
+        graph("Size", "bytes")
+            .per_partition("max by (partition) (highwater_partition_size_bytes{@})"),
+        graph("Size by broker", "bytes")
+            .per_broker("sum by (instance) (highwater_partition_size_bytes{@})"),
+        graph("Records that are not committed yet", "short")
+            .per_partition("max by (partition) (highwater_partition_log_end{@} - highwater_partition_high_watermark{@})"),
+        graph("Records that are not synced yet", "short")
+            .per_partition("max by (partition) (highwater_partition_log_end{@} - highwater_partition_durable_end{@})"),
+        graph("Segments", "short")
+            .per_partition("max by (partition) (highwater_partition_segments{@})"),
+    ];
+    let groups = vec![
+        graph("Lag in time", "s")
+            .query("max by (group) (highwater_group_lag_seconds{@})")
+            .legend("{{group}}"),
+        graph("Lag in records", "short")
+            .query("sum by (group) (highwater_group_lag_records{@})")
+            .legend("{{group}}"),
+        graph("Lag by partition, the ten largest", "short")
+            .query("topk(10, highwater_group_lag_records{@})")
+            .legend("{{group}}, partition {{partition}}"),
+    ];
+    let transactions = vec![
+        graph("Oldest open transaction", "s").per_partition(
+            "max by (partition) (highwater_partition_oldest_transaction_seconds{@})",
+        ),
+        graph("Records held back by open transactions", "short")
+            .per_partition("max by (partition) (highwater_partition_unstable_records{@})"),
+        graph("Bytes that wait for compaction", "bytes")
+            .per_broker("highwater_compaction_dirty_bytes{@}"),
+    ];
+    vec![
+        ("State", state),
+        ("Partitions", partitions),
+        ("Groups", groups),
+        ("Transactions and compaction", transactions),
+    ]
+}
