@@ -69,18 +69,18 @@ pub(crate) struct Action {
 }
 
 impl Action {
-    /// `back` is the address behind "Cancel".
+    /// `back` is the address behind "Cancel". The action belongs to its section.
     pub(crate) fn new(
-        section: Section,
         title: impl Into<String>,
         button: &'static str,
         back: impl Into<String>,
     ) -> Self {
+        let back = back.into();
         Self {
-            section,
+            section: Section::of(&back),
             title: title.into(),
             button,
-            back: back.into(),
+            back,
             inputs: Markup::default(),
             is_dangerous: false,
             typed: None,

@@ -117,12 +117,8 @@ async fn read_fields(
             permit = Some(share.take().await);
         }
         let read = timeout(BODY_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await;
-        let late = |_| {
-            Problem::new(
-                StatusCode::REQUEST_TIMEOUT,
-                "The form did not arrive in time.",
-            )
-        };
+        let message = "The form did not arrive in time.";
+        let late = |_| Problem::new(StatusCode::REQUEST_TIMEOUT, message);
         fields.read(&read.map_err(late)?.map_err(|_| too_large())?)?;
     }
     fields.read(request.uri.query().unwrap_or_default().as_bytes())?;
@@ -198,14 +194,8 @@ async fn respond(
     let large_forms = (!long.is_empty()).then(|| state.pools.large_forms.share(user));
     let (fields, memory) = read_fields(request, body, long, large_forms).await?;
     let _turn = state.pools.pages.share(user).take().await;
-    let visit = Visit::new(
-        Arc::clone(state),
-        viewer.clone(),
-        allow,
-        request,
-        parts,
-        fields,
-    );
+    let state = Arc::clone(state);
+    let visit = Visit::new(state, viewer.clone(), allow, request, parts, fields);
     let answer = (route.handler)(visit).await;
     if request.method == Method::POST {
         // The next page shows the change.

@@ -76,6 +76,12 @@ impl Fields {
         value.ok_or_else(|| Problem::incomplete(request))
     }
 
+    /// The first value, which a link of a list has put there. `thing` is what the list shows.
+    pub(crate) fn chosen(&self, name: &str, thing: &str) -> Result<&str, Problem> {
+        let missing = || Problem::bad(format!("Choose a {thing} from the list."));
+        self.get(name).ok_or_else(missing)
+    }
+
     pub(crate) fn parsed<T: FromStr>(&self, name: &str) -> Result<Option<T>, Problem> {
         let parsed = self.get(name).map(|text| parse(name, text));
         parsed.transpose()

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use highwater_client::ClusterId;
 use maud::{DOCTYPE, Markup, Render, html};
 
-pub(crate) use self::chart::{Series, chart};
+pub(crate) use self::chart::chart;
 pub(crate) use self::listing::Listing;
 pub(crate) use self::numbers::{bytes, count, micros, number, rate, span, time};
 use crate::Allow;
@@ -47,6 +47,16 @@ const SECTIONS: [(Section, &str, &str, char); 8] = [
     (Section::Access, "/access", "Access", 'a'),
     (Section::Settings, "/settings", "Settings", 's'),
 ];
+
+impl Section {
+    /// The section of the page at an address.
+    pub(crate) fn of(address: &str) -> Self {
+        let found = SECTIONS
+            .iter()
+            .rfind(|(_, start, ..)| address.starts_with(start));
+        found.map_or(Self::None, |(section, ..)| *section)
+    }
+}
 
 /// What the top of a page says about the viewer. The default is that for a stranger.
 #[derive(Debug, Default)]
@@ -109,11 +119,8 @@ impl Page {
     pub(crate) fn render(mut self, visit: &Visit, body: impl Render) -> Response {
         self.refresh = visit.refresh();
         let note = visit.viewer.session.take_note(visit.fields.text("done"));
-        self.render_with(
-            &Header::of(&visit.viewer, visit.allow),
-            note,
-            &body.render(),
-        )
+        let top = Header::of(&visit.viewer, visit.allow);
+        self.render_with(&top, note, &body.render())
     }
 
     pub(crate) fn render_with(self, top: &Header, note: Option<String>, body: &Markup) -> Response {
@@ -235,10 +242,8 @@ pub(crate) fn notice(tone: Tone, text: impl Render) -> Markup {
 
 /// Says that a part of a page is missing, and why.
 pub(crate) fn missing(what: &str, reason: impl std::fmt::Display) -> Markup {
-    notice(
-        Tone::Quiet,
-        sentence(&format!("{what} cannot be shown: {reason}")),
-    )
+    let text = sentence(&format!("{what} cannot be shown: {reason}"));
+    notice(Tone::Quiet, text)
 }
 
 /// A command or a piece of code, with a button that copies it.

@@ -11,13 +11,19 @@ use std::net::SocketAddr;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request};
 use bytes::Bytes;
-use highwater_broker::EmbeddedCluster;
+use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::{Client, NewTopic};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use crate::{Cluster, Console, Options, address};
+
+pub(crate) async fn one_broker() -> (EmbeddedBroker, Client) {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    (broker, client)
+}
 
 pub(crate) async fn three_brokers() -> (EmbeddedCluster, Client) {
     let cluster = EmbeddedCluster::start(3).await.unwrap();
@@ -35,10 +41,13 @@ pub(crate) fn options() -> Options {
 }
 
 pub(crate) fn console_of(addresses: impl IntoIterator<Item = impl ToString>) -> Console {
-    let console = Console::start(options()).unwrap();
-    console.connect_to(Cluster::open(
-        addresses.into_iter().map(|at| at.to_string()),
-    ));
+    let seeds = addresses.into_iter().map(|at| at.to_string());
+    console_with(options(), Cluster::open(seeds))
+}
+
+pub(crate) fn console_with(options: Options, cluster: Cluster) -> Console {
+    let console = Console::start(options).unwrap();
+    console.connect_to(cluster);
     console
 }
 
@@ -102,33 +111,26 @@ impl Browser {
         body: impl Into<Body>,
     ) -> Reply {
         let mut request = Request::builder().method(method).uri(path);
-        if headers
-            .iter()
-            .all(|(name, _)| !name.eq_ignore_ascii_case("host"))
-        {
+        let mut names = headers.iter().map(|(name, _)| name);
+        if !names.any(|name| name.eq_ignore_ascii_case("host")) {
             request = request.header("host", self.address.to_string());
         }
         let cookie = self.cookie.lock().clone();
-        for (name, value) in headers
-            .iter()
-            .copied()
-            .chain(cookie.as_deref().map(|cookie| ("cookie", cookie)))
-        {
+        let cookie = cookie.as_deref().map(|cookie| ("cookie", cookie));
+        for (name, value) in headers.iter().copied().chain(cookie) {
             request = request.header(name, value);
         }
         let stream = TokioIo::new(TcpStream::connect(self.address).await.unwrap());
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
         tokio::spawn(connection);
-        let response = sender
-            .send_request(request.body(body.into()).unwrap())
-            .await;
+        let request = request.body(body.into()).unwrap();
+        let response = sender.send_request(request).await;
         let (head, body) = response.unwrap().into_parts();
+        let body = axum::body::to_bytes(Body::new(body), usize::MAX).await;
         let reply = Reply {
             status: head.status.as_u16(),
             headers: head.headers,
-            body: axum::body::to_bytes(Body::new(body), usize::MAX)
-                .await
-                .unwrap(),
+            body: body.unwrap(),
         };
         if let Some((cookie, _)) = reply.header("set-cookie").split_once(';') {
             *self.cookie.lock() = Some(cookie.to_owned());

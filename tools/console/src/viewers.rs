@@ -4,6 +4,7 @@
 //! page uses that client, so the brokers decide and audit. Responses are cached beside the client that got them, and so never
 //! reach another user. On an open cluster all viewers share one client without credentials.
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,10 +167,8 @@ impl Viewers {
             return Err(LoginError::TooMany);
         }
         let mut config = self.cluster.client.clone();
-        config.credentials = Some(Credentials::password(
-            user,
-            Secret::new(password.to_owned()),
-        ));
+        let secret = Secret::new(password.to_owned());
+        config.credentials = Some(Credentials::password(user, secret));
         let session = self.session_of(Some(user.to_owned()), config);
         let mut guess = Guess {
             failures: &self.failures,
@@ -232,12 +231,8 @@ impl Viewers {
             let candidates = sessions
                 .iter()
                 .filter(|(_, other)| !has_share || is_own(other));
-            let first_to_go = candidates.min_by_key(|(_, session)| {
-                (
-                    std::cmp::Reverse(counts[&session.user]),
-                    *session.used.lock(),
-                )
-            });
+            let first_to_go = candidates
+                .min_by_key(|(_, session)| (Reverse(counts[&session.user]), *session.used.lock()));
             let id = first_to_go.map(|(id, _)| id.clone());
             if let Some(session) = id.and_then(|id| sessions.remove(&id)) {
                 session.ended.cancel();

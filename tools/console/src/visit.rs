@@ -8,9 +8,10 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use highwater_client::{Admin, Client};
 use highwater_diagnosis::text::{quote, with_broker};
-use highwater_diagnosis::{Scope, Survey};
+use highwater_diagnosis::{GroupScope, LoadScope, Scope, Survey};
 use parking_lot::Mutex;
 
 use crate::dispatch::State;
@@ -106,6 +107,33 @@ impl Visit {
         survey
     }
 
+    /// A survey of brokers, topics and these groups.
+    pub(crate) async fn survey_groups(&self, groups: GroupScope) -> Arc<Survey> {
+        let scope = Scope {
+            groups,
+            ..Scope::BASIC
+        };
+        self.survey(scope).await
+    }
+
+    /// A survey of brokers, their load, and topics.
+    pub(crate) async fn survey_loads(&self) -> Arc<Survey> {
+        let scope = Scope {
+            load: LoadScope::Brokers,
+            ..Scope::BASIC
+        };
+        self.survey(scope).await
+    }
+
+    /// The viewer's recent value of `key`, or that of `fetch`, which also says how long it may be used.
+    pub(crate) async fn cached<T: Send + Sync + 'static>(
+        &self,
+        key: &str,
+        fetch: BoxFuture<'_, (T, Duration)>,
+    ) -> Arc<T> {
+        self.viewer.link.cache.get(key.to_owned(), fetch).await
+    }
+
     /// The time after which the browser asks for the page again. An earlier request would get the same survey.
     pub(crate) fn refresh(&self) -> Duration {
         *self.refresh.lock()
@@ -161,15 +189,14 @@ impl Visit {
         amount: usize,
         activity: &str,
     ) -> Result<Permit, Problem> {
-        self.share(pool)
-            .try_take(amount)
-            .map_err(|full| match full {
-                Full::Share => Problem::unavailable(format!(
-                    "You are already {activity} in too many places. Stop one of them."
-                )),
-                Full::Pool => Problem::unavailable(format!("Too many viewers are {activity}."))
-                    .hint("Try again later, or run highwater console on your own machine."),
-            })
+        let taken = self.share(pool).try_take(amount);
+        taken.map_err(|full| match full {
+            Full::Share => Problem::unavailable(format!(
+                "You are already {activity} in too many places. Stop one of them."
+            )),
+            Full::Pool => Problem::unavailable(format!("Too many viewers are {activity}."))
+                .hint("Try again later, or run highwater console on your own machine."),
+        })
     }
 
     /// The permission to read or write records.

@@ -12,51 +12,32 @@ const HEIGHT: f64 = 100.0;
 /// A young broker has few points; they are not stretched further than this.
 const WINDOW_MS_MIN: i64 = 60_000;
 
-pub(crate) struct Series<'a> {
-    pub(crate) name: &'a str,
-    /// Times in ms since 1970 with their values, oldest first. The last one is the present.
-    pub(crate) points: Vec<(i64, f64)>,
-    pub(crate) format: fn(f64) -> String,
-    /// A line below the value.
-    pub(crate) detail: String,
-}
-
-pub(crate) fn chart(series: &Series<'_>) -> Markup {
-    let Series {
-        name,
-        points,
-        format,
-        detail,
-    } = series;
+/// `points` are times in ms since 1970 with their values, oldest first; the last one is the present. `detail` is a line below
+/// the value.
+pub(crate) fn chart(
+    name: &str,
+    points: &[(i64, f64)],
+    format: fn(f64) -> String,
+    detail: &str,
+) -> Markup {
     let (first, (end, now)) = match (points.first(), points.last()) {
         (Some(first), Some(last)) => (first.0, *last),
         _ => return html! { figure.chart { figcaption { span { (name) } b.muted { (NONE) } } } },
     };
     let window = end.saturating_sub(first).max(WINDOW_MS_MIN);
     let peak = points.iter().map(|(_, value)| *value).fold(0.0, f64::max);
-    let x = |at: i64| {
-        WIDTH
-            - end
-                .saturating_sub(at)
-                .clamp(0, window)
-                .saturating_mul(WIDTH)
-                / window
-    };
+    let age = |at: i64| end.saturating_sub(at).clamp(0, window);
+    let x = |at: i64| WIDTH - age(at).saturating_mul(WIDTH) / window;
     let mut line = String::new();
     for (at, value) in points {
         let y = HEIGHT - 1.0 - value / peak.max(f64::MIN_POSITIVE) * (HEIGHT - 8.0);
         let _ = write!(line, "{},{y:.0} ", x(*at));
     }
-    let window = span(Duration::from_secs(
-        (window.unsigned_abs() + 5_000) / 10_000 * 10,
-    ));
+    let seconds = (window.unsigned_abs() + 5_000) / 10_000 * 10;
+    let window = span(Duration::from_secs(seconds));
     // For the pointer: the position, the time and the text of each point.
-    let values = joined(
-        points
-            .iter()
-            .map(|(at, value)| format!("{},{},{}", x(*at), at / 1000, format(*value))),
-        "|",
-    );
+    let point = |(at, value): &(i64, f64)| format!("{},{},{}", x(*at), at / 1000, format(*value));
+    let values = joined(points.iter().map(point), "|");
     html! {
         figure.chart data-values=(values) {
             figcaption { span { (name) } b { (format(now)) } small { (detail) } }

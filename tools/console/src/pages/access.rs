@@ -9,7 +9,7 @@ pub(super) mod users;
 use std::fmt::Debug;
 
 use axum::response::Response;
-use highwater_client::LoadQuery;
+use highwater_client::{AdminError, LoadQuery};
 use highwater_diagnosis::Scope;
 use maud::{Markup, html};
 
@@ -21,7 +21,7 @@ async fn tab(
     visit: &Visit,
     name: &str,
     button: Markup,
-    content: Result<Markup, Problem>,
+    content: Result<Markup, AdminError>,
 ) -> Response {
     let tabs = [
         ("/access", "Users"),
@@ -46,7 +46,7 @@ async fn tab(
                 }))
             }
         }
-        div { (content.unwrap_or_else(|problem| problem.notice())) }
+        div { (content.unwrap_or_else(|error| Problem::from(error).notice())) }
     };
     Page::new(Section::Access, name).render(visit, body)
 }
@@ -80,21 +80,14 @@ fn word(variant: impl Debug) -> String {
 
 /// A choice among variants.
 fn select<T: Debug>(visit: &Visit, name: &str, label: &str, all: &[T]) -> Markup {
-    crate::action::select(
-        visit,
-        name,
-        label,
-        all.iter().map(|one| (word(one), word(one))),
-    )
+    let options = all.iter().map(|one| (word(one), word(one)));
+    crate::action::select(visit, name, label, options)
 }
 
 /// The variant that a field names; without the field, the first one.
 fn chosen<T: Debug + Copy>(visit: &Visit, name: &str, all: &[T]) -> Result<T, Problem> {
     let named = visit.fields.get(name);
-    let found = all
-        .iter()
-        .find(|one| named.is_none_or(|named| word(one) == named));
-    found
-        .copied()
-        .ok_or_else(|| Problem::bad(format!("There is no such {name}.")))
+    let is_named = |one: &T| named.is_none_or(|named| word(one) == named);
+    let found = all.iter().copied().find(is_named);
+    found.ok_or_else(|| Problem::bad(format!("There is no such {name}.")))
 }

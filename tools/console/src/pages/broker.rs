@@ -6,12 +6,12 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use highwater_client::{BrokerDescription, BrokerLoad, ClusterDescription, LoadPeriod, NodeId};
-use highwater_diagnosis::{LoadScope, Reading, Scope, Survey};
+use highwater_diagnosis::{Reading, Survey};
 use maud::{Markup, html};
 
 use super::{brokers, load, topic};
 use crate::address;
-use crate::look::{self, Listing, Page, Section, Series};
+use crate::look::{self, Listing, Page, Section};
 use crate::visit::{Answer, Problem, Visit};
 
 fn find<'a>(
@@ -24,13 +24,7 @@ fn find<'a>(
 }
 
 pub(super) async fn page(visit: Visit) -> Answer {
-    let load = LoadScope::Brokers;
-    let survey = visit
-        .survey(Scope {
-            load,
-            ..Scope::BASIC
-        })
-        .await;
+    let survey = visit.survey_loads().await;
     let cluster = match &survey.cluster {
         Ok(cluster) => cluster.clone(),
         Err(_) => visit.admin().describe_cluster().await?,
@@ -68,15 +62,10 @@ pub(super) async fn page(visit: Visit) -> Answer {
 
 fn charts(reading: &Reading) -> Markup {
     let load = &reading.load;
-    let chart = |name, value: fn(&LoadPeriod) -> f64, format, detail| {
+    let chart = |name, value: fn(&LoadPeriod) -> f64, format, detail: String| {
         let periods = load.history.iter().chain([&load.current]);
-        let points = periods.map(|at| (at.end.millis(), value(at))).collect();
-        look::chart(&Series {
-            name,
-            points,
-            format,
-            detail,
-        })
+        let points: Vec<_> = periods.map(|at| (at.end.millis(), value(at))).collect();
+        look::chart(name, &points, format, &detail)
     };
     let forecast = match reading.disk_full_in() {
         Some(time) => format!("full in {}", look::span(time)),
@@ -147,10 +136,8 @@ fn requests(load: &BrokerLoad) -> Markup {
 fn partitions(visit: &Visit, survey: &Survey, node: NodeId) -> Markup {
     let all = survey.topics.iter().flatten();
     let all = all.flat_map(|topic| {
-        topic
-            .partitions
-            .iter()
-            .map(|one| (topic.name.as_str(), one))
+        let partitions = topic.partitions.iter();
+        partitions.map(|one| (topic.name.as_str(), one))
     });
     let own = all.filter(|(_, one)| one.replicas.contains(&node));
     let mut rows: Vec<_> = own

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_client::BrokerDescription;
-use highwater_diagnosis::{LoadScope, Reading, Scope, Survey};
+use highwater_diagnosis::{Reading, Survey};
 use maud::{Markup, html};
 
 use super::load;
@@ -15,12 +15,7 @@ use crate::visit::{Answer, Visit};
 const DISK_PERCENT_HIGH: u8 = 85;
 
 pub(super) async fn page(visit: Visit) -> Answer {
-    let survey = visit
-        .survey(Scope {
-            load: LoadScope::Brokers,
-            ..Scope::BASIC
-        })
-        .await;
+    let survey = visit.survey_loads().await;
     let buttons = html! {
         (look::button(&visit, "/changes/elect", "Elect preferred leaders"))
         (look::button(&visit, "/changes/balance", "Balance"))
@@ -74,11 +69,8 @@ pub(super) fn table(survey: &Survey) -> Markup {
 
 pub(super) fn disk(broker: &BrokerDescription) -> Option<Markup> {
     let (free, total) = broker.disk_free_bytes.zip(broker.disk_total_bytes)?;
-    Some(look::share(
-        total.saturating_sub(free),
-        total,
-        DISK_PERCENT_HIGH,
-    ))
+    let used = total.saturating_sub(free);
+    Some(look::share(used, total, DISK_PERCENT_HIGH))
 }
 
 pub(super) fn state(broker: &BrokerDescription, survey: &Survey) -> Markup {

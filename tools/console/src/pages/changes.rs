@@ -20,12 +20,8 @@ pub(super) async fn page(visit: Visit) -> Answer {
             ..Scope::BASIC
         })
         .await;
-    let is_balancing = |status: &BalanceStatus| {
-        status
-            .moves
-            .iter()
-            .any(|one| one.reason == MoveReason::Balance)
-    };
+    let balances = |one: &PlannedMove| one.reason == MoveReason::Balance;
+    let is_balancing = |status: &BalanceStatus| status.moves.iter().any(balances);
     let buttons = html! {
         @if survey.moves.as_ref().is_ok_and(is_balancing) { (look::button(&visit, "/changes/cancel", "Cancel balancing")) }
         (look::button(&visit, "/changes/elect", "Elect preferred leaders"))

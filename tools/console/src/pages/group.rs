@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use highwater_client::{
     GroupDescription, GroupEngine, GroupMember, GroupPosition, PartitionName, Timestamp,
 };
-use highwater_diagnosis::{GroupScope, Scope};
+use highwater_diagnosis::GroupScope;
 use maud::{Markup, html};
 
 use super::groups;
@@ -19,17 +19,10 @@ const MEMBERS_SHOWN: usize = 200;
 
 pub(super) async fn page(visit: Visit) -> Answer {
     let (name, admin) = (visit.part("group"), visit.admin());
-    let scope = Scope {
-        groups: GroupScope::Named(vec![name.to_owned()]),
-        ..Scope::BASIC
-    };
-    let (group, survey) = tokio::join!(admin.describe_group(name), visit.survey(scope));
+    let scope = GroupScope::Named(vec![name.to_owned()]);
+    let (group, survey) = tokio::join!(admin.describe_group(name), visit.survey_groups(scope));
     let group = group?;
-    let listed = survey
-        .groups
-        .iter()
-        .flat_map(|all| &all.groups)
-        .find(|one| one.name == name);
+    let listed = survey.all_groups().find(|one| one.name == name);
     let lag = listed.and_then(highwater_diagnosis::Group::lag);
     let pace = listed.and_then(|listed| listed.pace.as_ref());
     // Partitions in which nothing is committed yet are listed, too.
@@ -46,17 +39,11 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let mut partitions = BTreeMap::<_, (Option<&GroupMember>, Option<&GroupPosition>)>::new();
     partitions.extend(all.iter().map(|at| (at, (None, None))));
     for member in &group.members {
-        partitions.extend(
-            member
-                .partitions
-                .iter()
-                .map(|at| (at, (Some(member), None))),
-        );
+        let own = member.partitions.iter();
+        partitions.extend(own.map(|at| (at, (Some(member), None))));
     }
-    for position in listed
-        .iter()
-        .flat_map(|listed| listed.positions.iter().flatten())
-    {
+    let positions = listed.and_then(|listed| listed.positions.as_ref().ok());
+    for position in positions.into_iter().flatten() {
         partitions.entry(&position.partition).or_default().1 = Some(position);
     }
     let uncommitted = partitions

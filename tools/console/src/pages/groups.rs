@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use highwater_client::{GroupState, Timestamp};
-use highwater_diagnosis::{Group, GroupScope, Lag, Pace, Scope, Survey};
+use highwater_diagnosis::{Group, GroupScope, Lag, Pace, Survey};
 use maud::{Markup, html};
 
 use crate::address;
@@ -19,29 +19,13 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let groups = match listing.sorted_by() {
         "records" | "time" => GroupScope::Lag,
         _ => {
-            let names = visit
-                .survey(Scope {
-                    groups: GroupScope::Names,
-                    ..Scope::BASIC
-                })
-                .await;
+            let names = visit.survey_groups(GroupScope::Names).await;
             let rows = rows(&names, &listing);
-            GroupScope::Named(
-                listing
-                    .page(&rows)
-                    .0
-                    .iter()
-                    .map(|group| group.name.clone())
-                    .collect(),
-            )
+            let (shown, _) = listing.page(&rows);
+            GroupScope::Named(shown.iter().map(|group| group.name.clone()).collect())
         }
     };
-    let survey = visit
-        .survey(Scope {
-            groups,
-            ..Scope::BASIC
-        })
-        .await;
+    let survey = visit.survey_groups(groups).await;
     let rows = rows(&survey, &listing);
     let (shown, pager) = listing.page(&rows);
     let heads = html! {
@@ -70,7 +54,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
 }
 
 fn rows<'a>(survey: &'a Survey, listing: &Listing<'_>) -> Vec<&'a Group> {
-    let all = survey.groups.iter().flat_map(|all| &all.groups);
+    let all = survey.all_groups();
     let mut rows: Vec<_> = all.filter(|group| listing.matches(&group.name)).collect();
     rows.sort_by_cached_key(|group| {
         Reverse(match listing.sorted_by() {
@@ -125,11 +109,8 @@ pub(super) fn state(state: GroupState) -> Markup {
 
 /// If a partition has no commit, or its leader did not respond, the lag is a lower bound.
 pub(super) fn records_behind(lag: &Lag) -> String {
-    format!(
-        "{}{}",
-        if lag.is_complete { "" } else { "≥ " },
-        look::number(lag.records)
-    )
+    let at_least = if lag.is_complete { "" } else { "≥ " };
+    format!("{at_least}{}", look::number(lag.records))
 }
 
 pub(super) fn lag_cells(lag: Option<&Lag>) -> Markup {
@@ -139,19 +120,13 @@ pub(super) fn lag_cells(lag: Option<&Lag>) -> Markup {
 /// `None` for a group that keeps up: between two commits it is always a few seconds behind.
 pub(super) fn caught_up_in(lag: &Lag, pace: Option<&Pace>) -> Option<String> {
     let pace = pace.filter(|_| lag.records > 0 && lag.time >= Duration::from_secs(10))?;
-    Some(
-        pace.gone_in(lag.records)
-            .map_or_else(|| "never at this pace".to_owned(), look::span),
-    )
+    let time = pace.gone_in(lag.records);
+    Some(time.map_or_else(|| "never at this pace".to_owned(), look::span))
 }
 
 pub(super) fn since(at: Timestamp, now: Timestamp) -> Duration {
-    Duration::from_millis(
-        now.millis()
-            .saturating_sub(at.millis())
-            .max(1)
-            .unsigned_abs(),
-    )
+    let millis = now.millis().saturating_sub(at.millis());
+    Duration::from_millis(millis.max(1).unsigned_abs())
 }
 
 pub(super) fn ago(at: Timestamp, now: Timestamp) -> String {

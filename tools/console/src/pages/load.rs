@@ -7,7 +7,7 @@ use highwater_client::{BrokerLoad, ClusterRates, LoadQuery, sum_current, sum_his
 use highwater_diagnosis::Survey;
 use maud::{Markup, html};
 
-use crate::look::{self, Series};
+use crate::look;
 use crate::visit::{PART_TIMEOUT, Visit, lifetime};
 
 /// The responses of the brokers that serve clients. `name` stands for the query in the cache.
@@ -23,14 +23,9 @@ pub(super) async fn ask(
     let fetch = async {
         let mut cluster = cluster.clone();
         cluster.brokers.retain(|broker| !broker.fenced);
-        let loads = visit
-            .admin()
-            .describe_loads(&cluster, &query, PART_TIMEOUT)
-            .await;
-        let loads: Vec<_> = loads
-            .into_iter()
-            .filter_map(|(_, load)| load.ok())
-            .collect();
+        let admin = visit.admin();
+        let loads = admin.describe_loads(&cluster, &query, PART_TIMEOUT).await;
+        let loads: Vec<_> = loads.into_iter().flat_map(|(_, load)| load).collect();
         (loads, lifetime(cluster.partitions as usize))
     };
     visit.viewer.link.cache.get(name, fetch.boxed()).await
@@ -41,15 +36,10 @@ pub(super) fn charts(loads: &[&BrokerLoad]) -> Markup {
     let now = sum_current(loads.iter().copied());
     let mut rates = sum_history(loads.iter().copied());
     rates.push(now);
-    let chart = |name, value: fn(&ClusterRates) -> f64, format, detail| {
+    let chart = |name, value: fn(&ClusterRates) -> f64, format, detail: String| {
         let points = rates.iter().filter(|_| !loads.is_empty());
-        let points = points.map(|at| (at.end.millis(), value(at))).collect();
-        look::chart(&Series {
-            name,
-            points,
-            format,
-            detail,
-        })
+        let points: Vec<_> = points.map(|at| (at.end.millis(), value(at))).collect();
+        look::chart(name, &points, format, &detail)
     };
     let per_second = |rate: f64, what| format!("{}/s", look::count(rate.ceil() as u64, what));
     let slowest = if loads.len() > 1 {

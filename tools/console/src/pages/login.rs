@@ -19,10 +19,8 @@ pub(crate) fn demand(request: &Parts, target: &str) -> Answer {
         return Err(Problem::new(StatusCode::UNAUTHORIZED, "Log in first."));
     }
     let next = Some(target).filter(|target| *target != "/" && request.method == Method::GET);
-    Ok(see_other(&address::with(
-        "/login",
-        &[("next", next.unwrap_or_default())],
-    )))
+    let fields = &[("next", next.unwrap_or_default())];
+    Ok(see_other(&address::with("/login", fields)))
 }
 
 pub(crate) async fn answer(

@@ -10,7 +10,7 @@ use maud::{Markup, html};
 
 use super::{brokers, first_record, load, topics};
 use crate::address;
-use crate::look::{self, Page, Section, Series, Tone};
+use crate::look::{self, Page, Section, Tone};
 use crate::visit::{Answer, Visit};
 
 pub(super) async fn page(visit: Visit) -> Answer {
@@ -75,10 +75,8 @@ fn without_rights(survey: &Survey) -> Markup {
 
 fn totals(survey: &Survey) -> Markup {
     let total = |name, address, value: Option<String>| {
-        look::figure(
-            name,
-            html! { a href=(address) { (value.as_deref().unwrap_or(look::NONE)) } },
-        )
+        let link = html! { a href=(address) { (value.as_deref().unwrap_or(look::NONE)) } };
+        look::figure(name, link)
     };
     let number = |count: usize| look::number(count as u64);
     let brokers = survey.cluster.as_ref().ok().map(|cluster| {
@@ -122,12 +120,8 @@ fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Markup {
         .filter(|(_, (brokers, _))| *brokers == loads.len());
     let mut points: Vec<_> = whole.map(|(at, (_, bytes))| (at, bytes as f64)).collect();
     let now = loads.iter().map(|load| load.current.end.millis()).max();
-    points.extend(now.map(|now| {
-        (
-            now,
-            loads.iter().map(|load| load.current.log_bytes as f64).sum(),
-        )
-    }));
+    let total: f64 = loads.iter().map(|load| load.current.log_bytes as f64).sum();
+    points.extend(now.map(|now| (now, total)));
     let full_in = survey
         .readings()
         .filter_map(|(_, reading)| reading.disk_full_in())
@@ -144,12 +138,8 @@ fn stored(survey: &Survey, loads: &[&BrokerLoad]) -> Markup {
         (some, all) if some < all => format!("on {some} of {}", look::count(all, "broker")),
         _ => detail,
     };
-    look::chart(&Series {
-        name: "Stored",
-        points,
-        format: |bytes| look::bytes(bytes as u64),
-        detail,
-    })
+    let format = |bytes: f64| look::bytes(bytes as u64);
+    look::chart("Stored", &points, format, &detail)
 }
 
 fn list(visit: &Visit, key: &str, findings: &[&Finding]) -> Markup {
@@ -186,6 +176,7 @@ fn list(visit: &Visit, key: &str, findings: &[&Finding]) -> Markup {
 /// The page with the details of a finding.
 fn place(first: &Subject, count: usize) -> Option<(String, String)> {
     let list = |address: &str, text: &str| (address.to_owned(), text.to_owned());
+    let partitions = |topic: &str| address::topic(topic) + "/partitions";
     Some(match first {
         Subject::Cluster => return None,
         Subject::Transaction(_) => list("/transactions", "Transactions"),
@@ -196,13 +187,7 @@ fn place(first: &Subject, count: usize) -> Option<(String, String)> {
         }
         Subject::Broker(node) => (address::broker(*node), format!("Broker {node}")),
         Subject::Group(name) => (address::group(name), format!("Group {name}")),
-        Subject::Topic(name) => (
-            address::topic(name) + "/partitions",
-            format!("Topic {name}"),
-        ),
-        Subject::Partition(name) => (
-            address::topic(&name.topic) + "/partitions",
-            name.to_string(),
-        ),
+        Subject::Topic(name) => (partitions(name), format!("Topic {name}")),
+        Subject::Partition(name) => (partitions(&name.topic), name.to_string()),
     })
 }

@@ -23,12 +23,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
             let fetch = admin
                 .cluster_settings(cluster, PART_TIMEOUT)
                 .map(|all| (all, LIFETIME));
-            let all = visit
-                .viewer
-                .link
-                .cache
-                .get("settings".to_owned(), fetch.boxed())
-                .await;
+            let all = visit.cached("settings", fetch.boxed()).await;
             let is_wanted = |one: &&ComparedSetting| {
                 (listing.matches(&one.key) || listing.matches(&one.doc))
                     && (!visit.fields.has("changed") || one.is_changed())

@@ -5,7 +5,7 @@ pub(super) mod partitions;
 pub(super) mod settings;
 
 use highwater_client::{GroupPosition, TopicDescription};
-use highwater_diagnosis::{Condition, Group, GroupScope, Lag, Scope, Survey};
+use highwater_diagnosis::{Condition, Group, GroupScope, Lag, Survey};
 use maud::{Markup, html};
 
 use super::{groups, topics};
@@ -28,10 +28,8 @@ pub(super) async fn page(visit: Visit) -> Answer {
         "/partitions"
     };
     let address = address::topic(visit.part("topic")) + tab;
-    Ok(see_other(&address::with(
-        &address,
-        &[("done", visit.fields.text("done"))],
-    )))
+    let fields = &[("done", visit.fields.text("done"))];
+    Ok(see_other(&address::with(&address, fields)))
 }
 
 /// The name, the actions and the tabs.
@@ -59,12 +57,8 @@ pub(crate) fn head(visit: &Visit, name: &str, current: Tab) -> Markup {
 /// The topic of the path. If the survey lacks it, the brokers say whether it is new, missing or forbidden.
 async fn find(visit: &Visit, survey: &Survey) -> Result<TopicDescription, Problem> {
     let name = visit.part("topic");
-    match survey
-        .topics
-        .iter()
-        .flatten()
-        .find(|topic| topic.name == name)
-    {
+    let mut topics = survey.topics.iter().flatten();
+    match topics.find(|topic| topic.name == name) {
         Some(topic) => Ok(topic.clone()),
         None => Ok(visit.admin().describe_topic(name).await?),
     }
@@ -82,13 +76,10 @@ pub(super) fn condition(condition: Condition) -> Markup {
 
 /// The groups with committed offsets in a topic, each with its lag there.
 fn readers<'a>(survey: &'a Survey, topic: &TopicDescription) -> Vec<(&'a Group, Lag)> {
-    let all = survey.groups.iter().flat_map(|all| &all.groups);
+    let all = survey.all_groups();
     let readers = all.filter_map(|group| {
-        let own = group
-            .positions
-            .iter()
-            .flatten()
-            .filter(|at| at.partition.topic == topic.name);
+        let positions = group.positions.iter().flatten();
+        let own = positions.filter(|at| at.partition.topic == topic.name);
         let own: Vec<GroupPosition> = own.cloned().collect();
         (!own.is_empty()).then(|| (group, Lag::of(&own, topic.partitions.len())))
     });
@@ -96,12 +87,7 @@ fn readers<'a>(survey: &'a Survey, topic: &TopicDescription) -> Vec<(&'a Group, 
 }
 
 pub(super) async fn groups(visit: Visit) -> Answer {
-    let survey = visit
-        .survey(Scope {
-            groups: GroupScope::Lag,
-            ..Scope::BASIC
-        })
-        .await;
+    let survey = visit.survey_groups(GroupScope::Lag).await;
     let topic = find(&visit, &survey).await?;
     let readers = readers(&survey, &topic);
     let rows = html! {

@@ -58,15 +58,11 @@ pub(super) async fn page(visit: Visit) -> Answer {
 
 /// The worst condition of a topic's partitions, and how many are in it.
 fn worst(survey: &Survey, topic: &TopicDescription) -> (Condition, usize) {
-    let conditions = topic
-        .partitions
-        .iter()
-        .map(|one| survey.condition(&topic.name, one));
+    let partitions = topic.partitions.iter();
+    let conditions = partitions.map(|one| survey.condition(&topic.name, one));
     let worst = conditions.clone().min().unwrap_or(Condition::Healthy);
-    (
-        worst,
-        conditions.filter(|condition| *condition == worst).count(),
-    )
+    let count = conditions.filter(|condition| *condition == worst).count();
+    (worst, count)
 }
 
 async fn list(
@@ -94,11 +90,8 @@ async fn list(
                 "state" => rows.sort_by_cached_key(|topic| worst(survey, topic).0),
                 _ => {}
             }
-            let shown = listing
-                .page(&rows)
-                .0
-                .iter()
-                .map(|topic| topic.name.as_str());
+            let (shown, _) = listing.page(&rows);
+            let shown = shown.iter().map(|topic| topic.name.as_str());
             name = format!("topics {}", look::joined(shown.clone(), " "));
             query = query.only(shown);
         }
@@ -106,9 +99,8 @@ async fn list(
     let (loads, readers) = tokio::join!(load::ask(visit, survey, name, query), readers(visit));
     let totals = sum_topics(loads.iter());
     let total = |topic: &TopicDescription| {
-        totals
-            .get(topic.name.as_str())
-            .filter(|total| total.leaders > 0)
+        let total = totals.get(topic.name.as_str());
+        total.filter(|total| total.leaders > 0)
     };
     rows.sort_by_cached_key(|topic| {
         Reverse(total(topic).and_then(|total| match listing.sorted_by() {
@@ -160,27 +152,15 @@ async fn list(
 /// The groups that have committed offsets, by topic.
 async fn readers(visit: &Visit) -> std::sync::Arc<BTreeMap<String, Vec<String>>> {
     let fetch = async {
-        let survey = visit
-            .survey(Scope {
-                groups: GroupScope::Lag,
-                ..Scope::BASIC
-            })
-            .await;
+        let survey = visit.survey_groups(GroupScope::Lag).await;
         let mut readers = BTreeMap::<_, Vec<_>>::new();
-        for group in survey.groups.iter().flat_map(|all| &all.groups) {
+        for group in survey.all_groups() {
             for topic in group.topics() {
-                readers
-                    .entry(topic.to_owned())
-                    .or_default()
-                    .push(group.name.clone());
+                let groups = readers.entry(topic.to_owned()).or_default();
+                groups.push(group.name.clone());
             }
         }
         (readers, READERS_LIFETIME)
     };
-    visit
-        .viewer
-        .link
-        .cache
-        .get("readers".to_owned(), fetch.boxed())
-        .await
+    visit.cached("readers", fetch.boxed()).await
 }

@@ -115,12 +115,7 @@ async fn held(visit: &Visit) -> Arc<Result<OpenTransactions, String>> {
         };
         (held, HELD_LIFETIME)
     };
-    visit
-        .viewer
-        .link
-        .cache
-        .get("transactions".to_owned(), fetch.boxed())
-        .await
+    visit.cached("transactions", fetch.boxed()).await
 }
 
 fn place(held: &OpenTransaction) -> Markup {
@@ -148,12 +143,7 @@ pub(super) async fn abort(visit: Visit) -> Answer {
     };
     let inputs =
         html! { @for name in ["id", "partition", "producer"] { (action::hidden(&visit, name)) } };
-    let action = Action::new(
-        Section::Transactions,
-        "Abort a transaction?",
-        "Abort transaction",
-        "/transactions",
-    );
+    let action = Action::new("Abort a transaction?", "Abort transaction", "/transactions");
     action.inputs(inputs).dangerous().run(&visit, plan).await
 }
 
@@ -172,61 +162,38 @@ async fn by_id<'a>(visit: &'a Visit, id: &'a str) -> Result<Plan<'a>, Problem> {
     };
     let shown = begun.millis().to_string();
     let is_same = action::shown(visit) == shown;
-    let plan = Plan::new(
-        effect,
-        visit.command_with_name(&["txn", "abort", id]),
-        async move {
-            if !is_same {
-                return Err(Problem::conflict(
-                    "Nothing was aborted: that transaction has ended, and this is a later one.",
-                ));
-            }
-            visit.admin().abort_transaction(id).await?;
-            Ok(visit.done(
-                "/transactions",
-                format!("The transaction of {id} is aborted."),
-            ))
-        },
-    );
+    let command = visit.command_with_name(&["txn", "abort", id]);
+    let plan = Plan::new(effect, command, async move {
+        if !is_same {
+            return Err(Problem::conflict(
+                "Nothing was aborted: that transaction has ended, and this is a later one.",
+            ));
+        }
+        visit.admin().abort_transaction(id).await?;
+        let note = format!("The transaction of {id} is aborted.");
+        Ok(visit.done("/transactions", note))
+    });
     Ok(plan.pinned(&shown))
 }
 
 async fn in_partition(visit: &Visit) -> Result<Plan<'_>, Problem> {
-    let named = visit
-        .fields
-        .parsed::<PartitionName>("partition")?
-        .zip(visit.fields.parsed::<ProducerId>("producer")?);
+    let at = visit.fields.parsed::<PartitionName>("partition")?;
+    let named = at.zip(visit.fields.parsed::<ProducerId>("producer")?);
     let (at, producer) =
         named.ok_or_else(|| Problem::incomplete("Choose a transaction from the list."))?;
-    let open = visit
-        .admin()
-        .open_transactions(Some(&at.topic))
-        .await?
-        .transactions;
-    let found = open
-        .into_iter()
-        .find(|one| one.partition == at && one.producer_id == producer);
-    let found = found.ok_or_else(|| {
-        Problem::conflict(format!(
-            "Producer {producer} has no open transaction in {at}."
-        ))
-    })?;
+    let open = visit.admin().open_transactions(Some(&at.topic)).await?;
+    let mut open = open.transactions.into_iter();
+    let found = open.find(|one| one.partition == at && one.producer_id == producer);
+    let message = || format!("Producer {producer} has no open transaction in {at}.");
+    let found = found.ok_or_else(|| Problem::conflict(message()))?;
     let effect = html! {
         p { "Readers of committed records continue in " b { (at) } " from offset " (found.first_offset) ", without the records of this transaction." }
     };
-    let command = visit.command(&[
-        "txn",
-        "abort",
-        "--partition",
-        &at.to_string(),
-        "--producer",
-        &producer.to_string(),
-    ]);
+    let (name, id) = (at.to_string(), producer.to_string());
+    let command = visit.command(&["txn", "abort", "--partition", &name, "--producer", &id]);
     Ok(Plan::new(effect, command, async move {
         visit.admin().abort_open_transaction(&found).await?;
-        Ok(visit.done(
-            "/transactions",
-            format!("The transaction in {at} is aborted."),
-        ))
+        let note = format!("The transaction in {at} is aborted.");
+        Ok(visit.done("/transactions", note))
     }))
 }

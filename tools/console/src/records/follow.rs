@@ -116,12 +116,9 @@ impl Follower {
         loop {
             let ends = reader.high_watermarks();
             let busy = self.follow_for_a_period(&mut reader).await?;
-            let Ok(Ok(topic)) = timeout(
-                LOOKUP_TIMEOUT,
-                self.client.admin().describe_topic(&self.query.topic),
-            )
-            .await
-            else {
+            let admin = self.client.admin();
+            let describing = admin.describe_topic(&self.query.topic);
+            let Ok(Ok(topic)) = timeout(LOOKUP_TIMEOUT, describing).await else {
                 continue;
             };
             if topic.topic_id != self.cursor.topic {
@@ -148,11 +145,7 @@ impl Follower {
         while Instant::now() < end {
             let round = Round::take(reader, end.saturating_duration_since(Instant::now())).await;
             let (taken, is_full) = (Instant::now(), round.is_full());
-            let Round {
-                batches,
-                bytes,
-                outcome,
-            } = round;
+            let (batches, bytes) = (round.batches, round.bytes);
             if !batches.is_empty() {
                 let query = Arc::clone(&self.query);
                 let work = move |cancel: &Cancel| examine(&query, &batches, cancel);
@@ -160,7 +153,7 @@ impl Follower {
                 self.add(examined, bytes);
             }
             self.take_positions(reader);
-            if let Some(Err(error)) = outcome {
+            if let Some(Err(error)) = round.outcome {
                 self.recover(reader, error)?;
             }
             if !self.output.buffer.is_empty() || bytes > 0 {
@@ -237,10 +230,8 @@ impl Follower {
         earlier_ends: &BTreeMap<PartitionName, Offset>,
     ) -> Result<(), ReadError> {
         let position = |partition| {
-            self.cursor
-                .ranges
-                .get(&partition)
-                .map_or(u64::MAX, |at| at.start)
+            let range = self.cursor.ranges.get(&partition);
+            range.map_or(u64::MAX, |at| at.start)
         };
         let mut behind = partitions.to_vec();
         behind.retain(|partition| {
@@ -291,10 +282,8 @@ impl Follower {
         };
         let found = plan::resolve(&admin, &self.query.topic, partitions, range, &mut notes);
         let found = timeout(LOOKUP_TIMEOUT, found).await.unwrap_or_default();
-        found
-            .into_iter()
-            .map(|(partition, range)| (partition, range.start))
-            .collect()
+        let starts = found.into_iter().map(|(id, range)| (id, range.start));
+        starts.collect()
     }
 
     fn name(&self, partition: PartitionId) -> PartitionName {

@@ -44,12 +44,7 @@ pub(super) struct Query {
 impl Query {
     /// Checks the parameters. An error names the parameter.
     pub(super) fn parse(topic: &str, fields: &Fields) -> Result<Self, Problem> {
-        let get = |name| {
-            fields
-                .get(name)
-                .map(str::trim)
-                .filter(|text| !text.is_empty())
-        };
+        let get = |name| Some(fields.text(name).trim()).filter(|text| !text.is_empty());
         let now = now();
         let place = |name, label| {
             let parsed = get(name).map(|text| {

@@ -94,10 +94,8 @@ fn problem(failure: Failure) -> Problem {
 }
 
 fn place(visit: &Visit) -> Result<(PartitionId, u64), Problem> {
-    Ok((
-        visit.parsed_part("partition")?,
-        visit.parsed_part("offset")?,
-    ))
+    let partition = visit.parsed_part("partition")?;
+    Ok((partition, visit.parsed_part("offset")?))
 }
 
 /// `GET /topics/T/P/O/value`. The type never depends on the content, so no browser renders or runs it.
@@ -110,12 +108,10 @@ pub(super) async fn value(visit: Visit) -> Answer {
     };
     // The topic exists, so its name has no character that needs quoting.
     let name = format!("{}-{partition}-{offset}.bin", visit.part("topic"));
+    let disposition = format!("attachment; filename=\"{name}\"");
     let headers = [
         (CONTENT_TYPE, "application/octet-stream".to_owned()),
-        (
-            CONTENT_DISPOSITION,
-            format!("attachment; filename=\"{name}\""),
-        ),
+        (CONTENT_DISPOSITION, disposition),
     ];
     let download = body::paid(&visit.viewer.session, found.permits, value);
     Ok((headers, download).into_response())
@@ -124,11 +120,8 @@ pub(super) async fn value(visit: Visit) -> Answer {
 /// `GET /topics/T/P/O`.
 pub(super) async fn page(visit: Visit) -> Answer {
     let (partition, offset) = place(&visit)?;
-    let Found {
-        record,
-        header,
-        permits,
-    } = find(&visit, partition, offset).await?;
+    let found = find(&visit, partition, offset).await?;
+    let record = found.record;
     let (value, view) = (record.value.clone(), visit.fields.text("view").to_owned());
     let threads = visit.share(|pools| &pools.threads);
     let shown = apart(&threads, move |_| {
@@ -147,7 +140,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
                 h2 { a href=(here) { (title) } }
                 button #close type="button" hidden { "Close" }
             }
-            (facts(&record, &header))
+            (facts(&record, &found.header))
             div .buttons {
                 @if let Some(shown) = &shown {
                     nav .views aria-label="Views of the value" {
@@ -169,7 +162,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
         }
     };
     let page = frame(&title).render(&visit, body);
-    Ok(body::paid_page(&visit.viewer.session, permits, page).await)
+    Ok(body::paid_page(&visit.viewer.session, found.permits, page).await)
 }
 
 /// The button copies the text on the screen, which is not always the value.
@@ -257,10 +250,7 @@ fn batch_facts(record: &Record, batch: &BatchHeader) -> String {
     if batch.is_transactional {
         facts.push("in a transaction".to_owned());
     }
-    facts.extend(
-        batch
-            .leader_epoch
-            .map(|epoch| format!("leader epoch {epoch}")),
-    );
+    let epoch = batch.leader_epoch;
+    facts.extend(epoch.map(|epoch| format!("leader epoch {epoch}")));
     facts.join(" · ")
 }

@@ -262,11 +262,8 @@ impl Search {
                 }
                 break;
             }
-            let Round {
-                batches,
-                bytes,
-                outcome,
-            } = Round::take(&mut reader, REPORT_EVERY).await;
+            let round = Round::take(&mut reader, REPORT_EVERY).await;
+            let (batches, bytes) = (round.batches, round.bytes);
             let query = Arc::clone(&self.query);
             window = apart(&self.threads, move |cancel| {
                 let examined = batches
@@ -276,16 +273,13 @@ impl Search {
             })
             .await?;
             self.spend(bytes).await;
-            if let Some(outcome) = outcome {
+            if let Some(outcome) = round.outcome {
                 outcome?;
                 break;
             }
             // Aborted transactions move the reader without a batch. After an unclean election, nothing may move it.
-            let now_at = reader
-                .positions()
-                .values()
-                .next()
-                .map_or(position, |at| at.get());
+            let positions = reader.positions();
+            let now_at = positions.values().next().map_or(position, |at| at.get());
             if now_at != position {
                 (position, moved) = (now_at, Instant::now());
             } else if moved.elapsed() > 2 * PATIENCE {

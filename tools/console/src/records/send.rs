@@ -145,23 +145,16 @@ impl Draft {
             headers: &headers,
             timestamp: None,
         };
-        let producer = visit
-            .client
-            .producer()
-            .delivery_timeout(DELIVERY_TIMEOUT)
-            .build();
+        let producer = visit.client.producer().delivery_timeout(DELIVERY_TIMEOUT);
+        let producer = producer.build();
         let pending = producer
             .enqueue_many(visit.part("topic"), partition, [record])
             .await;
         let ack = pending.map_err(|failed| problem(&failed.error))?.await;
         let ack = ack.map_err(|error| problem(&error))?;
         let range = ack.ranges.first().copied();
-        range.ok_or_else(|| {
-            Problem::new(
-                StatusCode::BAD_GATEWAY,
-                "The broker did not acknowledge the record.",
-            )
-        })
+        let message = "The broker did not acknowledge the record.";
+        range.ok_or_else(|| Problem::new(StatusCode::BAD_GATEWAY, message))
     }
 
     fn page(&self, visit: &Visit, status: StatusCode, notice: Option<(Tone, &str)>) -> Response {
@@ -270,18 +263,11 @@ pub(super) async fn submit(visit: Visit) -> Answer {
     draft.value = draft.value.replace("\r\n", "\n");
     Ok(match draft.send(&visit).await {
         Ok(ack) => {
-            let offset = ack
-                .first_offset
-                .map(|offset| format!(" at offset {offset}"));
-            let note = format!(
-                "The record is in partition {}{}.",
-                ack.partition,
-                offset.unwrap_or_default()
-            );
-            visit.done(
-                &(address::topic(visit.part("topic")) + "/browse?follow=1"),
-                note,
-            )
+            let offset = ack.first_offset.map(|at| format!(" at offset {at}"));
+            let offset = offset.unwrap_or_default();
+            let note = format!("The record is in partition {}{offset}.", ack.partition);
+            let next = address::topic(visit.part("topic")) + "/browse?follow=1";
+            visit.done(&next, note)
         }
         Err(problem) => draft.page(&visit, problem.status, Some((Tone::Bad, &problem.message))),
     })

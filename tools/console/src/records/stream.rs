@@ -23,13 +23,11 @@ pub(super) async fn stream(visit: Visit) -> Answer {
     let lines = body::streamed(&visit.viewer.session, permits, |sender| async move {
         let output = Output::new(sender);
         if query.follow {
-            Follower::new(client, threads, query, plan, output)
-                .run()
-                .await;
+            let follower = Follower::new(client, threads, query, plan, output);
+            follower.run().await;
         } else {
-            Search::new(client, threads, query, plan, budget, output)
-                .run()
-                .await;
+            let search = Search::new(client, threads, query, plan, budget, output);
+            search.run().await;
         }
     });
     let headers = [

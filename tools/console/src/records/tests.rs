@@ -20,15 +20,14 @@ use super::query::Query;
 use super::search::{Budget, Search};
 use crate::address::encode;
 use crate::shares::Pools;
-use crate::tests::create;
+use crate::tests::{create, one_broker};
 use crate::visit::Fields;
 
 const TOPIC: &str = "t";
 const DEADLINE: Duration = Duration::from_secs(60);
 
 async fn broker_with(topic: NewTopic) -> (EmbeddedBroker, Client) {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let (broker, client) = one_broker().await;
     create(&client, topic).await;
     (broker, client)
 }
@@ -55,9 +54,8 @@ impl Lines {
     async fn open(client: &Client, budget: &Budget, parameters: &[(&str, &str)]) -> Self {
         let mut fields = Fields::new(&["next"]);
         for (name, value) in parameters {
-            fields
-                .read(format!("{name}={}", encode(value)).as_bytes())
-                .unwrap();
+            let field = format!("{name}={}", encode(value));
+            fields.read(field.as_bytes()).unwrap();
         }
         let query = Query::parse(TOPIC, &fields).unwrap();
         let plan = Plan::new(&client.admin(), &query).await.unwrap();
@@ -78,9 +76,8 @@ impl Lines {
 
     async fn next(&mut self) -> Option<Value> {
         if self.ready.len() == 0 {
-            let chunk = tokio::time::timeout(DEADLINE, self.chunks.recv())
-                .await
-                .unwrap()?;
+            let received = tokio::time::timeout(DEADLINE, self.chunks.recv()).await;
+            let chunk = received.unwrap()?;
             self.ready = parse(&chunk).into_iter();
         }
         self.ready.next()
@@ -91,11 +88,8 @@ impl Lines {
         let (mut lines, began) = (Vec::new(), tokio::time::Instant::now());
         while lines.last().is_none_or(|line| !is_last(line)) {
             assert!(began.elapsed() < DEADLINE, "{:?}", lines.last());
-            lines.push(
-                self.next()
-                    .await
-                    .unwrap_or_else(|| panic!("it ended: {lines:?}")),
-            );
+            let line = self.next().await;
+            lines.push(line.unwrap_or_else(|| panic!("it ended: {lines:?}")));
         }
         lines
     }
@@ -116,6 +110,11 @@ fn parse(body: &[u8]) -> Vec<Value> {
 fn places(lines: &[Value]) -> Vec<(u64, u64)> {
     let place = |line: &Value| Some((line["partition"].as_u64()?, line["offset"].as_u64()?));
     lines.iter().filter_map(place).collect()
+}
+
+/// The value of `next` in the last line.
+fn next_of(lines: &[Value]) -> &str {
+    lines.last().unwrap()["next"].as_str().unwrap()
 }
 
 /// The sum of a field over all lines.

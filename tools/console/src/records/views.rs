@@ -83,13 +83,9 @@ pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
 /// A key or a header: text as it is, and other bytes in the `0x` form that filters take.
 pub(super) fn short(bytes: &[u8], length: usize) -> String {
     let head = prefix(bytes, length);
-    let mut text = as_text(head).map_or_else(
-        || {
-            head.iter()
-                .fold("0x".to_owned(), |text, byte| text + &format!("{byte:02x}"))
-        },
-        str::to_owned,
-    );
+    let hex = |text: String, byte: &u8| text + &format!("{byte:02x}");
+    let in_hex = || head.iter().fold("0x".to_owned(), hex);
+    let mut text = as_text(head).map_or_else(in_hex, str::to_owned);
     if head.len() < bytes.len() {
         text.push('…');
     }
@@ -104,22 +100,17 @@ fn with_pictures(bytes: &[u8]) -> String {
         _ if c.is_control() => char::REPLACEMENT_CHARACTER,
         _ => c,
     };
-    String::from_utf8_lossy(bytes)
-        .chars()
-        .map(picture)
-        .collect()
+    let text = String::from_utf8_lossy(bytes);
+    text.chars().map(picture).collect()
 }
 
 fn hex_dump(bytes: &[u8]) -> String {
     let mut dump = String::new();
     for (number, row) in bytes.chunks(16).enumerate() {
         let hex: String = row.iter().map(|byte| format!("{byte:02x} ")).collect();
-        let printable = |byte: &u8| {
-            if matches!(byte, b' '..=b'~') {
-                char::from(*byte)
-            } else {
-                '.'
-            }
+        let printable = |byte: &u8| match byte {
+            b' '..=b'~' => char::from(*byte),
+            _ => '.',
         };
         let text: String = row.iter().map(printable).collect();
         // Writing to a string does not fail.

@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 
 use highwater_broker::EmbeddedBroker;
+use highwater_client::UserChange;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::reading::DEADLINE;
-use super::{Browser, console_of, options};
+use super::{Browser, console_of, one_broker, options};
 use crate::{Cluster, Console, Options, StartError};
 
 #[tokio::test]
@@ -55,33 +56,21 @@ async fn other_sites_can_only_link_to_pages() {
     for (headers, allowed) in cases {
         for ((method, path), is_allowed) in requests.into_iter().zip(allowed) {
             let reply = browser.send(method, path, headers, "").await;
-            assert_eq!(
-                reply.status != 403,
-                is_allowed,
-                "{method} {path} {headers:?}"
-            );
-            assert!(
-                reply
-                    .header("content-security-policy")
-                    .contains("frame-ancestors 'none'")
-            );
+            let is_served = reply.status != 403;
+            assert_eq!(is_served, is_allowed, "{method} {path} {headers:?}");
+            let policy = reply.header("content-security-policy");
+            assert!(policy.contains("frame-ancestors 'none'"));
             assert_eq!(reply.header("cache-control"), "no-store");
         }
     }
     for proxied in [("host", "10.0.0.1"), ("x-forwarded-for", "10.0.0.1")] {
-        browser
-            .send("GET", "/create-topic", &[proxied], "")
-            .await
-            .says(403, "allows overview");
+        let reply = browser.send("GET", "/create-topic", &[proxied], "").await;
+        reply.says(403, "allows overview");
     }
     assert_eq!(browser.status("DELETE", "/topics/t").await, 405);
-    assert_eq!(
-        browser
-            .send("POST", "/create-topic", &[], "a&".repeat(2_000))
-            .await
-            .status,
-        400
-    );
+    let form = "a&".repeat(2_000);
+    let reply = browser.send("POST", "/create-topic", &[], form).await;
+    assert_eq!(reply.status, 400);
     assert!(!browser.get("/?done=forged").await.text().contains("forged"));
 }
 
@@ -125,35 +114,22 @@ async fn a_form_that_is_too_large_is_not_read() {
 #[tokio::test]
 async fn beyond_loopback_plain_text_is_a_choice_and_shows_only_state() {
     let everywhere = || Options::new(SocketAddr::from(([0, 0, 0, 0], 0)));
-    assert!(matches!(
-        Console::start(everywhere()),
-        Err(StartError::NotEncrypted(_))
-    ));
-    let broker = EmbeddedBroker::start().await.unwrap();
+    let started = Console::start(everywhere());
+    assert!(matches!(started, Err(StartError::NotEncrypted(_))));
+    let (broker, client) = one_broker().await;
     let mut options = everywhere();
     options.plain_text = true;
     let console = Console::start(options).unwrap();
     console.connect_to(Cluster::open([broker.address().to_string()]));
     let browser = Browser::new(&console);
-    browser
-        .get("/topics/t/browse")
-        .await
-        .says(403, "allows overview");
+    let reply = browser.get("/topics/t/browse").await;
+    reply.says(403, "allows overview");
 
     // Everybody can create a user in an open cluster.
-    let client = highwater_client::Client::connect(broker.address().to_string())
-        .await
-        .unwrap();
-    client
-        .admin()
-        .create_user(highwater_client::UserChange::new("eve").password("secret"))
-        .await
-        .unwrap();
-    browser
-        .post("/login", &[("user", "eve"), ("password", "secret")])
-        .await;
-    browser
-        .get("/create-topic")
-        .await
-        .says(403, "allows overview");
+    let eve = UserChange::new("eve").password("secret");
+    client.admin().create_user(eve).await.unwrap();
+    let login = &[("user", "eve"), ("password", "secret")];
+    browser.post("/login", login).await;
+    let reply = browser.get("/create-topic").await;
+    reply.says(403, "allows overview");
 }

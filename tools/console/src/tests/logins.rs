@@ -17,9 +17,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::reading::{DEADLINE, attributes};
-use super::{Browser, create, options};
+use super::{Browser, console_with, create, options};
 use crate::dispatch::{self, Peer};
-use crate::{Cluster, Console, ServerTls};
+use crate::{Cluster, Console, Options, ServerTls};
 
 const NODE: Holder = Holder::Node(NodeId::new(1));
 pub(super) const PASSWORD: &str = "correct horse";
@@ -38,10 +38,8 @@ impl Closed {
         let pki = Pki::create(&dir.path().join("pki"), None).unwrap();
         pki.issue(&NODE, &["127.0.0.1".to_owned()], end_of(&NODE, YEAR))
             .unwrap();
-        let (files, password) = (
-            pki.broker_files(NodeId::new(1)),
-            dir.path().join("password"),
-        );
+        let files = pki.broker_files(NodeId::new(1));
+        let password = dir.path().join("password");
         Secret::from(PASSWORD).write(&password).unwrap();
         let mut config = ClientConfig::default();
         config.tls = Some(ClientTls::from_files(&files.node_trust, None).unwrap());
@@ -68,20 +66,20 @@ impl Closed {
     pub(super) fn console(&self) -> Console {
         let mut options = options();
         options.tls = Some(ServerTls::from_files(self.pki.key_files(&NODE)).unwrap());
-        let console = Console::start(options).unwrap();
+        self.console_with(options)
+    }
+
+    pub(super) fn console_with(&self, options: Options) -> Console {
         let mut cluster = Cluster::new(self.config.clone());
         cluster.is_closed = true;
-        console.connect_to(cluster);
-        console
+        console_with(options, cluster)
     }
 }
 
 pub(super) async fn logged_in(console: &Console, user: &str, password: &str) -> Browser {
     let browser = Browser::new(console);
-    browser
-        .post("/login", &[("user", user), ("password", password)])
-        .await
-        .says(303, "");
+    let login = &[("user", user), ("password", password)];
+    browser.post("/login", login).await.says(303, "");
     browser
 }
 
@@ -97,26 +95,15 @@ async fn a_viewer_has_the_rights_of_its_user_and_no_others() {
         let path = route.path.replace(['{', '}'], "");
         assert_eq!(stranger.status(route.method, &path).await, 401, "{path}");
     }
-    assert_eq!(
-        stranger.get("/topics?q=a").await.header("location"),
-        "/login?next=%2Ftopics%3Fq%3Da"
-    );
+    let reply = stranger.get("/topics?q=a").await;
+    assert_eq!(reply.header("location"), "/login?next=%2Ftopics%3Fq%3Da");
 
     let admin = logged_in(&console, "admin", PASSWORD).await;
-    let shown = admin
-        .acts(
-            "/access/users/create?name=alice",
-            "only what rules allow",
-            &[],
-        )
-        .await;
+    let address = "/access/users/create?name=alice";
+    let shown = admin.acts(address, "only what rules allow", &[]).await;
     let password = attributes(&shown.text(), "data-copy=\"").remove(0);
-    admin
-        .does(
-            "/access/rules/add?principal=alice&operation=read&name=ord*",
-            "prefix \"ord\"",
-        )
-        .await;
+    let address = "/access/rules/add?principal=alice&operation=read&name=ord*";
+    admin.does(address, "prefix \"ord\"").await;
     let check = |user: &str, operation: &str| {
         format!("/access/check?user={user}&operation={operation}&name=orders")
     };
@@ -136,32 +123,21 @@ async fn a_viewer_has_the_rights_of_its_user_and_no_others() {
         "{topics}"
     );
     alice.sees("/", "Describe on Cluster").await;
-    alice
-        .get("/topics/orders/partitions")
-        .await
-        .says(200, "healthy");
-    alice
-        .get("/topics/salaries/partitions")
-        .await
-        .says(403, "No rule allows");
-    alice
-        .post("/topics/orders/delete", &[("confirm", "orders")])
-        .await
-        .says(403, "User:alice");
-    alice
-        .post(
-            "/access/rules/add?principal=alice&operation=all&name=*",
-            &[],
-        )
-        .await
-        .says(403, "User:alice");
+    let reply = alice.get("/topics/orders/partitions").await;
+    reply.says(200, "healthy");
+    let reply = alice.get("/topics/salaries/partitions").await;
+    reply.says(403, "No rule allows");
+    let address = "/topics/orders/delete";
+    let reply = alice.post(address, &[("confirm", "orders")]).await;
+    reply.says(403, "User:alice");
+    let address = "/access/rules/add?principal=alice&operation=all&name=*";
+    let reply = alice.post(address, &[]).await;
+    reply.says(403, "User:alice");
     // Describe without Read.
     admin.does("/create-topic?name=ledger", "ledger").await;
     let record = [("value", "x")];
-    admin
-        .post("/topics/ledger/records", &record)
-        .await
-        .says(200, "offset");
+    let reply = admin.post("/topics/ledger/records", &record).await;
+    reply.says(200, "offset");
     let rule = "/access/rules/add?principal=alice&operation=describe&name=ledger";
     admin.does(rule, "ledger").await;
     alice.sees("/topics/ledger/records", "the right Read").await;
@@ -186,44 +162,32 @@ async fn a_viewer_has_the_rights_of_its_user_and_no_others() {
     }
 
     let deny = "principal=*&permission=deny&operation=all&name=orders";
-    admin
-        .does(&format!("/access/rules/add?{deny}"), "wins")
-        .await;
+    let address = format!("/access/rules/add?{deny}");
+    admin.does(&address, "wins").await;
     admin
         .sees(&check("alice", "describe"), "No. A rule denies")
         .await;
     alice.sees_no("/topics", "orders").await;
-    admin
-        .does(&format!("/access/rules/delete?{deny}"), "Deny")
-        .await;
+    let address = format!("/access/rules/delete?{deny}");
+    admin.does(&address, "Deny").await;
     alice.sees("/topics", "orders").await;
-    admin
-        .does(
-            "/access/quotas/set?name=alice&limit=produce-bytes&value=10MiB",
-            "10.0 MiB",
-        )
-        .await;
-    admin
-        .acts("/access/tokens/create?name=ci&user=alice", "until", &[])
-        .await
-        .says(200, "hwt_");
+    let address = "/access/quotas/set?name=alice&limit=produce-bytes&value=10MiB";
+    admin.does(address, "10.0 MiB").await;
+    let address = "/access/tokens/create?name=ci&user=alice";
+    let reply = admin.acts(address, "until", &[]).await;
+    reply.says(200, "hwt_");
     admin.crawls().await;
     admin.does("/access/tokens/revoke?name=ci", "refuse").await;
-    admin
-        .does("/access/quotas/set?name=alice&limit=produce-bytes", "loses")
-        .await;
+    let address = "/access/quotas/set?name=alice&limit=produce-bytes";
+    admin.does(address, "loses").await;
     admin.sees("/access/quotas", "No quotas").await;
-    admin
-        .does("/access/users/role?name=alice", "everything")
-        .await;
+    let address = "/access/users/role?name=alice";
+    admin.does(address, "everything").await;
     alice.sees("/topics", "salaries").await;
 
+    let address = "/access/users/password?name=alice";
     admin
-        .does_with(
-            "/access/users/password?name=alice",
-            "old password",
-            &[("password", "new")],
-        )
+        .does_with(address, "old password", &[("password", "new")])
         .await;
     let ended = async {
         while alice.get("/topics").await.status != 303 {
@@ -231,23 +195,13 @@ async fn a_viewer_has_the_rights_of_its_user_and_no_others() {
         }
     };
     tokio::time::timeout(DEADLINE, ended).await.unwrap();
-    admin
-        .does_with(
-            "/access/users/delete?name=alice",
-            "closed",
-            &[("confirm", "alice")],
-        )
-        .await;
+    let address = "/access/users/delete?name=alice";
+    admin.confirms(address, "closed", "alice").await;
 
     let cookie = admin.cookie.lock().clone().unwrap();
     admin.post("/logout", &[]).await.says(303, "");
-    assert_eq!(
-        stranger
-            .send("GET", "/", &[("cookie", &cookie)], "")
-            .await
-            .status,
-        401
-    );
+    let reply = stranger.send("GET", "/", &[("cookie", &cookie)], "").await;
+    assert_eq!(reply.status, 401);
 }
 
 /// A login as it would arrive from another machine.
@@ -262,44 +216,30 @@ async fn remote_login(
         is_encrypted,
     };
     let request = Request::post("/login").header("host", "10.0.0.100:7170");
-    dispatch::answer(
-        Arc::clone(&console.state),
-        peer,
-        request.body(Body::from(form.to_owned())).unwrap(),
-    )
-    .await
+    let request = request.body(Body::from(form.to_owned())).unwrap();
+    dispatch::answer(Arc::clone(&console.state), peer, request).await
 }
 
 #[tokio::test]
 async fn one_guesser_does_not_keep_others_out() {
     let closed = Closed::start().await;
     let console = closed.console();
-    closed
-        .admin
-        .admin()
-        .create_user(UserChange::new("bob").password("right"))
-        .await
-        .unwrap();
+    let bob = UserChange::new("bob").password("right");
+    closed.admin.admin().create_user(bob).await.unwrap();
     let guesses = (0..50).map(|_| remote_login(&console, 1, true, "user=bob&password=wrong"));
     let guesses = futures_util::future::join_all(guesses).await;
     let judged = guesses.iter().filter(|reply| reply.status() == 401).count();
     assert!((5..10).contains(&judged), "{judged}");
-    assert_eq!(
-        guesses.iter().filter(|reply| reply.status() == 429).count(),
-        50 - judged
-    );
+    let deferred = guesses.iter().filter(|reply| reply.status() == 429).count();
+    assert_eq!(deferred, 50 - judged);
 
     // Each of these hangs up while its password is being checked.
     for _ in 0..5 {
         let mut guess = Box::pin(remote_login(&console, 3, true, "user=eve&password=wrong"));
         assert!(futures_util::FutureExt::now_or_never(&mut guess).is_none());
     }
-    assert_eq!(
-        remote_login(&console, 3, true, "user=eve&password=wrong")
-            .await
-            .status(),
-        429
-    );
+    let reply = remote_login(&console, 3, true, "user=eve&password=wrong").await;
+    assert_eq!(reply.status(), 429);
 
     let right = "user=bob&password=right&next=//evil.example";
     let plain = remote_login(&console, 2, false, right).await;
@@ -317,25 +257,19 @@ async fn one_guesser_does_not_keep_others_out() {
 #[tokio::test]
 async fn a_console_with_credentials_of_its_own_needs_its_key() {
     let closed = Closed::start().await;
-    let console = Console::start(options()).unwrap();
     let mut config = closed.config.clone();
     config.credentials = Some(Credentials::password("admin", PASSWORD));
-    console.connect_to(Cluster::new(config));
+    let console = console_with(options(), Cluster::new(config));
     let browser = Browser::new(&console);
     assert_eq!(browser.status("GET", "/topics").await, 401);
-    browser
-        .get("/login?key=wrong")
-        .await
-        .says(401, "contains the key");
-    browser
-        .post("/login", &[("user", "admin"), ("password", PASSWORD)])
-        .await
-        .says(401, "contains the key");
+    let reply = browser.get("/login?key=wrong").await;
+    reply.says(401, "contains the key");
+    let login = &[("user", "admin"), ("password", PASSWORD)];
+    let reply = browser.post("/login", login).await;
+    reply.says(401, "contains the key");
     let url = console.url();
-    browser
-        .get(&url[url.find("/login").unwrap()..])
-        .await
-        .says(303, "");
+    let reply = browser.get(&url[url.find("/login").unwrap()..]).await;
+    reply.says(303, "");
     browser.sees("/access", "administrator").await;
 }
 
@@ -365,21 +299,13 @@ async fn https_follows_the_certificate_files() {
     let inside = |pinned: &std::path::Path| {
         ClientTls::inside_broker(files.user_trust.clone().unwrap(), pinned.to_owned()).unwrap()
     };
-    fetch(&inside(&files.node.certificate), "new.example")
-        .await
-        .unwrap();
-    fetch(&inside(&files.node_trust), "127.0.0.1")
-        .await
-        .unwrap_err();
+    let (own, other) = (inside(&files.node.certificate), inside(&files.node_trust));
+    fetch(&own, "new.example").await.unwrap();
+    fetch(&other, "127.0.0.1").await.unwrap_err();
 
-    closed
-        .pki
-        .issue(
-            &NODE,
-            &["127.0.0.1", "new.example"].map(str::to_owned),
-            end_of(&NODE, YEAR),
-        )
-        .unwrap();
+    let names = ["127.0.0.1", "new.example"].map(str::to_owned);
+    let end = end_of(&NODE, YEAR);
+    closed.pki.issue(&NODE, &names, end).unwrap();
     let renewed = async {
         while fetch(usual, "new.example").await.is_err() {
             tokio::time::sleep(std::time::Duration::from_millis(200)).await;

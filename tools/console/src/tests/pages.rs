@@ -6,7 +6,7 @@ use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, NewTopic, Offset, PartitionId, PartitionName, ProducerRecord};
 
 use super::reading::attributes;
-use super::{Browser, console_of, create, options};
+use super::{Browser, console_of, console_with, create, one_broker, options};
 use crate::{Allow, Cluster, Console, address, routes};
 
 const HOSTILE: &str = "<img src=x>/../'\"?#";
@@ -21,15 +21,9 @@ async fn write(client: &Client, topic: &str, records: usize) {
 }
 
 async fn commit(client: &Client, group: &str, offset: u64) {
-    let offsets = BTreeMap::from([(
-        PartitionName::new("orders", PartitionId::new(0)),
-        Offset::new(offset),
-    )]);
-    client
-        .admin()
-        .set_group_offsets(group, &offsets)
-        .await
-        .unwrap();
+    let at = PartitionName::new("orders", PartitionId::new(0));
+    let (admin, offsets) = (client.admin(), BTreeMap::from([(at, Offset::new(offset))]));
+    admin.set_group_offsets(group, &offsets).await.unwrap();
 }
 
 async fn committed(client: &Client, group: &str) -> Option<u64> {
@@ -46,11 +40,9 @@ fn the_document_lists_every_route() {
             .split('|')
             .map(|cell| cell.trim().trim_matches('`'))
             .collect();
-        listed.extend(
-            cells[1]
-                .split(", ")
-                .map(|method| format!("{method} {} {}", cells[2], cells[3].to_lowercase())),
-        );
+        let (path, needs) = (cells[2], cells[3].to_lowercase());
+        let methods = cells[1].split(", ");
+        listed.extend(methods.map(|method| format!("{method} {path} {needs}")));
     }
     let routes =
         routes::all().map(|route| format!("{} {} {}", route.method, route.path, route.needs));
@@ -73,13 +65,9 @@ async fn an_empty_cluster_shows_how_to_send_the_first_record() {
 
     console.connect_to(Cluster::open([broker.address().to_string()]));
     let page = browser.sees("/", "Healthy").await;
-    page.says(
-        200,
-        &format!(
-            "echo hello | highwater produce greetings -b {}",
-            broker.address()
-        ),
-    );
+    let address = broker.address();
+    let command = format!("echo hello | highwater produce greetings -b {address}");
+    page.says(200, &command);
     assert!(browser.crawls().await.contains("/access/tokens/create"));
     for missing in [
         "/topics/none/partitions",
@@ -97,18 +85,13 @@ async fn an_empty_cluster_shows_how_to_send_the_first_record() {
 
 #[tokio::test]
 async fn topics_groups_and_transactions_are_shown_and_changed() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let (broker, client) = one_broker().await;
     let (admin, console) = (client.admin(), console_of([broker.address()]));
     let browser = Browser::new(&console);
 
     let create = "/create-topic?name=orders&partitions=2&settings=retention.ms%3D3d";
-    browser
-        .sees(
-            create,
-            "highwater topic create orders -p 2 -c retention.ms=3d",
-        )
-        .await;
+    let command = "highwater topic create orders -p 2 -c retention.ms=3d";
+    browser.sees(create, command).await;
     assert!(
         admin.list_topics().await.unwrap().is_empty(),
         "a preview changes nothing"
@@ -117,30 +100,21 @@ async fn topics_groups_and_transactions_are_shown_and_changed() {
         .does(create, "2 partitions with 1 replica each")
         .await;
     browser.post(create, &[]).await.says(400, "exists");
-    browser
-        .does("/topics/orders/add-partitions?to=3", "from 2 to 3")
-        .await;
-    browser
-        .does_with(
-            "/topics/orders/configure?key=retention.ms&value=5d",
-            "to 5d",
-            &[("confirm", "orders")],
-        )
-        .await;
+    let address = "/topics/orders/add-partitions?to=3";
+    browser.does(address, "from 2 to 3").await;
+    let address = "/topics/orders/configure?key=retention.ms&value=5d";
+    browser.confirms(address, "to 5d", "orders").await;
     browser.sees("/topics/orders/settings", "this topic").await;
-    browser
-        .post("/topics/orders/configure?key=retention.ms&value=x", &[])
-        .await
-        .says(400, "retention.ms");
+    let address = "/topics/orders/configure?key=retention.ms&value=x";
+    let reply = browser.post(address, &[]).await;
+    reply.says(400, "retention.ms");
     write(&client, "orders", 1_300).await;
     commit(&client, "billing", 96).await;
     commit(&client, HOSTILE, 0).await;
     browser.sees("/topics", "orders311,300").await;
     browser.sees("/groups", "≥ 1,204").await;
-    browser
-        .sees(&address::group(HOSTILE), "1,300")
-        .await
-        .says(200, HOSTILE);
+    let reply = browser.sees(&address::group(HOSTILE), "1,300").await;
+    reply.says(200, HOSTILE);
 
     let mut producer = client.transactional(HOSTILE).build().await.unwrap();
     let transaction = producer.begin().await.unwrap();
@@ -149,12 +123,8 @@ async fn topics_groups_and_transactions_are_shown_and_changed() {
     browser.sees("/transactions", "orders/1 from 0").await;
     let seen = browser.crawls().await;
     assert!(seen.contains("/groups/billing/reset") && seen.contains("/topics/orders/trim"));
-    browser
-        .does(
-            &address::with("/transactions/abort", &[("id", HOSTILE)]),
-            "1 partition",
-        )
-        .await;
+    let address = address::with("/transactions/abort", &[("id", HOSTILE)]);
+    browser.does(&address, "1 partition").await;
     assert!(transaction.commit().await.is_err());
 
     // What was shown is set, although the end has moved; but not after the group has moved.
@@ -162,97 +132,62 @@ async fn topics_groups_and_transactions_are_shown_and_changed() {
     let shown = browser.sees(reset, "1,204 will never be read").await;
     let plan = attributes(&shown.text(), "name=\"plan\" value=\"").remove(0);
     write(&client, "orders", 10).await;
-    browser
-        .post(reset, &[])
-        .await
-        .says(200, "1,214 will never be read");
-    browser
-        .post("/groups/billing/reset?to=start", &[("plan", &plan)])
-        .await
-        .says(200, "Nothing was changed yet");
+    let reply = browser.post(reset, &[]).await;
+    reply.says(200, "1,214 will never be read");
+    let address = "/groups/billing/reset?to=start";
+    let reply = browser.post(address, &[("plan", &plan)]).await;
+    reply.says(200, "Nothing was changed yet");
     assert_eq!(committed(&client, "billing").await, Some(96));
     commit(&client, "billing", 97).await;
-    browser
-        .post(reset, &[("plan", &plan)])
-        .await
-        .says(409, "since the preview");
+    let reply = browser.post(reset, &[("plan", &plan)]).await;
+    reply.says(409, "since the preview");
     assert_eq!(committed(&client, "billing").await, Some(97));
     commit(&client, "billing", 96).await;
     browser.post(reset, &[("plan", &plan)]).await.says(303, "");
     assert_eq!(committed(&client, "billing").await, Some(1_300));
 
-    let orders = [("confirm", "orders")];
-    browser
-        .does_with(
-            "/topics/orders/trim?before=1000&partitions=0",
-            "1,000 records will be deleted",
-            &orders,
-        )
-        .await;
-    browser
-        .sees("/topics/orders/partitions", "1,0001,310")
-        .await;
+    let address = "/topics/orders/trim?before=1000&partitions=0";
+    let preview = "1,000 records will be deleted";
+    browser.confirms(address, preview, "orders").await;
+    let address = "/topics/orders/partitions";
+    browser.sees(address, "1,0001,310").await;
     // Like the command that the preview shows.
     for to in [999, 1311] {
         let outside = format!("/groups/billing/reset?to={to}&partitions=0");
         browser.sees(&outside, "has the offsets 1000 to 1310").await;
     }
-    browser
-        .sees(
-            "/topics/orders/trim?before=1311&partitions=0",
-            "ends at offset 1310",
-        )
-        .await;
+    let address = "/topics/orders/trim?before=1311&partitions=0";
+    browser.sees(address, "ends at offset 1310").await;
     browser.sees("/", " internalGroups").await;
-    browser
-        .does("/groups/billing/forget", "3 partitions of orders")
-        .await;
+    let address = "/groups/billing/forget";
+    browser.does(address, "3 partitions of orders").await;
     assert_eq!(committed(&client, "billing").await, None);
-    browser
-        .does_with(
-            &(address::group(HOSTILE) + "/delete"),
-            "1 partition",
-            &[("confirm", HOSTILE)],
-        )
-        .await;
+    let address = address::group(HOSTILE) + "/delete";
+    browser.confirms(&address, "1 partition", HOSTILE).await;
     assert_eq!(committed(&client, HOSTILE).await, None);
 
-    browser
-        .acts(
-            "/topics/orders/delete",
-            "3 partitions",
-            &[("confirm", "order")],
-        )
-        .await
-        .says(400, "type orders");
-    assert!(
-        !browser
-            .get("/topics/orders/delete?confirm=orders")
-            .await
-            .text()
-            .contains("value=\"orders\"")
-    );
-    browser
-        .does_with("/topics/orders/delete", "3 partitions", &orders)
+    let address = "/topics/orders/delete";
+    let reply = browser
+        .acts(address, "3 partitions", &[("confirm", "order")])
         .await;
+    reply.says(400, "type orders");
+    let linked = browser.get("/topics/orders/delete?confirm=orders").await;
+    assert!(!linked.text().contains("value=\"orders\""));
+    browser.confirms(address, "3 partitions", "orders").await;
     assert!(admin.list_topics().await.unwrap().is_empty());
 }
 
 #[tokio::test]
 async fn a_level_removes_the_links_and_refuses_the_routes_above_it() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let (broker, client) = one_broker().await;
     create(&client, NewTopic::new("x")).await;
     for level in [Allow::Overview, Allow::Records] {
         let mut options = options();
         options.allow = Some(level);
-        let console = Console::start(options).unwrap();
-        console.connect_to(Cluster::open([broker.address().to_string()]));
+        let console = console_with(options, Cluster::open([broker.address().to_string()]));
         let browser = Browser::new(&console);
-        assert_eq!(
-            browser.crawls().await.contains("/topics/x/browse"),
-            level == Allow::Records
-        );
+        let seen = browser.crawls().await;
+        assert_eq!(seen.contains("/topics/x/browse"), level == Allow::Records);
         for route in routes::all().filter(|route| route.needs > level) {
             let path = route.path.replace(['{', '}'], "");
             assert_eq!(browser.status(route.method, &path).await, 403, "{path}");
@@ -271,9 +206,8 @@ async fn a_cluster_is_managed_and_shown_while_a_broker_is_dead() {
     write(&client, "orders", 10).await;
     browser.sees("/", "Healthy").await;
 
-    browser
-        .does("/topics/orders/elect?partition=0", "takes over")
-        .await;
+    let address = "/topics/orders/elect?partition=0";
+    browser.does(address, "takes over").await;
     browser.does("/changes/elect", "preferred replica").await;
     browser.does("/changes/balance", "share").await;
     browser.does("/changes/cancel", "Balancing ends").await;
@@ -281,25 +215,19 @@ async fn a_cluster_is_managed_and_shown_while_a_broker_is_dead() {
     admin.create_topic(resized).await.unwrap();
     let resize = |to: u16| format!("/topics/resized/set-replicas?to={to}");
     browser.does(&resize(3), "from 1 to 3 replicas").await;
-    browser
-        .post(&resize(4), &[])
-        .await
-        .says(400, "needs 4 brokers");
+    let reply = browser.post(&resize(4), &[]).await;
+    reply.says(400, "needs 4 brokers");
     browser.does(&resize(2), "from 3 to 2 replicas").await;
     browser.sees(&resize(1), "from 2 to 1 replica").await;
     admin.delete_topic("resized").await.unwrap();
     let dead = cluster.broker(2).running().node_id();
-    browser
-        .does(&format!("/brokers/{dead}/drain"), "replica")
-        .await;
+    let address = format!("/brokers/{dead}/drain");
+    browser.does(&address, "replica").await;
     browser.sees("/brokers", "draining").await;
-    browser
-        .does(&format!("/brokers/{dead}/undrain"), "again")
-        .await;
-    browser
-        .post(&format!("/brokers/{dead}/remove"), &[])
-        .await
-        .says(409, "is running");
+    let address = format!("/brokers/{dead}/undrain");
+    browser.does(&address, "again").await;
+    let reply = browser.post(&format!("/brokers/{dead}/remove"), &[]).await;
+    reply.says(409, "is running");
 
     cluster.kill(2).await.unwrap();
     browser.sees("/", "Degraded").await;
@@ -307,9 +235,8 @@ async fn a_cluster_is_managed_and_shown_while_a_broker_is_dead() {
     browser.sees("/changes", "Absent brokers").await;
     browser.sees("/changes", "No other broker can take").await;
     browser.sees("/", "on 2 of 3 brokers").await;
-    browser
-        .sees("/topics/orders/partitions", &format!("{dead} down"))
-        .await;
+    let address = "/topics/orders/partitions";
+    browser.sees(address, &format!("{dead} down")).await;
     browser.sees("/topics?troubled=1", "orders").await;
     browser.crawls().await;
 
@@ -317,22 +244,16 @@ async fn a_cluster_is_managed_and_shown_while_a_broker_is_dead() {
     let single = admin.describe_topic("single").await.unwrap().partitions[0].replicas[0];
     let to = others.iter().find(|node| **node != single).unwrap();
     if single != dead {
-        browser
-            .does(&format!("/topics/single/move?replicas={to}"), "is copied")
-            .await;
-        browser
-            .sees("/topics/single/partitions", &format!("Broker {to}"))
-            .await;
+        let address = format!("/topics/single/move?replicas={to}");
+        browser.does(&address, "is copied").await;
+        let address = "/topics/single/partitions";
+        browser.sees(address, &format!("Broker {to}")).await;
     }
-    browser
-        .does(
-            &format!("/changes/voters?voters={},{}", others[0], others[1]),
-            "loss of 0 voters",
-        )
-        .await;
+    let address = format!("/changes/voters?voters={},{}", others[0], others[1]);
+    browser.does(&address, "loss of 0 voters").await;
     let remove = format!("/brokers/{dead}/remove?force=1");
     browser
-        .does_with(&remove, "are rebuilt", &[("confirm", &dead.to_string())])
+        .confirms(&remove, "are rebuilt", &dead.to_string())
         .await;
     browser.sees_no("/brokers", &format!("Broker {dead}")).await;
 }

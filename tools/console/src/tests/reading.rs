@@ -33,12 +33,9 @@ impl Reply {
 
     #[track_caller]
     pub(super) fn says(&self, status: u16, words: &str) {
-        assert!(
-            self.status == status && self.words().contains(words),
-            "no {status} {words:?}: {} {}",
-            self.status,
-            self.words()
-        );
+        let (found, text) = (self.status, self.words());
+        let is_so = found == status && text.contains(words);
+        assert!(is_so, "no {status} {words:?}: {found} {text}");
     }
 }
 
@@ -56,15 +53,12 @@ impl Browser {
         let began = Instant::now();
         loop {
             let page = self.get(path).await;
-            if page.words().contains(words) == is_wanted && (is_wanted || page.status == 200) {
+            let (status, text) = (page.status, page.words());
+            if text.contains(words) == is_wanted && (is_wanted || status == 200) {
                 return page;
             }
-            assert!(
-                began.elapsed() < DEADLINE,
-                "{path}, {words:?}: {} {}",
-                page.status,
-                page.words()
-            );
+            let is_in_time = began.elapsed() < DEADLINE;
+            assert!(is_in_time, "{path}, {words:?}: {status} {text}");
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
@@ -87,6 +81,11 @@ impl Browser {
     /// The same, for an action that succeeds and leads to another page.
     pub(super) async fn does(&self, address: &str, preview: &str) {
         self.does_with(address, preview, &[]).await;
+    }
+
+    /// The same, for an action that the viewer confirms by typing a name.
+    pub(super) async fn confirms(&self, address: &str, preview: &str, name: &str) {
+        self.does_with(address, preview, &[("confirm", name)]).await;
     }
 
     /// The same, for a form with fields that must be typed.
@@ -113,20 +112,14 @@ impl Browser {
                 continue;
             }
             let page = self.get(&address).await;
-            assert!(
-                matches!(page.status, 200 | 303),
-                "{address}: {} {}",
-                page.status,
-                page.words()
-            );
+            let (status, text) = (page.status, page.words());
+            assert!(matches!(status, 200 | 303), "{address}: {status} {text}");
             left.push(page.header("location").to_owned());
             if page.header("content-type").starts_with("text/html") {
                 let html = page.text();
                 assert_eq!(html.matches("<h1").count(), 1, "{address}");
-                assert!(
-                    !html.contains("<img src=x"),
-                    "{address} does not escape a name"
-                );
+                let is_escaped = !html.contains("<img src=x");
+                assert!(is_escaped, "{address} does not escape a name");
                 left.extend(attributes(&html, " href=\""));
                 left.extend(attributes(&html, " src=\""));
             }

@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout};
 use super::logins::{Closed, PASSWORD, logged_in};
 use super::reading::DEADLINE;
 use super::{Browser, options};
+use crate::Console;
 use crate::dispatch::{self, Peer};
 use crate::shares::Pool;
-use crate::{Cluster, Console};
 
 /// A closed cluster with the topic `t`, and an administrator at its console.
 async fn start() -> (Closed, Console, Browser) {
@@ -127,10 +127,7 @@ async fn logins_end_the_sessions_of_their_own_user_first() {
     for (connections_max, kept) in [(128, 8), (2, 3)] {
         let mut options = options();
         options.connections_max = connections_max;
-        let console = Console::start(options).unwrap();
-        let mut cluster = Cluster::new(closed.config.clone());
-        cluster.is_closed = true;
-        console.connect_to(cluster);
+        let console = closed.console_with(options);
         let mut browsers = vec![logged_in(&console, "admin", PASSWORD).await];
         for _ in 0..=kept {
             browsers.push(logged_in(&console, "eve", "secret").await);

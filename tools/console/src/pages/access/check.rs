@@ -34,15 +34,11 @@ pub(crate) async fn page(visit: Visit) -> Answer {
 }
 
 async fn answer(visit: &Visit) -> Result<Markup, Problem> {
-    let user = visit.fields.needed(
-        "user",
-        "Enter a user to see whether it may, and by which rule.",
-    )?;
+    let request = "Enter a user to see whether it may, and by which rule.";
+    let user = visit.fields.needed("user", request)?;
     let user = user.strip_prefix("User:").unwrap_or(user);
-    let (operation, resource) = (
-        chosen(visit, "operation", ASKED)?,
-        chosen(visit, "resource", &RESOURCES)?,
-    );
+    let operation = chosen(visit, "operation", ASKED)?;
+    let resource = chosen(visit, "resource", &RESOURCES)?;
     let name = match resource {
         ResourceKind::Cluster => Acl::ANY,
         _ => visit.fields.needed(
@@ -51,22 +47,16 @@ async fn answer(visit: &Visit) -> Result<Markup, Problem> {
         )?,
     };
     let admin = visit.admin();
-    if admin
-        .list_users()
-        .await?
+    let users = admin.list_users().await?;
+    if users
         .iter()
         .any(|one| one.name == user && one.administrator)
     {
-        return Ok(look::notice(
-            Tone::Good,
-            html! { b { "Yes." } " " (user) " is an administrator, and needs no rule." },
-        ));
+        let text = html! { b { "Yes." } " " (user) " is an administrator, and needs no rule." };
+        return Ok(look::notice(Tone::Good, text));
     }
-    let groups = visit
-        .fields
-        .text("groups")
-        .split(',')
-        .map(|group| format!("Group:{}", group.trim()));
+    let groups = visit.fields.text("groups").split(',');
+    let groups = groups.map(|group| format!("Group:{}", group.trim()));
     let principals: Vec<_> = groups
         .chain([format!("User:{user}"), "User:*".to_owned()])
         .take(100)
@@ -92,19 +82,11 @@ async fn answer(visit: &Visit) -> Result<Markup, Problem> {
     let (denying, allowing): (Vec<_>, Vec<_>) = found
         .iter()
         .partition(|rule| rule.permission == AclPermission::Deny);
+    let denied = "A rule denies it, and that wins over all rules that allow.";
+    let allowed = "A rule allows it, and none denies it.";
     let (tone, word, reason, deciding) = match (denying.is_empty(), allowing.is_empty()) {
-        (false, _) => (
-            Tone::Bad,
-            "No.",
-            "A rule denies it, and that wins over all rules that allow.",
-            denying,
-        ),
-        (true, false) => (
-            Tone::Good,
-            "Yes.",
-            "A rule allows it, and none denies it.",
-            allowing,
-        ),
+        (false, _) => (Tone::Bad, "No.", denied, denying),
+        (true, false) => (Tone::Good, "Yes.", allowed, allowing),
         (true, true) => (Tone::Bad, "No.", "No rule allows it.", allowing),
     };
     Ok(html! {

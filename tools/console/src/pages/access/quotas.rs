@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use super::{chosen, select, word};
 use crate::action::{self, Action, Plan};
-use crate::look::{self, Listing, Section, Tone};
+use crate::look::{self, Listing, Tone};
 use crate::visit::{Answer, Problem, Visit};
 use crate::{address, fields};
 
@@ -29,16 +29,9 @@ fn amount(limit: QuotaLimit, value: u64) -> Markup {
 
 pub(crate) async fn page(visit: Visit) -> Answer {
     let quotas = visit.admin().describe_quotas().await;
-    let content = quotas
-        .map(|quotas| list(&visit, &quotas))
-        .map_err(Problem::from);
-    Ok(super::tab(
-        &visit,
-        "Quotas",
-        look::button(&visit, "/access/quotas/set", "Set a quota"),
-        content,
-    )
-    .await)
+    let content = quotas.map(|quotas| list(&visit, &quotas));
+    let button = look::button(&visit, "/access/quotas/set", "Set a quota");
+    Ok(super::tab(&visit, "Quotas", button, content).await)
 }
 
 fn list(visit: &Visit, all: &QuotaList) -> Markup {
@@ -78,24 +71,15 @@ pub(crate) async fn set(visit: Visit) -> Answer {
             (action::input(&visit, "value", "Value", "", "Such as 10MiB or 100. Empty removes the quota."))
         }
     };
-    let action = Action::new(
-        Section::Access,
-        "Set a quota",
-        "Set quota",
-        "/access/quotas",
-    );
+    let action = Action::new("Set a quota", "Set quota", "/access/quotas");
     action.inputs(inputs).run(&visit, setting(&visit)).await
 }
 
 fn setting(visit: &Visit) -> Result<Plan<'_>, Problem> {
-    let (entity, limit) = (
-        chosen(visit, "entity", &QuotaEntity::ALL)?,
-        chosen(visit, "limit", &QuotaLimit::ALL)?,
-    );
-    let (name, text) = (
-        visit.fields.needed("name", "Enter a name.")?,
-        visit.fields.text("value").trim(),
-    );
+    let entity = chosen(visit, "entity", &QuotaEntity::ALL)?;
+    let limit = chosen(visit, "limit", &QuotaLimit::ALL)?;
+    let name = visit.fields.needed("name", "Enter a name.")?;
+    let text = visit.fields.text("value").trim();
     let value = match unit(limit) {
         _ if text.is_empty() => None,
         (true, _) => {
@@ -107,14 +91,9 @@ fn setting(visit: &Visit) -> Result<Plan<'_>, Problem> {
         QuotaEntity::TopicPrefix => "--topic-prefix".to_owned(),
         other => format!("--for-{}", word(other)),
     };
+    let setting = format!("{}={text}", word(limit));
     let command = match value {
-        Some(_) => visit.command(&[
-            "quota",
-            "set",
-            &flag,
-            name,
-            &format!("{}={text}", word(limit)),
-        ]),
+        Some(_) => visit.command(&["quota", "set", &flag, name, &setting]),
         None => visit.command(&["quota", "delete", &flag, name, &word(limit)]),
     };
     let effect = html! {
@@ -125,22 +104,14 @@ fn setting(visit: &Visit) -> Result<Plan<'_>, Problem> {
     };
     let name = (name != "*").then(|| name.to_owned());
     Ok(Plan::new(effect, command, async move {
-        visit
-            .admin()
-            .alter_quotas([Quota {
-                entity,
-                name,
-                limit,
-                value,
-            }])
-            .await?;
-        Ok(visit.done(
-            "/access/quotas",
-            if value.is_some() {
-                "The quota is set."
-            } else {
-                "The quota is removed."
-            },
-        ))
+        let done = if value.is_some() { "set" } else { "removed" };
+        let quota = Quota {
+            entity,
+            name,
+            limit,
+            value,
+        };
+        visit.admin().alter_quotas([quota]).await?;
+        Ok(visit.done("/access/quotas", format!("The quota is {done}.")))
     }))
 }

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use super::{chosen, select, word};
 use crate::action::{self, Action, Plan};
 use crate::address;
-use crate::look::{self, Listing, Section, Tone};
+use crate::look::{self, Listing, Tone};
 use crate::visit::{Answer, Problem, Visit};
 
 /// Those with an effect, the usual ones first.
@@ -42,13 +42,8 @@ pub(crate) async fn page(visit: Visit) -> Answer {
     let fetch = admin
         .describe_acls(AclFilter::ALL)
         .map(|rules| (rules, Duration::from_secs(1)));
-    let rules = visit
-        .viewer
-        .link
-        .cache
-        .get("rules".to_owned(), fetch.boxed())
-        .await;
-    let content = rules.as_ref().as_ref().map_err(|error| error.clone().into()).map(|rules| {
+    let rules = visit.cached("rules", fetch.boxed()).await;
+    let content = rules.as_ref().as_ref().map_err(Clone::clone).map(|rules| {
         let is_wanted = |rule: &&Acl| listing.matches(&rule.principal) || listing.matches(&rule.name);
         let wanted: Vec<_> = rules.iter().filter(is_wanted).collect();
         let (shown, pager) = listing.page(&wanted);
@@ -62,13 +57,8 @@ pub(crate) async fn page(visit: Visit) -> Answer {
             }
         }
     });
-    Ok(super::tab(
-        &visit,
-        "Rules",
-        look::button(&visit, "/access/rules/add", "Add a rule"),
-        content,
-    )
-    .await)
+    let button = look::button(&visit, "/access/rules/add", "Add a rule");
+    Ok(super::tab(&visit, "Rules", button, content).await)
 }
 
 pub(super) fn table(visit: &Visit, rules: &[&Acl]) -> Markup {
@@ -130,41 +120,27 @@ fn described(visit: &Visit) -> Result<Acl, Problem> {
             .get("name")
             .ok_or_else(|| Problem::incomplete("Enter a name."))?,
     };
+    let patterns = [AclPattern::Literal, AclPattern::Prefixed];
     let (pattern, name) = match name.strip_suffix('*') {
-        _ if visit.fields.has("pattern") => (
-            chosen(
-                visit,
-                "pattern",
-                &[AclPattern::Literal, AclPattern::Prefixed],
-            )?,
-            name,
-        ),
+        _ if visit.fields.has("pattern") => (chosen(visit, "pattern", &patterns)?, name),
         None | Some("") => (AclPattern::Literal, name),
         Some(prefix) => (AclPattern::Prefixed, prefix),
     };
     let operations = [&OPERATIONS[..], &AclOperation::ALL].concat();
+    let permission = chosen(visit, "permission", &PERMISSIONS)?;
+    let operation = chosen(visit, "operation", &operations)?;
     Ok(Acl {
-        permission: chosen(visit, "permission", &PERMISSIONS)?,
+        permission,
         pattern,
-        ..Acl::allow(
-            &principal,
-            chosen(visit, "operation", &operations)?,
-            resource,
-            name,
-        )
+        ..Acl::allow(&principal, operation, resource, name)
     })
 }
 
 fn command(visit: &Visit, first: &[&str], rule: &Acl) -> String {
     let (flag, name) = (format!("--{}", word(rule.resource)), pattern(rule));
     let resource = [&*flag, &name];
-    visit.command(
-        &[
-            first,
-            &resource[..2 - usize::from(rule.resource == ResourceKind::Cluster)],
-        ]
-        .concat(),
-    )
+    let resource = &resource[..2 - usize::from(rule.resource == ResourceKind::Cluster)];
+    visit.command(&[first, resource].concat())
 }
 
 pub(crate) async fn add(visit: Visit) -> Answer {
@@ -194,10 +170,8 @@ pub(crate) async fn add(visit: Visit) -> Answer {
         }
         (action::input(&visit, "name", "Name", "", "A name, a prefix such as orders.*, or * for all. The cluster needs none."))
     };
-    Action::new(Section::Access, "Add a rule", "Add rule", "/access/rules")
-        .inputs(inputs)
-        .run(&visit, plan)
-        .await
+    let action = Action::new("Add a rule", "Add rule", "/access/rules");
+    action.inputs(inputs).run(&visit, plan).await
 }
 
 pub(crate) async fn delete(visit: Visit) -> Answer {
@@ -231,12 +205,7 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
         "name",
     ];
     let inputs = html! { @for name in names { (action::hidden(&visit, name)) } };
-    let action = Action::new(
-        Section::Access,
-        "Delete a rule?",
-        "Delete rule",
-        "/access/rules",
-    );
+    let action = Action::new("Delete a rule?", "Delete rule", "/access/rules");
     action.inputs(inputs).dangerous().run(&visit, plan).await
 }
 

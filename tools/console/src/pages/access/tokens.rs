@@ -7,21 +7,14 @@ use maud::{Markup, html};
 
 use crate::action::{self, Action, Plan};
 use crate::address;
-use crate::look::{self, Listing, Section, Tone};
+use crate::look::{self, Listing, Tone};
 use crate::visit::{Answer, Problem, Visit};
 
 pub(crate) async fn page(visit: Visit) -> Answer {
     let tokens = visit.admin().list_tokens().await;
-    let content = tokens
-        .map(|tokens| list(&visit, &tokens))
-        .map_err(Problem::from);
-    Ok(super::tab(
-        &visit,
-        "Tokens",
-        look::button(&visit, "/access/tokens/create", "Create a token"),
-        content,
-    )
-    .await)
+    let content = tokens.map(|tokens| list(&visit, &tokens));
+    let button = look::button(&visit, "/access/tokens/create", "Create a token");
+    Ok(super::tab(&visit, "Tokens", button, content).await)
 }
 
 fn list(visit: &Visit, tokens: &[TokenDescription]) -> Markup {
@@ -55,12 +48,7 @@ pub(crate) async fn create(visit: Visit) -> Answer {
             (action::input(&visit, "lifetime", "Lifetime", "90d", "Such as 1h or 365d, or forever."))
         }
     };
-    let action = Action::new(
-        Section::Access,
-        "Create a token",
-        "Create token",
-        "/access/tokens",
-    );
+    let action = Action::new("Create a token", "Create token", "/access/tokens");
     action.inputs(inputs).run(&visit, creation(&visit)).await
 }
 
@@ -78,9 +66,8 @@ fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
             let lifetime = parse_duration(text)
                 .map_err(|error| Problem::bad(format!("The lifetime {error}.")))?;
             let millis = i64::try_from(lifetime.as_millis()).unwrap_or(i64::MAX);
-            Some(Timestamp::from_millis(
-                now().millis().saturating_add(millis),
-            ))
+            let end = now().millis().saturating_add(millis);
+            Some(Timestamp::from_millis(end))
         }
     };
     let effect = html! {
@@ -88,34 +75,20 @@ fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
     };
     Ok(Plan::new(effect, visit.command(&words), async move {
         let token = visit.admin().create_token(name, user, expires).await?;
-        Ok(super::secret(
-            visit,
-            &format!("The token {name}"),
-            token.expose(),
-            "/access/tokens",
-        ))
+        let (title, token) = (format!("The token {name}"), token.expose());
+        Ok(super::secret(visit, &title, token, "/access/tokens"))
     }))
 }
 
 pub(crate) async fn revoke(visit: Visit) -> Answer {
-    let name = visit
-        .fields
-        .get("name")
-        .ok_or_else(|| Problem::bad("Choose a token from the list."))?;
+    let name = visit.fields.chosen("name", "token")?;
     let effect = html! { p { "All brokers refuse the token from now on." } };
     let plan = Plan::new(effect, visit.command(&["token", "revoke", name]), async {
         visit.admin().revoke_token(name).await?;
         Ok(visit.done("/access/tokens", format!("Token {name} is revoked.")))
     });
-    let action = Action::new(
-        Section::Access,
-        format!("Revoke {name}?"),
-        "Revoke token",
-        "/access/tokens",
-    );
-    action
-        .inputs(action::hidden(&visit, "name"))
-        .dangerous()
-        .run(&visit, Ok(plan))
-        .await
+    let title = format!("Revoke {name}?");
+    let action = Action::new(title, "Revoke token", "/access/tokens");
+    let action = action.inputs(action::hidden(&visit, "name"));
+    action.dangerous().run(&visit, Ok(plan)).await
 }

@@ -6,14 +6,12 @@ use maud::{Markup, html};
 
 use crate::action::{self, Action, Plan};
 use crate::address;
-use crate::look::{self, Listing, Section};
+use crate::look::{self, Listing};
 use crate::visit::{Answer, Problem, Visit};
 
 pub(crate) async fn page(visit: Visit) -> Answer {
     let users = visit.admin().list_users().await;
-    let content = users
-        .map(|users| list(&visit, &users))
-        .map_err(Problem::from);
+    let content = users.map(|users| list(&visit, &users));
     let buttons = html! {
         @if let Some(user) = &visit.viewer.session.user {
             (look::button(&visit, &address::with("/access/users/password", &[("name", user)]), "Change my password"))
@@ -80,15 +78,11 @@ async fn save(visit: &Visit, name: &str, change: UserChange, is_new: bool) -> An
         return Ok(super::secret(visit, &title, &password, "/access"));
     }
     saved?;
-    Ok(match entered {
-        Some(_) => visit.done("/access", format!("The password of {name} is set.")),
-        None => super::secret(
-            visit,
-            &format!("The password of {name}"),
-            &password,
-            "/access",
-        ),
-    })
+    if entered.is_some() {
+        return Ok(visit.done("/access", format!("The password of {name} is set.")));
+    }
+    let title = format!("The password of {name}");
+    Ok(super::secret(visit, &title, &password, "/access"))
 }
 
 pub(crate) async fn create(visit: Visit) -> Answer {
@@ -102,53 +96,33 @@ pub(crate) async fn create(visit: Visit) -> Answer {
         let words = ["user", "create", name, "--administrator"];
         let command = visit.command(&words[..3 + usize::from(is_administrator)]);
         let change = UserChange::new(name).administrator(is_administrator);
-        Plan::new(
-            html! { p { b { (name) } " may do " (rights) "." } },
-            command,
-            save(&visit, name, change, true),
-        )
+        let effect = html! { p { b { (name) } " may do " (rights) "." } };
+        Plan::new(effect, command, save(&visit, name, change, true))
     });
     let inputs = html! {
         (action::input(&visit, "name", "Name", "", ""))
         (password_input())
         (action::checkbox(&visit, "administrator", "Administrator"))
     };
-    Action::new(Section::Access, "Create a user", "Create user", "/access")
-        .inputs(inputs)
-        .run(&visit, plan)
-        .await
-}
-
-fn named(visit: &Visit) -> Result<&str, Problem> {
-    visit
-        .fields
-        .get("name")
-        .ok_or_else(|| Problem::bad("Choose a user from the list."))
+    let action = Action::new("Create a user", "Create user", "/access");
+    action.inputs(inputs).run(&visit, plan).await
 }
 
 pub(crate) async fn password(visit: Visit) -> Answer {
-    let name = named(&visit)?;
+    let name = visit.fields.chosen("name", "user")?;
     let effect = html! { p { "Connections that have logged in with the old password are closed, also those of this console." } };
     let work = save(&visit, name, UserChange::new(name), false);
     let plan = Plan::new(effect, visit.command(&["user", "password", name]), work);
     let inputs = html! { (action::hidden(&visit, "name")) (password_input()) };
-    let action = Action::new(
-        Section::Access,
-        format!("Set the password of {name}"),
-        "Set password",
-        "/access",
-    );
+    let title = format!("Set the password of {name}");
+    let action = Action::new(title, "Set password", "/access");
     action.inputs(inputs).run(&visit, Ok(plan)).await
 }
 
 pub(crate) async fn role(visit: Visit) -> Answer {
-    let name = named(&visit)?;
-    let user = visit
-        .admin()
-        .list_users()
-        .await?
-        .into_iter()
-        .find(|user| user.name == name);
+    let name = visit.fields.chosen("name", "user")?;
+    let users = visit.admin().list_users().await?;
+    let user = users.into_iter().find(|user| user.name == name);
     let user = user.ok_or_else(|| Problem::not_found(format!("There is no user {name}.")))?;
     let (verb, button, rights) = match user.administrator {
         true => ("demote", "Demote", "only what rules allow"),
@@ -161,32 +135,21 @@ pub(crate) async fn role(visit: Visit) -> Answer {
         Ok(visit.done("/access", format!("The rights of {name} are changed.")))
     });
     // Pinned, so that sending the form twice does not undo it.
-    let action = Action::new(
-        Section::Access,
-        format!("{button} {name}?"),
-        button,
-        "/access",
-    );
+    let title = format!("{button} {name}?");
+    let action = Action::new(title, button, "/access");
     let action = action.inputs(action::hidden(&visit, "name")).dangerous();
     action.run(&visit, Ok(plan.pinned(""))).await
 }
 
 pub(crate) async fn delete(visit: Visit) -> Answer {
-    let name = named(&visit)?;
+    let name = visit.fields.chosen("name", "user")?;
     let effect = html! { p { "The user's connections are closed, and its tokens are revoked. Its rules and certificates stay." } };
     let plan = Plan::new(effect, visit.command(&["user", "delete", name]), async {
         visit.admin().delete_user(name).await?;
         Ok(visit.done("/access", format!("User {name} is deleted.")))
     });
-    let action = Action::new(
-        Section::Access,
-        format!("Delete {name}?"),
-        "Delete user",
-        "/access",
-    );
-    action
-        .inputs(action::hidden(&visit, "name"))
-        .typed(name)
-        .run(&visit, Ok(plan))
-        .await
+    let title = format!("Delete {name}?");
+    let action = Action::new(title, "Delete user", "/access");
+    let action = action.inputs(action::hidden(&visit, "name"));
+    action.typed(name).run(&visit, Ok(plan)).await
 }

@@ -6,7 +6,7 @@ use maud::html;
 use super::find;
 use crate::action::{self, Action, Plan};
 use crate::address;
-use crate::look::{self, Section, Tone};
+use crate::look::{self, Tone};
 use crate::visit::{Answer, Problem, Visit};
 
 pub(crate) async fn drain(visit: Visit) -> Answer {
@@ -26,43 +26,27 @@ pub(crate) async fn drain(visit: Visit) -> Answer {
         }
         p { "The broker gets no new replicas. Clients can read and write all the time." }
     };
-    let plan = Plan::new(
-        effect,
-        visit.command(&["node", "drain", &node.to_string()]),
-        async {
-            visit.admin().drain_node(node, true).await?;
-            Ok(visit.done("/changes", format!("Broker {node} is being drained.")))
-        },
-    );
-    let action = Action::new(
-        Section::Brokers,
-        format!("Drain broker {node}?"),
-        "Drain broker",
-        address::broker(node),
-    );
+    let command = visit.command(&["node", "drain", &node.to_string()]);
+    let plan = Plan::new(effect, command, async {
+        visit.admin().drain_node(node, true).await?;
+        Ok(visit.done("/changes", format!("Broker {node} is being drained.")))
+    });
+    let title = format!("Drain broker {node}?");
+    let action = Action::new(title, "Drain broker", address::broker(node));
     action.run(&visit, Ok(plan)).await
 }
 
 pub(crate) async fn undrain(visit: Visit) -> Answer {
     let node = find(&visit, &visit.admin().describe_cluster().await?)?.node_id;
     let effect = html! { p { "The broker can get replicas again. Those that were moved away come back only by balancing." } };
-    let plan = Plan::new(
-        effect,
-        visit.command(&["node", "undrain", &node.to_string()]),
-        async {
-            visit.admin().drain_node(node, false).await?;
-            Ok(visit.done(
-                &address::broker(node),
-                format!("Broker {node} can get replicas again."),
-            ))
-        },
-    );
-    let action = Action::new(
-        Section::Brokers,
-        format!("Undrain broker {node}?"),
-        "Undrain broker",
-        address::broker(node),
-    );
+    let command = visit.command(&["node", "undrain", &node.to_string()]);
+    let plan = Plan::new(effect, command, async {
+        visit.admin().drain_node(node, false).await?;
+        let note = format!("Broker {node} can get replicas again.");
+        Ok(visit.done(&address::broker(node), note))
+    });
+    let title = format!("Undrain broker {node}?");
+    let action = Action::new(title, "Undrain broker", address::broker(node));
     action.run(&visit, Ok(plan)).await
 }
 
@@ -78,14 +62,11 @@ pub(crate) async fn remove(visit: Visit) -> Answer {
         }
     };
     let words = ["node", "remove", &id, "--force"];
-    let plan = Plan::new(
-        effect,
-        visit.command(&words[..3 + usize::from(force)]),
-        async {
-            visit.admin().remove_node(node, force).await?;
-            Ok(visit.done("/brokers", format!("Broker {node} is removed.")))
-        },
-    );
+    let command = visit.command(&words[..3 + usize::from(force)]);
+    let plan = Plan::new(effect, command, async {
+        visit.admin().remove_node(node, force).await?;
+        Ok(visit.done("/brokers", format!("Broker {node} is removed.")))
+    });
     let plan = match broker.replicas {
         _ if !broker.fenced => {
             Err(Problem::conflict("The broker is running.").hint("Drain it and stop it first."))
@@ -97,11 +78,7 @@ pub(crate) async fn remove(visit: Visit) -> Answer {
         _ => Ok(plan),
     };
     let inputs = html! { @if broker.replicas > 0 { (action::checkbox(&visit, "force", "Give up its replicas: its disk is lost")) } };
-    let action = Action::new(
-        Section::Brokers,
-        format!("Remove broker {node}?"),
-        "Remove broker",
-        address::broker(node),
-    );
+    let title = format!("Remove broker {node}?");
+    let action = Action::new(title, "Remove broker", address::broker(node));
     action.inputs(inputs).typed(&id).run(&visit, plan).await
 }

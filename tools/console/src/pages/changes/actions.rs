@@ -7,7 +7,7 @@ use maud::html;
 
 use super::route;
 use crate::action::{self, Action, Plan};
-use crate::look::{self, Section};
+use crate::look;
 use crate::pages::places;
 use crate::visit::{Answer, Problem, Visit};
 
@@ -28,19 +28,11 @@ pub(crate) async fn balance(visit: Visit) -> Answer {
     };
     let plan = Plan::new(effect, visit.command(&["balance", "run"]), async {
         let moves = visit.admin().run_balance().await?.moves.len();
-        Ok(visit.done(
-            "/changes",
-            format!("Balancing has begun with {}.", look::count(moves, "move")),
-        ))
+        let note = format!("Balancing has begun with {}.", look::count(moves, "move"));
+        Ok(visit.done("/changes", note))
     });
-    Action::new(
-        Section::Changes,
-        "Balance the replicas",
-        "Balance",
-        "/changes",
-    )
-    .run(&visit, Ok(plan))
-    .await
+    let action = Action::new("Balance the replicas", "Balance", "/changes");
+    action.run(&visit, Ok(plan)).await
 }
 
 pub(crate) async fn cancel(visit: Visit) -> Answer {
@@ -56,14 +48,8 @@ pub(crate) async fn cancel(visit: Visit) -> Answer {
         visit.admin().cancel_balance().await?;
         Ok(visit.done("/changes", "Balancing is cancelled."))
     });
-    Action::new(
-        Section::Changes,
-        "Cancel balancing?",
-        "Cancel balancing",
-        "/changes",
-    )
-    .run(&visit, Ok(plan))
-    .await
+    let action = Action::new("Cancel balancing?", "Cancel balancing", "/changes");
+    action.run(&visit, Ok(plan)).await
 }
 
 pub(crate) async fn elect(visit: Visit) -> Answer {
@@ -72,11 +58,8 @@ pub(crate) async fn elect(visit: Visit) -> Answer {
         let preferred = one.replicas.first();
         preferred.is_some_and(|node| one.isr.contains(node) && one.leader != Some(*node))
     };
-    let count = topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
-        .filter(would_change)
-        .count();
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let count = partitions.filter(would_change).count();
     let effect = html! {
         @if count == 0 {
             p { "Every preferred replica that is in sync already leads." }
@@ -88,33 +71,20 @@ pub(crate) async fn elect(visit: Visit) -> Answer {
         }
     };
     let plan = Plan::new(effect, visit.command(&["partition", "elect"]), async {
-        let outcomes = visit
-            .admin()
-            .elect_leaders(Election::Preferred, None)
-            .await?;
+        let admin = visit.admin();
+        let outcomes = admin.elect_leaders(Election::Preferred, None).await?;
         action::check(&outcomes)?;
-        Ok(visit.done(
-            "/brokers",
-            format!("{} changed.", look::count(outcomes.len(), "leader")),
-        ))
+        let note = format!("{} changed.", look::count(outcomes.len(), "leader"));
+        Ok(visit.done("/brokers", note))
     });
-    Action::new(
-        Section::Changes,
-        "Elect the preferred leaders",
-        "Elect",
-        "/changes",
-    )
-    .run(&visit, Ok(plan))
-    .await
+    let action = Action::new("Elect the preferred leaders", "Elect", "/changes");
+    action.run(&visit, Ok(plan)).await
 }
 
 pub(crate) async fn voters(visit: Visit) -> Answer {
     let members = visit.admin().describe_quorum().await?.members;
-    let now: BTreeSet<_> = members
-        .iter()
-        .filter(|one| one.voter)
-        .map(|one| one.node_id)
-        .collect();
+    let voters = members.iter().filter(|one| one.voter);
+    let now: BTreeSet<_> = voters.map(|one| one.node_id).collect();
     let plan = visit.fields.list::<NodeId>("voters").and_then(|wanted| {
         let wanted = BTreeSet::from_iter(wanted);
         if wanted.is_empty() || wanted == now {
@@ -137,18 +107,9 @@ pub(crate) async fn voters(visit: Visit) -> Answer {
             Ok(visit.done("/changes", format!("The voters are {}.", look::joined(voters, ", "))))
         }))
     });
-    let inputs = action::input(
-        &visit,
-        "voters",
-        "Voters",
-        &look::joined(&now, ","),
-        "Node ids with commas; usually three or five.",
-    );
-    let action = Action::new(
-        Section::Changes,
-        "Change the voters",
-        "Change voters",
-        "/changes",
-    );
+    let help = "Node ids with commas; usually three or five.";
+    let initial = look::joined(&now, ",");
+    let inputs = action::input(&visit, "voters", "Voters", &initial, help);
+    let action = Action::new("Change the voters", "Change voters", "/changes");
     action.inputs(inputs).dangerous().run(&visit, plan).await
 }

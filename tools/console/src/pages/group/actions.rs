@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::fields::parse;
-use crate::look::{self, Section, Tone};
+use crate::look::{self, Tone};
 use crate::pages::places;
 use crate::visit::{Answer, Problem, Visit};
 
@@ -60,17 +60,9 @@ pub(crate) async fn reset(visit: Visit) -> Answer {
         }
     };
     let title = format!("Reset the offsets of {}", group.name);
-    let action = Action::new(
-        Section::Groups,
-        title,
-        "Set offsets",
-        address::group(group.name),
-    );
-    action
-        .inputs(inputs)
-        .dangerous()
-        .run(&visit, resetting(&visit, &group).await)
-        .await
+    let action = Action::new(title, "Set offsets", address::group(group.name));
+    let plan = resetting(&visit, &group).await;
+    action.inputs(inputs).dangerous().run(&visit, plan).await
 }
 
 async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a>, Problem> {
@@ -126,18 +118,11 @@ async fn resetting<'a>(visit: &'a Visit, group: &'a Group<'a>) -> Result<Plan<'a
     words.extend(topics.iter().flat_map(|topic| ["--topic", topic]));
     words.extend(["-p", &list].into_iter().filter(|_| !list.is_empty()));
     let shown = moves.iter().map(|(reset, _)| {
-        format!(
-            "{}:{}:{}",
-            reset.partition,
-            look::joined(reset.before, ""),
-            reset.to
-        )
+        let before = look::joined(reset.before, "");
+        format!("{}:{before}:{}", reset.partition, reset.to)
     });
-    let plan = Plan::new(
-        effect,
-        visit.command_with_name(&words),
-        set_as_shown(visit, group),
-    );
+    let command = visit.command_with_name(&words);
+    let plan = Plan::new(effect, command, set_as_shown(visit, group));
     Ok(plan.pinned(&look::joined(shown, " ")))
 }
 
@@ -155,21 +140,16 @@ async fn set_as_shown(visit: &Visit, group: &Group<'_>) -> Answer {
         }
         offsets.insert(at, parse("plan", to)?);
     }
-    visit
-        .admin()
-        .set_group_offsets(group.name, &offsets)
-        .await?;
+    let admin = visit.admin();
+    admin.set_group_offsets(group.name, &offsets).await?;
     Ok(visit.done(&address::group(group.name), "The offsets are set."))
 }
 
 pub(crate) async fn forget(visit: Visit) -> Answer {
     let group = Group::of(&visit).await?;
     let (topics, back) = (group.topics(), address::group(group.name));
-    let topic = visit
-        .fields
-        .get("topic")
-        .or(topics.first().copied())
-        .unwrap_or_default();
+    let topic = visit.fields.get("topic").or(topics.first().copied());
+    let topic = topic.unwrap_or_default();
     let own = group.committed.keys().filter(|at| at.topic == topic);
     let partitions: BTreeSet<_> = own.cloned().collect();
     let effect = html! {
@@ -180,28 +160,18 @@ pub(crate) async fn forget(visit: Visit) -> Answer {
     };
     let command = visit.command_with_name(&["group", "forget", group.name, "--topic", topic]);
     let plan = Plan::new(effect, command, async {
-        visit
-            .admin()
-            .delete_group_offsets(group.name, &partitions)
-            .await?;
+        let admin = visit.admin();
+        admin.delete_group_offsets(group.name, &partitions).await?;
         // A group without members and offsets may be gone.
         let next = if topics.len() > 1 { &back } else { "/groups" };
         Ok(visit.done(next, format!("{} has forgotten {topic}.", group.name)))
     });
     let plan = Some(plan).filter(|_| !partitions.is_empty());
     let plan = plan.ok_or_else(|| Problem::conflict("The group has no such offsets."));
-    let inputs = action::select(
-        &visit,
-        "topic",
-        "Topic",
-        topics.iter().map(|topic| (topic, topic)),
-    );
-    let action = Action::new(
-        Section::Groups,
-        format!("Forget a topic of {}", group.name),
-        "Delete offsets",
-        &back,
-    );
+    let options = topics.iter().map(|topic| (topic, topic));
+    let inputs = action::select(&visit, "topic", "Topic", options);
+    let title = format!("Forget a topic of {}", group.name);
+    let action = Action::new(title, "Delete offsets", &back);
     action.inputs(inputs).dangerous().run(&visit, plan).await
 }
 
@@ -215,19 +185,12 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
             "A new member would start where its own settings say."
         }
     };
-    let plan = Plan::new(
-        effect,
-        visit.command_with_name(&["group", "delete", name]),
-        async {
-            visit.admin().delete_group(name).await?;
-            Ok(visit.done("/groups", format!("Group {name} is deleted.")))
-        },
-    );
-    let action = Action::new(
-        Section::Groups,
-        format!("Delete {name}?"),
-        "Delete group",
-        address::group(name),
-    );
+    let command = visit.command_with_name(&["group", "delete", name]);
+    let plan = Plan::new(effect, command, async {
+        visit.admin().delete_group(name).await?;
+        Ok(visit.done("/groups", format!("Group {name} is deleted.")))
+    });
+    let title = format!("Delete {name}?");
+    let action = Action::new(title, "Delete group", address::group(name));
     action.typed(name).run(&visit, Ok(plan)).await
 }

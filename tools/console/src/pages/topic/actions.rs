@@ -1,14 +1,14 @@
 //! Creating, growing, replicating, trimming and deleting a topic.
 
 use highwater_client::{LoadQuery, NewTopic, Offset, PartitionId, sum_topics};
-use highwater_diagnosis::{GroupScope, Scope};
+use highwater_diagnosis::GroupScope;
 use maud::html;
 
 use super::readers;
 use crate::action::{self, Action, Plan};
 use crate::address;
 use crate::fields::parse;
-use crate::look::{self, Section, Tone};
+use crate::look::{self, Tone};
 use crate::pages::{groups, load, places};
 use crate::visit::{Answer, Problem, Visit};
 
@@ -25,11 +25,9 @@ pub(crate) async fn create(visit: Visit) -> Answer {
             small { "One KEY=VALUE on each line. They can be changed later." }
         }
     };
-    let action = Action::new(Section::Topics, "Create a topic", "Create topic", "/topics");
-    action
-        .inputs(inputs)
-        .run(&visit, creation(&visit).await)
-        .await
+    let action = Action::new("Create a topic", "Create topic", "/topics");
+    let plan = creation(&visit).await;
+    action.inputs(inputs).run(&visit, plan).await
 }
 
 async fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
@@ -54,10 +52,8 @@ async fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
         settings.push(format!("{}={}", key.trim(), value.trim()));
     }
     words.extend(settings.iter().flat_map(|setting| ["-c", setting]));
-    let checked = visit
-        .admin()
-        .create_topic(topic.clone().validate_only())
-        .await?;
+    let trial = topic.clone().validate_only();
+    let checked = visit.admin().create_topic(trial).await?;
     let effect = html! {
         p { b { (name) } " gets " (look::count(checked.partitions, "partition")) " with " (look::count(checked.replicas, "replica")) @if checked.partitions > 1 { " each" } "." }
     };
@@ -70,12 +66,7 @@ async fn creation(visit: &Visit) -> Result<Plan<'_>, Problem> {
 pub(crate) async fn delete(visit: Visit) -> Answer {
     let name = visit.part("topic");
     let topic = visit.admin().describe_topic(name).await?;
-    let survey = visit
-        .survey(Scope {
-            groups: GroupScope::Lag,
-            ..Scope::BASIC
-        })
-        .await;
+    let survey = visit.survey_groups(GroupScope::Lag).await;
     let query = LoadQuery::new().replicas().only([name]);
     let loads = load::ask(&visit, &survey, format!("replicas {name}"), query).await;
     let readers = readers(&survey, &topic);
@@ -101,12 +92,8 @@ pub(crate) async fn delete(visit: Visit) -> Answer {
         visit.admin().delete_topic(name).await?;
         Ok(visit.done("/topics", format!("Topic {name} is deleted.")))
     });
-    let action = Action::new(
-        Section::Topics,
-        format!("Delete {name}?"),
-        "Delete topic",
-        address::topic(name),
-    );
+    let title = format!("Delete {name}?");
+    let action = Action::new(title, "Delete topic", address::topic(name));
     action.typed(name).run(&visit, Ok(plan)).await
 }
 
@@ -129,30 +116,20 @@ pub(crate) async fn add_partitions(visit: Visit) -> Answer {
         }))
     });
     let inputs = action::input(&visit, "to", "New total", &now.to_string(), "");
-    let action = Action::new(
-        Section::Topics,
-        format!("Add partitions to {name}"),
-        "Add partitions",
-        &back,
-    );
+    let title = format!("Add partitions to {name}");
+    let action = Action::new(title, "Add partitions", &back);
     action.inputs(inputs).run(&visit, plan).await
 }
 
 pub(crate) async fn set_replicas(visit: Visit) -> Answer {
     let name = visit.part("topic");
-    let now = visit
-        .admin()
-        .describe_topic(name)
-        .await?
-        .replication_factor();
+    let topic = visit.admin().describe_topic(name).await?;
+    let now = topic.replication_factor();
     let help = "Every partition gets this number, each replica on another broker.";
     let inputs = action::input(&visit, "to", "Replicas", &now.to_string(), help);
-    let action = Action::new(
-        Section::Topics,
-        format!("Change the replicas of {name}"),
-        "Change replicas",
-        address::topic(name) + "/partitions",
-    );
+    let title = format!("Change the replicas of {name}");
+    let back = address::topic(name) + "/partitions";
+    let action = Action::new(title, "Change replicas", back);
     let plan = replicating(&visit, name).await;
     action.inputs(inputs).run(&visit, plan).await
 }
@@ -193,17 +170,11 @@ pub(crate) async fn trim(visit: Visit) -> Answer {
             (action::input(&visit, "partitions", "Partitions", "", "With commas. Empty: all."))
         }
     };
-    let action = Action::new(
-        Section::Topics,
-        format!("Trim {name}"),
-        "Delete records",
-        address::topic(name) + "/partitions",
-    );
-    action
-        .inputs(inputs)
-        .typed(name)
-        .run(&visit, trimming(&visit, name).await)
-        .await
+    let title = format!("Trim {name}");
+    let back = address::topic(name) + "/partitions";
+    let action = Action::new(title, "Delete records", back);
+    let plan = trimming(&visit, name).await;
+    action.inputs(inputs).typed(name).run(&visit, plan).await
 }
 
 async fn trimming<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Problem> {
@@ -250,21 +221,16 @@ async fn trimming<'a>(visit: &'a Visit, name: &'a str) -> Result<Plan<'a>, Probl
         let mut shown = Vec::new();
         for cut in action::shown(visit).split(' ') {
             let (partition, to) = cut.split_once('=').unwrap_or_default();
-            shown.push((
-                parse::<PartitionId>("plan", partition)?,
-                Some(parse::<Offset>("plan", to)?),
-            ));
+            let partition = parse::<PartitionId>("plan", partition)?;
+            shown.push((partition, Some(parse::<Offset>("plan", to)?)));
         }
         visit.admin().delete_records(name, &shown).await?;
-        Ok(visit.done(
-            &(address::topic(name) + "/partitions"),
-            format!("{name} is trimmed."),
-        ))
+        let note = format!("{name} is trimmed.");
+        Ok(visit.done(&(address::topic(name) + "/partitions"), note))
     };
-    let shown = look::joined(
-        cuts.iter()
-            .map(|cut| format!("{}={}", cut.partition, cut.to)),
-        " ",
-    );
+    let shown = cuts
+        .iter()
+        .map(|cut| format!("{}={}", cut.partition, cut.to));
+    let shown = look::joined(shown, " ");
     Ok(Plan::new(effect, visit.command(&words), work).pinned(&shown))
 }

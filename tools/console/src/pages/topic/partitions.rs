@@ -95,11 +95,8 @@ async fn offsets(
         [OffsetSpec::Earliest, OffsetSpec::Latest].map(|spec| (one.partition, spec))
     };
     let wanted: Vec<_> = partitions.iter().flat_map(both).collect();
-    let found = timeout(
-        PART_TIMEOUT,
-        visit.admin().list_partition_offsets(topic, &wanted),
-    )
-    .await;
+    let admin = visit.admin();
+    let found = timeout(PART_TIMEOUT, admin.list_partition_offsets(topic, &wanted)).await;
     let found = found.ok().and_then(Result::ok).unwrap_or_default();
     let pairs = found.chunks_exact(2);
     pairs
@@ -139,10 +136,8 @@ pub(crate) fn chips(
 /// The partition that the path and the field `partition` name.
 async fn chosen(visit: &Visit) -> Result<(PartitionName, PartitionDescription), Problem> {
     let topic = visit.admin().describe_topic(visit.part("topic")).await?;
-    let id = visit
-        .fields
-        .parsed("partition")?
-        .unwrap_or(PartitionId::new(0));
+    let id = visit.fields.parsed("partition")?;
+    let id = id.unwrap_or(PartitionId::ZERO);
     let name = PartitionName::new(topic.name, id);
     let found = topic.partitions.into_iter().find(|one| one.partition == id);
     let found =
@@ -170,19 +165,12 @@ pub(crate) async fn move_replicas(visit: Visit) -> Answer {
             let effect =
                 html! { p { "The new replicas are deleted, and " (name) " stays where it was." } };
             let command = visit.command(&["partition", "move", "--cancel", &name.to_string()]);
-            Plan::new(
-                effect,
-                command,
-                start(None, format!("The move of {name} is cancelled.")),
-            )
+            let note = format!("The move of {name} is cancelled.");
+            Plan::new(effect, command, start(None, note))
         });
         let plan = plan.ok_or_else(|| Problem::conflict(format!("{name} is not being moved.")));
-        let action = Action::new(
-            Section::Changes,
-            format!("Cancel the move of {name}"),
-            "Cancel the move",
-            "/changes",
-        );
+        let title = format!("Cancel the move of {name}");
+        let action = Action::new(title, "Cancel the move", "/changes");
         let inputs =
             html! { (action::hidden(&visit, "partition")) (action::hidden(&visit, "cancel")) };
         return action.inputs(inputs).run(&visit, plan).await;
@@ -207,21 +195,15 @@ pub(crate) async fn move_replicas(visit: Visit) -> Answer {
         (action::hidden(&visit, "partition"))
         (action::input(&visit, "replicas", "Brokers", &now, "Node ids with commas, the preferred leader first."))
     };
-    let action = Action::new(
-        Section::Topics,
-        format!("Move {name}"),
-        "Move replicas",
-        back,
-    );
+    let title = format!("Move {name}");
+    let action = Action::new(title, "Move replicas", back);
     action.inputs(inputs).run(&visit, plan).await
 }
 
 pub(crate) async fn elect(visit: Visit) -> Answer {
     let (name, partition) = chosen(&visit).await?;
-    let (back, text) = (
-        address::topic(&name.topic) + "/partitions",
-        name.to_string(),
-    );
+    let back = address::topic(&name.topic) + "/partitions";
+    let text = name.to_string();
     let elect = async |election| {
         let names = [name.clone()];
         action::check(&visit.admin().elect_leaders(election, Some(&names)).await?)?;
@@ -242,13 +224,9 @@ pub(crate) async fn elect(visit: Visit) -> Answer {
             "--accept-data-loss",
         ]);
         let plan = Plan::new(effect, command, elect(Election::Unclean));
-        let action = Action::new(Section::Topics, title, "Elect and lose records", &back);
-        let inputs = action::hidden(&visit, "partition");
-        return action
-            .inputs(inputs)
-            .typed(&text)
-            .run(&visit, Ok(plan))
-            .await;
+        let action = Action::new(title, "Elect and lose records", &back);
+        let action = action.inputs(action::hidden(&visit, "partition"));
+        return action.typed(&text).run(&visit, Ok(plan)).await;
     }
     let others = partition
         .isr
@@ -270,8 +248,6 @@ pub(crate) async fn elect(visit: Visit) -> Answer {
         (action::hidden(&visit, "partition"))
         (action::select(&visit, "to", "New leader", others.map(|node| (node.to_string(), format!("Broker {node}")))))
     };
-    Action::new(Section::Topics, title, "Elect", &back)
-        .inputs(inputs)
-        .run(&visit, plan)
-        .await
+    let action = Action::new(title, "Elect", &back);
+    action.inputs(inputs).run(&visit, plan).await
 }

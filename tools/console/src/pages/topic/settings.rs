@@ -78,12 +78,8 @@ pub(crate) async fn configure(visit: Visit) -> Answer {
         p { (look::prose(&setting.doc)) }
         (action::input(&visit, "value", key, &setting.value, "Leave it empty to use the broker's value."))
     };
-    let action = Action::new(
-        Section::Topics,
-        format!("Change a setting of {name}"),
-        "Change setting",
-        &back,
-    );
+    let title = format!("Change a setting of {name}");
+    let action = Action::new(title, "Change setting", &back);
     let action = if may_delete {
         action.typed(name)
     } else {

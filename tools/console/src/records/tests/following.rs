@@ -3,12 +3,8 @@
 use super::*;
 
 async fn follow(client: &Client, parameters: &[(&str, &str)]) -> Lines {
-    Lines::open(
-        client,
-        &Budget::default(),
-        &[parameters, &[("follow", "1")]].concat(),
-    )
-    .await
+    let parameters = [parameters, &[("follow", "1")]].concat();
+    Lines::open(client, &Budget::default(), &parameters).await
 }
 
 fn numbers(range: std::ops::Range<u64>) -> impl Iterator<Item = String> {
@@ -28,15 +24,9 @@ async fn a_follower_continues_at_next_and_finds_new_partitions() {
     write(&client, 0, numbers(7..8)).await;
     client.admin().add_partitions(TOPIC, 2).await.unwrap();
     write(&client, 1, numbers(0..1)).await;
-    let mut second = follow(
-        &client,
-        &[("next", lines.last().unwrap()["next"].as_str().unwrap())],
-    )
-    .await;
-    assert_eq!(
-        places(&second.until(|line| line["hits"] == 2).await),
-        [(0, 7), (1, 0)]
-    );
+    let mut second = follow(&client, &[("next", next_of(&lines))]).await;
+    let lines = second.until(|line| line["hits"] == 2).await;
+    assert_eq!(places(&lines), [(0, 7), (1, 0)]);
 
     client.admin().delete_topic(TOPIC).await.unwrap();
     assert_eq!(second.finish().await.last().unwrap()["end"], "error");
@@ -74,14 +64,8 @@ async fn the_death_of_a_leader_leaves_no_gap() {
     create(&client, NewTopic::new(TOPIC).partitions(1).replicas(3)).await;
     let began = tokio::time::Instant::now();
     let voters = async || {
-        admin
-            .describe_quorum()
-            .await
-            .unwrap()
-            .members
-            .iter()
-            .filter(|member| member.voter)
-            .count()
+        let members = admin.describe_quorum().await.unwrap().members;
+        members.iter().filter(|member| member.voter).count()
     };
     while voters().await < 3 {
         assert!(began.elapsed() < DEADLINE, "the quorum does not grow");
@@ -90,9 +74,8 @@ async fn the_death_of_a_leader_leaves_no_gap() {
     write(&client, 0, numbers(0..100)).await;
     let mut follower = follow(&client, &[("from", "0")]).await;
     let mut lines = follower.until(|line| line["hits"] == 100).await;
-    let leader = admin.describe_topic(TOPIC).await.unwrap().partitions[0]
-        .leader
-        .unwrap();
+    let topic = admin.describe_topic(TOPIC).await.unwrap();
+    let leader = topic.partitions[0].leader.unwrap();
     cluster.kill(leader.get() as usize - 1).await.unwrap();
     let (after, ()) = tokio::join!(
         follower.until(|line| line["offset"] == 199),

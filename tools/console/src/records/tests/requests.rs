@@ -40,16 +40,11 @@ async fn filters_and_lines_cover_keys_headers_tombstones_and_binary_data() {
         ("from=@-1h&until=@1h&limit=1", &[0]),
         ("from=9", &[]),
     ] {
-        let path = format!(
-            "/topics/t/records?order=oldest&{}",
-            query.replace('"', "%22")
-        );
+        let encoded = query.replace('"', "%22");
+        let path = format!("/topics/t/records?order=oldest&{encoded}");
         let found = places(&parse(&browser.get(&path).await.body));
-        assert_eq!(
-            found.iter().map(|place| place.1).collect::<Vec<_>>(),
-            offsets,
-            "{query}"
-        );
+        let found: Vec<_> = found.iter().map(|place| place.1).collect();
+        assert_eq!(found, offsets, "{query}");
     }
 
     let reply = browser
@@ -66,10 +61,8 @@ async fn filters_and_lines_cover_keys_headers_tombstones_and_binary_data() {
     let download = browser.get("/topics/t/0/1/value").await;
     assert_eq!(&download.body[..], b"\xff\x00\x01\x02");
     assert_eq!(download.headers["content-type"], "application/octet-stream");
-    assert_eq!(
-        download.headers["content-disposition"],
-        "attachment; filename=\"t-0-1.bin\""
-    );
+    let disposition = &download.headers["content-disposition"];
+    assert_eq!(disposition, "attachment; filename=\"t-0-1.bin\"");
     for (path, status, text) in [
         ("/topics/t/0/1", 200, "ff 00 01 02"),
         ("/topics/t/0/2", 200, "tombstone"),
@@ -95,20 +88,14 @@ async fn filters_and_lines_cover_keys_headers_tombstones_and_binary_data() {
         ("/topics/t/records?next=x", 400, "earlier response"),
     ] {
         let reply = browser.get(path).await;
-        assert!(
-            reply.status == status && reply.text().contains(text),
-            "{path}: {}",
-            reply.text()
-        );
+        let (is_same, body) = (reply.status == status, reply.text());
+        assert!(is_same && body.contains(text), "{path}: {body}");
     }
 
     let lines = parse(&browser.get("/topics/t/records?limit=1").await.body);
     client.admin().delete_topic(TOPIC).await.unwrap();
     create(&client, NewTopic::new(TOPIC).partitions(1)).await;
-    let path = format!(
-        "/topics/t/records?next={}",
-        lines.last().unwrap()["next"].as_str().unwrap()
-    );
+    let path = format!("/topics/t/records?next={}", next_of(&lines));
     assert_eq!(browser.get(&path).await.status, 410);
 }
 
@@ -126,11 +113,8 @@ async fn a_record_is_sent_as_it_is_typed() {
     let reply = browser.post("/topics/t/records", &fields).await;
     assert_eq!(parse(&reply.body), [json!({"partition": 1, "offset": 0})]);
     let reply = browser.post("/topics/t/send", &fields).await;
-    assert!(
-        reply
-            .header("location")
-            .starts_with("/topics/t/browse?follow=1&done=")
-    );
+    let location = reply.header("location");
+    assert!(location.starts_with("/topics/t/browse?follow=1&done="));
     let fields = [
         ("partition", "1"),
         ("key", "/w=="),

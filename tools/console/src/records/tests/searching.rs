@@ -48,33 +48,21 @@ async fn search_all(
 
 /// The places of the records with a field `n` of at least `least`, oldest first, and the number of values that are not JSON.
 async fn read_plainly(client: &Client, least: u64) -> (Vec<(u64, u64)>, u64) {
-    let mut reader = client
-        .reader(TOPIC)
-        .until(Until::End)
-        .build()
-        .await
-        .unwrap();
+    let builder = client.reader(TOPIC).until(Until::End);
+    let mut reader = builder.build().await.unwrap();
     let (mut hits, mut not_json) = (Vec::new(), 0);
     while let Some(record) = reader.next().await.unwrap() {
         match record.value.as_deref().map(serde_json::from_slice::<Value>) {
             Some(Ok(value)) if value["n"].as_u64() >= Some(least) => {
-                hits.push((
-                    record.timestamp,
-                    u64::from(record.partition.get()),
-                    record.offset.get(),
-                ));
+                let place = (u64::from(record.partition.get()), record.offset.get());
+                hits.push((record.timestamp, place));
             }
             Some(Err(_)) => not_json += 1,
             _ => {}
         }
     }
     hits.sort_unstable();
-    (
-        hits.into_iter()
-            .map(|(_, partition, offset)| (partition, offset))
-            .collect(),
-        not_json,
-    )
+    (hits.into_iter().map(|(_, place)| place).collect(), not_json)
 }
 
 /// Compares searches with many settings to the plain reader.
@@ -108,17 +96,11 @@ async fn assert_exact(client: &Client) {
                 expected.sort_by_key(|place| place.0);
             }
             assert_eq!(found, expected, "{case}");
-            assert_eq!(
-                total(&ends, "read"),
-                ends[0]["of"],
-                "each offset counts once: {case}"
-            );
+            let read = total(&ends, "read");
+            assert_eq!(read, ends[0]["of"], "each offset counts once: {case}");
             assert_eq!(total(&ends, "not_json"), not_json, "{case}");
-            assert!(
-                ends.iter()
-                    .all(|end| end["hits"].as_u64() <= limit.parse().ok()),
-                "{case}"
-            );
+            let is_limited = |end: &Value| end["hits"].as_u64() <= limit.parse().ok();
+            assert!(ends.iter().all(is_limited), "{case}");
         }
     }
 }
@@ -127,14 +109,11 @@ async fn assert_exact(client: &Client) {
 fn record(number: u64) -> ProducerRecord {
     static BEGAN: LazyLock<i64> = LazyLock::new(|| now().millis() - 60_000);
     let key = format!("k{}", number % 400);
+    let json = format!(r#"{{"n":{},"pad":"{:40}"}}"#, number * 37 % 100, "");
     let record = match number % 41 {
         0 => ProducerRecord::tombstone(TOPIC, key),
         1 | 2 => ProducerRecord::new(TOPIC, "not JSON").key(key),
-        _ => ProducerRecord::new(
-            TOPIC,
-            format!(r#"{{"n":{},"pad":"{:40}"}}"#, number * 37 % 100, ""),
-        )
-        .key(key),
+        _ => ProducerRecord::new(TOPIC, json).key(key),
     };
     record.timestamp(Timestamp::from_millis(*BEGAN + number as i64))
 }
@@ -167,13 +146,10 @@ async fn a_search_equals_a_plain_reader_across_transactions_and_uneven_partition
     }
     // The markers of the last transaction are written when the next one has a record.
     let open = producer.begin().await.unwrap();
-    open.send(record(1803).partition(PartitionId::ZERO))
-        .await
-        .unwrap();
-    assert_eq!(
-        read_plainly(&client, 0).await.0.len(),
-        (0..1500).filter(|n| n / 300 != 2 && n % 41 > 2).count()
-    );
+    let last = record(1803).partition(PartitionId::ZERO);
+    open.send(last).await.unwrap();
+    let committed = (0..1500).filter(|n| n / 300 != 2 && n % 41 > 2).count();
+    assert_eq!(read_plainly(&client, 0).await.0.len(), committed);
     assert_exact(&client).await;
     let (lines, _) = search_all(&client, &Budget::default(), &[("from", "end")]).await;
     assert_eq!((places(&lines).len(), total(&lines, "held")), (0, 1));
@@ -260,16 +236,14 @@ async fn a_partition_that_is_down_is_named_and_the_others_are_searched() {
     let first = search_once(&client, &budget, &[("limit", "1"), ("order", "oldest")]).await;
     cluster.stop(2).await.unwrap();
 
-    let next = [("next", first.last().unwrap()["next"].as_str().unwrap())];
+    let next = [("next", next_of(&first))];
     let (continued, fresh) = tokio::join!(
         search_once(&client, &budget, &next),
         search_once(&client, &budget, &[]),
     );
     for lines in [&continued, &fresh] {
-        let errors: Vec<_> = lines
-            .iter()
-            .filter(|line| line.get("error").is_some())
-            .collect();
+        let is_error = |line: &&Value| line.get("error").is_some();
+        let errors: Vec<_> = lines.iter().filter(is_error).collect();
         assert!(
             errors.len() == 1 && errors[0]["partition"] == down,
             "{errors:?}"
@@ -278,8 +252,7 @@ async fn a_partition_that_is_down_is_named_and_the_others_are_searched() {
     }
     assert_eq!(places(&fresh).len(), 20);
     let page = search_once(&client, &budget, &[("limit", "15")]).await;
-    let next = [("next", page.last().unwrap()["next"].as_str().unwrap())];
-    let page = search_once(&client, &budget, &next).await;
+    let page = search_once(&client, &budget, &[("next", next_of(&page))]).await;
     assert_eq!(
         page.last().unwrap()["end"],
         "error",
@@ -288,7 +261,7 @@ async fn a_partition_that_is_down_is_named_and_the_others_are_searched() {
 
     cluster.restart(2).await.unwrap();
     write(&client, down as u32, ["later".to_owned()]).await;
-    let next = [("next", continued.last().unwrap()["next"].as_str().unwrap())];
+    let next = [("next", next_of(&continued))];
     let rest = search_once(&client, &budget, &next).await;
     let mut all = places(&[first, continued, rest].concat());
     all.sort_unstable();
