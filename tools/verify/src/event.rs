@@ -5,6 +5,7 @@
 //! never takes effect; one that is *info* may take effect at any time, or never.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -147,6 +148,19 @@ pub struct Topic {
     /// Consumer groups that read it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
+}
+
+impl Topic {
+    /// A topic that is no copy, and that no group reads.
+    pub(crate) fn new(name: &str, partitions: u32, kind: TopicKind) -> Self {
+        Self {
+            name: name.to_owned(),
+            partitions,
+            kind,
+            source: None,
+            groups: Vec::new(),
+        }
+    }
 }
 
 /// Description of a history: the first line of its file.
@@ -350,6 +364,48 @@ pub enum Op {
     },
     /// The history is complete: it contains every operation that was started.
     End,
+}
+
+impl Op {
+    /// A poll of a reader that continues, and gets nothing but the records.
+    pub(crate) fn poll(
+        partition: u32,
+        purpose: Purpose,
+        offsets: Range<u64>,
+        records: Vec<(u64, Seen)>,
+    ) -> Self {
+        Self::Poll {
+            partition,
+            purpose,
+            position: offsets.start,
+            next: offsets.end,
+            seek: false,
+            high_watermark: None,
+            leader_epoch: None,
+            records,
+        }
+    }
+
+    /// Sets whether the reader of this poll chose the position itself.
+    pub(crate) fn with_seek(mut self, is_chosen: bool) -> Self {
+        if let Self::Poll { seek, .. } = &mut self {
+            *seek = is_chosen;
+        }
+        self
+    }
+
+    /// Sets the high watermark and the leader epoch in the response to this poll.
+    pub(crate) fn with_response(mut self, end: Option<u64>, epoch: Option<u32>) -> Self {
+        if let Self::Poll {
+            high_watermark,
+            leader_epoch,
+            ..
+        } = &mut self
+        {
+            (*high_watermark, *leader_epoch) = (end, epoch);
+        }
+        self
+    }
 }
 
 fn is_false(flag: &bool) -> bool {

@@ -5,8 +5,8 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::checks::Check;
-use crate::event::Moment;
-use crate::history::{History, Listed, Poll, ProcessId, Sighting, TransactionEnd, Write};
+use crate::event::{Kind, Moment};
+use crate::history::{History, Listed, PartitionHistory, Poll, Sighting, TransactionEnd, Write};
 use crate::value::ValueId;
 
 /// Findings of one check that are kept. The others are only counted.
@@ -76,6 +76,45 @@ pub(crate) fn findings_of(check: &Check, history: &History) -> Findings {
     findings
 }
 
+/// The partition that a check looks at.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub(crate) history: &'a History,
+    pub(crate) number: u32,
+    pub(crate) partition: &'a PartitionHistory,
+}
+
+impl<'a> Scope<'a> {
+    pub(crate) fn all(history: &'a History) -> impl Iterator<Item = Self> {
+        history.numbered().map(move |(number, partition)| Self {
+            history,
+            number,
+            partition,
+        })
+    }
+
+    /// A finding about a record that was read, with that read as its proof.
+    pub(crate) fn read(self, what: impl Into<String>, offset: u64, seen: &Sighting) -> Finding {
+        let finding = self.record(what, offset, seen.value);
+        finding.sighting(self.history, offset, seen)
+    }
+
+    /// A finding about a record that was sent, with that write as its proof.
+    pub(crate) fn sent(self, what: impl Into<String>, offset: u64, write: &Write) -> Finding {
+        self.record(what, offset, Some(write.value)).write(write)
+    }
+
+    /// A finding about a record, without proof yet.
+    pub(crate) fn record(
+        self,
+        what: impl Into<String>,
+        at: u64,
+        value: Option<ValueId>,
+    ) -> Finding {
+        Finding::at(self.number, what).offset(at).value(value)
+    }
+}
+
 /// Collects the findings of one check.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
@@ -115,59 +154,40 @@ impl Finding {
         self
     }
 
-    pub(crate) fn proof(mut self, evidence: Evidence) -> Self {
-        self.evidence.push(evidence);
+    /// Adds an operation of a process, with its start and its end.
+    pub(crate) fn proof(mut self, process: &str, times: (Moment, Moment), what: String) -> Self {
+        self.evidence.push(Evidence {
+            process: process.to_owned(),
+            invoke: Some(times.0),
+            complete: times.1,
+            what,
+        });
         self
-    }
-
-    pub(crate) fn owner(
-        self,
-        history: &History,
-        process: ProcessId,
-        from: Moment,
-        until: Moment,
-    ) -> Self {
-        self.proof(Evidence {
-            process: history.process(process).to_owned(),
-            invoke: Some(from),
-            complete: until,
-            what: "owned the partition".to_owned(),
-        })
     }
 
     pub(crate) fn transaction(self, history: &History, transaction: &TransactionEnd) -> Self {
         let result = match transaction.kind {
-            crate::event::Kind::Ok => "committed",
-            crate::event::Kind::Fail => "aborted",
-            crate::event::Kind::Info => "ended with an unknown result",
+            Kind::Ok => "committed",
+            Kind::Fail => "aborted",
+            Kind::Info => "ended with an unknown result",
         };
-        let values = transaction
-            .values
-            .iter()
-            .map(|(_, value)| value.to_string());
-        let values: Vec<String> = values.collect();
-        self.proof(Evidence {
-            process: history.process(transaction.process).to_owned(),
-            invoke: Some(transaction.invoke),
-            complete: transaction.complete,
-            what: format!("the transaction of {} {result}", values.join(" and ")),
-        })
+        let values = transaction.values.iter();
+        let values: Vec<String> = values.map(|(_, value)| value.to_string()).collect();
+        let what = format!("the transaction of {} {result}", values.join(" and "));
+        let times = (transaction.invoke, transaction.complete);
+        self.proof(history.process(transaction.process), times, what)
     }
 
-    pub(crate) fn write(mut self, write: &Write) -> Self {
+    pub(crate) fn write(self, write: &Write) -> Self {
         let outcome = match (write.kind, write.offset) {
-            (crate::event::Kind::Ok, Some(offset)) => format!("acknowledged at offset {offset}"),
-            (crate::event::Kind::Ok, None) => "acknowledged".to_owned(),
-            (crate::event::Kind::Fail, _) => "refused".to_owned(),
-            (crate::event::Kind::Info, _) => "in doubt".to_owned(),
+            (Kind::Ok, Some(offset)) => format!("acknowledged at offset {offset}"),
+            (Kind::Ok, None) => "acknowledged".to_owned(),
+            (Kind::Fail, _) => "refused".to_owned(),
+            (Kind::Info, _) => "in doubt".to_owned(),
         };
-        self.evidence.push(Evidence {
-            process: format!("producer-{}", write.value.producer()),
-            invoke: Some(write.invoke),
-            complete: write.complete,
-            what: format!("sent {}: {outcome}", write.value),
-        });
-        self
+        let process = format!("producer-{}", write.value.producer());
+        let what = format!("sent {}: {outcome}", write.value);
+        self.proof(&process, (write.invoke, write.complete), what)
     }
 
     pub(crate) fn sighting(mut self, history: &History, offset: u64, seen: &Sighting) -> Self {
@@ -183,29 +203,21 @@ impl Finding {
         self
     }
 
-    pub(crate) fn poll(mut self, history: &History, poll: &Poll) -> Self {
+    pub(crate) fn poll(self, history: &History, poll: &Poll) -> Self {
         let end = poll
             .high_watermark
             .map_or_else(String::new, |end| format!(", end {end}"));
-        self.evidence.push(Evidence {
-            process: history.process(poll.process).to_owned(),
-            invoke: Some(poll.invoke),
-            complete: poll.complete,
-            what: format!("polled from {} to {}{end}", poll.position, poll.next),
-        });
-        self
+        let what = format!("polled from {} to {}{end}", poll.position, poll.next);
+        let process = history.process(poll.process);
+        self.proof(process, (poll.invoke, poll.complete), what)
     }
 
-    pub(crate) fn listed(mut self, history: &History, listed: &Listed) -> Self {
+    pub(crate) fn listed(self, history: &History, listed: &Listed) -> Self {
         let epoch = listed
             .leader_epoch
             .map_or_else(String::new, |epoch| format!(", leader epoch {epoch}"));
-        self.evidence.push(Evidence {
-            process: history.process(listed.process).to_owned(),
-            invoke: Some(listed.invoke),
-            complete: listed.complete,
-            what: format!("got {:?} = {}{epoch}", listed.bound, listed.offset),
-        });
-        self
+        let what = format!("got {:?} = {}{epoch}", listed.bound, listed.offset);
+        let process = history.process(listed.process);
+        self.proof(process, (listed.invoke, listed.complete), what)
     }
 }

@@ -109,11 +109,8 @@ impl History {
     /// # Errors
     /// [`HistoryError::PartitionCount`].
     pub fn new(header: Header) -> Result<Self, HistoryError> {
-        let counts = header
-            .topics
-            .iter()
-            .map(|topic| u64::from(topic.partitions));
-        let partitions = counts.sum();
+        let topics = header.topics.iter();
+        let partitions = topics.map(|topic| u64::from(topic.partitions)).sum();
         if !(1..=PARTITIONS_MAX).contains(&partitions) {
             return Err(HistoryError::PartitionCount { partitions });
         }

@@ -99,20 +99,19 @@ struct Target {
 impl Target {
     /// The partitions of all topics, in the order of the history.
     fn all_of(topics: &[Topic]) -> Vec<Self> {
-        let partitions = topics.iter().flat_map(|topic| {
+        let mut targets = Vec::new();
+        for topic in topics {
             let name: Arc<str> = Arc::from(topic.name.as_str());
-            let ids = (0..topic.partitions).map(PartitionId::new);
-            ids.map(move |id| (Arc::clone(&name), topic.kind, id))
-        });
-        let numbered = (0u32..).zip(partitions);
-        numbered
-            .map(|(number, (topic, kind, id))| Self {
-                topic,
-                kind,
-                id,
-                number,
-            })
-            .collect()
+            for id in (0..topic.partitions).map(PartitionId::new) {
+                targets.push(Self {
+                    topic: Arc::clone(&name),
+                    kind: topic.kind,
+                    id,
+                    number: targets.len() as u32,
+                });
+            }
+        }
+        targets
     }
 
     fn name(&self) -> PartitionName {
@@ -491,12 +490,8 @@ async fn start_readers(
     probes::start(&mut tasks, shared, &client);
     for targets in shared.by_topic() {
         if targets[0].kind == TopicKind::Table {
-            let (shared, client) = (Arc::clone(shared), client.clone());
-            tasks.spawn(final_read::read_repeatedly(
-                shared,
-                client,
-                targets.to_vec(),
-            ));
+            let (shared, table) = (Arc::clone(shared), targets.to_vec());
+            tasks.spawn(final_read::read_repeatedly(shared, client.clone(), table));
         }
     }
     tasks.spawn(members::watch_offsets(Arc::clone(shared), client));
@@ -504,9 +499,6 @@ async fn start_readers(
 }
 
 async fn connect(seeds: &[String], name: &str) -> Result<Client, ConnectError> {
-    Client::builder()
-        .seeds(seeds.to_vec())
-        .client_name(name)
-        .connect()
-        .await
+    let builder = Client::builder().seeds(seeds.to_vec());
+    builder.client_name(name).connect().await
 }

@@ -24,6 +24,6 @@ fn run(history: &History, findings: &mut Findings) {
             None if history.is_complete => "no transaction has written it to this account",
             _ => continue,
         };
-        findings.add(|| entry.finding(history, what));
+        findings.add(|| entry.finding(what));
     }
 }

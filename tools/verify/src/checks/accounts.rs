@@ -3,28 +3,24 @@
 use std::collections::HashMap;
 
 use crate::event::TopicKind;
-use crate::finding::Finding;
+use crate::finding::{Finding, Scope};
 use crate::history::{History, Sighting, TransactionEnd};
 use crate::value::ValueId;
 
 /// A record of an account that was read.
 pub(super) struct Entry<'a> {
-    partition: u32,
+    scope: Scope<'a>,
     offset: u64,
-    value: ValueId,
     pub(super) seen: &'a Sighting,
     /// The transaction that wrote it, if it has ended.
     pub(super) transaction: Option<&'a TransactionEnd>,
 }
 
 impl Entry<'_> {
-    pub(super) fn finding(&self, history: &History, what: &str) -> Finding {
-        let finding = Finding::at(self.partition, what)
-            .offset(self.offset)
-            .value(self.value)
-            .sighting(history, self.offset, self.seen);
+    pub(super) fn finding(&self, what: &str) -> Finding {
+        let finding = self.scope.read(what, self.offset, self.seen);
         match self.transaction {
-            Some(transaction) => finding.transaction(history, transaction),
+            Some(transaction) => finding.transaction(self.scope.history, transaction),
             None => finding,
         }
     }
@@ -43,20 +39,18 @@ pub(super) fn entries(history: &History) -> impl Iterator<Item = Entry<'_>> {
         values.map(move |value| (*value, transaction))
     });
     let transactions: HashMap<(u32, ValueId), &TransactionEnd> = transactions.collect();
-    let accounts = history.numbered();
-    let accounts = accounts.filter(|(_, partition)| partition.kind == TopicKind::Accounts);
-    let sightings = accounts.flat_map(|(number, partition)| {
-        let sightings = partition.all_sightings();
-        sightings.map(move |(offset, seen)| (number, offset, seen))
+    let accounts = Scope::all(history).filter(|scope| scope.partition.kind == TopicKind::Accounts);
+    let sightings = accounts.flat_map(|scope| {
+        let sightings = scope.partition.all_sightings();
+        sightings.map(move |(offset, seen)| (scope, offset, seen))
     });
-    sightings.filter_map(move |(partition, offset, seen)| {
-        let value = seen.value?;
+    sightings.filter_map(move |(scope, offset, seen)| {
+        let transaction = transactions.get(&(scope.number, seen.value?)).copied();
         Some(Entry {
-            partition,
+            scope,
             offset,
-            value,
             seen,
-            transaction: transactions.get(&(partition, value)).copied(),
+            transaction,
         })
     })
 }

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use super::{Check, needs_idempotence};
-use crate::finding::{Finding, Findings};
+use crate::finding::{Findings, Scope};
 use crate::history::{History, Sighting};
 use crate::value::ValueId;
 
@@ -18,18 +18,19 @@ pub(super) const CHECK: Check = Check {
 };
 
 fn run(history: &History, findings: &mut Findings) {
-    for (number, partition) in history.numbered() {
+    for scope in Scope::all(history) {
+        let partition = scope.partition;
+
         let mut found: HashMap<ValueId, (u64, &Sighting)> = HashMap::new();
         for (offset, seen) in partition.all_sightings() {
             let Some(value) = seen.value else { continue };
             let (first, before) = *found.entry(value).or_insert((offset, seen));
             if first != offset {
                 findings.add(|| {
-                    Finding::at(number, format!("the value is also at offset {first}"))
-                        .offset(offset)
-                        .value(value)
-                        .sighting(history, first, before)
-                        .sighting(history, offset, seen)
+                    let what = format!("the value is also at offset {first}");
+                    let finding = scope.record(what, offset, seen.value);
+                    let finding = finding.sighting(history, first, before);
+                    finding.sighting(history, offset, seen)
                 });
             }
         }
@@ -37,15 +38,10 @@ fn run(history: &History, findings: &mut Findings) {
             if let (Some(told), Some((offset, seen))) = (write.offset, found.get(&write.value))
                 && told != *offset
             {
+                let what = format!("the value was acknowledged at offset {told}");
                 findings.add(|| {
-                    Finding::at(
-                        number,
-                        format!("the value was acknowledged at offset {told}"),
-                    )
-                    .offset(*offset)
-                    .value(write.value)
-                    .write(write)
-                    .sighting(history, *offset, seen)
+                    let finding = scope.sent(what, *offset, write);
+                    finding.sighting(history, *offset, seen)
                 });
             }
         }

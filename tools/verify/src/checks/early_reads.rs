@@ -20,11 +20,9 @@ pub(super) const CHECK: Check = Check {
 
 fn run(history: &History, findings: &mut Findings) {
     for entry in entries(history) {
-        if entry
-            .transaction
-            .is_some_and(|transaction| entry.seen.complete < transaction.invoke)
-        {
-            findings.add(|| entry.finding(history, "read while its transaction was open"));
+        let transaction = entry.transaction;
+        if transaction.is_some_and(|transaction| entry.seen.complete < transaction.invoke) {
+            findings.add(|| entry.finding("read while its transaction was open"));
         }
     }
 }

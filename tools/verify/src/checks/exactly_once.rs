@@ -13,7 +13,7 @@ use std::collections::HashMap;
 
 use super::Check;
 use crate::event::TopicKind;
-use crate::finding::{Finding, Findings};
+use crate::finding::{Finding, Findings, Scope};
 use crate::history::{History, PartitionHistory};
 use crate::value::ValueId;
 
@@ -31,11 +31,11 @@ fn excused(history: &History) -> Option<&'static str> {
 }
 
 fn run(history: &History, findings: &mut Findings) {
-    for (number, partition) in history.numbered() {
-        if partition.kind == TopicKind::Copy
-            && let Some(source) = source_of(history, number)
+    for scope in Scope::all(history) {
+        if scope.partition.kind == TopicKind::Copy
+            && let Some(source) = source_of(history, scope.number)
         {
-            judge(history, number, partition, source, findings);
+            judge(scope, source, findings);
         }
     }
 }
@@ -52,13 +52,9 @@ fn source_of(history: &History, number: u32) -> Option<&PartitionHistory> {
     source.map(|(_, source)| source)
 }
 
-fn judge(
-    history: &History,
-    number: u32,
-    partition: &PartitionHistory,
-    source: &PartitionHistory,
-    findings: &mut Findings,
-) {
+fn judge(scope: Scope<'_>, source: &PartitionHistory, findings: &mut Findings) {
+    let partition = scope.partition;
+
     let Some(read) = partition.finals.last() else {
         return;
     };
@@ -85,22 +81,14 @@ fn judge(
                 continue;
             }
         };
-        findings.add(|| {
-            Finding::at(number, what)
-                .offset(offset)
-                .value(value)
-                .sighting(history, offset, seen)
-        });
+        findings.add(|| scope.read(what, offset, seen));
     }
     for (offset, value) in expected {
         if !copies.contains_key(&value) {
             findings.add(|| {
                 let what = format!("not copied, although the committed offset is {committed}");
-                Finding::at(number, what).value(value).sighting(
-                    history,
-                    offset,
-                    &source.sightings[&offset],
-                )
+                let finding = Finding::at(scope.number, what).value(value);
+                finding.sighting(scope.history, offset, &source.sightings[&offset])
             });
         }
     }

@@ -15,7 +15,7 @@ use super::sweep::{Step, with_highest_before};
 use super::tenures::{Tenures, polls};
 use super::{Check, needs_groups};
 use crate::event::{Bound, Moment};
-use crate::finding::{Evidence, Finding, Findings};
+use crate::finding::{Finding, Findings, Scope};
 use crate::history::{GroupHistory, History, PartitionHistory, ProcessId};
 
 pub(super) const CHECK: Check = Check {
@@ -36,24 +36,24 @@ struct Observed {
 }
 
 impl Observed {
-    fn evidence(&self, history: &History) -> Evidence {
-        Evidence {
-            process: history.process(self.process).to_owned(),
-            invoke: Some(self.invoke),
-            complete: self.complete,
-            what: format!("{} offset {}", self.what, self.offset),
-        }
+    /// Adds this to the proof of a finding.
+    fn prove(&self, history: &History, finding: Finding) -> Finding {
+        let what = format!("{} offset {}", self.what, self.offset);
+        let process = history.process(self.process);
+        finding.proof(process, (self.invoke, self.complete), what)
     }
 }
 
 fn run(history: &History, findings: &mut Findings) {
     for group in history.groups() {
         let members = history.members(group);
-        for (number, partition) in history.numbered() {
+        for scope in Scope::all(history) {
+            let partition = scope.partition;
+
             if let Some(in_partition) = partition.groups.get(group) {
                 let observed = observed(partition, in_partition, &members);
-                never_back(history, number, group, &observed, findings);
-                nothing_skipped(history, number, group, &members, observed, findings);
+                never_back(scope, group, &observed, findings);
+                nothing_skipped(scope, group, &members, observed, findings);
             }
         }
     }
@@ -89,13 +89,7 @@ fn observed(
     offsets.chain(begun).collect()
 }
 
-fn never_back(
-    history: &History,
-    number: u32,
-    group: &str,
-    observed: &[Observed],
-    findings: &mut Findings,
-) {
+fn never_back(scope: Scope<'_>, group: &str, observed: &[Observed], findings: &mut Findings) {
     let steps = observed.iter().map(|observed| Step {
         invoke: observed.invoke,
         complete: observed.complete,
@@ -106,24 +100,23 @@ fn never_back(
     with_highest_before(steps.clone(), steps, |earlier, later| {
         if earlier.number > later.number {
             findings.add(|| {
-                Finding::at(number, format!("the offset of group {group} went back"))
-                    .offset(later.number)
-                    .proof(earlier.of.evidence(history))
-                    .proof(later.of.evidence(history))
+                let what = format!("the offset of group {group} went back");
+                let finding = scope.record(what, later.number, None);
+                let finding = earlier.of.prove(scope.history, finding);
+                later.of.prove(scope.history, finding)
             });
         }
     });
 }
 
 fn nothing_skipped(
-    history: &History,
-    number: u32,
+    scope: Scope<'_>,
     group: &str,
     members: &BTreeSet<ProcessId>,
     mut observed: Vec<Observed>,
     findings: &mut Findings,
 ) {
-    let partition = &history.partitions[number as usize];
+    let partition = scope.partition;
     let listed = partition.listed.iter();
     let starts = listed.filter(|listed| listed.bound == Bound::Earliest);
     let starts = starts.map(|listed| listed.offset);
@@ -141,9 +134,8 @@ fn nothing_skipped(
         if observed.offset > handled {
             findings.add(|| {
                 let what = format!("no member of group {group} got the records before this offset");
-                Finding::at(number, format!("{what}, from {handled} on"))
-                    .offset(observed.offset)
-                    .proof(observed.evidence(history))
+                let what = format!("{what}, from {handled} on");
+                observed.prove(scope.history, scope.record(what, observed.offset, None))
             });
         }
     }

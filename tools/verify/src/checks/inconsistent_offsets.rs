@@ -5,7 +5,7 @@
 
 use super::{Check, always};
 use crate::event::AckLevel;
-use crate::finding::{Finding, Findings};
+use crate::finding::{Findings, Scope};
 use crate::history::{History, Write};
 
 pub(super) const CHECK: Check = Check {
@@ -16,7 +16,9 @@ pub(super) const CHECK: Check = Check {
 };
 
 fn run(history: &History, findings: &mut Findings) {
-    for (number, partition) in history.numbered() {
+    for scope in Scope::all(history) {
+        let partition = scope.partition;
+
         for (offset, other) in &partition.conflicts {
             let first = &partition.sightings[offset];
             if first.value == other.value && other.value.is_some() {
@@ -24,31 +26,25 @@ fn run(history: &History, findings: &mut Findings) {
                 continue;
             }
             findings.add(|| {
-                Finding::at(number, "readers saw different values at one offset")
-                    .offset(*offset)
-                    .value(other.value)
-                    .sighting(history, *offset, first)
-                    .sighting(history, *offset, other)
+                let what = "readers saw different values at one offset";
+                let finding = scope.read(what, *offset, first).value(other.value);
+                finding.sighting(history, *offset, other)
             });
         }
         if history.header.rules.acks != AckLevel::All {
             continue;
         }
-        let mut acked: Vec<(u64, &Write)> = partition
-            .writes
-            .iter()
-            .filter(|write| write.is_acked())
-            .filter_map(|write| Some((write.offset?, write)))
-            .collect();
+        let mut acked: Vec<(u64, &Write)> = partition.acked_offsets().collect();
         acked.sort_by_key(|(offset, _)| *offset);
         for pair in acked.windows(2) {
-            if pair[0].0 == pair[1].0 {
+            let ((offset, first), (next, second)) = (pair[0], pair[1]);
+            if offset == next {
+                let what = "two records were acknowledged at one offset";
                 findings.add(|| {
-                    Finding::at(number, "two records were acknowledged at one offset")
-                        .offset(pair[0].0)
-                        .value(pair[1].1.value)
-                        .write(pair[0].1)
-                        .write(pair[1].1)
+                    scope
+                        .sent(what, offset, first)
+                        .value(second.value)
+                        .write(second)
                 });
             }
         }
@@ -56,15 +52,10 @@ fn run(history: &History, findings: &mut Findings) {
             if let Some(seen) = partition.sightings.get(&offset)
                 && seen.value != Some(write.value)
             {
+                let what = "the value read at this offset is not the acknowledged one";
                 findings.add(|| {
-                    Finding::at(
-                        number,
-                        "the value read at this offset is not the acknowledged one",
-                    )
-                    .offset(offset)
-                    .value(write.value)
-                    .write(write)
-                    .sighting(history, offset, seen)
+                    let finding = scope.sent(what, offset, write);
+                    finding.sighting(history, offset, seen)
                 });
             }
         }

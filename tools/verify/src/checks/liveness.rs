@@ -36,11 +36,9 @@ fn run(history: &History, findings: &mut Findings) {
     let until = healed.plus(bound);
     for (number, partition) in history.numbered() {
         let mut missing = Vec::new();
-        let acked = partition
-            .writes
-            .iter()
-            .filter(|write| write.is_acked() && write.invoke >= healed && write.complete <= until);
-        match acked.filter_map(|write| write.offset).min() {
+        let acked = partition.acked_offsets();
+        let acked = acked.filter(|(_, write)| write.invoke >= healed && write.complete <= until);
+        match acked.map(|(offset, _)| offset).min() {
             None if partition.kind.is_transactional() => {
                 let mut polls = partition.polls.iter();
                 let is_read = polls.any(|poll| {
@@ -77,13 +75,10 @@ fn run(history: &History, findings: &mut Findings) {
             missing.push("not all replicas were in sync".to_owned());
         }
         if !missing.is_empty() {
-            findings.add(|| {
-                let what = format!(
-                    "within {bound:?} after all faults were lifted at {healed}, {}",
-                    missing.join(" and ")
-                );
-                Finding::at(number, what)
-            });
+            let missing = missing.join(" and ");
+            let what =
+                format!("within {bound:?} after all faults were lifted at {healed}, {missing}");
+            findings.add(|| Finding::at(number, what));
         }
     }
 }

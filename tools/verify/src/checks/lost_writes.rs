@@ -13,8 +13,8 @@ mod by_key;
 
 use super::{Check, always};
 use crate::event::{AckLevel, TopicKind};
-use crate::finding::{Finding, Findings};
-use crate::history::{FinalRead, History, PartitionHistory};
+use crate::finding::{Finding, Findings, Scope};
+use crate::history::{FinalRead, History};
 
 pub(super) const CHECK: Check = Check {
     id: "H3",
@@ -25,54 +25,42 @@ pub(super) const CHECK: Check = Check {
 
 fn run(history: &History, findings: &mut Findings) {
     let acked_stay = history.header.rules.acks == AckLevel::All;
-    for (number, partition) in history.numbered() {
+    for scope in Scope::all(history) {
+        let partition = scope.partition;
+
         if partition.kind == TopicKind::Table {
-            by_key::run(history, number, partition, findings);
+            by_key::run(scope, findings);
             continue;
         }
         if acked_stay {
-            online(number, partition, findings);
+            online(scope, findings);
         }
         for read in &partition.finals {
             if acked_stay {
-                acked_in_final(number, history, partition, read, findings);
+                acked_in_final(scope, read, findings);
             }
-            read_in_final(number, history, partition, read, findings);
+            read_in_final(scope, read, findings);
         }
     }
 }
 
-fn online(number: u32, partition: &PartitionHistory, findings: &mut Findings) {
-    let offsets = &partition.sightings;
+fn online(scope: Scope<'_>, findings: &mut Findings) {
+    let offsets = &scope.partition.sightings;
     let (Some((low, _)), Some((high, _))) = (offsets.first_key_value(), offsets.last_key_value())
     else {
         return;
     };
-    for write in partition.writes.iter().filter(|write| write.is_acked()) {
-        if let Some(offset) = write.offset
-            && (*low..=*high).contains(&offset)
-            && !offsets.contains_key(&offset)
-        {
-            findings.add(|| {
-                Finding::at(
-                    number,
-                    format!("acknowledged but never read, although offset {high} was read"),
-                )
-                .offset(offset)
-                .value(write.value)
-                .write(write)
-            });
+    for (offset, write) in scope.partition.acked_offsets() {
+        if (*low..=*high).contains(&offset) && !offsets.contains_key(&offset) {
+            let what = format!("acknowledged but never read, although offset {high} was read");
+            findings.add(|| scope.sent(what, offset, write));
         }
     }
 }
 
-fn acked_in_final(
-    number: u32,
-    history: &History,
-    partition: &PartitionHistory,
-    read: &FinalRead,
-    findings: &mut Findings,
-) {
+fn acked_in_final(scope: Scope<'_>, read: &FinalRead, findings: &mut Findings) {
+    let partition = scope.partition;
+
     let by_value = partition.offsets_by_value();
     for write in &partition.writes {
         if !write.is_acked() || write.complete >= read.invoke {
@@ -86,46 +74,30 @@ fn acked_in_final(
                     && partition.sightings[&offset].value == Some(write.value))
         });
         if !is_there {
-            let process = history.process(read.process);
-            let (start, end) = (read.start, read.end);
-            let what = format!(
-                "acknowledged but missing when {process} read the partition from {start} to \
-                 {end} at {}",
-                read.invoke
-            );
-            findings.add(|| {
-                let finding = Finding::at(number, what).value(write.value).write(write);
-                match offset {
-                    Some(offset) => finding.offset(offset),
-                    None => finding,
-                }
+            let what = format!("acknowledged but {}", missing_in(scope.history, read));
+            findings.add(|| Finding {
+                offset,
+                ..Finding::at(scope.number, what)
+                    .value(write.value)
+                    .write(write)
             });
         }
     }
 }
 
-fn read_in_final(
-    number: u32,
-    history: &History,
-    partition: &PartitionHistory,
-    read: &FinalRead,
-    findings: &mut Findings,
-) {
+fn read_in_final(scope: Scope<'_>, read: &FinalRead, findings: &mut Findings) {
+    let partition = scope.partition;
+
     for (offset, seen) in partition.sightings.range(read.start..) {
         if seen.complete < read.invoke && !partition.has_read(read.process, *offset) {
-            let what = format!(
-                "read before but missing when {} read the partition from {} to {} at {}",
-                history.process(read.process),
-                read.start,
-                read.end,
-                read.invoke
-            );
-            findings.add(|| {
-                Finding::at(number, what)
-                    .offset(*offset)
-                    .value(seen.value)
-                    .sighting(history, *offset, seen)
-            });
+            let what = format!("read before but {}", missing_in(scope.history, read));
+            findings.add(|| scope.read(what, *offset, seen));
         }
     }
+}
+
+fn missing_in(history: &History, read: &FinalRead) -> String {
+    let process = history.process(read.process);
+    let (start, end, at) = (read.start, read.end, read.invoke);
+    format!("missing when {process} read the partition from {start} to {end} at {at}")
 }

@@ -16,8 +16,8 @@ use std::time::Duration;
 use super::sweep::{Step, with_highest_before};
 use super::{Check, always};
 use crate::event::Bound;
-use crate::finding::{Finding, Findings};
-use crate::history::{History, Listed, PartitionHistory, Poll, ProcessId};
+use crate::finding::{Finding, Findings, Scope};
+use crate::history::{History, Listed, Poll, ProcessId};
 
 pub(super) const CHECK: Check = Check {
     id: "H14",
@@ -28,42 +28,26 @@ pub(super) const CHECK: Check = Check {
 
 fn run(history: &History, findings: &mut Findings) {
     let stale = Duration::from_millis(history.header.rules.stale_ms_max);
-    for (number, partition) in history.numbered() {
-        let of = |bound: Bound| {
-            let listed = partition.listed.iter();
-            listed
-                .filter(move |listed| listed.bound == bound)
-                .collect::<Vec<_>>()
-        };
-        let offset = |listed: &Listed| Some(listed.offset);
-        let mut look = |what, listed, value, allowed| {
-            never_falls(history, number, what, listed, value, allowed, findings);
-        };
-        look(
-            "the log start",
-            of(Bound::Earliest),
-            &offset,
-            Duration::ZERO,
-        );
-        look("the end", of(Bound::Latest), &offset, stale);
+    for scope in Scope::all(history) {
+        let at = |bound| move |listed: &Listed| (listed.bound == bound).then_some(listed.offset);
+        let (start, end) = (at(Bound::Earliest), at(Bound::Latest));
         let epoch = |listed: &Listed| listed.leader_epoch.map(u64::from);
-        let all = partition.listed.iter().collect();
-        look("the leader epoch", all, &epoch, stale);
-        high_watermarks(history, number, partition, findings);
-        epochs_by_offset(history, number, partition, findings);
+        never_falls(scope, "the log start", &start, Duration::ZERO, findings);
+        never_falls(scope, "the end", &end, stale, findings);
+        never_falls(scope, "the leader epoch", &epoch, stale, findings);
+        high_watermarks(scope, findings);
+        epochs_by_offset(scope, findings);
     }
 }
 
 fn never_falls(
-    history: &History,
-    number: u32,
+    scope: Scope<'_>,
     what: &str,
-    listed: Vec<&Listed>,
     value: &dyn Fn(&Listed) -> Option<u64>,
     allowed: Duration,
     findings: &mut Findings,
 ) {
-    let steps = listed.into_iter().filter_map(|listed| {
+    let steps = scope.partition.listed.iter().filter_map(|listed| {
         Some(Step {
             invoke: listed.invoke,
             complete: listed.complete,
@@ -79,23 +63,18 @@ fn never_falls(
     with_highest_before(earlier, later, |earlier, later| {
         if earlier.number > later.number {
             findings.add(|| {
-                Finding::at(number, format!("{what} went back"))
-                    .listed(history, earlier.of)
-                    .listed(history, later.of)
+                Finding::at(scope.number, format!("{what} went back"))
+                    .listed(scope.history, earlier.of)
+                    .listed(scope.history, later.of)
             });
         }
     });
 }
 
-fn high_watermarks(
-    history: &History,
-    number: u32,
-    partition: &PartitionHistory,
-    findings: &mut Findings,
-) {
+fn high_watermarks(scope: Scope<'_>, findings: &mut Findings) {
     let mut last: HashMap<ProcessId, &Poll> = HashMap::new();
     let follows = |poll: &&Poll| poll.purpose != crate::event::Purpose::Tail;
-    for poll in partition.polls.iter().filter(follows) {
+    for poll in scope.partition.polls.iter().filter(follows) {
         if poll.seek {
             last.remove(&poll.process);
         }
@@ -106,21 +85,18 @@ fn high_watermarks(
             && before.high_watermark > Some(told)
         {
             findings.add(|| {
-                Finding::at(number, "the high watermark went back")
+                Finding::at(scope.number, "the high watermark went back")
                     .offset(told)
-                    .poll(history, before)
-                    .poll(history, poll)
+                    .poll(scope.history, before)
+                    .poll(scope.history, poll)
             });
         }
     }
 }
 
-fn epochs_by_offset(
-    history: &History,
-    number: u32,
-    partition: &PartitionHistory,
-    findings: &mut Findings,
-) {
+fn epochs_by_offset(scope: Scope<'_>, findings: &mut Findings) {
+    let (history, partition) = (scope.history, scope.partition);
+
     let mut highest: Option<(u32, u64)> = None;
     for (offset, seen) in &partition.sightings {
         let Some(epoch) = seen.leader_epoch else {
@@ -131,11 +107,8 @@ fn epochs_by_offset(
         {
             findings.add(|| {
                 let what = format!("the leader epoch is {epoch}, after {before} at offset {at}");
-                Finding::at(number, what)
-                    .offset(*offset)
-                    .value(seen.value)
-                    .sighting(history, *offset, seen)
-                    .sighting(history, at, &partition.sightings[&at])
+                let finding = scope.read(what, *offset, seen);
+                finding.sighting(history, at, &partition.sightings[&at])
             });
         } else {
             highest = Some((epoch, *offset));
@@ -146,11 +119,8 @@ fn epochs_by_offset(
         if first.value == other.value && other.value.is_some() {
             findings.add(|| {
                 let what = "readers saw one record with two leader epochs";
-                Finding::at(number, what)
-                    .offset(*offset)
-                    .value(other.value)
-                    .sighting(history, *offset, first)
-                    .sighting(history, *offset, other)
+                let finding = scope.read(what, *offset, first);
+                finding.sighting(history, *offset, other)
             });
         }
     }

@@ -17,6 +17,12 @@ pub(super) const CHECK: Check = Check {
     run,
 };
 
+/// Adds a tenure to the proof of a finding.
+fn owned_by(history: &History, tenure: &Tenure<'_>, finding: Finding) -> Finding {
+    let (process, what) = (history.process(tenure.process), "owned the partition");
+    finding.proof(process, (tenure.from, tenure.until), what.to_owned())
+}
+
 fn run(history: &History, findings: &mut Findings) {
     let none = GroupHistory::default();
     for group in history.groups() {
@@ -41,9 +47,8 @@ fn run(history: &History, findings: &mut Findings) {
                 {
                     findings.add(|| {
                         let what = format!("two members of group {group} owned the partition");
-                        Finding::at(number, what)
-                            .owner(history, before.process, before.from, before.until)
-                            .owner(history, tenure.process, tenure.from, tenure.until)
+                        let finding = owned_by(history, &before, Finding::at(number, what));
+                        owned_by(history, &tenure, finding)
                     });
                 }
                 if last.is_none_or(|last| last.until < tenure.until) {

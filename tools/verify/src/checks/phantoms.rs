@@ -6,7 +6,7 @@
 
 use super::{Check, always};
 use crate::event::Kind;
-use crate::finding::{Finding, Findings};
+use crate::finding::{Findings, Scope};
 use crate::history::{History, Write};
 use crate::value::ValueId;
 
@@ -23,16 +23,12 @@ fn run(history: &History, findings: &mut Findings) {
         .flat_map(|(number, p)| p.writes.iter().map(move |w| (w.value, number, w)))
         .collect();
     sent.sort_unstable_by_key(|(value, ..)| *value);
-    for (number, partition) in history.numbered() {
+    for scope in Scope::all(history) {
+        let partition = scope.partition;
+
         for (offset, hex, seen) in &partition.damaged {
-            findings.add(|| {
-                Finding::at(
-                    number,
-                    format!("not a value of this workload; it starts with 0x{hex}"),
-                )
-                .offset(*offset)
-                .sighting(history, *offset, seen)
-            });
+            let what = format!("not a value of this workload; it starts with 0x{hex}");
+            findings.add(|| scope.read(what, *offset, seen));
         }
         if partition.kind.is_transactional() {
             continue;
@@ -42,17 +38,12 @@ fn run(history: &History, findings: &mut Findings) {
             let Ok(at) = sent.binary_search_by_key(&value, |(value, ..)| *value) else {
                 // An incomplete history lacks the records that were in flight.
                 if history.is_complete {
-                    findings.add(|| {
-                        Finding::at(number, "the value was never sent")
-                            .offset(offset)
-                            .value(value)
-                            .sighting(history, offset, seen)
-                    });
+                    findings.add(|| scope.read("the value was never sent", offset, seen));
                 }
                 continue;
             };
             let (_, to, write) = sent[at];
-            let what = if to != number {
+            let what = if to != scope.number {
                 format!("the value was sent to partition {to}")
             } else if write.kind == Kind::Fail {
                 "the value is in the log, although its producer got a final error".to_owned()
@@ -60,11 +51,8 @@ fn run(history: &History, findings: &mut Findings) {
                 continue;
             };
             findings.add(|| {
-                Finding::at(number, what)
-                    .offset(offset)
-                    .value(value)
-                    .write(write)
-                    .sighting(history, offset, seen)
+                let finding = scope.sent(what, offset, write);
+                finding.sighting(history, offset, seen)
             });
         }
     }

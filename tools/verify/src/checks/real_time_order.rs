@@ -8,7 +8,7 @@
 use super::Check;
 use super::sweep::{Step, with_highest_before};
 use crate::event::AckLevel;
-use crate::finding::{Finding, Findings};
+use crate::finding::{Findings, Scope};
 use crate::history::{History, PartitionHistory, Write};
 
 pub(super) const CHECK: Check = Check {
@@ -28,13 +28,13 @@ fn excused(history: &History) -> Option<&'static str> {
 type Located<'a> = (u64, &'a Write);
 
 fn run(history: &History, findings: &mut Findings) {
-    for (number, partition) in history.numbered() {
-        let located = locate(partition);
+    for scope in Scope::all(history) {
+        let located = locate(scope.partition);
         if history.header.rules.acks == AckLevel::All {
-            real_time(number, located.clone(), findings);
+            real_time(scope, located.clone(), findings);
         }
         if history.header.rules.idempotent {
-            program_order(number, located, findings);
+            program_order(scope, located, findings);
         }
     }
 }
@@ -51,7 +51,7 @@ fn locate(partition: &PartitionHistory) -> Vec<Located<'_>> {
         .collect()
 }
 
-fn real_time(number: u32, located: Vec<Located<'_>>, findings: &mut Findings) {
+fn real_time(scope: Scope<'_>, located: Vec<Located<'_>>, findings: &mut Findings) {
     let steps = located.into_iter().map(|(offset, write)| Step {
         invoke: write.invoke,
         complete: write.complete,
@@ -64,21 +64,17 @@ fn real_time(number: u32, located: Vec<Located<'_>>, findings: &mut Findings) {
     with_highest_before(acked, later, |earlier, later| {
         if earlier.number >= later.number {
             findings.add(|| {
-                let what = format!(
-                    "sent after {} was acknowledged, but not at a later offset",
-                    earlier.of.value
-                );
-                Finding::at(number, what)
-                    .offset(later.number)
-                    .value(later.of.value)
-                    .write(earlier.of)
-                    .write(later.of)
+                let value = earlier.of.value;
+                let what =
+                    format!("sent after {value} was acknowledged, but not at a later offset");
+                let finding = scope.record(what, later.number, Some(later.of.value));
+                finding.write(earlier.of).write(later.of)
             });
         }
     });
 }
 
-fn program_order(number: u32, mut located: Vec<Located<'_>>, findings: &mut Findings) {
+fn program_order(scope: Scope<'_>, mut located: Vec<Located<'_>>, findings: &mut Findings) {
     located.sort_by_key(|(_, write)| write.value);
     for pair in located.windows(2) {
         let ((before, first), (offset, second)) = (pair[0], pair[1]);
@@ -88,11 +84,8 @@ fn program_order(number: u32, mut located: Vec<Located<'_>>, findings: &mut Find
                     "its producer sent {} earlier, but that value is at offset {before}",
                     first.value
                 );
-                Finding::at(number, what)
-                    .offset(offset)
-                    .value(second.value)
-                    .write(first)
-                    .write(second)
+                let finding = scope.record(what, offset, Some(second.value));
+                finding.write(first).write(second)
             });
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::{Check, needs_acks_all};
 use crate::event::{Bound, Moment, Purpose};
-use crate::finding::{Finding, Findings};
+use crate::finding::{Findings, Scope};
 use crate::history::{History, PartitionHistory, Write};
 
 pub(super) const CHECK: Check = Check {
@@ -27,10 +27,9 @@ struct Acked<'a>(Vec<(Moment, u64, &'a Write)>);
 
 impl<'a> Acked<'a> {
     fn of(partition: &'a PartitionHistory) -> Self {
-        let acked = partition.writes.iter().filter(|write| write.is_acked());
-        let mut acked: Vec<_> = acked
-            .filter_map(|write| Some((write.complete, write.offset?, write)))
-            .collect();
+        let acked = partition.acked_offsets();
+        let acked = acked.map(|(offset, write)| (write.complete, offset, write));
+        let mut acked: Vec<_> = acked.collect();
         acked.sort_by_key(|(complete, ..)| *complete);
         let mut highest: Option<(u64, &Write)> = None;
         for (_, offset, write) in &mut acked {
@@ -59,33 +58,22 @@ impl<'a> Acked<'a> {
 
 fn run(history: &History, findings: &mut Findings) {
     let allowed = Duration::from_millis(history.header.rules.stale_ms_max);
-    for (number, partition) in history.numbered() {
+    for scope in Scope::all(history) {
+        let partition = scope.partition;
+
         let acked = Acked::of(partition);
         for listed in &partition.listed {
             if listed.bound != Bound::Latest {
                 continue;
             }
-            let Some(stale) = acked.staleness(listed.offset, listed.invoke) else {
-                continue;
-            };
-            if stale <= allowed {
-                continue;
+            if let Some(stale) = acked.staleness(listed.offset, listed.invoke)
+                && stale > allowed
+                && let Some((offset, write)) = acked.before(listed.invoke)
+            {
+                let (end, ms) = (listed.offset, stale.as_secs_f64() * 1e3);
+                let what = format!("the reported end, {end}, had been outdated for {ms:.3} ms");
+                findings.add(|| scope.sent(what, offset, write).listed(history, listed));
             }
-            let Some((offset, write)) = acked.before(listed.invoke) else {
-                continue;
-            };
-            findings.add(|| {
-                let what = format!(
-                    "the reported end, {}, had been outdated for {:.3} ms",
-                    listed.offset,
-                    stale.as_secs_f64() * 1e3
-                );
-                Finding::at(number, what)
-                    .offset(offset)
-                    .value(write.value)
-                    .write(write)
-                    .listed(history, listed)
-            });
         }
     }
 }
@@ -94,10 +82,8 @@ fn run(history: &History, findings: &mut Findings) {
 pub(crate) fn longest_stale_fetch(history: &History) -> Option<Duration> {
     let of = |partition: &PartitionHistory| {
         let acked = Acked::of(partition);
-        let tails = partition
-            .polls
-            .iter()
-            .filter(|poll| poll.purpose == Purpose::Tail);
+        let polls = partition.polls.iter();
+        let tails = polls.filter(|poll| poll.purpose == Purpose::Tail);
         tails
             .filter_map(|poll| acked.staleness(poll.high_watermark?, poll.invoke))
             .max()

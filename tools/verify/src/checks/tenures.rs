@@ -18,7 +18,7 @@ pub(super) struct Tenure<'a> {
 }
 
 /// The tenures of a partition, and the polls of members that did not own it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Tenures<'a> {
     pub(super) all: Vec<Tenure<'a>>,
     pub(super) strays: Vec<&'a Poll>,
@@ -47,16 +47,15 @@ impl<'a> Tenures<'a> {
         let polls = polls.map(|poll| (poll.process, poll.invoke, Step::Poll(poll)));
         let mut steps: Vec<_> = changes.chain(polls).collect();
         steps.sort_by_key(|(process, at, _)| (*process, *at));
-        let mut found = Self::default();
+        let mut all: Vec<Tenure<'a>> = Vec::new();
+        let mut strays = Vec::new();
         let mut open: Option<Tenure<'a>> = None;
         for (process, at, step) in steps {
             // A member that was killed has reported no end.
-            found
-                .all
-                .extend(open.take_if(|open| open.process != process));
+            all.extend(open.take_if(|open| open.process != process));
             match step {
                 Step::Change(Ownership::Assigned) => {
-                    found.all.extend(open.replace(Tenure {
+                    all.extend(open.replace(Tenure {
                         process,
                         from: at,
                         until: at,
@@ -64,23 +63,21 @@ impl<'a> Tenures<'a> {
                     }));
                 }
                 Step::Change(Ownership::Released) => {
-                    found
-                        .all
-                        .extend(open.take().map(|open| Tenure { until: at, ..open }));
+                    all.extend(open.take().map(|open| Tenure { until: at, ..open }));
                 }
-                Step::Change(Ownership::Lost) => found.all.extend(open.take()),
+                Step::Change(Ownership::Lost) => all.extend(open.take()),
                 Step::Poll(poll) => match &mut open {
                     Some(open) => {
                         open.until = at;
                         open.first.get_or_insert(poll);
                     }
-                    None => found.strays.push(poll),
+                    None => strays.push(poll),
                 },
             }
         }
-        found.all.extend(open);
-        found.all.sort_by_key(|tenure| tenure.from);
-        found
+        all.extend(open);
+        all.sort_by_key(|tenure| tenure.from);
+        Self { all, strays }
     }
 }
 

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, HashSet};
 use super::Check;
 use super::accounts::needs_accounts;
 use crate::event::{Kind, Purpose, TopicKind};
-use crate::finding::{Finding, Findings};
-use crate::history::{FinalRead, History, PartitionHistory, Poll, ProcessId};
+use crate::finding::{Finding, Findings, Scope};
+use crate::history::{FinalRead, History, Poll, ProcessId};
 use crate::value::ValueId;
 
 pub(super) const CHECK: Check = Check {
@@ -36,7 +36,9 @@ fn amount(value: ValueId) -> i64 {
 fn run(history: &History, findings: &mut Findings) {
     let mut found: HashSet<(u32, ValueId)> = HashSet::new();
     let (mut sum, mut last) = (0, None);
-    for (number, partition) in history.numbered() {
+    for scope in Scope::all(history) {
+        let (number, partition) = (scope.number, scope.partition);
+
         if partition.kind != TopicKind::Accounts {
             continue;
         }
@@ -45,7 +47,7 @@ fn run(history: &History, findings: &mut Findings) {
             // Not read, or retention has removed the first entries.
             return;
         };
-        skipped(history, number, partition, read, findings);
+        skipped(scope, read, findings);
         for value in partition.seen_by(read).filter_map(|(_, seen)| seen.value) {
             sum += amount(value);
             found.insert((number, value));
@@ -76,13 +78,9 @@ fn run(history: &History, findings: &mut Findings) {
 }
 
 /// Finds what readers that follow an account have passed without getting it.
-fn skipped(
-    history: &History,
-    number: u32,
-    partition: &PartitionHistory,
-    read: &FinalRead,
-    findings: &mut Findings,
-) {
+fn skipped(scope: Scope<'_>, read: &FinalRead, findings: &mut Findings) {
+    let (history, partition) = (scope.history, scope.partition);
+
     let polls = partition.polls.iter();
     let polls = polls.filter(|poll| poll.purpose == Purpose::Follow);
     let last: BTreeMap<ProcessId, &Poll> = polls.map(|poll| (poll.process, poll)).collect();
@@ -91,11 +89,7 @@ fn skipped(
             if offset < poll.next && !partition.has_read(*process, offset) {
                 findings.add(|| {
                     let what = format!("{} has skipped it", history.process(*process));
-                    Finding::at(number, what)
-                        .offset(offset)
-                        .value(seen.value)
-                        .sighting(history, offset, seen)
-                        .poll(history, poll)
+                    scope.read(what, offset, seen).poll(history, poll)
                 });
             }
         }

@@ -222,6 +222,12 @@ impl PartitionHistory {
         first.chain(self.conflicts.iter().map(|(offset, seen)| (*offset, seen)))
     }
 
+    /// The records whose acknowledgement has an offset, with that offset.
+    pub(crate) fn acked_offsets(&self) -> impl Iterator<Item = (u64, &Write)> {
+        let acked = self.writes.iter().filter(|write| write.is_acked());
+        acked.filter_map(|write| Some((write.offset?, write)))
+    }
+
     /// First offset at which each value was read.
     #[must_use]
     pub fn offsets_by_value(&self) -> HashMap<ValueId, u64> {

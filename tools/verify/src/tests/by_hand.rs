@@ -1,8 +1,8 @@
 //! For each check a history that it must refuse, and one just inside what is allowed.
 
-use super::story::Story;
+use super::story::{Story, describe, poll, send};
 use crate::Outcome;
-use crate::event::{AckLevel, Bound, Kind, Op};
+use crate::event::{AckLevel, Bound, Kind, Op, Purpose};
 
 #[test]
 fn two_values_at_one_offset_are_refused() {
@@ -40,16 +40,13 @@ fn an_acknowledged_record_that_is_gone_is_refused() {
     assert_eq!(verdict.outcome, Outcome::Invalid);
     let (_, finding) = verdict.findings().next().unwrap();
     assert_eq!((finding.partition, finding.offset), (0, Some(1)));
+    let text = verdict.to_string();
     assert!(
-        verdict
-            .to_string()
-            .contains("sent 0:1: acknowledged at offset 1"),
-        "{verdict}"
+        text.contains("sent 0:1: acknowledged at offset 1"),
+        "{text}"
     );
-    story
-        .clone()
-        .read(100, &[(0, "0:0"), (1, "0:1")])
-        .accepted();
+    let kept = story.clone().read(100, &[(0, "0:0"), (1, "0:1")]);
+    kept.accepted();
     // Retention may take what is old.
     story.read(100, &[(1, "0:1")]).accepted();
 }
@@ -63,17 +60,14 @@ fn one_whose_offset_is_not_known_may_be_anywhere_but_must_be_there() {
 
 #[test]
 fn a_record_that_was_read_must_stay() {
-    let story = Story::first_acked().in_doubt((10, 50), "1:0").polled(
-        (30, 31),
-        0,
-        &[(0, "0:0"), (1, "1:0")],
-    );
-    assert_eq!(story.clone().read(100, &[(0, "0:0")]).found(), ["H3"]);
-    story.read(100, &[(0, "0:0"), (1, "1:0")]).accepted();
-    // One in doubt that nobody has read may come, now or later, or not at all.
     let unseen = Story::first_acked().in_doubt((10, 50), "1:0");
+    let both = [(0, "0:0"), (1, "1:0")];
+    let story = unseen.clone().polled((30, 31), 0, &both);
+    assert_eq!(story.clone().read(100, &[(0, "0:0")]).found(), ["H3"]);
+    story.read(100, &both).accepted();
+    // One in doubt that nobody has read may come, now or later, or not at all.
     unseen.clone().read(100, &[(0, "0:0")]).accepted();
-    unseen.read(100, &[(0, "0:0"), (1, "1:0")]).accepted();
+    unseen.read(100, &both).accepted();
 }
 
 #[test]
@@ -93,20 +87,12 @@ fn what_nobody_sent_is_refused() {
         assert_eq!(read.found(), ["H4"], "{foreign}");
     }
     let refused = story.clone().refused((30, 31), "0:1");
-    assert_eq!(
-        refused.clone().read(100, &[(0, "0:0"), (1, "0:1")]).found(),
-        ["H4"]
-    );
+    let stored = refused.clone().read(100, &[(0, "0:0"), (1, "0:1")]);
+    assert_eq!(stored.found(), ["H4"]);
     refused.read(100, &[(0, "0:0")]).accepted();
-    let op = Op::Send {
-        partition: 1,
-        value: "5:5".parse().unwrap(),
-        row: None,
-        offset: None,
-        error: None,
-    };
+
     let strayed = story
-        .event("producer", (10, 20), Kind::Info, op)
+        .event("producer", (10, 20), Kind::Info, send(1, "5:5", None, None))
         .read(100, &[(0, "0:0"), (1, "5:5")]);
     assert_eq!(strayed.found(), ["H4"]);
 }
@@ -126,11 +112,8 @@ fn a_record_before_one_that_was_acknowledged_earlier_is_refused() {
         .acked((10, 20), "0:0", 1)
         .in_doubt((21, 40), "1:0")
         .read(100, &[(0, "1:0"), (1, "0:0")]);
-    assert_eq!(
-        in_doubt.found(),
-        ["H8"],
-        "its offset is known from the reading"
-    );
+    let found = in_doubt.found();
+    assert_eq!(found, ["H8"], "its offset is known from the reading");
 }
 
 #[test]
@@ -175,24 +158,14 @@ fn a_reader_that_skips_or_goes_back_is_refused() {
     assert_eq!(story(2, &[(2, "2:0")]).found(), ["H10"], "skips");
     assert_eq!(story(0, &[(0, "0:0")]).found(), ["H10"], "goes back");
     assert_eq!(story(1, &[(2, "2:0")]).found(), ["H10"], "skips inside");
-    assert_eq!(
-        story(1, &[(2, "2:0"), (1, "1:0")]).found(),
-        ["H10"],
-        "disorder"
-    );
+    let disorder = story(1, &[(2, "2:0"), (1, "1:0")]);
+    assert_eq!(disorder.found(), ["H10"], "disorder");
 }
 
 #[test]
 fn a_last_reading_that_ends_early_is_refused() {
     let mut story = Story::first_acked().read(100, &[(0, "0:0")]);
-    for event in &mut story.events {
-        if let Op::FinalRead {
-            partition: 0, end, ..
-        } = &mut event.op
-        {
-            *end = 2;
-        }
-    }
+    story.final_ends().for_each(|end| *end = 2);
     assert_eq!(story.found(), ["H10"]);
 }
 
@@ -208,11 +181,8 @@ fn ends_and_epochs_that_go_back_are_refused() {
         story(bound, (4, 1), (4, 1)).accepted();
         story(bound, (4, 1), (5, 2)).accepted();
         assert_eq!(story(bound, (4, 1), (3, 1)).found(), ["H14"], "{bound:?}");
-        assert_eq!(
-            story(bound, (4, 2), (4, 1)).found(),
-            ["H14"],
-            "{bound:?} epoch"
-        );
+        let older = story(bound, (4, 2), (4, 1));
+        assert_eq!(older.found(), ["H14"], "{bound:?} epoch");
     }
 }
 
@@ -231,20 +201,13 @@ fn high_watermarks_and_epochs_of_records_do_not_go_back() {
     story((2, 1), (2, 3)).accepted();
     assert_eq!(story((2, 1), (1, 1)).found(), ["H14"]);
     assert_eq!(story((2, 2), (2, 1)).found(), ["H14"]);
-    let changed = story((2, 1), (2, 1)).polled((40, 41), 2, &[]).event(
+    let again = poll(0, Purpose::Follow, 0..1, &[(0, "0:0")]).with_seek(true);
+    let changed = story((2, 1), (2, 1)).polled((40, 41), 2, &[]);
+    let changed = changed.event(
         "other",
         (50, 51),
         Kind::Ok,
-        Op::Poll {
-            partition: 0,
-            purpose: crate::event::Purpose::Follow,
-            position: 0,
-            next: 1,
-            seek: true,
-            high_watermark: None,
-            leader_epoch: Some(7),
-            records: super::story::records(&[(0, "0:0")]),
-        },
+        again.with_response(None, Some(7)),
     );
     assert_eq!(changed.found(), ["H14"], "a record keeps its epoch");
 }
@@ -271,61 +234,28 @@ fn a_reader_that_starts_anew_may_get_a_lower_high_watermark() {
 fn a_cluster_that_does_not_heal_is_refused() {
     let described = |at, isr: &[u32], story: Story| {
         (0..2).fold(story, |story, partition| {
-            let op = Op::Describe {
-                partition,
-                leader: Some(1),
-                replicas: vec![1, 2],
-                isr: isr.to_vec(),
-            };
+            let op = describe(partition, Some(1), &[1, 2], isr);
             story.event("admin", (at, at), Kind::Ok, op)
         })
     };
     let second = |story: Story| {
-        let send = Op::Send {
-            partition: 1,
-            value: "7:0".parse().unwrap(),
-            row: None,
-            offset: Some(0),
-            error: None,
-        };
-        let poll = Op::Poll {
-            partition: 1,
-            purpose: crate::event::Purpose::Follow,
-            position: 0,
-            next: 1,
-            seek: false,
-            high_watermark: None,
-            leader_epoch: None,
-            records: super::story::records(&[(0, "7:0")]),
-        };
+        let send = send(1, "7:0", None, Some(0));
+        let poll = poll(1, Purpose::Follow, 0..1, &[(0, "7:0")]);
         story
             .event("producer", (31, 40), Kind::Ok, send)
             .event("other", (41, 42), Kind::Ok, poll)
     };
     let begin = || Story::new().event("faults", (30, 30), Kind::Ok, Op::Settle);
-    let healed = |story: Story| {
-        second(story)
-            .acked((31, 40), "0:0", 0)
-            .polled((41, 42), 0, &[(0, "0:0")])
-    };
-    assert_eq!(described(50, &[2, 1], healed(begin())).found(), [""; 0]);
-    assert_eq!(described(50, &[1], healed(begin())).found(), ["H15"]);
-    assert_eq!(
-        described(29, &[2, 1], healed(begin())).found(),
-        ["H15"],
-        "too early"
-    );
-    let late = 30 + 1_000_000_001;
-    assert_eq!(
-        described(late, &[2, 1], healed(begin())).found(),
-        ["H15"],
-        "too late"
-    );
-    assert_eq!(
-        described(50, &[2, 1], second(begin())).found(),
-        ["H15"],
-        "no record"
-    );
-    let unread = second(begin()).acked((31, 40), "0:0", 0);
-    assert_eq!(described(50, &[2, 1], unread).found(), ["H15"], "not read");
+    let unread = || second(begin()).acked((31, 40), "0:0", 0);
+    let healed = || unread().polled((41, 42), 0, &[(0, "0:0")]);
+    assert_eq!(described(50, &[2, 1], healed()).found(), [""; 0]);
+    assert_eq!(described(50, &[1], healed()).found(), ["H15"]);
+    for (at, story, why) in [
+        (29, healed(), "too early"),
+        (30 + 1_000_000_001, healed(), "too late"),
+        (50, second(begin()), "no record"),
+        (50, unread(), "not read"),
+    ] {
+        assert_eq!(described(at, &[2, 1], story).found(), ["H15"], "{why}");
+    }
 }

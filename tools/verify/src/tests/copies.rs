@@ -1,48 +1,25 @@
 //! Copies that are written in transactions: each record once, in order, and none beyond the offsets.
 
-use super::groups::RECORDS;
-use super::story::{Story, records};
-use crate::event::{Kind, Op, Ownership, Purpose, Topic, TopicKind};
+use super::groups::{self, RECORDS};
+use super::story::{Story, final_read, poll};
+use crate::event::{Kind, Ownership, Purpose, Topic, TopicKind};
 
 /// An application has committed this offset of the source, and the copy has these records.
 fn copied(committed: u64, found: &[(u64, &str)]) -> Story {
-    let mut story = Story::new();
+    let mut story = groups::story();
     story.header.topics[0].partitions = 1;
-    story.header.topics[0].groups = vec!["g".to_owned()];
-    story.header.topics.push(Topic {
-        name: "copy".to_owned(),
-        partitions: 1,
-        kind: TopicKind::Copy,
-        source: Some("t".to_owned()),
-        groups: Vec::new(),
-    });
-    let sent = RECORDS.into_iter();
-    let story = sent.fold(story, |story, (offset, text)| {
-        story.acked((1 + offset, 5 + offset), text, offset)
-    });
+    let mut copy = Topic::new("copy", 1, TopicKind::Copy);
+    copy.source = Some("t".to_owned());
+    story.header.topics.push(copy);
     let end = found.last().map_or(0, |(offset, _)| offset + 2);
-    let poll = Op::Poll {
-        partition: 1,
-        purpose: Purpose::Final,
-        position: 0,
-        next: end,
-        seek: false,
-        high_watermark: None,
-        leader_epoch: None,
-        records: records(found),
-    };
-    let read = Op::FinalRead {
-        partition: 1,
-        start: 0,
-        end,
-    };
+    let poll = poll(1, Purpose::Final, 0..end, found);
     story
         .owner("a", 10, Ownership::Assigned)
         .got("a", 12, 0, 4)
         .found_committed(20, Some(committed))
         .read(100, &RECORDS)
         .event("copies", (110, 111), Kind::Ok, poll)
-        .event("copies", (110, 112), Kind::Ok, read)
+        .event("copies", (110, 112), Kind::Ok, final_read(1, 0, end))
 }
 
 #[test]

@@ -18,11 +18,8 @@ fn an_empty_run_is_insufficient() {
     assert_eq!(nothing.outcome, Outcome::Insufficient);
     let mut careless = Story::new().read(100, &[]);
     careless.header.rules.acked_min = 0;
-    assert_eq!(
-        careless.verdict().outcome,
-        Outcome::Insufficient,
-        "not even then"
-    );
+    let outcome = careless.verdict().outcome;
+    assert_eq!(outcome, Outcome::Insufficient, "not even then");
 }
 
 #[test]

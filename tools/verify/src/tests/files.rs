@@ -6,9 +6,9 @@ use proptest::prelude::*;
 use tempfile::TempDir;
 
 use super::model;
-use super::story::Story;
+use super::story::{Story, describe};
 use crate::Outcome;
-use crate::event::{Bound, Kind, Op, Phase};
+use crate::event::{Bound, Kind, Phase};
 use crate::file::{FileError, HistoryWriter, read_history};
 use crate::{History, Verdict};
 
@@ -24,12 +24,6 @@ fn written(story: &Story) -> (TempDir, PathBuf) {
 }
 
 fn story() -> Story {
-    let describe = Op::Describe {
-        partition: 1,
-        leader: None,
-        replicas: vec![1, 2],
-        isr: vec![2],
-    };
     Story::new()
         .fault(1, "kill", Phase::Installed)
         .acked((10, 20), "0:0", 0)
@@ -37,7 +31,12 @@ fn story() -> Story {
         .polled((21, 22), 0, &[(0, "0:0")])
         .told(1, 3)
         .listed((23, 24), Bound::Latest, 1, 3)
-        .event("admin", (25, 26), Kind::Ok, describe)
+        .event(
+            "admin",
+            (25, 26),
+            Kind::Ok,
+            describe(1, None, &[1, 2], &[2]),
+        )
         .read(100, &[(0, "0:0")])
 }
 
@@ -66,11 +65,8 @@ fn a_history_that_is_cut_anywhere_never_passes() {
         match read_history(&path) {
             Ok(history) => {
                 let verdict = Verdict::of(&history);
-                assert_eq!(
-                    verdict.outcome,
-                    Outcome::Insufficient,
-                    "{length}: {verdict}"
-                );
+                let outcome = verdict.outcome;
+                assert_eq!(outcome, Outcome::Insufficient, "{length}: {verdict}");
             }
             Err(FileError::Line { line: 1, .. }) => {}
             Err(error) => panic!("{length}: {error}"),
@@ -83,25 +79,16 @@ fn what_is_no_history_is_refused_with_the_line() {
     let (_dir, path) = written(&story());
     let text = std::fs::read_to_string(&path).unwrap();
     let refusals = [
-        (text.replace("\"history\":1", "\"history\":2"), "version 2"),
-        (
-            text.replace("\"partitions\":2", "\"partitions\":0"),
-            "line 1",
-        ),
-        (
-            text.replace("\"partitions\":2", "\"partitions\":4000000000"),
-            "line 1",
-        ),
-        (
-            text.replace("\"partition\":0", "\"partition\":2"),
-            "no partition 2",
-        ),
-        (text.replace("\"complete\":20", "\"complete\":9"), "line 3"),
-        (text.replace("\"0:0\"", "\"zero\""), "line 3"),
-        (text.replace("\"send\"", "\"sent\""), "line 3"),
+        ("\"history\":1", "\"history\":2", "version 2"),
+        ("\"partitions\":2", "\"partitions\":0", "line 1"),
+        ("\"partitions\":2", "\"partitions\":4000000000", "line 1"),
+        ("\"partition\":0", "\"partition\":2", "no partition 2"),
+        ("\"complete\":20", "\"complete\":9", "line 3"),
+        ("\"0:0\"", "\"zero\"", "line 3"),
+        ("\"send\"", "\"sent\"", "line 3"),
     ];
-    for (text, expected) in refusals {
-        std::fs::write(&path, text).unwrap();
+    for (right, wrong, expected) in refusals {
+        std::fs::write(&path, text.replace(right, wrong)).unwrap();
         let error = read_history(&path).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }

@@ -1,13 +1,13 @@
 //! Consumer groups: for each rule a history that breaks it, and one just inside what is allowed.
 
-use super::story::{Story, records};
+use super::story::{Story, describe, poll};
 use crate::Outcome;
 use crate::event::{Kind, Op, Ownership, Purpose};
 
 pub(crate) const RECORDS: [(u64, &str); 4] = [(0, "0:0"), (1, "0:1"), (2, "0:2"), (3, "0:3")];
 
 /// Four records, and a group that reads them.
-fn story() -> Story {
+pub(crate) fn story() -> Story {
     let mut story = Story::new();
     story.header.topics[0].groups = vec!["g".to_owned()];
     let records = RECORDS.into_iter();
@@ -28,17 +28,9 @@ impl Story {
 
     /// A member gets the records between two offsets, the first ones since it owns the partition.
     pub(crate) fn got(self, member: &str, at: u64, from: usize, to: usize) -> Self {
-        let op = Op::Poll {
-            partition: 0,
-            purpose: Purpose::Member,
-            position: from as u64,
-            next: to as u64,
-            seek: true,
-            high_watermark: None,
-            leader_epoch: None,
-            records: records(&RECORDS[from..to]),
-        };
-        self.event(member, (at, at), Kind::Ok, op)
+        let offsets = from as u64..to as u64;
+        let op = poll(0, Purpose::Member, offsets, &RECORDS[from..to]);
+        self.event(member, (at, at), Kind::Ok, op.with_seek(true))
     }
 
     fn committed(self, member: &str, at: u64, kind: Kind, offset: u64) -> Self {
@@ -87,10 +79,8 @@ fn two_owners_at_once_are_refused() {
         let story = story.owner("b", 22, Ownership::Assigned);
         story.got("b", 24, 2, 4).read(100, &RECORDS)
     };
-    assert_eq!(
-        second(first_owner(23, Ownership::Released)).found(),
-        ["H12"]
-    );
+    let overlapping = second(first_owner(23, Ownership::Released));
+    assert_eq!(overlapping.found(), ["H12"]);
     second(first_owner(22, Ownership::Released)).accepted();
     // A member that was suspended notices its loss late, but did nothing meanwhile.
     second(first_owner(50, Ownership::Lost)).accepted();
@@ -162,16 +152,16 @@ fn a_group_that_does_not_recover_is_refused() {
     let story = |committed| {
         let mut story = story();
         story.header.topics[0].partitions = 1;
-        let describe = Op::Describe {
-            partition: 0,
-            leader: Some(1),
-            replicas: vec![1],
-            isr: vec![1],
-        };
+
         story
             .event("faults", (30, 30), Kind::Ok, Op::Settle)
             .acked((31, 32), "0:4", 4)
-            .event("admin", (33, 34), Kind::Ok, describe)
+            .event(
+                "admin",
+                (33, 34),
+                Kind::Ok,
+                describe(0, Some(1), &[1], &[1]),
+            )
             .polled((35, 36), 4, &[(4, "0:4")])
             .owner("a", 37, Ownership::Assigned)
             .got("a", 38, 0, 4)

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::story::Story;
+use super::story::{Story, final_read};
 use crate::event::{Bound, Kind, Op, Purpose};
 use crate::{Seen, ValueId};
 
@@ -87,34 +87,31 @@ impl Model {
             Step::Poll(reader, most) => self.poll(reader, most),
             Step::List => {
                 let (end, times) = (self.log.len() as u64, (self.now, self.now + 1));
-                self.tell(|story, epoch| {
-                    story.listed(times, Bound::Latest, end, epoch).listed(
-                        times,
-                        Bound::Earliest,
-                        0,
-                        epoch,
-                    )
-                });
+                let epoch = self.epoch;
+                self.tell(|story| story.listed(times, Bound::Latest, end, epoch));
+                self.tell(|story| story.listed(times, Bound::Earliest, 0, epoch));
             }
             Step::Elect => self.epoch += 1,
         }
     }
 
-    fn tell(&mut self, tell: impl FnOnce(Story, u32) -> Story) {
-        let story = std::mem::replace(&mut self.story, Story::new());
-        self.story = tell(story, self.epoch);
+    fn tell(&mut self, tell: impl FnOnce(Story) -> Story) {
+        self.story = tell(std::mem::replace(&mut self.story, Story::new()));
+    }
+
+    /// Notes an operation that begins now, and succeeds.
+    fn note(&mut self, process: &str, op: Op) {
+        let times = (self.now, self.now + 1);
+        self.tell(|story| story.event(process, times, Kind::Ok, op));
     }
 
     fn settle(&mut self, settled: OnItsWay, acked: bool) {
         let times = (settled.invoke, self.now);
         let text = settled.value.to_string();
-        self.tell(|story, _| {
-            if acked {
-                story.acked(times, &text, settled.offset.unwrap())
-            } else {
-                story.in_doubt(times, &text)
-            }
-        });
+        match acked {
+            true => self.tell(|story| story.acked(times, &text, settled.offset.unwrap())),
+            false => self.tell(|story| story.in_doubt(times, &text)),
+        }
     }
 
     fn poll(&mut self, reader: usize, most: u64) {
@@ -129,28 +126,15 @@ impl Model {
         let next = position + same;
         self.positions[reader] = next;
         let op = self.poll_op(position, next, Purpose::Follow);
-        let times = (self.now, self.now + 1);
-        self.tell(|story, _| story.event(&format!("reader-{reader}"), times, Kind::Ok, op));
+        self.note(&format!("reader-{reader}"), op);
     }
 
     fn poll_op(&self, position: u64, next: u64, purpose: Purpose) -> Op {
-        let offsets = position..next;
-        Op::Poll {
-            partition: 0,
-            purpose,
-            position,
-            next,
-            seek: false,
-            high_watermark: Some(self.log.len() as u64),
-            leader_epoch: self
-                .log
-                .get(position as usize)
-                .map(|(_, epoch)| *epoch)
-                .filter(|_| next > position),
-            records: offsets
-                .map(|offset| (offset, Seen::Value(self.log[offset as usize].0)))
-                .collect(),
-        }
+        let batch = &self.log[position as usize..next as usize];
+        let records = (position..next).zip(batch.iter().map(|(value, _)| Seen::Value(*value)));
+        let epoch = batch.first().map(|(_, epoch)| *epoch);
+        let op = Op::poll(0, purpose, position..next, records.collect());
+        op.with_response(Some(self.log.len() as u64), epoch)
     }
 
     /// All is settled, and the log is read as a whole.
@@ -162,22 +146,14 @@ impl Model {
             }
         }
         self.now += 10;
-        let (end, times) = (self.log.len() as u64, (self.now, self.now + 1));
-        let mut position = 0;
-        while position < end {
+        let end = self.log.len() as u64;
+        for position in 0..end {
             let op = self.poll_op(position, position + 1, Purpose::Final);
-            self.tell(|story, _| story.event("final", times, Kind::Ok, op));
-            position += 1;
+            self.note("final", op);
         }
-        for (partition, end) in [(0, end), (1, 0)] {
-            let op = Op::FinalRead {
-                partition,
-                start: 0,
-                end,
-            };
-            self.tell(|story, _| story.event("final", times, Kind::Ok, op));
-        }
-        self.tell(|story, _| story.event("workload", times, Kind::Ok, Op::End));
+        self.note("final", final_read(0, 0, end));
+        self.note("final", final_read(1, 0, 0));
+        self.note("workload", Op::End);
         self.story
     }
 }
@@ -195,24 +171,15 @@ pub(crate) fn history() -> impl Strategy<Value = Story> {
             positions: [0; 2],
         };
         // So that there is always something to spoil.
-        for first in [
-            Step::Send(0),
-            Step::Append(0),
-            Step::Settle(0, true),
-            Step::Send(1),
-            Step::Append(1),
-            Step::Settle(1, true),
-            Step::Poll(0, 3),
-            Step::Send(2),
-            Step::Append(2),
-            Step::Settle(2, true),
-            Step::Poll(0, 3),
-            Step::List,
-            Step::List,
-        ] {
-            model.step(&first);
+        for producer in 0..PRODUCERS {
+            model.step(&Step::Send(producer));
+            model.step(&Step::Append(producer));
+            model.step(&Step::Settle(producer, true));
+            if producer > 0 {
+                model.step(&Step::Poll(0, 3));
+            }
         }
-        for step in &steps {
+        for step in [Step::List, Step::List].iter().chain(&steps) {
             model.step(step);
         }
         model.finish()

@@ -61,11 +61,7 @@ proptest! {
         story.events.retain(|event| {
             !matches!(&event.op, Op::Poll { purpose: Purpose::Final, position, .. } if *position == last)
         });
-        for event in &mut story.events {
-            if let Op::FinalRead { partition: 0, end, .. } = &mut event.op {
-                *end = last;
-            }
-        }
+        story.final_ends().for_each(|end| *end = last);
         prop_assert_eq!(story.found(), ["H3"]);
     }
 
@@ -87,22 +83,9 @@ proptest! {
         let at = story.events.iter().position(|e| matches!(e.op, Op::FinalRead { .. })).unwrap();
         let Op::Poll { records, .. } = &again.op else { unreachable!() };
         let mut twice = again.clone();
-        twice.op = Op::Poll {
-            partition: 0,
-            purpose: Purpose::Final,
-            position: end,
-            next: end + 1,
-            seek: false,
-            high_watermark: None,
-            leader_epoch: None,
-            records: vec![(end, records[0].1.clone())],
-        };
+        twice.op = Op::poll(0, Purpose::Final, end..end + 1, vec![(end, records[0].1.clone())]);
         story.events.insert(at, twice);
-        for event in &mut story.events {
-            if let Op::FinalRead { partition: 0, end, .. } = &mut event.op {
-                *end += 1;
-            }
-        }
+        story.final_ends().for_each(|end| *end += 1);
         prop_assert_eq!(story.found(), ["H2"]);
     }
 
@@ -191,13 +174,10 @@ proptest! {
 
     #[test]
     fn a_start_that_goes_back(mut story in model::history(), index: Index) {
-        let (first, _) = story
-            .events
-            .iter()
-            .enumerate()
-            .find(|(_, e)| matches!(e.op, Op::ListOffsets { bound: Bound::Earliest, .. }))
-            .unwrap();
-        if let Op::ListOffsets { offset, .. } = &mut story.events[first].op {
+        let first = story.events.iter_mut().find(|event| {
+            matches!(event.op, Op::ListOffsets { bound: Bound::Earliest, .. })
+        });
+        if let Op::ListOffsets { offset, .. } = &mut first.unwrap().op {
             *offset = Some(1 + index.index(5) as u64);
         }
         prop_assert_eq!(story.found(), ["H14"]);

@@ -1,9 +1,14 @@
 //! Histories in a few words.
 
+use std::ops::Range;
+
 use crate::event::{
-    Bound, Event, Header, Kind, Moment, Op, Phase, Purpose, Rules, Topic, TopicKind,
+    Bound, Event, Header, Kind, Moment, Op, Phase, Purpose, Row, Rules, Topic, TopicKind,
 };
 use crate::{History, Seen, ValueId, Verdict};
+
+/// Offsets and values.
+type Found<'a> = [(u64, &'a str)];
 
 /// Events of one topic. Times are in ns.
 #[derive(Debug, Clone)]
@@ -16,10 +21,37 @@ pub(crate) fn value(text: &str) -> ValueId {
     text.parse().unwrap()
 }
 
-pub(crate) fn records(all: &[(u64, &str)]) -> Vec<(u64, Seen)> {
-    all.iter()
-        .map(|(offset, text)| (*offset, Seen::try_from((*text).to_owned()).unwrap()))
-        .collect()
+pub(crate) fn send(partition: u32, text: &str, row: Option<Row>, offset: Option<u64>) -> Op {
+    Op::Send {
+        partition,
+        value: value(text),
+        row,
+        offset,
+        error: None,
+    }
+}
+
+pub(crate) fn poll(partition: u32, purpose: Purpose, offsets: Range<u64>, found: &Found<'_>) -> Op {
+    let seen = |text: &str| Seen::try_from(text.to_owned()).unwrap();
+    let records = found.iter().map(|(offset, text)| (*offset, seen(text)));
+    Op::poll(partition, purpose, offsets, records.collect())
+}
+
+pub(crate) fn final_read(partition: u32, start: u64, end: u64) -> Op {
+    Op::FinalRead {
+        partition,
+        start,
+        end,
+    }
+}
+
+pub(crate) fn describe(partition: u32, leader: Option<u32>, replicas: &[u32], isr: &[u32]) -> Op {
+    Op::Describe {
+        partition,
+        leader,
+        replicas: replicas.to_vec(),
+        isr: isr.to_vec(),
+    }
 }
 
 impl Story {
@@ -33,13 +65,7 @@ impl Story {
         Self {
             header: Header {
                 history: Header::VERSION,
-                topics: vec![Topic {
-                    name: "t".to_owned(),
-                    partitions: 2,
-                    kind: TopicKind::Stream,
-                    source: None,
-                    groups: Vec::new(),
-                }],
+                topics: vec![Topic::new("t", 2, TopicKind::Stream)],
                 rules,
                 faults_wanted: Vec::new(),
             },
@@ -63,21 +89,8 @@ impl Story {
         self
     }
 
-    pub(crate) fn sent(
-        self,
-        times: (u64, u64),
-        kind: Kind,
-        text: &str,
-        offset: Option<u64>,
-    ) -> Self {
-        let op = Op::Send {
-            partition: 0,
-            value: value(text),
-            row: None,
-            offset,
-            error: None,
-        };
-        self.event("producer", times, kind, op)
+    pub(crate) fn sent(self, times: (u64, u64), kind: Kind, text: &str, at: Option<u64>) -> Self {
+        self.event("producer", times, kind, send(0, text, None, at))
     }
 
     /// A record of partition 0 that is acknowledged.
@@ -95,48 +108,28 @@ impl Story {
         self.sent(times, Kind::Fail, text, None)
     }
 
-    fn poll_op(position: u64, purpose: Purpose, found: &[(u64, &str)]) -> Op {
-        Op::Poll {
-            partition: 0,
-            purpose,
-            position,
-            next: found.last().map_or(position, |(offset, _)| offset + 1),
-            seek: false,
-            high_watermark: None,
-            leader_epoch: None,
-            records: records(found),
-        }
-    }
-
     /// A reader of partition 0 goes on from `position`.
     pub(crate) fn polled(self, times: (u64, u64), position: u64, found: &[(u64, &str)]) -> Self {
-        let op = Self::poll_op(position, Purpose::Follow, found);
+        let next = found.last().map_or(position, |(offset, _)| offset + 1);
+        let op = poll(0, Purpose::Follow, position..next, found);
         self.event("reader", times, Kind::Ok, op)
     }
 
-    /// The last event, a poll, was told this as well.
-    pub(crate) fn told(mut self, end: u64, epoch: u32) -> Self {
+    fn change_last_poll(mut self, change: impl FnOnce(Op) -> Op) -> Self {
         let last = self.events.last_mut().unwrap();
-        let Op::Poll {
-            high_watermark,
-            leader_epoch,
-            ..
-        } = &mut last.op
-        else {
-            panic!("{last:?} is no poll");
-        };
-        (*high_watermark, *leader_epoch) = (Some(end), Some(epoch));
+        assert!(matches!(last.op, Op::Poll { .. }), "{last:?} is no poll");
+        last.op = change(last.op.clone());
         self
     }
 
+    /// The last event, a poll, was told this as well.
+    pub(crate) fn told(self, end: u64, epoch: u32) -> Self {
+        self.change_last_poll(|poll| poll.with_response(Some(end), Some(epoch)))
+    }
+
     /// Whether the reader set the position of the last event, a poll, itself.
-    pub(crate) fn starting_anew(mut self, set: bool) -> Self {
-        let last = self.events.last_mut().unwrap();
-        let Op::Poll { seek, .. } = &mut last.op else {
-            panic!("{last:?} is no poll");
-        };
-        *seek = set;
-        self
+    pub(crate) fn starting_anew(self, set: bool) -> Self {
+        self.change_last_poll(|poll| poll.with_seek(set))
     }
 
     /// The end of partition 0, or its start, as told.
@@ -158,26 +151,25 @@ impl Story {
     }
 
     /// Partition 0 is read between these offsets, some of which may have no record.
-    pub(crate) fn read_between(
-        self,
-        at: u64,
-        (start, end): (u64, u64),
-        found: &[(u64, &str)],
-    ) -> Self {
-        let mut op = Self::poll_op(start, Purpose::Final, found);
-        if let Op::Poll { next, .. } = &mut op {
-            *next = end;
-        }
-        let read = |partition, start, end| Op::FinalRead {
-            partition,
-            start,
-            end,
-        };
+    pub(crate) fn read_between(self, at: u64, (start, end): (u64, u64), found: &Found<'_>) -> Self {
+        let op = poll(0, Purpose::Final, start..end, found);
         let process = format!("final-{at}");
         self.event(&process, (at, at + 1), Kind::Ok, op)
-            .event(&process, (at, at + 2), Kind::Ok, read(0, start, end))
-            .event(&process, (at, at + 2), Kind::Ok, read(1, 0, 0))
+            .event(&process, (at, at + 2), Kind::Ok, final_read(0, start, end))
+            .event(&process, (at, at + 2), Kind::Ok, final_read(1, 0, 0))
             .event("workload", (at + 3, at + 3), Kind::Ok, Op::End)
+    }
+
+    /// The ends of the final reads of partition 0.
+    pub(crate) fn final_ends(&mut self) -> impl Iterator<Item = &mut u64> {
+        self.events
+            .iter_mut()
+            .filter_map(|event| match &mut event.op {
+                Op::FinalRead {
+                    partition: 0, end, ..
+                } => Some(end),
+                _ => None,
+            })
     }
 
     pub(crate) fn fault(self, at: u64, fault: &str, phase: Phase) -> Self {

@@ -1,8 +1,8 @@
 //! Tables in compacted topics: what compaction may remove, and what not.
 
-use super::story::{Story, value};
+use super::story::{Story, send};
 use crate::Outcome;
-use crate::event::{Kind, Op, Row, TopicKind};
+use crate::event::{Kind, Row, TopicKind};
 
 fn table() -> Story {
     let mut story = Story::new();
@@ -12,28 +12,18 @@ fn table() -> Story {
 
 impl Story {
     /// A change of a row is acknowledged.
-    fn row(self, offset: u64, row: Row) -> Self {
-        let times = (10 * offset, 10 * offset + 5);
-        let op = Op::Send {
-            partition: 0,
-            value: value(&format!("0:{offset}")),
-            row: Some(row),
-            offset: Some(offset),
-            error: None,
-        };
-        self.event("producer", times, Kind::Ok, op)
+    fn row(self, offset: u64, key: u32, deleted: bool) -> Self {
+        let (text, row) = (format!("0:{offset}"), Row { key, deleted });
+        let op = send(0, &text, Some(row), Some(offset));
+        self.event("producer", (10 * offset, 10 * offset + 5), Kind::Ok, op)
     }
 
     fn set(self, offset: u64, key: u32) -> Self {
-        let row = Row {
-            key,
-            deleted: false,
-        };
-        self.row(offset, row)
+        self.row(offset, key, false)
     }
 
     fn delete(self, offset: u64, key: u32) -> Self {
-        self.row(offset, Row { key, deleted: true })
+        self.row(offset, key, true)
     }
 }
 
@@ -71,17 +61,11 @@ fn what_was_read_once_is_not_replaced_by_something_older() {
         key: 1,
         deleted: false,
     };
-    let send = Op::Send {
-        partition: 0,
-        value: value("1:0"),
-        row: Some(row),
-        offset: None,
-        error: None,
-    };
+    let op = || send(0, "1:0", Some(row), None);
     let story = || {
         table()
             .set(0, 1)
-            .event("producer", (10, 50), Kind::Info, send.clone())
+            .event("producer", (10, 50), Kind::Info, op())
     };
     let read = |story: Story| story.read_between(100, (0, 2), &[(0, "0:0")]);
     read(story()).accepted();

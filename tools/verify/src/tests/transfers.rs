@@ -1,6 +1,6 @@
 //! Transfers between accounts: what a reader may see of transactions.
 
-use super::story::{Story, records, value};
+use super::story::{Story, final_read, poll, value};
 use crate::event::{Kind, Op, Purpose, Topic, TopicKind};
 
 /// The end of both accounts. The markers of transactions take up offsets.
@@ -9,13 +9,8 @@ const END: u64 = 4;
 /// One transfer between two accounts ends at 50, and this is found of it later.
 fn transfer(kind: Kind, first: &[(u64, &str)], second: &[(u64, &str)]) -> Story {
     let mut story = Story::new();
-    story.header.topics.push(Topic {
-        name: "accounts".to_owned(),
-        partitions: 2,
-        kind: TopicKind::Accounts,
-        source: None,
-        groups: Vec::new(),
-    });
+    let accounts = Topic::new("accounts", 2, TopicKind::Accounts);
+    story.header.topics.push(accounts);
     let end = Op::Transaction {
         values: vec![(2, value("5:0")), (3, value("5:1"))],
     };
@@ -24,28 +19,19 @@ fn transfer(kind: Kind, first: &[(u64, &str)], second: &[(u64, &str)]) -> Story 
         .event("teller", (50, 60), kind, end)
         .read(100, &[(0, "0:0")]);
     for (partition, found) in [(2, first), (3, second)] {
-        let read = Op::FinalRead {
-            partition,
-            start: 0,
-            end: END,
-        };
         story = polled(story, partition, Purpose::Final, 110, found);
-        story = story.event("auditor", (110, 112), Kind::Ok, read);
+        story = story.event(
+            "auditor",
+            (110, 112),
+            Kind::Ok,
+            final_read(partition, 0, END),
+        );
     }
     story
 }
 
 fn polled(story: Story, partition: u32, purpose: Purpose, at: u64, found: &[(u64, &str)]) -> Story {
-    let poll = Op::Poll {
-        partition,
-        purpose,
-        position: 0,
-        next: END,
-        seek: false,
-        high_watermark: None,
-        leader_epoch: None,
-        records: records(found),
-    };
+    let poll = poll(partition, purpose, 0..END, found);
     let process = match purpose {
         Purpose::Final => "auditor",
         _ => "reader",

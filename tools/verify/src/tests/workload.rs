@@ -5,7 +5,7 @@ use std::time::Duration;
 use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, NewTopic, ProducerRecord};
 
-use crate::event::{AckLevel, Rules};
+use crate::event::AckLevel;
 use crate::file::read_history;
 use crate::{AccountsPlan, CopyPlan, GroupPlan, Outcome, Plan, TablePlan, Verdict, Workload};
 
@@ -62,11 +62,12 @@ async fn members_come_and_go_while_a_table_changes_and_transactions_copy_and_tra
     }
     let mut plan = Plan::new("t", 3);
     plan.rate = Some(300);
-    plan.group = Some(GroupPlan {
-        name: "g".to_owned(),
-        members: 3,
+    let group = |name: &str, members| GroupPlan {
+        name: name.to_owned(),
+        members,
         turnover: true,
-    });
+    };
+    plan.group = Some(group("g", 3));
     plan.table = Some(TablePlan {
         topic: "rows".to_owned(),
         partitions: 2,
@@ -77,11 +78,7 @@ async fn members_come_and_go_while_a_table_changes_and_transactions_copy_and_tra
         copy: "invoices".to_owned(),
         partitions: 2,
         rate: 200,
-        group: GroupPlan {
-            name: "billing".to_owned(),
-            members: 2,
-            turnover: true,
-        },
+        group: group("billing", 2),
     });
     plan.accounts = Some(AccountsPlan {
         topic: "accounts".to_owned(),
@@ -116,11 +113,7 @@ async fn weaker_producers_are_held_to_what_they_asked_for() {
     ] {
         let (_broker, _client, seeds) = broker(2).await;
         let mut plan = Plan::new("t", 2);
-        plan.rules = Rules {
-            acks,
-            idempotent,
-            ..Rules::default()
-        };
+        (plan.rules.acks, plan.rules.idempotent) = (acks, idempotent);
         let load = Workload::start_plan(&seeds, plan).await.unwrap();
         load.progress(200, DEADLINE).await.unwrap();
         let outcome = load.stop().await.unwrap();
@@ -147,12 +140,8 @@ async fn what_somebody_else_writes_and_deletes_is_found() {
     let topic = NewTopic::new("t").partitions(1);
     client.admin().create_topic(topic).await.unwrap();
     let verdict = outcome.check(&seeds).await.unwrap();
-    let lost = verdict
-        .checks
-        .iter()
-        .find(|check| check.id == "H3")
-        .unwrap();
-    assert!(lost.found >= 200, "{verdict}");
+    let lost = verdict.checks.iter().find(|check| check.id == "H3");
+    assert!(lost.unwrap().found >= 200, "{verdict}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -95,7 +95,7 @@ async fn read(
         }
         if is_done && place.position() < end {
             // The last offsets have no records.
-            let op = place.poll(target.number, Purpose::Final, end);
+            let op = place.poll(target.number, Purpose::Final, end, Vec::new());
             recorder.record(process.clone(), recorder.now(), Kind::Ok, op);
         }
         if target.kind != TopicKind::Table {
@@ -169,10 +169,8 @@ async fn offset(client: &Client, target: &Target, spec: OffsetSpec) -> Result<u6
                 sleep(PAUSE).await;
             }
             Err(source) => {
-                return Err(WorkloadError::Ends {
-                    partition: target.name(),
-                    source,
-                });
+                let partition = target.name();
+                return Err(WorkloadError::Ends { partition, source });
             }
         }
     }

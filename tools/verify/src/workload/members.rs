@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::monitor::MemberState;
 use super::readers::{Place, poll_of};
-use super::{GroupPlan, Plan, Shared, Target, WorkloadError};
+use super::{GroupPlan, Plan, Shared, Target, WorkloadError, connect};
 use crate::event::{Kind, Moment, Op, Ownership, Purpose};
 use crate::recorder::Recorder;
 
@@ -124,10 +124,8 @@ impl Team {
                 copy: copy.map(Arc::from),
             })
         };
-        let readers = plan
-            .group
-            .iter()
-            .filter_map(|group| team(group, &plan.topic, None));
+        let readers = plan.group.iter();
+        let readers = readers.filter_map(|group| team(group, &plan.topic, None));
         let copiers = plan.copy.iter();
         let copiers = copiers.filter_map(|p| team(&p.group, &p.source, Some(&p.copy)));
         readers.chain(copiers).collect()
@@ -263,11 +261,7 @@ impl Member {
         seeds: &[String],
         turn: &mut usize,
     ) -> Result<End, MemberError> {
-        let client = Client::builder()
-            .seeds(seeds.to_vec())
-            .client_name(&self.process)
-            .connect()
-            .await?;
+        let client = connect(seeds, &self.process).await?;
         let mut copier = match &self.team.copy {
             Some(topic) => Some(self.copier(&client, topic).await?),
             None => None,
@@ -386,15 +380,13 @@ impl Member {
             owned.handled = Some(batch.clone());
             op
         };
-        let recorder = &self.shared.recorder;
-        recorder.record(self.process.as_str(), at, Kind::Ok, op);
+        self.record(at, Kind::Ok, op);
         self.show(u64::from(batch.header().record_count));
         Ok(())
     }
 
     async fn commit(&self, consumer: &Consumer, batch: &ReadBatch) {
-        let recorder = &self.shared.recorder;
-        let invoke = recorder.now();
+        let invoke = self.shared.recorder.now();
         let kind = match timeout(COMMIT_WITHIN, consumer.commit(batch)).await {
             Ok(Ok(())) => Kind::Ok,
             _ => Kind::Info,
@@ -404,7 +396,7 @@ impl Member {
             group: self.team.group.name.clone(),
             offset: batch.next_offset().get(),
         };
-        recorder.record(self.process.as_str(), invoke, kind, op);
+        self.record(invoke, kind, op);
     }
 
     /// Takes note of new partitions, and of those that are gone.
@@ -454,8 +446,11 @@ impl Member {
             group: self.team.group.name.clone(),
             change,
         };
-        let recorder = &self.shared.recorder;
-        recorder.record(self.process.as_str(), invoke, Kind::Ok, op);
+        self.record(invoke, Kind::Ok, op);
+    }
+
+    fn record(&self, invoke: Moment, kind: Kind, op: Op) {
+        self.shared.recorder.record(&self.process, invoke, kind, op);
     }
 
     /// Updates the state that monitors see.

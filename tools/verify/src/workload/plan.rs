@@ -127,46 +127,23 @@ impl Plan {
 
     /// All topics, in the order in which the history numbers their partitions.
     pub(super) fn topics(&self) -> Vec<Topic> {
-        let groups = self.group.iter().map(|group| group.name.clone());
-        let stream = Topic {
-            name: self.topic.clone(),
-            partitions: self.partitions,
-            kind: TopicKind::Stream,
-            source: None,
-            groups: groups.collect(),
-        };
-        let table = self.table.iter().map(|table| Topic {
-            name: table.topic.clone(),
-            partitions: table.partitions,
-            kind: TopicKind::Table,
-            source: None,
-            groups: Vec::new(),
-        });
-        let copy = self.copy.iter().flat_map(|plan| {
-            let source = Topic {
-                name: plan.source.clone(),
-                partitions: plan.partitions,
-                kind: TopicKind::Stream,
-                source: None,
-                groups: vec![plan.group.name.clone()],
-            };
-            let copy = Topic {
-                name: plan.copy.clone(),
-                partitions: plan.partitions,
-                kind: TopicKind::Copy,
-                source: Some(plan.source.clone()),
-                groups: Vec::new(),
-            };
-            [source, copy]
-        });
-        let accounts = self.accounts.iter().map(|plan| Topic {
-            name: plan.topic.clone(),
-            partitions: plan.partitions,
-            kind: TopicKind::Accounts,
-            source: None,
-            groups: Vec::new(),
-        });
-        let others = table.chain(copy).chain(accounts);
-        std::iter::once(stream).chain(others).collect()
+        let mut stream = Topic::new(&self.topic, self.partitions, TopicKind::Stream);
+        stream.groups = self.group.iter().map(|group| group.name.clone()).collect();
+        let mut topics = vec![stream];
+        if let Some(plan) = &self.table {
+            topics.push(Topic::new(&plan.topic, plan.partitions, TopicKind::Table));
+        }
+        if let Some(plan) = &self.copy {
+            let mut source = Topic::new(&plan.source, plan.partitions, TopicKind::Stream);
+            source.groups.push(plan.group.name.clone());
+            let mut copy = Topic::new(&plan.copy, plan.partitions, TopicKind::Copy);
+            copy.source = Some(plan.source.clone());
+            topics.extend([source, copy]);
+        }
+        if let Some(plan) = &self.accounts {
+            let accounts = Topic::new(&plan.topic, plan.partitions, TopicKind::Accounts);
+            topics.push(accounts);
+        }
+        topics
     }
 }

@@ -44,10 +44,7 @@ pub(super) fn start(tasks: &mut JoinSet<()>, shared: &Arc<Shared>, client: &Clie
 
 async fn run(shared: Arc<Shared>, client: Client, targets: Vec<Target>) {
     let unanswered = Arc::new(Semaphore::new(UNANSWERED_MAX));
-    let ends: Vec<_> = targets
-        .iter()
-        .map(|_| Arc::new(AtomicU64::new(0)))
-        .collect();
+    let ends: Vec<Arc<AtomicU64>> = targets.iter().map(|_| Arc::default()).collect();
     // Aborted with this task.
     let mut probes = JoinSet::new();
     for round in 0u64.. {
@@ -166,15 +163,8 @@ impl Probe {
 
     /// A poll without records.
     fn empty(&self, from: u64, high_watermark: u64) -> Op {
-        Op::Poll {
-            partition: self.target.number,
-            purpose: Purpose::Tail,
-            position: from,
-            next: from,
-            seek: true,
-            high_watermark: Some(high_watermark),
-            leader_epoch: None,
-            records: Vec::new(),
-        }
+        let poll = Op::poll(self.target.number, Purpose::Tail, from..from, Vec::new());
+        poll.with_seek(true)
+            .with_response(Some(high_watermark), None)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use highwater_client::{Acks, Client, Offset, PendingAck, Producer, ProducerRecord, SendError};
+use highwater_client::{Acks, Client, Offset, Producer, ProducerRecord, SendError};
 use tokio::task::JoinSet;
 
 use super::{Shared, Target};
@@ -103,7 +103,7 @@ impl Lane {
                 }
                 let Some(value) = self.value() else { break };
                 let invoke = self.shared.recorder.now();
-                match self.send(value).await {
+                match self.producer.enqueue(self.record_of(value)).await {
                     Ok(pending) => waiting.push_back((value, invoke, pending)),
                     Err(error) => self.failed(value, invoke, &error).await,
                 }
@@ -131,10 +131,7 @@ impl Lane {
             return value.encode(plan.value_bytes);
         }
         let place = value.number() % plan.texts.len() as u64;
-        let text = usize::try_from(place)
-            .ok()
-            .and_then(|at| plan.texts.get(at));
-        value.encode_text(text.map_or(&[], Vec::as_slice))
+        value.encode_text(&plan.texts[place as usize])
     }
 
     /// The row that a value changes, in a table. Some keys change all the time, others rarely.
@@ -170,10 +167,6 @@ impl Lane {
             }
         };
         record.partition(self.target.id)
-    }
-
-    async fn send(&self, value: ValueId) -> Result<PendingAck, SendError> {
-        self.producer.enqueue(self.record_of(value)).await
     }
 
     fn acked(&mut self, value: ValueId, invoke: Moment, offset: Option<u64>) {

@@ -50,9 +50,7 @@ pub(super) async fn follow(shared: Arc<Shared>, client: Client, targets: Vec<Tar
                 };
                 read.fetch_add(records, Ordering::Relaxed);
                 match poll_of(first + partition, &batch, place, Purpose::Follow) {
-                    Ok(op) => shared
-                        .recorder
-                        .record(process.clone(), invoke, Kind::Ok, op),
+                    Ok(op) => shared.recorder.record(&process, invoke, Kind::Ok, op),
                     Err(error) => note_error(&shared, &process, first, invoke, &error),
                 }
             }
@@ -87,24 +85,16 @@ impl Place {
     }
 
     /// The event of a poll that ended at `next`; advances the position.
-    pub(super) fn poll(&mut self, partition: u32, purpose: Purpose, next: u64) -> Op {
-        let Self { position, seek } = std::mem::replace(
-            self,
-            Self {
-                position: next,
-                seek: false,
-            },
-        );
-        Op::Poll {
-            partition,
-            purpose,
-            position,
-            next,
-            seek,
-            high_watermark: None,
-            leader_epoch: None,
-            records: Vec::new(),
-        }
+    pub(super) fn poll(
+        &mut self,
+        partition: u32,
+        purpose: Purpose,
+        next: u64,
+        records: Vec<(u64, Seen)>,
+    ) -> Op {
+        let Self { position, seek } = *self;
+        (self.position, self.seek) = (next, false);
+        Op::poll(partition, purpose, position..next, records).with_seek(seek)
     }
 }
 
@@ -133,19 +123,9 @@ pub(super) fn poll_of(
         let record = record?;
         found.push((record.offset.get(), seen(&record)));
     }
-    let mut op = place.poll(partition, purpose, batch.next_offset().get());
-    if let Op::Poll {
-        high_watermark,
-        leader_epoch,
-        records,
-        ..
-    } = &mut op
-    {
-        *high_watermark = Some(batch.high_watermark().get());
-        *leader_epoch = batch.header().leader_epoch.map(LeaderEpoch::get);
-        *records = found;
-    }
-    Ok(op)
+    let op = place.poll(partition, purpose, batch.next_offset().get(), found);
+    let epoch = batch.header().leader_epoch.map(LeaderEpoch::get);
+    Ok(op.with_response(Some(batch.high_watermark().get()), epoch))
 }
 
 /// Records an error of a reader. An offset out of range is a response: the position was in the log
@@ -164,16 +144,7 @@ fn note_error(shared: &Shared, process: &str, first: u32, invoke: Moment, error:
         }
         _ => (Kind::Info, first, 0, 0),
     };
-    let op = Op::Poll {
-        partition,
-        purpose: Purpose::Follow,
-        position,
-        next,
-        seek: true,
-        high_watermark: None,
-        leader_epoch: None,
-        records: Vec::new(),
-    };
+    let op = Op::poll(partition, Purpose::Follow, position..next, Vec::new()).with_seek(true);
     shared.recorder.record(process, invoke, kind, op);
 }
 

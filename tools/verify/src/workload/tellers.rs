@@ -67,11 +67,8 @@ impl Teller {
     /// Starts a producer. The transaction that an earlier one has left open is aborted.
     async fn start(&self) -> Result<TransactionalProducer, TransactionError> {
         let id = format!("{}-{}", self.accounts[0].topic, self.process);
-        self.client
-            .transactional(id)
-            .timeout(TRANSACTION)
-            .build()
-            .await
+        let builder = self.client.transactional(id).timeout(TRANSACTION);
+        builder.build().await
     }
 
     async fn work(&mut self) -> Result<(), TransactionError> {

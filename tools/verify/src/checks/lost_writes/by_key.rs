@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::event::{AckLevel, Moment};
-use crate::finding::{Finding, Findings};
-use crate::history::{FinalRead, History, PartitionHistory};
+use crate::finding::{Findings, Scope};
+use crate::history::FinalRead;
 use crate::value::ValueId;
 
 /// A record that is committed, as somebody has learned.
@@ -22,21 +22,14 @@ struct Known {
     value: ValueId,
 }
 
-pub(super) fn run(
-    history: &History,
-    number: u32,
-    partition: &PartitionHistory,
-    findings: &mut Findings,
-) {
-    let acked_stay = history.header.rules.acks == AckLevel::All;
-    let acked = partition.writes.iter();
-    let acked = acked.filter(|write| acked_stay && write.is_acked());
-    let acked = acked.filter_map(|write| {
-        Some(Known {
-            since: write.complete,
-            offset: write.offset?,
-            value: write.value,
-        })
+pub(super) fn run(scope: Scope<'_>, findings: &mut Findings) {
+    let partition = scope.partition;
+    let acked_stay = scope.history.header.rules.acks == AckLevel::All;
+    let acked = partition.acked_offsets().filter(|_| acked_stay);
+    let acked = acked.map(|(offset, write)| Known {
+        since: write.complete,
+        offset,
+        value: write.value,
     });
     let read = partition.sightings.iter().filter_map(|(offset, seen)| {
         Some(Known {
@@ -61,18 +54,18 @@ pub(super) fn run(
                 }
             }
         }
-        judge(history, number, partition, read, &newest, findings);
+        judge(scope, read, &newest, findings);
     }
 }
 
 fn judge(
-    history: &History,
-    number: u32,
-    partition: &PartitionHistory,
+    scope: Scope<'_>,
     read: &FinalRead,
     newest: &BTreeMap<u32, Known>,
     findings: &mut Findings,
 ) {
+    let (history, partition) = (scope.history, scope.partition);
+
     let mut found: HashMap<u32, u64> = HashMap::new();
     for (offset, seen) in partition.seen_by(read) {
         if let Some(row) = seen.value.and_then(|value| partition.rows.get(&value)) {
@@ -93,19 +86,15 @@ fn judge(
             let reader = history.process(read.process);
             let newest_is = if is_deleted { "deletion" } else { "value" };
             let what = match found {
-                Some(found) if is_deleted => {
-                    format!("key {key} is back: {reader} found it at offset {found}")
-                }
                 Some(found) => {
-                    format!("key {key} is outdated: {reader} found it at offset {found}")
+                    let state = if is_deleted { "back" } else { "outdated" };
+                    format!("key {key} is {state}: {reader} found it at offset {found}")
                 }
                 None => format!("key {key} is missing for {reader}"),
             };
             let what = format!("{what}, at {}; this is its newest {newest_is}", read.invoke);
             let write = partition.writes.iter().find(|w| w.value == newest.value);
-            let mut finding = Finding::at(number, what)
-                .offset(newest.offset)
-                .value(newest.value);
+            let mut finding = scope.record(what, newest.offset, Some(newest.value));
             if let Some(write) = write {
                 finding = finding.write(write);
             }

@@ -48,15 +48,9 @@ impl Member {
         topic: &Arc<str>,
     ) -> Result<Copier, TransactionError> {
         let id = format!("{}-{}", self.team.group.name, self.number);
-        let producer = client
-            .transactional(id)
-            .timeout(TRANSACTION)
-            .build()
-            .await?;
-        Ok(Copier {
-            producer,
-            topic: Arc::clone(topic),
-        })
+        let builder = client.transactional(id).timeout(TRANSACTION);
+        let (producer, topic) = (builder.build().await?, Arc::clone(topic));
+        Ok(Copier { producer, topic })
     }
 
     /// Copies records in a transaction, from this batch on. Returns how the life of the member ends,
