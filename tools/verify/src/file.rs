@@ -66,6 +66,15 @@ pub enum FileError {
     },
 }
 
+/// Turns the error of a file operation into a [`FileError`].
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
+    move |source| FileError::Io {
+        action,
+        path: path.to_owned(),
+        source,
+    }
+}
+
 /// Writes a history.
 #[derive(Debug)]
 pub struct HistoryWriter {
@@ -79,11 +88,7 @@ impl HistoryWriter {
     /// # Errors
     /// [`FileError::Io`].
     pub fn create(path: &Path, header: &Header) -> Result<Self, FileError> {
-        let file = File::create(path).map_err(|source| FileError::Io {
-            action: "create",
-            path: path.to_owned(),
-            source,
-        })?;
+        let file = File::create(path).map_err(failed("create", path))?;
         let mut writer = Self {
             path: path.to_owned(),
             file: BufWriter::with_capacity(1 << 18, file),
@@ -105,22 +110,14 @@ impl HistoryWriter {
     /// # Errors
     /// [`FileError::Io`].
     pub fn flush(&mut self) -> Result<(), FileError> {
-        self.file.flush().map_err(|source| FileError::Io {
-            action: "write",
-            path: self.path.clone(),
-            source,
-        })
+        self.file.flush().map_err(failed("write", &self.path))
     }
 
     fn line(&mut self, value: &impl serde::Serialize) -> Result<(), FileError> {
         let written = serde_json::to_writer(&mut self.file, value)
             .map_err(io::Error::from)
             .and_then(|()| self.file.write_all(b"\n"));
-        written.map_err(|source| FileError::Io {
-            action: "write",
-            path: self.path.clone(),
-            source,
-        })
+        written.map_err(failed("write", &self.path))
     }
 }
 
@@ -140,20 +137,15 @@ fn read_header(line: &[u8]) -> serde_json::Result<Header> {
 /// # Errors
 /// [`FileError`] when the file cannot be read or is not a history.
 pub fn read_history(path: &Path) -> Result<History, FileError> {
-    let io = |action| {
-        move |source| FileError::Io {
-            action,
-            path: path.to_owned(),
-            source,
-        }
-    };
-    let mut file = BufReader::with_capacity(1 << 18, File::open(path).map_err(io("open"))?);
+    let file = File::open(path).map_err(failed("open", path))?;
+    let mut file = BufReader::with_capacity(1 << 18, file);
     let mut history: Option<History> = None;
     let mut text = Vec::new();
     for line in 1.. {
         text.clear();
         let mut bounded = (&mut file).take(LINE_BYTES_MAX);
-        let read = bounded.read_until(b'\n', &mut text).map_err(io("read"))?;
+        let read = bounded.read_until(b'\n', &mut text);
+        let read = read.map_err(failed("read", path))?;
         if read as u64 == LINE_BYTES_MAX {
             let path = path.to_owned();
             return Err(FileError::LongLine { path, line });
@@ -167,13 +159,14 @@ pub fn read_history(path: &Path) -> Result<History, FileError> {
             line,
             source,
         };
+        let invalid = |source| FileError::Event {
+            path: path.to_owned(),
+            line,
+            source,
+        };
         if let Some(history) = &mut history {
             let event: Event = serde_json::from_slice(&text).map_err(wrong)?;
-            history.add(event).map_err(|source| FileError::Event {
-                path: path.to_owned(),
-                line,
-                source,
-            })?;
+            history.add(event).map_err(invalid)?;
         } else {
             let header: Header = read_header(&text).map_err(wrong)?;
             if header.history != Header::VERSION {
@@ -182,12 +175,7 @@ pub fn read_history(path: &Path) -> Result<History, FileError> {
                     found: header.history,
                 });
             }
-            let new = History::new(header).map_err(|source| FileError::Event {
-                path: path.to_owned(),
-                line,
-                source,
-            })?;
-            history = Some(new);
+            history = Some(History::new(header).map_err(invalid)?);
         }
     }
     history.ok_or_else(|| FileError::Line {

@@ -67,6 +67,13 @@ pub struct Fault {
     pub kind: Kind,
 }
 
+impl Fault {
+    /// Whether this installed a fault, and succeeded.
+    pub(crate) fn took_effect(&self) -> bool {
+        self.phase == Phase::Installed && self.kind == Kind::Ok
+    }
+}
+
 /// A transaction that ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionEnd {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::event::{Kind, Moment, Phase};
+use crate::event::{Moment, Phase};
 use crate::history::History;
 use crate::verdict::ms;
 
@@ -33,12 +33,8 @@ impl Pause {
 /// The pauses of each partition. Time without records in flight does not count.
 fn pauses(history: &History) -> Vec<Vec<Pause>> {
     let of = |partition: &crate::history::PartitionHistory| {
-        let mut acked: Vec<_> = partition
-            .writes
-            .iter()
-            .filter(|write| write.is_acked())
-            .map(|write| (write.complete, write.invoke))
-            .collect();
+        let acked = partition.writes.iter().filter(|write| write.is_acked());
+        let mut acked: Vec<_> = acked.map(|write| (write.complete, write.invoke)).collect();
         acked.sort_unstable();
         let mut before: Option<Moment> = None;
         let mut found = Vec::with_capacity(acked.len());
@@ -55,8 +51,16 @@ fn pauses(history: &History) -> Vec<Vec<Pause>> {
 
 impl Pauses {
     pub(crate) fn of(history: &History) -> Self {
-        let longest = |pauses: Vec<Pause>| pauses.into_iter().map(Pause::ms).fold(0.0, f64::max);
-        let by_partition_ms: Vec<f64> = pauses(history).into_iter().map(longest).collect();
+        Self::among(&pauses(history), &|_| true)
+    }
+
+    /// Takes only the pauses that count.
+    fn among(pauses: &[Vec<Pause>], counts: &dyn Fn(&Pause) -> bool) -> Self {
+        let longest = |pauses: &Vec<Pause>| {
+            let counted = pauses.iter().filter(|pause| counts(pause));
+            counted.map(|pause| pause.ms()).fold(0.0, f64::max)
+        };
+        let by_partition_ms: Vec<f64> = pauses.iter().map(longest).collect();
         let mut sorted = by_partition_ms.clone();
         sorted.sort_by(f64::total_cmp);
         Self {
@@ -91,7 +95,7 @@ impl FaultWindow {
         let pauses = pauses(history);
         let mut windows = Vec::new();
         for (at, fault) in history.faults.iter().enumerate() {
-            if fault.phase != Phase::Installed || fault.kind != Kind::Ok {
+            if !fault.took_effect() {
                 continue;
             }
             let healed = history.faults[at..].iter().find(|later| {
@@ -101,22 +105,16 @@ impl FaultWindow {
             });
             let to = healed.map(|healed| healed.complete);
             let overlaps =
-                |pause: &&Pause| pause.to >= fault.invoke && to.is_none_or(|to| pause.from <= to);
-            let longest = |pauses: &Vec<Pause>| {
-                let inside = pauses.iter().filter(overlaps);
-                inside.map(|pause| pause.ms()).fold(0.0, f64::max)
-            };
-            let by_partition_ms: Vec<f64> = pauses.iter().map(longest).collect();
-            let mut sorted = by_partition_ms.clone();
-            sorted.sort_by(f64::total_cmp);
+                |pause: &Pause| pause.to >= fault.invoke && to.is_none_or(|to| pause.from <= to);
+            let longest = Pauses::among(&pauses, &overlaps);
             windows.push(Self {
                 fault: fault.fault.clone(),
                 target: fault.target.clone(),
                 from: fault.invoke,
                 to,
-                p50_ms: sorted.get(sorted.len() / 2).copied().unwrap_or_default(),
-                max_ms: sorted.last().copied().unwrap_or_default(),
-                by_partition_ms,
+                p50_ms: longest.p50_ms,
+                max_ms: longest.max_ms,
+                by_partition_ms: longest.by_partition_ms,
             });
         }
         windows

@@ -1,13 +1,12 @@
 //! The verdict on a history.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::checks::{CHECKS, longest_stale_fetch};
-use crate::event::{AckLevel, Kind, Ownership, Phase, TopicKind};
+use crate::checks::{CHECKS, Check, longest_stale_fetch};
+use crate::event::{AckLevel, Kind, Ownership, TopicKind};
 use crate::finding::{Finding, Findings, findings_of};
 use crate::history::{History, PartitionHistory};
 use crate::unavailability::{FaultWindow, Pauses};
@@ -37,6 +36,23 @@ pub struct CheckResult {
     pub found: u64,
     /// The first violations.
     pub findings: Vec<Finding>,
+}
+
+impl CheckResult {
+    fn of(check: &Check, history: &History) -> Self {
+        let excused = (check.excused)(history);
+        let findings = match excused {
+            Some(_) => Findings::default(),
+            None => findings_of(check, history),
+        };
+        Self {
+            id: check.id,
+            name: check.name,
+            excused,
+            found: findings.total,
+            findings: findings.kept,
+        }
+    }
 }
 
 /// The verdict on a history.
@@ -88,24 +104,8 @@ impl Verdict {
     /// Judges a history.
     #[must_use]
     pub fn of(history: &History) -> Self {
-        let checks: Vec<CheckResult> = CHECKS
-            .iter()
-            .map(|check| {
-                let excused = (check.excused)(history);
-                let findings = match excused {
-                    Some(_) => Findings::default(),
-                    None => findings_of(check, history),
-                };
-                CheckResult {
-                    id: check.id,
-                    name: check.name,
-                    excused,
-                    found: findings.total,
-                    findings: findings.kept,
-                }
-            })
-            .collect();
-        let count = |kind| history.writes().filter(|write| write.kind == kind).count() as u64;
+        let checks = CHECKS.iter().map(|check| CheckResult::of(check, history));
+        let checks: Vec<CheckResult> = checks.collect();
         let partitions = history.partitions.iter();
         let insufficient = insufficient(history);
         let outcome = if checks.iter().any(|check| check.found > 0) {
@@ -115,17 +115,14 @@ impl Verdict {
         } else {
             Outcome::Insufficient
         };
-        let installed = |fault: &&crate::history::Fault| {
-            fault.phase == Phase::Installed && fault.kind == Kind::Ok
-        };
         Self {
             outcome,
             insufficient,
             checks,
             sent: history.writes().count() as u64,
-            acked: count(Kind::Ok),
-            in_doubt: count(Kind::Info),
-            refused: count(Kind::Fail),
+            acked: writes(history, Kind::Ok),
+            in_doubt: writes(history, Kind::Info),
+            refused: writes(history, Kind::Fail),
             read: partitions.clone().map(|p| p.sightings.len() as u64).sum(),
             probes: partitions.clone().map(|p| p.listed.len() as u64).sum(),
             reads_in_doubt: history.reads_in_doubt,
@@ -134,7 +131,7 @@ impl Verdict {
             transfers: transfers(history),
             copied: partitions.clone().map(copied).sum(),
             compacted: partitions.map(compacted).sum(),
-            faults: history.faults.iter().filter(installed).count() as u64,
+            faults: history.faults.iter().filter(|f| f.took_effect()).count() as u64,
             pauses: Pauses::of(history),
             fault_windows: FaultWindow::all_of(history),
             stale_fetch_ms_max: longest_stale_fetch(history).map(ms),
@@ -146,6 +143,18 @@ impl Verdict {
         let checks = self.checks.iter();
         checks.flat_map(|check| check.findings.iter().map(move |finding| (check, finding)))
     }
+
+    /// Asserts that the history is valid, for tests.
+    ///
+    /// # Panics
+    /// When the outcome is not [`Outcome::Valid`]; the message lists all findings.
+    pub fn expect_valid(&self) {
+        assert!(self.outcome == Outcome::Valid, "{self}");
+    }
+}
+
+fn writes(history: &History, kind: Kind) -> u64 {
+    history.writes().filter(|write| write.kind == kind).count() as u64
 }
 
 fn assigned(history: &History) -> u64 {
@@ -167,11 +176,9 @@ fn transfers(history: &History) -> u64 {
 }
 
 fn copied(partition: &PartitionHistory) -> u64 {
-    let is_copy = partition.kind == TopicKind::Copy;
-    if is_copy {
-        partition.sightings.len() as u64
-    } else {
-        0
+    match partition.kind {
+        TopicKind::Copy => partition.sightings.len() as u64,
+        _ => 0,
     }
 }
 
@@ -191,12 +198,8 @@ pub(crate) fn ms(duration: Duration) -> f64 {
 fn insufficient(history: &History) -> Vec<String> {
     let mut reasons = Vec::new();
     let rules = &history.header.rules;
-    let (mut sent, mut acked, mut in_doubt) = (0u64, 0u64, 0u64);
-    for write in history.writes() {
-        sent += 1;
-        acked += u64::from(write.kind == Kind::Ok);
-        in_doubt += u64::from(write.kind == Kind::Info);
-    }
+    let sent = history.writes().count() as u64;
+    let (acked, in_doubt) = (writes(history, Kind::Ok), writes(history, Kind::Info));
     let least = rules.acked_min.max(1);
     if acked < least {
         reasons.push(format!(
@@ -232,36 +235,19 @@ fn insufficient(history: &History) -> Vec<String> {
         reasons.push("no record was read".to_owned());
     }
     for group in history.groups() {
-        let mut of_group = history
-            .partitions
-            .iter()
-            .filter_map(|p| p.groups.get(group));
+        let partitions = history.partitions.iter();
+        let mut of_group = partitions.filter_map(|p| p.groups.get(group));
         if !of_group.any(|group| group.offsets.iter().any(|offset| offset.offset > 0)) {
             reasons.push(format!("group {group} committed nothing"));
         }
     }
-    let installed: BTreeSet<&str> = history
-        .faults
-        .iter()
-        .filter(|fault| fault.phase == Phase::Installed && fault.kind == Kind::Ok)
-        .map(|fault| fault.fault.as_str())
-        .collect();
     for wanted in &history.header.faults_wanted {
-        if !installed.contains(wanted.as_str()) {
+        let mut faults = history.faults.iter();
+        if !faults.any(|fault| fault.took_effect() && fault.fault == *wanted) {
             reasons.push(format!("the requested fault {wanted:?} never happened"));
         }
     }
     reasons
-}
-
-impl Verdict {
-    /// Asserts that the history is valid, for tests.
-    ///
-    /// # Panics
-    /// When the outcome is not [`Outcome::Valid`]; the message lists all findings.
-    pub fn expect_valid(&self) {
-        assert!(self.outcome == Outcome::Valid, "{self}");
-    }
 }
 
 impl fmt::Display for Verdict {

@@ -20,7 +20,6 @@ pub(super) const CHECK: Check = Check {
 fn run(history: &History, findings: &mut Findings) {
     for scope in Scope::all(history) {
         let partition = scope.partition;
-
         let mut found: HashMap<ValueId, (u64, &Sighting)> = HashMap::new();
         for (offset, seen) in partition.all_sightings() {
             let Some(value) = seen.value else { continue };

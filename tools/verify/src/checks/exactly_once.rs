@@ -54,7 +54,6 @@ fn source_of(history: &History, number: u32) -> Option<&PartitionHistory> {
 
 fn judge(scope: Scope<'_>, source: &PartitionHistory, findings: &mut Findings) {
     let partition = scope.partition;
-
     let Some(read) = partition.finals.last() else {
         return;
     };

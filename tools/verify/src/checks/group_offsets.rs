@@ -49,7 +49,6 @@ fn run(history: &History, findings: &mut Findings) {
         let members = history.members(group);
         for scope in Scope::all(history) {
             let partition = scope.partition;
-
             if let Some(in_partition) = partition.groups.get(group) {
                 let observed = observed(partition, in_partition, &members);
                 never_back(scope, group, &observed, findings);

@@ -18,7 +18,6 @@ pub(super) const CHECK: Check = Check {
 fn run(history: &History, findings: &mut Findings) {
     for scope in Scope::all(history) {
         let partition = scope.partition;
-
         for (offset, other) in &partition.conflicts {
             let first = &partition.sightings[offset];
             if first.value == other.value && other.value.is_some() {
@@ -41,10 +40,8 @@ fn run(history: &History, findings: &mut Findings) {
             if offset == next {
                 let what = "two records were acknowledged at one offset";
                 findings.add(|| {
-                    scope
-                        .sent(what, offset, first)
-                        .value(second.value)
-                        .write(second)
+                    let finding = scope.record(what, offset, Some(second.value));
+                    finding.write(first).write(second)
                 });
             }
         }

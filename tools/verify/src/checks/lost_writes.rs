@@ -27,7 +27,6 @@ fn run(history: &History, findings: &mut Findings) {
     let acked_stay = history.header.rules.acks == AckLevel::All;
     for scope in Scope::all(history) {
         let partition = scope.partition;
-
         if partition.kind == TopicKind::Table {
             by_key::run(scope, findings);
             continue;
@@ -60,7 +59,6 @@ fn online(scope: Scope<'_>, findings: &mut Findings) {
 
 fn acked_in_final(scope: Scope<'_>, read: &FinalRead, findings: &mut Findings) {
     let partition = scope.partition;
-
     let by_value = partition.offsets_by_value();
     for write in &partition.writes {
         if !write.is_acked() || write.complete >= read.invoke {
@@ -75,11 +73,9 @@ fn acked_in_final(scope: Scope<'_>, read: &FinalRead, findings: &mut Findings) {
         });
         if !is_there {
             let what = format!("acknowledged but {}", missing_in(scope.history, read));
-            findings.add(|| Finding {
-                offset,
-                ..Finding::at(scope.number, what)
-                    .value(write.value)
-                    .write(write)
+            findings.add(|| {
+                let finding = Finding::at(scope.number, what).value(write.value);
+                Finding { offset, ..finding }.write(write)
             });
         }
     }
@@ -87,7 +83,6 @@ fn acked_in_final(scope: Scope<'_>, read: &FinalRead, findings: &mut Findings) {
 
 fn read_in_final(scope: Scope<'_>, read: &FinalRead, findings: &mut Findings) {
     let partition = scope.partition;
-
     for (offset, seen) in partition.sightings.range(read.start..) {
         if seen.complete < read.invoke && !partition.has_read(read.process, *offset) {
             let what = format!("read before but {}", missing_in(scope.history, read));

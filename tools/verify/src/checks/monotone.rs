@@ -29,8 +29,8 @@ pub(super) const CHECK: Check = Check {
 fn run(history: &History, findings: &mut Findings) {
     let stale = Duration::from_millis(history.header.rules.stale_ms_max);
     for scope in Scope::all(history) {
-        let at = |bound| move |listed: &Listed| (listed.bound == bound).then_some(listed.offset);
-        let (start, end) = (at(Bound::Earliest), at(Bound::Latest));
+        let start = |l: &Listed| (l.bound == Bound::Earliest).then_some(l.offset);
+        let end = |l: &Listed| (l.bound == Bound::Latest).then_some(l.offset);
         let epoch = |listed: &Listed| listed.leader_epoch.map(u64::from);
         never_falls(scope, "the log start", &start, Duration::ZERO, findings);
         never_falls(scope, "the end", &end, stale, findings);
@@ -96,7 +96,6 @@ fn high_watermarks(scope: Scope<'_>, findings: &mut Findings) {
 
 fn epochs_by_offset(scope: Scope<'_>, findings: &mut Findings) {
     let (history, partition) = (scope.history, scope.partition);
-
     let mut highest: Option<(u32, u64)> = None;
     for (offset, seen) in &partition.sightings {
         let Some(epoch) = seen.leader_epoch else {

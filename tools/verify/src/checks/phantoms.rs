@@ -25,7 +25,6 @@ fn run(history: &History, findings: &mut Findings) {
     sent.sort_unstable_by_key(|(value, ..)| *value);
     for scope in Scope::all(history) {
         let partition = scope.partition;
-
         for (offset, hex, seen) in &partition.damaged {
             let what = format!("not a value of this workload; it starts with 0x{hex}");
             findings.add(|| scope.read(what, *offset, seen));

@@ -60,7 +60,6 @@ fn run(history: &History, findings: &mut Findings) {
     let allowed = Duration::from_millis(history.header.rules.stale_ms_max);
     for scope in Scope::all(history) {
         let partition = scope.partition;
-
         let acked = Acked::of(partition);
         for listed in &partition.listed {
             if listed.bound != Bound::Latest {

@@ -38,7 +38,6 @@ fn run(history: &History, findings: &mut Findings) {
     let (mut sum, mut last) = (0, None);
     for scope in Scope::all(history) {
         let (number, partition) = (scope.number, scope.partition);
-
         if partition.kind != TopicKind::Accounts {
             continue;
         }
@@ -80,7 +79,6 @@ fn run(history: &History, findings: &mut Findings) {
 /// Finds what readers that follow an account have passed without getting it.
 fn skipped(scope: Scope<'_>, read: &FinalRead, findings: &mut Findings) {
     let (history, partition) = (scope.history, scope.partition);
-
     let polls = partition.polls.iter();
     let polls = polls.filter(|poll| poll.purpose == Purpose::Follow);
     let last: BTreeMap<ProcessId, &Poll> = polls.map(|poll| (poll.process, poll)).collect();

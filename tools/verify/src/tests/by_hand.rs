@@ -90,7 +90,6 @@ fn what_nobody_sent_is_refused() {
     let stored = refused.clone().read(100, &[(0, "0:0"), (1, "0:1")]);
     assert_eq!(stored.found(), ["H4"]);
     refused.read(100, &[(0, "0:0")]).accepted();
-
     let strayed = story
         .event("producer", (10, 20), Kind::Info, send(1, "5:5", None, None))
         .read(100, &[(0, "0:0"), (1, "5:5")]);
@@ -203,12 +202,7 @@ fn high_watermarks_and_epochs_of_records_do_not_go_back() {
     assert_eq!(story((2, 2), (2, 1)).found(), ["H14"]);
     let again = poll(0, Purpose::Follow, 0..1, &[(0, "0:0")]).with_seek(true);
     let changed = story((2, 1), (2, 1)).polled((40, 41), 2, &[]);
-    let changed = changed.event(
-        "other",
-        (50, 51),
-        Kind::Ok,
-        again.with_response(None, Some(7)),
-    );
+    let changed = changed.ok("other", (50, 51), again.with_response(None, Some(7)));
     assert_eq!(changed.found(), ["H14"], "a record keeps its epoch");
 }
 
@@ -235,17 +229,17 @@ fn a_cluster_that_does_not_heal_is_refused() {
     let described = |at, isr: &[u32], story: Story| {
         (0..2).fold(story, |story, partition| {
             let op = describe(partition, Some(1), &[1, 2], isr);
-            story.event("admin", (at, at), Kind::Ok, op)
+            story.ok("admin", (at, at), op)
         })
     };
     let second = |story: Story| {
         let send = send(1, "7:0", None, Some(0));
         let poll = poll(1, Purpose::Follow, 0..1, &[(0, "7:0")]);
         story
-            .event("producer", (31, 40), Kind::Ok, send)
-            .event("other", (41, 42), Kind::Ok, poll)
+            .ok("producer", (31, 40), send)
+            .ok("other", (41, 42), poll)
     };
-    let begin = || Story::new().event("faults", (30, 30), Kind::Ok, Op::Settle);
+    let begin = || Story::new().ok("faults", (30, 30), Op::Settle);
     let unread = || second(begin()).acked((31, 40), "0:0", 0);
     let healed = || unread().polled((41, 42), 0, &[(0, "0:0")]);
     assert_eq!(described(50, &[2, 1], healed()).found(), [""; 0]);

@@ -2,7 +2,7 @@
 
 use super::groups::{self, RECORDS};
 use super::story::{Story, final_read, poll};
-use crate::event::{Kind, Ownership, Purpose, Topic, TopicKind};
+use crate::event::{Ownership, Purpose, Topic, TopicKind};
 
 /// An application has committed this offset of the source, and the copy has these records.
 fn copied(committed: u64, found: &[(u64, &str)]) -> Story {
@@ -18,8 +18,8 @@ fn copied(committed: u64, found: &[(u64, &str)]) -> Story {
         .got("a", 12, 0, 4)
         .found_committed(20, Some(committed))
         .read(100, &RECORDS)
-        .event("copies", (110, 111), Kind::Ok, poll)
-        .event("copies", (110, 112), Kind::Ok, final_read(1, 0, end))
+        .ok("copies", (110, 111), poll)
+        .ok("copies", (110, 112), final_read(1, 0, end))
 }
 
 #[test]

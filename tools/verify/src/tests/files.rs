@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::model;
 use super::story::{Story, describe};
 use crate::Outcome;
-use crate::event::{Bound, Kind, Phase};
+use crate::event::{Bound, Phase};
 use crate::file::{FileError, HistoryWriter, read_history};
 use crate::{History, Verdict};
 
@@ -31,12 +31,7 @@ fn story() -> Story {
         .polled((21, 22), 0, &[(0, "0:0")])
         .told(1, 3)
         .listed((23, 24), Bound::Latest, 1, 3)
-        .event(
-            "admin",
-            (25, 26),
-            Kind::Ok,
-            describe(1, None, &[1, 2], &[2]),
-        )
+        .ok("admin", (25, 26), describe(1, None, &[1, 2], &[2]))
         .read(100, &[(0, "0:0")])
 }
 

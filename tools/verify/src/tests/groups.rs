@@ -23,14 +23,14 @@ impl Story {
             group: "g".to_owned(),
             change,
         };
-        self.event(member, (at, at), Kind::Ok, op)
+        self.ok(member, (at, at), op)
     }
 
     /// A member gets the records between two offsets, the first ones since it owns the partition.
     pub(crate) fn got(self, member: &str, at: u64, from: usize, to: usize) -> Self {
         let offsets = from as u64..to as u64;
         let op = poll(0, Purpose::Member, offsets, &RECORDS[from..to]);
-        self.event(member, (at, at), Kind::Ok, op.with_seek(true))
+        self.ok(member, (at, at), op.with_seek(true))
     }
 
     fn committed(self, member: &str, at: u64, kind: Kind, offset: u64) -> Self {
@@ -48,7 +48,7 @@ impl Story {
             group: "g".to_owned(),
             offset,
         };
-        self.event("offsets", (at, at + 1), Kind::Ok, op)
+        self.ok("offsets", (at, at + 1), op)
     }
 }
 
@@ -152,16 +152,10 @@ fn a_group_that_does_not_recover_is_refused() {
     let story = |committed| {
         let mut story = story();
         story.header.topics[0].partitions = 1;
-
         story
-            .event("faults", (30, 30), Kind::Ok, Op::Settle)
+            .ok("faults", (30, 30), Op::Settle)
             .acked((31, 32), "0:4", 4)
-            .event(
-                "admin",
-                (33, 34),
-                Kind::Ok,
-                describe(0, Some(1), &[1], &[1]),
-            )
+            .ok("admin", (33, 34), describe(0, Some(1), &[1], &[1]))
             .polled((35, 36), 4, &[(4, "0:4")])
             .owner("a", 37, Ownership::Assigned)
             .got("a", 38, 0, 4)

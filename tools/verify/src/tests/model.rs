@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::story::{Story, final_read};
-use crate::event::{Bound, Kind, Op, Purpose};
+use crate::event::{Bound, Op, Purpose};
 use crate::{Seen, ValueId};
 
 /// Who sends.
@@ -102,7 +102,7 @@ impl Model {
     /// Notes an operation that begins now, and succeeds.
     fn note(&mut self, process: &str, op: Op) {
         let times = (self.now, self.now + 1);
-        self.tell(|story| story.event(process, times, Kind::Ok, op));
+        self.tell(|story| story.ok(process, times, op));
     }
 
     fn settle(&mut self, settled: OnItsWay, acked: bool) {

@@ -89,6 +89,11 @@ impl Story {
         self
     }
 
+    /// An operation that succeeds.
+    pub(crate) fn ok(self, process: &str, times: (u64, u64), op: Op) -> Self {
+        self.event(process, times, Kind::Ok, op)
+    }
+
     pub(crate) fn sent(self, times: (u64, u64), kind: Kind, text: &str, at: Option<u64>) -> Self {
         self.event("producer", times, kind, send(0, text, None, at))
     }
@@ -112,7 +117,7 @@ impl Story {
     pub(crate) fn polled(self, times: (u64, u64), position: u64, found: &[(u64, &str)]) -> Self {
         let next = found.last().map_or(position, |(offset, _)| offset + 1);
         let op = poll(0, Purpose::Follow, position..next, found);
-        self.event("reader", times, Kind::Ok, op)
+        self.ok("reader", times, op)
     }
 
     fn change_last_poll(mut self, change: impl FnOnce(Op) -> Op) -> Self {
@@ -140,7 +145,7 @@ impl Story {
             offset: Some(offset),
             leader_epoch: Some(epoch),
         };
-        self.event("probe", times, Kind::Ok, op)
+        self.ok("probe", times, op)
     }
 
     /// Partition 0 is read as a whole, from its first record on; partition 1 is empty.
@@ -154,22 +159,21 @@ impl Story {
     pub(crate) fn read_between(self, at: u64, (start, end): (u64, u64), found: &Found<'_>) -> Self {
         let op = poll(0, Purpose::Final, start..end, found);
         let process = format!("final-{at}");
-        self.event(&process, (at, at + 1), Kind::Ok, op)
-            .event(&process, (at, at + 2), Kind::Ok, final_read(0, start, end))
-            .event(&process, (at, at + 2), Kind::Ok, final_read(1, 0, 0))
-            .event("workload", (at + 3, at + 3), Kind::Ok, Op::End)
+        self.ok(&process, (at, at + 1), op)
+            .ok(&process, (at, at + 2), final_read(0, start, end))
+            .ok(&process, (at, at + 2), final_read(1, 0, 0))
+            .ok("workload", (at + 3, at + 3), Op::End)
     }
 
     /// The ends of the final reads of partition 0.
     pub(crate) fn final_ends(&mut self) -> impl Iterator<Item = &mut u64> {
-        self.events
-            .iter_mut()
-            .filter_map(|event| match &mut event.op {
-                Op::FinalRead {
-                    partition: 0, end, ..
-                } => Some(end),
-                _ => None,
-            })
+        let events = self.events.iter_mut();
+        events.filter_map(|event| match &mut event.op {
+            Op::FinalRead {
+                partition: 0, end, ..
+            } => Some(end),
+            _ => None,
+        })
     }
 
     pub(crate) fn fault(self, at: u64, fault: &str, phase: Phase) -> Self {
@@ -178,7 +182,7 @@ impl Story {
             target: "broker 1".to_owned(),
             phase,
         };
-        self.event("faults", (at, at), Kind::Ok, op)
+        self.ok("faults", (at, at), op)
     }
 
     pub(crate) fn verdict(&self) -> Verdict {

@@ -15,7 +15,7 @@ impl Story {
     fn row(self, offset: u64, key: u32, deleted: bool) -> Self {
         let (text, row) = (format!("0:{offset}"), Row { key, deleted });
         let op = send(0, &text, Some(row), Some(offset));
-        self.event("producer", (10 * offset, 10 * offset + 5), Kind::Ok, op)
+        self.ok("producer", (10 * offset, 10 * offset + 5), op)
     }
 
     fn set(self, offset: u64, key: u32) -> Self {

@@ -20,12 +20,7 @@ fn transfer(kind: Kind, first: &[(u64, &str)], second: &[(u64, &str)]) -> Story 
         .read(100, &[(0, "0:0")]);
     for (partition, found) in [(2, first), (3, second)] {
         story = polled(story, partition, Purpose::Final, 110, found);
-        story = story.event(
-            "auditor",
-            (110, 112),
-            Kind::Ok,
-            final_read(partition, 0, END),
-        );
+        story = story.ok("auditor", (110, 112), final_read(partition, 0, END));
     }
     story
 }
@@ -36,7 +31,7 @@ fn polled(story: Story, partition: u32, purpose: Purpose, at: u64, found: &[(u64
         Purpose::Final => "auditor",
         _ => "reader",
     };
-    story.event(process, (at, at + 1), Kind::Ok, poll)
+    story.ok(process, (at, at + 1), poll)
 }
 
 #[test]

@@ -65,7 +65,6 @@ fn judge(
     findings: &mut Findings,
 ) {
     let (history, partition) = (scope.history, scope.partition);
-
     let mut found: HashMap<u32, u64> = HashMap::new();
     for (offset, seen) in partition.seen_by(read) {
         if let Some(row) = seen.value.and_then(|value| partition.rows.get(&value)) {
