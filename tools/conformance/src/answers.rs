@@ -22,6 +22,7 @@ use highwater_protocol::messages as m;
 use super::connection::{LOOK_EVERY, Theatre};
 use super::log::Refused;
 use super::responses::{self, Reply};
+use super::script::Script;
 use super::stage::{NUMBERS, REPORT, Stage, Topic};
 
 /// The APIs of these brokers: all that a client needs for writing and reading.
@@ -84,28 +85,58 @@ impl Reply {
     }
 }
 
-/// Responds as soon as `look` has a response, unless the broker is suspended.
-fn when(
-    theatre: &Arc<Theatre>,
+/// A request that a broker is answering.
+struct Call<'a> {
+    theatre: &'a Arc<Theatre>,
+    stage: &'a mut Stage,
+    script: &'a mut dyn Script,
     node: NodeId,
-    mut look: impl FnMut(&mut Stage) -> Option<Vec<Bytes>> + Send + 'static,
-) -> Answer {
-    let theatre = Arc::clone(theatre);
-    Answer::Later(Box::pin(async move {
-        loop {
-            {
-                let mut play = theatre.play.lock();
-                let (stage, script) = &mut *play;
-                stage.advance(script.as_mut());
-                if stage.hung != Some(node)
-                    && let Some(response) = look(stage)
-                {
-                    return response;
-                }
+    reply: Reply,
+}
+
+impl Call<'_> {
+    /// Fails if the request cannot be read.
+    fn answer(&mut self, peer: &mut Peer, api: ApiKey, frame: Decoder) -> Result<Answer, Refused> {
+        let (node, reply) = (self.node, self.reply);
+        Ok(match api {
+            ApiKey::Hello => {
+                let request = reply.request(frame)?;
+                peer.greeted = true;
+                hello(self.stage, node, &request, reply)
             }
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
-    }))
+            ApiKey::Metadata => reply.ok(&metadata(self.stage, node, &reply.request(frame)?)),
+            ApiKey::DescribeConfigs => reply.ok(&describe_configs(reply.request(frame)?)),
+            ApiKey::InitProducerId => init_producer_id(self.stage, &reply.request(frame)?, reply),
+            ApiKey::ListOffsets => reply.ok(&self.list_offsets(&reply.request(frame)?)),
+            ApiKey::Produce => self.produce(reply.request(frame)?),
+            ApiKey::Fetch => self.fetch(reply.request(frame)?),
+            ApiKey::FindCoordinator => reply.ok(&self.find_coordinator(reply.request(frame)?)),
+            _ => self.coordinate(api, frame)?,
+        })
+    }
+
+    /// Responds as soon as `look` has a response, unless the broker is suspended.
+    fn when(
+        &self,
+        mut look: impl FnMut(&mut Stage) -> Option<Vec<Bytes>> + Send + 'static,
+    ) -> Answer {
+        let (theatre, node) = (Arc::clone(self.theatre), self.node);
+        Answer::Later(Box::pin(async move {
+            loop {
+                {
+                    let mut play = theatre.play.lock();
+                    let (stage, script) = &mut *play;
+                    stage.advance(script.as_mut());
+                    if stage.hung != Some(node)
+                        && let Some(response) = look(stage)
+                    {
+                        return response;
+                    }
+                }
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        }))
+    }
 }
 
 /// Answers one request.
@@ -149,38 +180,17 @@ pub(super) fn answer(theatre: &Arc<Theatre>, peer: &mut Peer, mut frame: Decoder
             Answer::Now(reply.error(&refused))
         };
     }
-    let node = peer.node;
-    let answered = match api {
-        ApiKey::Hello => reply.request(frame).map(|request| {
-            peer.greeted = true;
-            hello(stage, node, &request, reply)
-        }),
-        ApiKey::Metadata => reply
-            .request(frame)
-            .map(|r| reply.ok(&metadata(stage, node, &r))),
-        ApiKey::DescribeConfigs => reply.request(frame).map(|r| reply.ok(&describe_configs(r))),
-        ApiKey::InitProducerId => reply
-            .request(frame)
-            .map(|r: m::InitProducerIdRequest| init_producer_id(stage, &r, reply)),
-        ApiKey::ListOffsets => reply
-            .request(frame)
-            .map(|r| reply.ok(&fetch::list_offsets(stage, node, &r))),
-        ApiKey::Produce => reply
-            .request(frame)
-            .map(|r| produce::produce(stage, script.as_mut(), node, r, reply)),
-        ApiKey::Fetch => reply
-            .request(frame)
-            .map(|r| fetch::fetch(theatre, stage, node, r, reply)),
-        ApiKey::FindCoordinator => reply
-            .request(frame)
-            .map(|r| reply.ok(&coordinators::find(stage, node, r))),
-        _ => coordinators::answer(theatre, (stage, script.as_mut()), node, (api, frame), reply),
+    let mut call = Call {
+        theatre,
+        stage,
+        script: script.as_mut(),
+        node: peer.node,
+        reply,
     };
+    let answered = call.answer(peer, api, frame);
     answered.unwrap_or_else(|refused| {
-        let breach = format!(
-            "sent a {api} request that cannot be read: {}",
-            refused.message
-        );
+        let reason = &refused.message;
+        let breach = format!("sent a {api} request that cannot be read: {reason}");
         stage.journal.breach(breach);
         Answer::Now(reply.error(&refused))
     })
@@ -211,12 +221,8 @@ fn hello(stage: &mut Stage, node: NodeId, request: &m::HelloRequest, reply: Repl
         let refused = Refused::new(ErrorCode::WrongCluster, "this is another cluster");
         return Answer::Last(reply.error(&refused));
     }
-    reply.ok(&responses::hello(
-        stage.cluster_id,
-        node,
-        &APIS,
-        stage.frame_bytes_max,
-    ))
+    let response = responses::hello(stage.cluster_id, node, &APIS, stage.frame_bytes_max);
+    reply.ok(&response)
 }
 
 fn metadata(stage: &mut Stage, node: NodeId, request: &m::MetadataRequest) -> m::MetadataResponse {
@@ -273,31 +279,22 @@ fn led(
 ) -> Result<&Topic, Refused> {
     let topics = [&stage.numbers, &stage.report];
     let Some(topic) = topics.into_iter().find(|topic| topic.id == topic_id) else {
-        return Err(Refused::new(
-            ErrorCode::UnknownTopicId,
-            "no topic has this id",
-        ));
+        let message = "no topic has this id";
+        return Err(Refused::new(ErrorCode::UnknownTopicId, message));
     };
     if partition.get() != 0 {
         let code = ErrorCode::UnknownTopicOrPartition;
         return Err(Refused::new(code, "the topic has one partition"));
     }
     if topic.lead.leader != Some(node) {
-        return Err(Refused::new(
-            ErrorCode::NotLeader,
-            "another broker leads it",
-        ));
+        let message = "another broker leads it";
+        return Err(Refused::new(ErrorCode::NotLeader, message));
     }
     let current = topic.lead.epoch;
-    match epoch {
-        Some(epoch) if epoch < current => {
-            let message = format!("the leader epoch is {current}");
-            Err(Refused::new(ErrorCode::FencedLeaderEpoch, message))
-        }
-        Some(epoch) if epoch > current => {
-            let message = format!("the leader epoch is {current}");
-            Err(Refused::new(ErrorCode::UnknownLeaderEpoch, message))
-        }
-        _ => Ok(topic),
-    }
+    let code = match epoch {
+        Some(epoch) if epoch < current => ErrorCode::FencedLeaderEpoch,
+        Some(epoch) if epoch > current => ErrorCode::UnknownLeaderEpoch,
+        _ => return Ok(topic),
+    };
+    Err(Refused::new(code, format!("the leader epoch is {current}")))
 }

@@ -154,11 +154,7 @@ async fn serve(theatre: &Arc<Theatre>, node: NodeId, socket: TcpStream) {
     // Writes pending responses and reads the remaining requests of the client: otherwise a reset
     // would discard the responses.
     let _ = writing.join_next().await;
-    while read
-        .read_buf(&mut buffer)
-        .await
-        .is_ok_and(|bytes| bytes > 0)
-    {
+    while let Ok(1..) = read.read_buf(&mut buffer).await {
         buffer.clear();
     }
 }

@@ -17,7 +17,7 @@ use super::log::Refused;
 pub(super) const GROUP: &str = "readers";
 
 /// The client, as a member.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Member {
     id: String,
     epoch: GroupEpoch,
@@ -142,15 +142,8 @@ impl Group {
                 self.epoch = next(self.epoch);
                 self.member = Some(Member {
                     id: request.member_id.clone(),
-                    epoch: GroupEpoch::ZERO,
-                    previous_epoch: GroupEpoch::ZERO,
-                    heartbeats: 0,
-                    commits: 0,
-                    session: Duration::ZERO,
                     heard: now,
-                    owned: None,
-                    is_revoked: false,
-                    has_missed: false,
+                    ..Member::default()
                 });
             }
             GroupIntent::Stay => {}
@@ -164,8 +157,7 @@ impl Group {
         if request.intent == GroupIntent::Stay {
             let is_known = request.member_epoch == member.epoch || has_missed;
             if !is_known || request.member_epoch == GroupEpoch::ZERO {
-                let message = format!("the member is in epoch {}", member.epoch);
-                return Err(Refused::new(ErrorCode::FencedMemberEpoch, message));
+                return Err(member.fenced());
             }
             member.has_missed |= has_missed && member.epoch != member.previous_epoch;
         }
@@ -190,10 +182,7 @@ impl Group {
         numbers: TopicId,
         is_due: bool,
     ) -> Option<Result<GroupHeartbeatResponse, Refused>> {
-        if matches!(
-            request.intent,
-            GroupIntent::Leave | GroupIntent::LeaveForNow
-        ) {
+        if let GroupIntent::Leave | GroupIntent::LeaveForNow = request.intent {
             return Some(Ok(GroupHeartbeatResponse {
                 member_epoch: GroupEpoch::ZERO,
                 heartbeat_interval_ms: 0,
@@ -233,8 +222,7 @@ impl Group {
         };
         let member = self.member(&sender.member_id)?;
         if sender.member_epoch > member.epoch {
-            let message = format!("the member is in epoch {}", member.epoch);
-            return Err(Refused::new(ErrorCode::FencedMemberEpoch, message));
+            return Err(member.fenced());
         }
         if sender.number != 0 && sender.number <= member.commits {
             return Err(overtaken());
@@ -259,6 +247,11 @@ pub(super) fn stale() -> Refused {
 }
 
 impl Member {
+    fn fenced(&self) -> Refused {
+        let message = format!("the member is in epoch {}", self.epoch);
+        Refused::new(ErrorCode::FencedMemberEpoch, message)
+    }
+
     /// Whether the partition is in its assignment.
     const fn may_read(&self) -> bool {
         self.owned.is_some() && !self.is_revoked

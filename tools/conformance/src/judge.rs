@@ -31,6 +31,13 @@ impl Findings {
         self.faults.push(what.into());
     }
 
+    /// Adds a fault about these numbers, if there are any.
+    fn fault_of(&mut self, numbers: &[u32], what: &str) {
+        if !numbers.is_empty() {
+            self.fault(format!("{} {what}", ranges(numbers)));
+        }
+    }
+
     pub(super) fn note(&mut self, what: impl Into<String>) {
         self.notes.push(what.into());
     }
@@ -57,7 +64,7 @@ impl Findings {
     }
 
     /// Requires that every number is in the log once and in order, or was reported as failed where
-    /// `may_fail` allows that.
+    /// `may_fail` allows that, and that repeated batches are unchanged.
     pub(super) fn judge_delivery(&mut self, stage: &Stage, may_fail: impl Fn(u32) -> bool) {
         if !stage.reported().iter().any(|line| line == DONE) {
             self.fault(format!(
@@ -88,19 +95,12 @@ impl Findings {
         let lost = |n: &u32| !places.contains_key(n) && !failed.contains(n);
         let lost: Vec<u32> = (0..NUMBERS_COUNT).filter(lost).collect();
         let wrongly: Vec<u32> = failed.iter().copied().filter(|n| !may_fail(*n)).collect();
-        for (numbers, what) in [
-            (twice, "are in the log more than once"),
-            (overtaken, "are in the log after later ones"),
-            (lost, "are neither in the log nor reported as failed"),
-            (
-                wrongly,
-                "were reported as failed, though they could be delivered or were",
-            ),
-        ] {
-            if !numbers.is_empty() {
-                self.fault(format!("{} {what}", ranges(&numbers)));
-            }
-        }
+        self.fault_of(&twice, "are in the log more than once");
+        self.fault_of(&overtaken, "are in the log after later ones");
+        self.fault_of(&lost, "are neither in the log nor reported as failed");
+        let what = "were reported as failed, though they could be delivered or were";
+        self.fault_of(&wrongly, what);
+        self.judge_repetitions(stage);
     }
 
     /// Requires the same of transactions, where `may_fail` says which numbers may be in an aborted one. Aborted numbers
@@ -109,20 +109,16 @@ impl Findings {
         self.judge_delivery(stage, |number| {
             ABORTED.contains(&number) || may_fail(number)
         });
-        self.judge_repetitions(stage);
         let values = stage.numbers.log.values();
         let committed: BTreeSet<u32> = values.iter().filter_map(|v| v.parse().ok()).collect();
         let failed = reported_as_failed(stage);
         let both: Vec<u32> = committed.intersection(&failed).copied().collect();
-        if !both.is_empty() {
-            let both = ranges(&both);
-            self.fault(format!("{both} were reported as failed, and are committed"));
-        }
+        self.fault_of(&both, "were reported as failed, and are committed");
     }
 
     /// Requires that a batch which may be in the log is sent again unchanged: with the same
     /// producer id, epoch and sequence numbers.
-    pub(super) fn judge_repetitions(&mut self, stage: &Stage) {
+    fn judge_repetitions(&mut self, stage: &Stage) {
         let mut open: HashMap<&str, (u32, Option<_>)> = HashMap::new();
         let mut renamed = BTreeSet::new();
         let mut changed = BTreeSet::new();
@@ -153,40 +149,27 @@ impl Findings {
         if plain {
             self.fault("it sent batches without producer id and sequence numbers");
         }
-        for (numbers, what) in [
-            (
-                renamed,
-                "may have been in the log and were sent again under another producer id, epoch or sequence \
-                 number: a broker cannot tell that from new records",
-            ),
-            (
-                changed,
-                "may have been in the log and were sent again in a batch with other content: keep the bytes \
-                 of a batch until it is acknowledged",
-            ),
-        ] {
-            if !numbers.is_empty() {
-                let numbers: Vec<u32> = numbers.into_iter().collect();
-                self.fault(format!("{} {what}", ranges(&numbers)));
-            }
-        }
+        self.fault_of(
+            &Vec::from_iter(renamed),
+            "may have been in the log and were sent again under another producer id, epoch or sequence \
+             number: a broker cannot tell that from new records",
+        );
+        self.fault_of(
+            &Vec::from_iter(changed),
+            "may have been in the log and were sent again in a batch with other content: keep the bytes \
+             of a batch until it is acknowledged",
+        );
     }
 
     /// Requires that the client reported exactly these values, and then that it is done.
     pub(super) fn judge_reading(&mut self, stage: &Stage, expected: &[&str]) {
         let reported = stage.reported();
         let expected: Vec<&str> = expected.iter().copied().chain([DONE]).collect();
-        if reported
-            .iter()
-            .map(String::as_str)
-            .eq(expected.iter().copied())
-        {
+        if reported == expected {
             return;
         }
-        let same = reported.iter().zip(&expected);
-        let same = same
-            .take_while(|(reported, expected)| reported == *expected)
-            .count();
+        let lines = reported.iter().zip(&expected);
+        let same = lines.take_while(|(line, wanted)| line == *wanted).count();
         let or_nothing = |line: Option<&str>| match line {
             Some(line) => format!("`{line}`"),
             None => "nothing".to_owned(),
@@ -215,12 +198,9 @@ fn ranges(numbers: &[u32]) -> String {
             _ => runs.push((*number, *number)),
         }
     }
-    let runs = runs.into_iter().map(|(first, last)| {
-        if first == last {
-            first.to_string()
-        } else {
-            format!("{first} to {last}")
-        }
+    let runs = runs.into_iter().map(|(first, last)| match first == last {
+        true => first.to_string(),
+        false => format!("{first} to {last}"),
     });
     runs.collect::<Vec<_>>().join(", ")
 }

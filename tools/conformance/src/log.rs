@@ -65,9 +65,8 @@ impl Log {
 
     /// Appends a batch without the rules for producers. Its offset must be the end of the log.
     pub(super) fn put(&mut self, batch: Bytes) {
-        let header = match Batches::new(&batch).next() {
-            Some(Ok((header, _))) => header,
-            _ => return,
+        let Some(Ok((header, _))) = Batches::new(&batch).next() else {
+            return;
         };
         self.push(&header, batch);
     }
@@ -124,15 +123,11 @@ impl Log {
         let mut next = self.end;
         let mut stamped = Vec::new();
         for batch in Batches::new(records) {
-            let bytes = match &batch {
-                Ok((_, bytes)) => *bytes,
-                Err(error) => return Err(Refused::new(error.code(), error.to_string())),
-            };
-            let header = verify_producer_batch(bytes, BATCH_BYTES_MAX_DEFAULT)
+            let (_, bytes) = batch.map_err(|e| Refused::new(e.code(), e.to_string()))?;
+            let mut header = verify_producer_batch(bytes, BATCH_BYTES_MAX_DEFAULT)
                 .map_err(|error| Refused::new(error.code(), error.to_string()))?;
             let mut bytes = BytesMut::from(bytes);
             stamp(&mut bytes, next, epoch);
-            let mut header = header;
             header.base_offset = next;
             next = header.next_offset();
             stamped.push((header, bytes.freeze()));
@@ -141,17 +136,15 @@ impl Log {
             return Err(Refused::new(ErrorCode::InvalidBatch, "no records"));
         }
         let headers = stamped.iter().map(|(header, _)| header);
-        match self.producers.check_all(headers) {
-            Ok(verdict) => Ok((verdict, stamped)),
-            Err(error) => {
-                let code = match error {
-                    SequenceError::InvalidEpoch { .. } => ErrorCode::InvalidProducerEpoch,
-                    SequenceError::InTransaction { .. } => ErrorCode::InvalidTransactionState,
-                    _ => ErrorCode::OutOfOrderSequence,
-                };
-                Err(Refused::new(code, error.to_string()))
-            }
-        }
+        let verdict = self.producers.check_all(headers).map_err(|error| {
+            let code = match error {
+                SequenceError::InvalidEpoch { .. } => ErrorCode::InvalidProducerEpoch,
+                SequenceError::InTransaction { .. } => ErrorCode::InvalidTransactionState,
+                _ => ErrorCode::OutOfOrderSequence,
+            };
+            Refused::new(code, error.to_string())
+        })?;
+        Ok((verdict, stamped))
     }
 
     /// Whole batches, starting with the one that contains the offset; at least one, if there is
@@ -168,10 +161,7 @@ impl Log {
         };
         let mut records = BytesMut::new();
         let mut read_to = from;
-        for (next, batch) in &self.batches {
-            if *next <= from {
-                continue;
-            }
+        for (next, batch) in self.batches.iter().filter(|(next, _)| *next > from) {
             let is_full = !records.is_empty() && records.len() + batch.len() > bytes_max;
             if *next > end || is_full {
                 break;
@@ -179,18 +169,15 @@ impl Log {
             records.extend_from_slice(batch);
             read_to = *next;
         }
-        let mut aborted = Vec::new();
-        if isolation == Isolation::ReadCommitted {
-            let among = |ended: &&EndedTransaction| ended.first < read_to && ended.marker >= from;
-            aborted.extend(self.aborted.iter().filter(among).map(|ended| {
-                let (producer_id, first_offset) = (ended.producer, ended.first);
-                AbortedBatches {
-                    producer_id,
-                    first_offset,
-                }
-            }));
-        }
-        (records.freeze(), aborted)
+        let among = |ended: &&EndedTransaction| {
+            isolation == Isolation::ReadCommitted && ended.first < read_to && ended.marker >= from
+        };
+        let aborted = self.aborted.iter().filter(among);
+        let aborted = aborted.map(|ended| AbortedBatches {
+            producer_id: ended.producer,
+            first_offset: ended.first,
+        });
+        (records.freeze(), aborted.collect())
     }
 
     /// The values of all committed records as text, in order.

@@ -157,14 +157,11 @@ pub fn list_offsets(
 ) -> m::ListOffsetsResponse {
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|asked| {
-            let (error, message, (offset, leader_epoch)) = match find(topic.topic_id, asked) {
-                Ok(found) => (ErrorCode::None, None, found),
-                Err(refused) => (
-                    refused.code,
-                    Some(refused.message),
-                    (None, LeaderEpoch::ZERO),
-                ),
+            let (error, message, found) = match find(topic.topic_id, asked) {
+                Ok(found) => (ErrorCode::None, None, Some(found)),
+                Err(refused) => (refused.code, Some(refused.message), None),
             };
+            let (offset, leader_epoch) = found.unwrap_or((None, LeaderEpoch::ZERO));
             m::ListOffsetsPartitionResult {
                 partition: asked.partition,
                 error,

@@ -1,6 +1,7 @@
 //! The cluster of a scenario: three brokers, two topics with one partition each, a consumer group and a transactional id.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use highwater_protocol::ids::{ClusterId, LeaderEpoch, NodeId, ProducerId, TopicId};
 use highwater_protocol::limits::FRAME_BYTES_MAX_DEFAULT;
@@ -159,6 +160,11 @@ impl Stage {
         let now = self.journal.elapsed();
         self.group.expire(now);
         script.advance(self);
+    }
+
+    /// Whether something has happened, and more than `time` ago.
+    pub(super) fn has_passed(&self, time: Duration, since: Option<Duration>) -> bool {
+        since.is_some_and(|since| self.journal.elapsed() - since > time)
     }
 
     /// A broker, as metadata name it.

@@ -27,10 +27,25 @@ pub(super) struct Transactions {
     pub(super) starts: usize,
 }
 
-fn next(identity: &ProducerIdentity) -> ProducerIdentity {
+pub(super) fn identity(producer_id: ProducerId, producer_epoch: ProducerEpoch) -> ProducerIdentity {
     ProducerIdentity {
-        producer_id: identity.producer_id,
-        producer_epoch: ProducerEpoch::new(identity.producer_epoch.get() + 1),
+        producer_id,
+        producer_epoch,
+    }
+}
+
+fn next(last: &ProducerIdentity) -> ProducerIdentity {
+    let epoch = ProducerEpoch::new(last.producer_epoch.get() + 1);
+    identity(last.producer_id, epoch)
+}
+
+/// The end of a transaction. Its epoch is that of the next one.
+pub(super) fn marker(producer: u64, epoch: u16, result: TransactionResult) -> Marker {
+    Marker {
+        producer: ProducerId::new(producer),
+        epoch: ProducerEpoch::new(epoch),
+        result,
+        coordinator_epoch: LeaderEpoch::new(1),
     }
 }
 
@@ -61,10 +76,7 @@ impl Transactions {
             self.decide(TransactionResult::Abort);
         }
         self.last = None;
-        let first = ProducerIdentity {
-            producer_id: fresh,
-            producer_epoch: ProducerEpoch::ZERO,
-        };
+        let first = identity(fresh, ProducerEpoch::ZERO);
         let identity = self.present.as_ref().map_or(first, next);
         self.present = Some(identity.clone());
         identity
@@ -107,18 +119,12 @@ impl Transactions {
 
     /// Decides the result of the present transaction. Returns the identity for the next one.
     pub(super) fn decide(&mut self, result: TransactionResult) -> ProducerIdentity {
-        let ended = self.present.take().unwrap_or(ProducerIdentity {
-            producer_id: ProducerId::ZERO,
-            producer_epoch: ProducerEpoch::ZERO,
-        });
+        let none = identity(ProducerId::ZERO, ProducerEpoch::ZERO);
+        let ended = self.present.take().unwrap_or(none);
         let identity = next(&ended);
         if std::mem::take(&mut self.is_open) {
-            self.unwritten = Some(Marker {
-                producer: identity.producer_id,
-                epoch: identity.producer_epoch,
-                result,
-                coordinator_epoch: LeaderEpoch::new(1),
-            });
+            let (id, epoch) = (identity.producer_id.get(), identity.producer_epoch.get());
+            self.unwritten = Some(marker(id, epoch, result));
         }
         self.last = Some((ended, result));
         self.present = Some(identity.clone());

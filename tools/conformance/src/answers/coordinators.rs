@@ -1,63 +1,109 @@
 //! Answers for the consumer group and for the transactional id.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{NodeId, PartitionId};
+use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages as m;
 use tokio::time::Instant;
 
-use super::{Answer, when};
-use crate::connection::Theatre;
+use super::{Answer, Call};
 use crate::group::GROUP;
 use crate::log::{NOW, Refused};
-use crate::responses::{self, Reply};
+use crate::responses;
 use crate::script::{Act, Script};
 use crate::stage::Stage;
 use crate::transactions::TRANSACTIONAL_ID;
 
-/// Names the coordinator, which is the same for all ids.
-pub(super) fn find(
-    stage: &mut Stage,
-    node: NodeId,
-    request: m::FindCoordinatorRequest,
-) -> m::FindCoordinatorResponse {
-    let (leader, epoch) = stage.coordinator.told_by(node);
-    let broker = leader.map(|leader| stage.endpoint(leader));
-    responses::coordinators(request, broker.as_ref(), epoch)
+impl Call<'_> {
+    /// Names the coordinator, which is the same for all ids.
+    pub(super) fn find_coordinator(
+        &mut self,
+        request: m::FindCoordinatorRequest,
+    ) -> m::FindCoordinatorResponse {
+        let (leader, epoch) = self.stage.coordinator.told_by(self.node);
+        let broker = leader.map(|leader| self.stage.endpoint(leader));
+        responses::coordinators(request, broker.as_ref(), epoch)
+    }
+
+    /// Answers a request to the coordinator.
+    pub(super) fn coordinate(&mut self, api: ApiKey, frame: Decoder) -> Result<Answer, Refused> {
+        let reply = self.reply;
+        if self.stage.coordinator.leader != Some(self.node) {
+            let message = "another broker is the coordinator";
+            return Ok(self.refuse(&Refused::new(ErrorCode::NotCoordinator, message)));
+        }
+        Ok(match api {
+            ApiKey::GroupHeartbeat => self.heartbeat(reply.request(frame)?),
+            ApiKey::OffsetCommit => {
+                let committed = commit(self.stage, self.script, reply.request(frame)?);
+                Answer::Now(reply.encode(self.stage, &committed))
+            }
+            ApiKey::OffsetFetch => reply.ok(&fetch(self.stage, reply.request(frame)?)),
+            ApiKey::InitTransactions => {
+                let started = start(self.stage, &reply.request(frame)?);
+                Answer::Now(reply.encode(self.stage, &started))
+            }
+            ApiKey::EndTransaction => self.end(&reply.request(frame)?),
+            _ => return Err(Refused::new(ErrorCode::UnknownApi, "not offered")),
+        })
+    }
+
+    fn refuse(&mut self, refused: &Refused) -> Answer {
+        self.stage.journal.refused();
+        Answer::Now(self.reply.error(refused))
+    }
+
+    /// Holds the response until there is news, or the time limit is reached.
+    fn heartbeat(&mut self, request: m::GroupHeartbeatRequest) -> Answer {
+        let (stage, reply) = (&mut *self.stage, self.reply);
+        let now = stage.journal.elapsed();
+        let heard =
+            check_id(&request.group_id, GROUP).and_then(|()| stage.group.hear(&request, now));
+        if let Err(refused) = heard {
+            return self.refuse(&refused);
+        }
+        let wait = request.wait_ms_max.min(request.session_timeout_ms / 3);
+        let deadline = Instant::now() + Duration::from_millis(wait.into());
+        self.when(move |stage| {
+            let numbers = stage.numbers.id;
+            let is_due = Instant::now() >= deadline;
+            let response = stage.group.respond(&request, numbers, is_due)?;
+            Some(reply.encode(stage, &response))
+        })
+    }
+
+    /// Ends the transaction, unless the script decides otherwise.
+    fn end(&mut self, request: &m::EndTransactionRequest) -> Answer {
+        let stage = &mut *self.stage;
+        let act = self.script.on_end(stage, request);
+        let ended = match &act {
+            Act::Refuse(refused) => Err(refused.clone()),
+            Act::Ignore => return Answer::Never,
+            Act::Accept | Act::AcceptAndHangUp | Act::AcceptAndReport(_) => {
+                check_id(&request.transactional_id, TRANSACTIONAL_ID)
+                    .and_then(|()| stage.transactions.end(&request.identity, request.result))
+            }
+        };
+        if !stage.transactions.are_markers_late {
+            stage.write_marker();
+        }
+        let reported = match act {
+            Act::AcceptAndHangUp => return Answer::HangUp,
+            Act::AcceptAndReport(refused) => ended.and(Err(refused)),
+            _ => ended,
+        };
+        let response = reported.map(|identity| m::EndTransactionResponse { identity });
+        Answer::Now(self.reply.encode(stage, &response))
+    }
 }
 
-/// Answers a request to the coordinator.
-pub(super) fn answer(
-    theatre: &Arc<Theatre>,
-    (stage, script): (&mut Stage, &mut dyn Script),
-    node: NodeId,
-    (api, frame): (ApiKey, Decoder),
-    reply: Reply,
-) -> Result<Answer, Refused> {
-    if stage.coordinator.leader != Some(node) {
-        let message = "another broker is the coordinator";
-        let refused = Refused::new(ErrorCode::NotCoordinator, message);
-        stage.journal.refused();
-        return Ok(Answer::Now(reply.error(&refused)));
-    }
-    Ok(match api {
-        ApiKey::GroupHeartbeat => heartbeat(theatre, stage, node, reply.request(frame)?, reply),
-        ApiKey::OffsetCommit => {
-            let committed = commit(stage, script, reply.request(frame)?);
-            Answer::Now(reply.encode(stage, &committed))
-        }
-        ApiKey::OffsetFetch => reply.ok(&fetch(stage, reply.request(frame)?)),
-        ApiKey::InitTransactions => {
-            let started = start(stage, &reply.request(frame)?);
-            Answer::Now(reply.encode(stage, &started))
-        }
-        ApiKey::EndTransaction => end(stage, script, &reply.request(frame)?, reply),
-        _ => return Err(Refused::new(ErrorCode::UnknownApi, "not offered")),
-    })
+/// The error code and the message for a part of a response.
+fn outcome(refused: Option<Refused>) -> (ErrorCode, Option<String>) {
+    let (code, message) = refused.map(|r| (r.code, r.message)).unzip();
+    (code.unwrap_or(ErrorCode::None), message)
 }
 
 fn check_id(asked: &str, id: &str) -> Result<(), Refused> {
@@ -66,29 +112,6 @@ fn check_id(asked: &str, id: &str) -> Result<(), Refused> {
     }
     let message = format!("the task is about the id `{id}`, not about `{asked}`");
     Err(Refused::new(ErrorCode::InvalidRequest, message))
-}
-
-/// Holds the response until there is news, or the time limit is reached.
-fn heartbeat(
-    theatre: &Arc<Theatre>,
-    stage: &mut Stage,
-    node: NodeId,
-    request: m::GroupHeartbeatRequest,
-    reply: Reply,
-) -> Answer {
-    let now = stage.journal.elapsed();
-    let heard = check_id(&request.group_id, GROUP).and_then(|()| stage.group.hear(&request, now));
-    if let Err(refused) = heard {
-        return Answer::Now(reply.encode::<m::GroupHeartbeatResponse>(stage, &Err(refused)));
-    }
-    let wait = request.wait_ms_max.min(request.session_timeout_ms / 3);
-    let deadline = Instant::now() + Duration::from_millis(wait.into());
-    when(theatre, node, move |stage| {
-        let numbers = stage.numbers.id;
-        let is_due = Instant::now() >= deadline;
-        let response = stage.group.respond(&request, numbers, is_due)?;
-        Some(reply.encode(stage, &response))
-    })
 }
 
 /// Stores the offset, unless the script or the group refuses it.
@@ -116,14 +139,13 @@ fn commit(
         Err(refused) if refused.code == ErrorCode::StaleMemberEpoch => Some(refused),
         Err(refused) => return Err(refused),
     };
+    let (error, message) = outcome(refused);
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter();
         let partitions = partitions.map(|partition| m::GroupPartitionResult {
             partition: partition.partition,
-            error: refused
-                .as_ref()
-                .map_or(ErrorCode::None, |refused| refused.code),
-            message: refused.as_ref().map(|refused| refused.message.clone()),
+            error,
+            message: message.clone(),
         });
         m::GroupTopicResult {
             topic_id: topic.topic_id,
@@ -152,13 +174,11 @@ fn fetch(stage: &Stage, request: m::OffsetFetchRequest) -> m::OffsetFetchRespons
         }),
     };
     let groups = request.groups.into_iter().map(|asked| {
-        let checked = check_id(&asked.group_id, GROUP).err();
+        let (error, message) = outcome(check_id(&asked.group_id, GROUP).err());
         m::OffsetFetchGroupResult {
             group_id: asked.group_id,
-            error: checked
-                .as_ref()
-                .map_or(ErrorCode::None, |refused| refused.code),
-            message: checked.map(|refused| refused.message),
+            error,
+            message,
             topics: vec![m::OffsetFetchTopic {
                 topic_id: stage.numbers.id,
                 partitions: vec![partition.clone()],
@@ -178,32 +198,4 @@ fn start(
     let identity = stage.transactions.start(request.present.as_ref(), fresh)?;
     stage.write_marker();
     Ok(m::InitTransactionsResponse { identity })
-}
-
-/// Ends the transaction, unless the script decides otherwise.
-fn end(
-    stage: &mut Stage,
-    script: &mut dyn Script,
-    request: &m::EndTransactionRequest,
-    reply: Reply,
-) -> Answer {
-    let act = script.on_end(stage, request);
-    let ended = match &act {
-        Act::Refuse(refused) => Err(refused.clone()),
-        Act::Ignore => return Answer::Never,
-        Act::Accept | Act::AcceptAndHangUp | Act::AcceptAndReport(_) => {
-            check_id(&request.transactional_id, TRANSACTIONAL_ID)
-                .and_then(|()| stage.transactions.end(&request.identity, request.result))
-        }
-    };
-    if !stage.transactions.are_markers_late {
-        stage.write_marker();
-    }
-    let reported = match act {
-        Act::AcceptAndHangUp => return Answer::HangUp,
-        Act::AcceptAndReport(refused) => ended.and(Err(refused)),
-        _ => ended,
-    };
-    let response = reported.map(|identity| m::EndTransactionResponse { identity });
-    Answer::Now(reply.encode(stage, &response))
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::control_batch::Marker;
 use highwater_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 use highwater_protocol::record_batch::{
     BATCH_HEADER_BYTES, LOG_OVERHEAD, ProducerStamp, batch_crc, set_transactional, stamp,
@@ -16,6 +15,7 @@ use crate::judge::Findings;
 use crate::log::NOW;
 use crate::script::Script;
 use crate::stage::Stage;
+use crate::transactions::marker;
 
 /// The last value that the client reads.
 pub(crate) const END: &str = "end";
@@ -110,12 +110,11 @@ struct AtEnd {
 impl AtEnd {
     /// Whether it has waited for a while at this offset, or behind it.
     fn has_waited(&mut self, stage: &Stage, end: Offset) -> bool {
-        let now = stage.journal.elapsed();
         let mut fetched = stage.journal.fetched.iter();
         if self.since.is_none() && fetched.any(|fetch| fetch.offset >= end) {
-            self.since = Some(now);
+            self.since = Some(stage.journal.elapsed());
         }
-        self.since.is_some_and(|since| now - since > WAIT)
+        stage.has_passed(WAIT, self.since)
     }
 }
 
@@ -160,16 +159,6 @@ fn in_transaction(base: u64, producer: u64, epoch: u16, value: &str) -> Bytes {
     set_transactional(&mut batch);
     stamp(&mut batch, Offset::new(base), EPOCH);
     batch.into()
-}
-
-/// The end of a transaction. Its epoch is that of the next one.
-fn marker(producer: u64, epoch: u16, result: TransactionResult) -> Marker {
-    Marker {
-        producer: ProducerId::new(producer),
-        epoch: ProducerEpoch::new(epoch),
-        result,
-        coordinator_epoch: EPOCH,
-    }
 }
 
 /// Transactions of three producers, which commit and abort. One is still open when the client comes to it.

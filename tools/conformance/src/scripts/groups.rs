@@ -74,9 +74,7 @@ impl Absence {
 
     /// The client gets the partition again.
     fn advance(&mut self, stage: &mut Stage) {
-        let now = stage.journal.elapsed();
-        let is_due = self.since.is_some_and(|since| now - since > Self::LENGTH);
-        if is_due && !self.is_over {
+        if stage.has_passed(Self::LENGTH, self.since) && !self.is_over {
             self.is_over = true;
             stage.numbers.log.put(batch(10, &["10", "11", END]));
             stage.group.assign(true);
@@ -184,14 +182,12 @@ impl Script for Fenced {
     }
 
     fn advance(&mut self, stage: &mut Stage) {
-        let now = stage.journal.elapsed();
         if self.since.is_none() && has_handled_first(stage) {
-            self.since = Some(now);
+            self.since = Some(stage.journal.elapsed());
             stage.group.assign(false);
             stage.group.remove_member(ErrorCode::FencedMemberEpoch);
         }
-        let is_ignored = self.since.is_some_and(|since| now - since > PATIENCE);
-        if stage.group.joins > 1 || is_ignored {
+        if stage.group.joins > 1 || stage.has_passed(PATIENCE, self.since) {
             self.absence.begin(stage);
         }
         self.absence.advance(stage);
@@ -203,7 +199,7 @@ impl Script for Fenced {
 }
 
 /// A commit is refused, because the client is no member any more, or does not own the partition any more.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct RefusedCommit {
     is_member: bool,
     since: Option<Duration>,
@@ -211,23 +207,15 @@ pub(crate) struct RefusedCommit {
 }
 
 impl RefusedCommit {
-    const fn new(is_member: bool) -> Self {
-        Self {
-            is_member,
-            since: None,
-            absence: Absence {
-                since: None,
-                is_over: false,
-            },
-        }
-    }
-
     pub(crate) fn unknown_member() -> Box<dyn Script> {
-        Box::new(Self::new(false))
+        Box::<Self>::default()
     }
 
     pub(crate) fn stale_epoch() -> Box<dyn Script> {
-        Box::new(Self::new(true))
+        Box::new(Self {
+            is_member: true,
+            ..Self::default()
+        })
     }
 }
 
@@ -394,9 +382,8 @@ impl Script for LoadingCoordinator {
         if api == ApiKey::OffsetCommit {
             self.since.get_or_insert(now);
         }
-        let is_loading = self
-            .since
-            .is_some_and(|since| now - since < Duration::from_millis(1500));
+        let loading = Duration::from_millis(1500);
+        let is_loading = self.since.is_some_and(|since| now - since < loading);
         let message = "the coordinator is reading its log";
         (is_loading && is_for_coordinator(api))
             .then(|| Refused::new(ErrorCode::CoordinatorLoading, message))

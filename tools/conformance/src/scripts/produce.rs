@@ -27,12 +27,6 @@ pub(super) fn numbers(sent: &Sent) -> impl Iterator<Item = u32> {
     sent.values().filter_map(|value| value.parse().ok())
 }
 
-/// Judges a producer whose records can all be delivered.
-fn judge_all_delivered(stage: &Stage, findings: &mut Findings) {
-    findings.judge_delivery(stage, |_| false);
-    findings.judge_repetitions(stage);
-}
-
 /// Every produce request is refused for a while.
 #[derive(Debug, Default)]
 pub(crate) struct Busy {
@@ -51,7 +45,7 @@ impl Script for Busy {
     }
 
     fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_all_delivered(stage, findings);
+        findings.judge_delivery(stage, |_| false);
     }
 }
 
@@ -87,7 +81,7 @@ impl Script for SlowStart {
     }
 
     fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_all_delivered(stage, findings);
+        findings.judge_delivery(stage, |_| false);
     }
 }
 
@@ -121,7 +115,7 @@ impl Script for MovedLeader {
     }
 
     fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_all_delivered(stage, findings);
+        findings.judge_delivery(stage, |_| false);
         self.handover.judge(findings);
         let mut found = false;
         let mut highest = LeaderEpoch::ZERO;
@@ -156,7 +150,7 @@ impl Script for LostAnswer {
     }
 
     fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_all_delivered(stage, findings);
+        findings.judge_delivery(stage, |_| false);
     }
 }
 
@@ -187,7 +181,6 @@ impl Script for Duplicate {
         // flight: this broker has not read them, but the client cannot know that.
         let first = self.lost.first().copied();
         findings.judge_delivery(stage, |number| first.is_some_and(|first| number >= first));
-        findings.judge_repetitions(stage);
         if self.again {
             findings.fault(
                 "it sent records again after `DuplicateSequence`: they may be stored, and would be there twice",
@@ -219,7 +212,7 @@ impl Script for LostBatch {
     }
 
     fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_all_delivered(stage, findings);
+        findings.judge_delivery(stage, |_| false);
         if !self.had_company {
             findings.note(
                 "nothing was in flight after the refused batch, so the order was not put to the test: let \
@@ -246,7 +239,7 @@ impl Script for LostFirstBatch {
     }
 
     fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_all_delivered(stage, findings);
+        findings.judge_delivery(stage, |_| false);
     }
 }
 
@@ -271,7 +264,6 @@ impl Script for RefusedForGood {
 
     fn judge(&self, stage: &Stage, findings: &mut Findings) {
         findings.judge_delivery(stage, |number| self.refused.contains(&number));
-        findings.judge_repetitions(stage);
         if self.again {
             findings.fault(
                 "it sent a batch again that was refused with a code that it cannot know: such a code is not \
@@ -290,10 +282,7 @@ pub(crate) struct HungLeader {
 
 impl Script for HungLeader {
     fn advance(&mut self, stage: &mut Stage) {
-        let now = stage.journal.elapsed();
-        let is_over = self
-            .hung
-            .is_some_and(|hung| now - hung > Duration::from_secs(1));
+        let is_over = stage.has_passed(Duration::from_secs(1), self.hung);
         if is_over && stage.numbers.lead.leader == stage.hung {
             stage.numbers.lead.elect(Some(NodeId::new(2)));
         }
@@ -313,7 +302,7 @@ impl Script for HungLeader {
     }
 
     fn judge(&self, stage: &Stage, findings: &mut Findings) {
-        judge_all_delivered(stage, findings);
+        findings.judge_delivery(stage, |_| false);
         if let Some(after) = self.went_on {
             findings.note(format!(
                 "it found the new leader {:.1} s after the old one stood still; there was one after 1 s",
@@ -345,7 +334,6 @@ impl Script for Recreated {
         // More batches were in flight when the connection was closed, and the client cannot rule
         // out that they are stored.
         findings.judge_delivery(stage, |_| true);
-        findings.judge_repetitions(stage);
         let values = stage.numbers.log.values();
         if values.is_empty() {
             findings.note("nothing was left for the new topic: let batches be small");
@@ -372,7 +360,6 @@ impl Script for SmallFrames {
     fn judge(&self, stage: &Stage, findings: &mut Findings) {
         // A client that cannot split a batch reports that.
         findings.judge_delivery(stage, |_| true);
-        findings.judge_repetitions(stage);
         if stage.numbers.log.values().is_empty() {
             findings.note(
                 "nothing was delivered, although single records fit into a frame: the client does not split batches",

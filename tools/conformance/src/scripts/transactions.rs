@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_protocol::api_key::ApiKey;
-use highwater_protocol::control_batch::Marker;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{LeaderEpoch, NodeId, ProducerEpoch, ProducerId};
+use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::{EndTransactionRequest, ProducerIdentity};
 use highwater_protocol::transaction_record::TransactionResult;
 
@@ -15,6 +14,7 @@ use crate::judge::{Findings, NUMBERS_COUNT};
 use crate::log::Refused;
 use crate::script::{Act, Script};
 use crate::stage::Stage;
+use crate::transactions::{identity, marker};
 
 use super::handover::Handover;
 use super::produce::{TROUBLE_FROM, numbers, refuse};
@@ -45,12 +45,7 @@ impl LateMarkers {
 impl Script for LateMarkers {
     fn prepare(&mut self, stage: &mut Stage) {
         stage.transactions.are_markers_late = true;
-        stage.transactions.unwritten = Some(Marker {
-            producer: ProducerId::new(1),
-            epoch: ProducerEpoch::new(1),
-            result: TransactionResult::Abort,
-            coordinator_epoch: LeaderEpoch::new(1),
-        });
+        stage.transactions.unwritten = Some(marker(1, 1, TransactionResult::Abort));
     }
 
     fn advance(&mut self, stage: &mut Stage) {
@@ -95,10 +90,7 @@ impl Script for RefusedRecords {
         if is_new {
             self.refused = numbers(sent).collect();
             let producer = sent.batches.first().and_then(|batch| batch.producer);
-            self.identity = producer.map(|producer| ProducerIdentity {
-                producer_id: producer.id,
-                producer_epoch: producer.epoch,
-            });
+            self.identity = producer.map(|producer| identity(producer.id, producer.epoch));
         }
         if is_new || numbers(sent).any(|number| self.refused.contains(&number)) {
             return refuse(ErrorCode::from_code(999));
