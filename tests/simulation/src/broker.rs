@@ -8,14 +8,15 @@ use highwater_coordination::lease::{LeaseChange, after_heartbeat};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::IncarnationId;
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, Listener, RegisterBrokerRequest, SessionEnd,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, Listener, RegisterBrokerRequest,
+    RegisterBrokerResponse, SessionEnd,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_replica::reconcile::{OpenedPartition, damaged};
 use highwater_storage::{Engine, OpenError, OpenedLog, PartitionMeta};
 
 use crate::cluster::{Cluster, directory, partitions};
-use crate::message::{Envelope, Message};
+use crate::message::Message;
 use crate::node::{Node, Process, Renewal, Wish, incarnation, node_id};
 use crate::plan::Coordinated;
 use crate::replicas::{Replicas, settings};
@@ -47,10 +48,7 @@ impl Cluster {
             Ok(engine) => engine,
             Err(error) => {
                 // The process exits and is started again.
-                self.trace.note(
-                    self.now,
-                    format_args!("{node} cannot open its directory: {error}"),
-                );
+                self.note(format_args!("{node} cannot open its directory: {error}"));
                 self.nodes[node].disk.restart();
                 self.come_back(node);
                 return;
@@ -73,10 +71,9 @@ impl Cluster {
             ActiveController::new(node_id(node), incarnation(node, life), self.plan.policy);
         let metadata = (index, image);
         let mut process = Process::new(life, Arc::clone(&engine), replicas, metadata, policy);
-        self.trace.note(
-            self.now,
-            format_args!("{node} starts life {life} with metadata {index}"),
-        );
+        self.note(format_args!(
+            "{node} starts life {life} with metadata {index}"
+        ));
         for one in &opened {
             let key = (one.meta.topic_id, one.meta.partition);
             self.oracle.on_opened(node, key, one.log.as_deref().ok());
@@ -103,10 +100,10 @@ impl Cluster {
             abandoned_starts,
             damaged: damaged(&opened),
         };
-        self.trace.note(
-            self.now,
-            format_args!("{node} found {:?} {:?}", evidence.end, evidence.doubt),
-        );
+        self.note(format_args!(
+            "{node} found {:?} {:?}",
+            evidence.end, evidence.doubt
+        ));
         process.has_synced_all = evidence.end != SessionEnd::Unclean;
         process.opened = Some(opened);
         process.registering = Some((0, request));
@@ -133,13 +130,8 @@ impl Cluster {
         let Some((_, request)) = &process.registering else {
             return;
         };
-        let request = request.clone();
-        let call = self.ask(
-            node,
-            controller,
-            Message::Register(Box::new(request)),
-            3 * REGISTER_PAUSE_MS,
-        );
+        let request = Message::Register(Box::new(request.clone()));
+        let call = self.ask(node, controller, request, 3 * REGISTER_PAUSE_MS);
         if let Some(process) = &mut self.nodes[node].process
             && let Some((waits_for, _)) = &mut process.registering
         {
@@ -147,40 +139,31 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn on_registered(&mut self, envelope: Envelope) {
-        let node = envelope.to;
-        let Message::Registered(answer) = envelope.body else {
+    pub(crate) fn on_registered(
+        &mut self,
+        node: usize,
+        call: u64,
+        answer: Option<&RegisterBrokerResponse>,
+    ) {
+        let process = self.nodes[node].process.as_mut();
+        let Some(process) = process.filter(|process| process.is_registering_with(call)) else {
             return;
         };
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
+        let Some(answer) = answer else {
+            return self.plan_timer(node, REGISTER_PAUSE_MS, Timer::Register);
         };
-        if process.registered_at.is_some()
-            || process
-                .registering
-                .as_ref()
-                .is_none_or(|(call, _)| *call != envelope.call)
-        {
-            return;
+        if let Some(epoch) = answer.broker_epoch {
+            process.registered_at = Some((epoch, answer.metadata_index as usize));
+            return self.begin_serving(node);
         }
-        match answer {
-            Ok(answer) => {
-                if let Some(epoch) = answer.broker_epoch {
-                    process.registered_at = Some((epoch, answer.metadata_index as usize));
-                    self.begin_serving(node);
-                    return;
-                }
-                let raised = process.engine.take_start_after(answer.start);
-                match (raised, &mut process.registering) {
-                    (Ok(start), Some((_, request))) => {
-                        request.restored_directory(start);
-                        self.plan_timer(node, REGISTER_PAUSE_MS, Timer::Register);
-                    }
-                    // The start has failed.
-                    _ => self.crash(node),
-                }
+        let raised = process.engine.take_start_after(answer.start);
+        match (raised, &mut process.registering) {
+            (Ok(start), Some((_, request))) => {
+                request.restored_directory(start);
+                self.plan_timer(node, REGISTER_PAUSE_MS, Timer::Register);
             }
-            Err(_) => self.plan_timer(node, REGISTER_PAUSE_MS, Timer::Register),
+            // The start has failed.
+            _ => self.crash(node),
         }
     }
 
@@ -225,10 +208,8 @@ impl Cluster {
         };
         let again = 1 + self.dice.below(slowest);
         self.plan_timer(node, again, Timer::Metadata);
-        let leader = self
-            .quorum
-            .leader
-            .map_or(self.quorum.last_leader, |leader| leader.node);
+        let leader = self.quorum.leader;
+        let leader = leader.map_or(self.quorum.last_leader, |leader| leader.node);
         if !self.network.is_open(leader, node) || !self.is_running(leader) {
             return;
         }
@@ -269,11 +250,8 @@ impl Cluster {
             return;
         };
         if index < process.newest.0 {
-            self.oracle.broken(
-                "R16",
-                format!("broker {node} goes back to metadata {index}"),
-            );
-            return;
+            let what = format!("broker {node} goes back to metadata {index}");
+            return self.oracle.broken("R16", what);
         }
         let newest = (index, Arc::clone(&after));
         let (_, before) = std::mem::replace(&mut process.newest, newest);
@@ -284,8 +262,7 @@ impl Cluster {
             process.replicas.published.store(Arc::clone(&after));
         }
         self.nodes[node].index = index;
-        self.trace
-            .note(self.now, format_args!("{node} applies metadata {index}"));
+        self.note(format_args!("{node} applies metadata {index}"));
         if !is_serving {
             self.begin_serving(node);
             return;
@@ -310,10 +287,7 @@ impl Cluster {
         }
         process.index = index;
         let before = std::mem::replace(&mut process.image, Arc::clone(&after));
-        self.trace.note(
-            self.now,
-            format_args!("{node} takes the roles of metadata {index}"),
-        );
+        self.note(format_args!("{node} takes the roles of metadata {index}"));
         self.reconcile(node, &before, &after);
         if let Some(process) = &self.nodes[node].process {
             process.replicas.published.store(after);
@@ -326,7 +300,7 @@ impl Cluster {
         self.plan_timer(node, self.plan.session_ms / 6, Timer::Heartbeat);
         let controller = self.believed_controller(node);
         let now_ms = self.local_ms(node);
-        let now = self.nodes[node].clock.moment(self.now);
+        let now = self.moment(node);
         let Some(process) = &self.nodes[node].process else {
             return;
         };
@@ -359,19 +333,17 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn on_heard(&mut self, envelope: Envelope) {
-        let node = envelope.to;
+    pub(crate) fn on_heard(
+        &mut self,
+        node: usize,
+        call: u64,
+        answer: Result<BrokerHeartbeatResponse, ErrorCode>,
+    ) {
         let ends_ms = self.local_ms(node) + self.plan.session_ms / 3;
-        let Message::Heard(answer) = envelope.body else {
-            return;
-        };
         let Some(process) = &mut self.nodes[node].process else {
             return;
         };
-        let Some((_, sent)) = process
-            .heartbeat
-            .take_if(|(call, _)| *call == envelope.call)
-        else {
+        let Some((_, sent)) = process.heartbeat.take_if(|(one, _)| *one == call) else {
             return;
         };
         match answer {
@@ -428,7 +400,7 @@ impl Cluster {
     /// The process dies. Everything that it has written to files remains.
     pub(crate) fn crash(&mut self, node: usize) {
         if self.nodes[node].process.take().is_some() {
-            self.trace.note(self.now, format_args!("{node} dies"));
+            self.note(format_args!("{node} dies"));
             self.nodes[node].disk.restart();
             self.come_back(node);
         }
@@ -437,8 +409,7 @@ impl Cluster {
     /// The machine loses power. Only a part of the unsynced data remains.
     pub(crate) fn lose_power(&mut self, node: usize) {
         if let Some(process) = self.nodes[node].process.take() {
-            self.trace
-                .note(self.now, format_args!("{node} loses power"));
+            self.note(format_args!("{node} loses power"));
             self.nodes[node].disk.crash(&mut self.dice);
             // A new incarnation that has not served yet cannot lose data if it found everything synced.
             if process.broker_epoch.is_some() || !process.has_synced_all {
@@ -460,8 +431,7 @@ impl Cluster {
             && process.wish == Wish::Serve
         {
             process.wish = Wish::Stop;
-            self.trace
-                .note(self.now, format_args!("{node} wants to stop"));
+            self.note(format_args!("{node} wants to stop"));
             self.plan_timer(node, STOP_MS, Timer::StopAnyway);
         }
     }
@@ -481,8 +451,7 @@ impl Cluster {
         process.cleaner.stop();
         process.lease_until_ms = 0;
         let closed = process.engine.close();
-        self.trace
-            .note(self.now, format_args!("{node} stops: {:?}", closed.is_ok()));
+        self.note(format_args!("{node} stops: {:?}", closed.is_ok()));
         self.nodes[node].process = None;
         self.nodes[node].disk.restart();
         self.come_back(node);

@@ -52,10 +52,10 @@ impl Cluster {
         self.plan_timer(node, pause, Timer::Clean);
         let key = cleaned.partition.key();
         if let Some(removed) = cleaned.removed {
-            self.trace.note(
-                self.now,
-                format_args!("{node} compacts {}: {removed} records less", Name(key)),
-            );
+            let name = Name(key);
+            self.note(format_args!(
+                "{node} compacts {name}: {removed} records less"
+            ));
             self.oracle.on_pass(removed);
         }
         // An offline log is not read any more. Reading takes operations of the disk, which may be its last ones.

@@ -130,8 +130,7 @@ pub(crate) enum Client {
 
 impl Cluster {
     pub(crate) fn begin_clients(&mut self) {
-        let image = std::sync::Arc::clone(self.quorum.image());
-        let keys = client_partitions(&image);
+        let keys = client_partitions(self.quorum.image());
         for number in 0..self.plan.producers {
             let lanes = keys.iter().map(|key| Lane::new(*key));
             let id = ProducerId::new(number as u64 + 1);
@@ -184,17 +183,14 @@ impl Cluster {
     /// The broker that a client believes to be the leader, according to the latest metadata of some broker.
     pub(crate) fn leader_for_client(&mut self, key: Key) -> Option<usize> {
         let some = self.dice.below(self.nodes.len() as u64) as usize;
-        let image = match &self.nodes[some].process {
-            Some(process) => std::sync::Arc::clone(&process.image),
-            None => std::sync::Arc::clone(self.quorum.image()),
-        };
-        Self::leader_in(&image, key)
+        let process = self.nodes[some].process.as_ref();
+        let image = process.map_or(self.quorum.image(), |process| &process.image);
+        Self::leader_in(image, key)
     }
 
     /// Removes the partitions of deleted topics, and adds those of new ones.
     fn renew_partitions(&mut self, number: usize) {
-        let image = std::sync::Arc::clone(self.quorum.image());
-        let keys = client_partitions(&image);
+        let keys = client_partitions(self.quorum.image());
         match &mut self.clients[number] {
             Client::Producer { lanes, .. } => {
                 lanes.retain(|lane| keys.contains(&lane.key));
@@ -223,10 +219,7 @@ impl Cluster {
         self.renew_partitions(number);
         let pause = match self.clients[number] {
             Client::Producer { .. } => 1 + self.dice.below(self.plan.produce_pause_ms),
-            Client::Reader { .. }
-            | Client::Counter(_)
-            | Client::Member(_)
-            | Client::Transactor(_) => 10 + self.dice.below(60),
+            _ => 10 + self.dice.below(60),
         };
         self.schedule.at(self.now + pause, Event::Client(number));
         match &self.clients[number] {
@@ -314,12 +307,8 @@ impl Cluster {
                 one.call = Some((call, now));
                 one.is_alone = std::mem::take(&mut is_alone);
             }
-            self.ask_again(
-                CLIENTS + number,
-                leader,
-                call,
-                Message::Produce { key, acks, batch },
-            );
+            let request = Message::Produce { key, acks, batch };
+            self.ask_again(CLIENTS + number, leader, call, request);
         }
     }
 
@@ -352,16 +341,12 @@ impl Cluster {
         {
             *waits_for = Some((call, now));
         }
-        self.ask_again(
-            CLIENTS + number,
-            leader,
-            call,
-            Message::Read {
-                key,
-                offset,
-                isolation,
-            },
-        );
+        let request = Message::Read {
+            key,
+            offset,
+            isolation,
+        };
+        self.ask_again(CLIENTS + number, leader, call, request);
     }
 
     pub(crate) fn client_hears(&mut self, envelope: Envelope) {
@@ -390,12 +375,8 @@ impl Cluster {
                             if let Some(done) = done
                                 && *acks == Acks::All
                             {
-                                self.oracle.on_acknowledged(
-                                    lane.key,
-                                    writer,
-                                    done.sequence,
-                                    offset,
-                                );
+                                let (key, sequence) = (lane.key, done.sequence);
+                                self.oracle.on_acknowledged(key, writer, sequence, offset);
                             }
                         }
                         Err(ErrorCode::OutOfOrderSequence)

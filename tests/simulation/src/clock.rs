@@ -1,6 +1,5 @@
 //! The clock of each machine, which starts at any time and runs a little too fast or too slow.
 
-use highwater_coordination::moment::Moment;
 use highwater_storage::sim_disk::Dice;
 
 /// See the module.
@@ -23,9 +22,5 @@ impl Clock {
     /// The time that the clock shows at a true time, in ms.
     pub(crate) fn millis(&self, now: u64) -> u64 {
         self.begin + now * self.rate / 1000
-    }
-
-    pub(crate) fn moment(&self, now: u64) -> Moment {
-        Moment::from_millis(self.millis(now))
     }
 }

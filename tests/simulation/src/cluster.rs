@@ -1,13 +1,17 @@
 //! The cluster: machines, network, metadata log and clients, and the main loop that handles one event at a time.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
-use highwater_coordination::cluster_image::{BrokerImage, ClusterImage, TopicImage};
+use highwater_coordination::cluster_image::{
+    BrokerImage, ClusterImage, PartitionImage, TopicImage,
+};
 use highwater_coordination::controller as decide;
 use highwater_coordination::groups::{GroupRequest, Groups};
+use highwater_coordination::moment::Moment;
 use highwater_coordination::transactions::{Request, Transactions};
-use highwater_protocol::ids::{ClusterId, DirectoryId, TopicId};
+use highwater_protocol::ids::{ClusterId, DirectoryId, PartitionId, TopicId};
 use highwater_protocol::messages::{JoinClusterRequest, Listener};
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -20,10 +24,10 @@ use highwater_storage::sim_disk::{Dice, SimDisk};
 use crate::client::Client;
 use crate::clock::Clock;
 use crate::invariants::Oracle;
-use crate::message::{CLIENTS, Envelope, Message};
+use crate::message::{CLIENTS, Envelope, Message, Sender};
 use crate::network::Network;
-use crate::node::{Node, Operation, node_id};
-use crate::plan::Plan;
+use crate::node::{Node, Operation, Turn, node_id, number_of};
+use crate::plan::{Faults, Plan};
 use crate::quorum::Quorum;
 use crate::schedule::{Event, Schedule, Timer};
 use crate::trace::Trace;
@@ -109,19 +113,16 @@ impl Cluster {
             self.schedule.at(node as u64, Event::Start(node));
         }
         self.schedule.at(5, Event::Quorum);
-        if !self.settle("no broker stays fenced", Self::all_active) {
-            return;
-        }
-        if !self.settle("topics are created", Self::has_topics) {
-            return;
-        }
-        if !self.settle("every partition is led", Self::all_led) {
+        let is_formed = self.settle("no broker stays fenced", Self::all_active)
+            && self.settle("topics are created", Self::has_topics)
+            && self.settle("every partition is led", Self::all_led);
+        if !is_formed {
             return;
         }
         self.begin_clients();
         self.is_faulty = true;
         self.begin_faults();
-        self.trace.note(self.now, format_args!("faults begin"));
+        self.note(format_args!("faults begin"));
         self.run_until(self.now + self.plan.faulty_ms);
         if self.oracle.is_broken() {
             return;
@@ -220,6 +221,15 @@ impl Cluster {
 
     // ---- time and messages ----
 
+    /// Adds a line to the trace.
+    pub(crate) fn note(&mut self, what: fmt::Arguments<'_>) {
+        self.trace.note(self.now, what);
+    }
+
+    pub(crate) fn moment(&self, node: usize) -> Moment {
+        Moment::from_millis(self.local_ms(node))
+    }
+
     pub(crate) fn local_ms(&self, node: usize) -> u64 {
         self.nodes[node].clock.millis(self.now)
     }
@@ -255,7 +265,7 @@ impl Cluster {
         });
     }
 
-    pub(crate) fn answer(&mut self, from: usize, to: usize, life: u64, call: u64, body: Message) {
+    pub(crate) fn answer(&mut self, from: usize, (to, life, call): Sender, body: Message) {
         self.outbox.push(Envelope {
             from,
             from_life: self.nodes[from].life,
@@ -267,9 +277,9 @@ impl Cluster {
     }
 
     fn flush_outbox(&mut self) {
-        let calm = crate::plan::Faults {
+        let calm = Faults {
             delay_ms: 3,
-            ..crate::plan::Faults::default()
+            ..Faults::default()
         };
         let faults = if self.is_faulty {
             self.plan.faults
@@ -289,68 +299,68 @@ impl Cluster {
             self.client_hears(envelope);
             return;
         }
-        let node = envelope.to;
+        let (node, from, call) = (envelope.to, envelope.from, envelope.call);
         let is_there = self.nodes[node].is_up()
             && envelope.to_life.is_none_or(|life| self.is_life(node, life))
-            && !self.is_too_late(envelope.from, envelope.call);
+            && !self.is_too_late(from, call);
         if !is_there {
             return;
         }
-        self.trace.note(
-            self.now,
-            format_args!(
-                "{} <- {} {} #{}",
-                node,
-                envelope.from,
-                envelope.body.name(),
-                envelope.call
-            ),
-        );
-        match &envelope.body {
-            Message::Fetch(_) => self.on_fetch(envelope),
-            Message::Fetched(_) => self.on_fetched(envelope),
-            Message::Register(_)
-            | Message::Death(_)
-            | Message::Heartbeat(_)
-            | Message::Alter(_) => {
-                self.on_controller_request(envelope);
+        let name = envelope.body.name();
+        self.note(format_args!("{node} <- {from} {name} #{call}"));
+        let sender = (from, envelope.from_life, call);
+        match envelope.body {
+            Message::Fetch(request) => self.on_fetch(node, sender, request),
+            Message::Fetched(answer) => self.on_fetched(node, from, call, answer.ok()),
+            Message::Register(request) => self.enqueue(node, Turn::Register(sender, *request)),
+            Message::Death(request) => self.enqueue(node, Turn::Death(sender, request)),
+            Message::Heartbeat(request) => self.on_heartbeat(node, sender, request),
+            Message::Alter(request) => self.enqueue(node, Turn::Alter(sender, request)),
+            Message::Registered(answer) => self.on_registered(node, call, answer.as_ref().ok()),
+            Message::DeathNoted(answer) => self.on_death_noted(node, answer.is_ok()),
+            Message::Heard(answer) => self.on_heard(node, call, answer),
+            Message::Altered(answer) => self.on_altered(node, call, answer.as_ref().ok()),
+            Message::Produce { key, acks, batch } => {
+                self.on_produce(node, sender, key, acks, &batch);
             }
-            Message::Registered(_) => self.on_registered(envelope),
-            Message::DeathNoted(_) => self.on_death_noted(&envelope),
-            Message::Heard(_) => self.on_heard(envelope),
-            Message::Altered(_) => self.on_altered(envelope),
-            Message::Produce { .. } => self.on_produce(envelope),
-            Message::Read { .. } => self.on_read(&envelope),
+            Message::Read {
+                key,
+                offset,
+                isolation,
+            } => self.on_read(node, sender, key, offset, isolation),
             Message::Count(request) => {
-                let request = request.clone();
                 let name = request.name().to_owned();
-                self.on_coordinated::<Counters>(&envelope, &name, request);
+                self.on_coordinated::<Counters>(node, sender, &name, request);
             }
-            Message::Group { group, request } => match &**request {
+            Message::Group { group, request } => match &*request {
                 GroupRequest::Commit(commit) if commit.transaction.is_some() => {
-                    self.on_commit_in_transaction(&envelope, commit, TransactionVersion::Two);
+                    self.on_commit_in_transaction(node, sender, commit, TransactionVersion::Two);
                 }
-                GroupRequest::CommitClassic {
-                    request: commit, ..
-                } if commit.transaction.is_some() => {
-                    self.on_commit_in_transaction(&envelope, commit, TransactionVersion::One);
+                GroupRequest::CommitClassic { request, .. } if request.transaction.is_some() => {
+                    self.on_commit_in_transaction(node, sender, request, TransactionVersion::One);
                 }
-                request => self.on_coordinated::<Groups>(&envelope, group, request.clone()),
+                request => self.on_coordinated::<Groups>(node, sender, &group, request.clone()),
             },
             Message::Transact { id, request } => {
                 let request = Request::Of {
                     transactional_id: id.clone(),
-                    request: (**request).clone(),
+                    request: *request,
                 };
-                self.on_coordinated::<Transactions>(&envelope, id, request);
+                self.on_coordinated::<Transactions>(node, sender, &id, request);
             }
             Message::Transacted(answer) => {
-                let answer = answer.as_deref().map_err(|code| *code);
-                self.on_verified(node, envelope.call, answer);
+                self.on_verified(node, call, answer.as_deref().map_err(|code| *code));
             }
-            Message::ProduceInTransaction { .. } => self.on_produce_in_transaction(envelope),
-            Message::WriteMarkers(_) => self.on_write_markers(&envelope),
-            Message::MarkersWritten(_) => self.on_markers_written(envelope),
+            Message::ProduceInTransaction {
+                key,
+                transaction,
+                version,
+                batch,
+            } => self.on_produce_in_transaction(node, sender, key, transaction, version, batch),
+            Message::WriteMarkers(request) => self.on_write_markers(node, sender, &request),
+            Message::MarkersWritten(response) => {
+                self.on_delivered(node, call, Some(response));
+            }
             Message::Produced(_)
             | Message::Records(_)
             | Message::Counted(_)
@@ -403,7 +413,7 @@ impl Cluster {
             metadata_versions: MetadataVersions::KNOWN,
         };
         for node in 0..self.nodes.len() {
-            let image = Arc::clone(self.quorum.image());
+            let image = self.image();
             let decision = if node == 0 {
                 decide::create_cluster(&image, cluster, &join(0))
             } else {
@@ -421,7 +431,7 @@ impl Cluster {
 
     /// Whether all topics exist. Creates the missing ones.
     fn has_topics(&mut self) -> bool {
-        let image = Arc::clone(self.quorum.image());
+        let image = self.image();
         let mut has_all = true;
         for number in 0..self.plan.topics.len() {
             let name = topic_name(number);
@@ -447,21 +457,24 @@ impl Cluster {
 
     /// Commits an entry of the metadata log immediately.
     pub(crate) fn commit(&mut self, records: &[MetadataRecord]) {
-        let before = Arc::clone(self.quorum.image());
+        let before = self.image();
         if let Err(error) = self.quorum.append(records) {
             self.oracle.broken("Q3", error);
             return;
         }
-        let after = Arc::clone(self.quorum.image());
-        self.trace.note(
-            self.now,
-            format_args!("metadata {}: {}", self.quorum.index(), Summary(records)),
-        );
+        let after = self.image();
+        let index = self.quorum.index();
+        self.note(format_args!("metadata {index}: {}", Summary(records)));
         self.oracle.on_committed(&before, &after, &self.durability);
         self.has_new_metadata = true;
     }
 
     // ---- state ----
+
+    /// The committed metadata.
+    pub(crate) fn image(&self) -> Arc<ClusterImage> {
+        Arc::clone(self.quorum.image())
+    }
 
     fn all_active(&mut self) -> bool {
         let image = self.quorum.image();
@@ -472,22 +485,18 @@ impl Cluster {
     }
 
     fn all_led(&mut self) -> bool {
-        let image = Arc::clone(self.quorum.image());
-        partitions(&image)
+        partitions(&self.image())
             .into_iter()
-            .all(|(key, topic, partition)| {
-                let leader = topic.partitions[partition].leader;
-                leader.is_some_and(|leader| {
-                    self.replica(crate::node::number_of(leader), key)
-                        .is_some_and(|replica| replica.leads_in().is_some())
-                })
+            .all(|(key, _, partition)| {
+                let leader = partition.leader.map(number_of);
+                let replica = leader.and_then(|leader| self.replica(leader, key));
+                replica.is_some_and(|replica| replica.leads_in().is_some())
             })
     }
 
     /// The leader of a partition according to the image.
     pub(crate) fn leader_in(image: &ClusterImage, key: Key) -> Option<usize> {
-        let partition = image.topic_by_id(key.0)?.partition(key.1)?;
-        partition.leader.map(crate::node::number_of)
+        partition_in(image, key)?.leader.map(number_of)
     }
 }
 
@@ -500,27 +509,26 @@ pub(crate) fn topic_name(number: usize) -> String {
     format!("t{number}")
 }
 
+pub(crate) fn partition_in(image: &ClusterImage, key: Key) -> Option<&PartitionImage> {
+    image.topic_by_id(key.0)?.partition(key.1)
+}
+
 /// All partitions of an image.
-pub(crate) fn partitions(image: &ClusterImage) -> Vec<(Key, &TopicImage, usize)> {
-    let topics = image.topics();
-    topics
-        .flat_map(|topic| {
-            (0..topic.partitions.len()).map(move |index| {
-                let key = (
-                    topic.id,
-                    highwater_protocol::ids::PartitionId::new(index as u32),
-                );
-                (key, &**topic, index)
-            })
-        })
-        .collect()
+pub(crate) fn partitions(image: &ClusterImage) -> Vec<(Key, &TopicImage, &PartitionImage)> {
+    let mut all: Vec<(Key, &TopicImage, &PartitionImage)> = Vec::new();
+    for topic in image.topics() {
+        for (partition, index) in topic.partitions.iter().zip(0u32..) {
+            all.push(((topic.id, PartitionId::new(index)), &**topic, partition));
+        }
+    }
+    all
 }
 
 /// A short description of a metadata entry.
 struct Summary<'a>(&'a [MetadataRecord]);
 
-impl std::fmt::Display for Summary<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Display for Summary<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for record in self.0 {
             match record {
                 MetadataRecord::PartitionChanged {

@@ -11,14 +11,16 @@ use highwater_coordination::controller::{
 };
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    ConfigEntry, PartitionsOfTopic, RegisterBrokerResponse, ReplicaLogsRequest, TopicPartition,
+    BrokerHeartbeatRequest, ConfigEntry, DrainNodeRequest, PartitionsOfTopic,
+    RegisterBrokerResponse, ReplicaLogsRequest, TopicPartition,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_replica::key::Key;
 use highwater_storage::Durability;
 
 use crate::cluster::{Cluster, topic_name};
-use crate::message::{Envelope, Message};
-use crate::node::{ControllerTerm, Operation, Reply, Turn};
+use crate::message::{Message, Sender};
+use crate::node::{ControllerTerm, Operation, Reply, Turn, number_of};
 use crate::quorum::Leadership;
 use crate::schedule::{Event, Timer};
 
@@ -81,8 +83,7 @@ impl Cluster {
         }
         let index = self.quorum.index();
         if self.is_life(leader.node, leader.life)
-            && let Some(process) = &mut self.nodes[leader.node].process
-            && let Some(term) = &mut process.controller
+            && let Some(term) = self.controller(leader.node)
         {
             term.ended_at = Some(index);
         }
@@ -90,18 +91,11 @@ impl Cluster {
 
     fn elect(&mut self, node: usize) {
         self.quorum.term += 1;
-        let life = self.nodes[node].life;
-        let leadership = Leadership {
-            node,
-            life,
-            term: self.quorum.term,
-        };
+        let (life, term) = (self.nodes[node].life, self.quorum.term);
+        let leadership = Leadership { node, life, term };
         // The blank entry of the term.
         self.commit(&[]);
-        self.trace.note(
-            self.now,
-            format_args!("{node} is the controller of term {}", leadership.term),
-        );
+        self.note(format_args!("{node} is the controller of term {term}"));
         self.quorum.leader = Some(leadership);
         if let Some(process) = &mut self.nodes[node].process {
             process.controller = Some(ControllerTerm {
@@ -143,11 +137,7 @@ impl Cluster {
 
     /// The broker that another broker believes to be the controller.
     pub(crate) fn believed_controller(&mut self, node: usize) -> usize {
-        if self.nodes[node]
-            .process
-            .as_ref()
-            .is_some_and(|one| one.controller.is_some())
-        {
+        if self.controller(node).is_some() {
             return node;
         }
         match self.quorum.leader {
@@ -158,85 +148,45 @@ impl Cluster {
 
     // ---- requests ----
 
-    pub(crate) fn on_controller_request(&mut self, envelope: Envelope) {
-        let node = envelope.to;
+    pub(crate) fn on_heartbeat(
+        &mut self,
+        node: usize,
+        from: Sender,
+        request: BrokerHeartbeatRequest,
+    ) {
         let is_leader = self.quorum.leader.is_some_and(|leader| leader.node == node);
-        let Some(term) = self.controller(node) else {
+        let term = self.controller(node);
+        // The answer renews a lease, so only the current leader may send it.
+        if !is_leader || term.is_none_or(|term| term.ended_at.is_some()) {
             return;
-        };
-        let Envelope {
-            from,
-            from_life: life,
-            call,
-            body,
-            ..
-        } = envelope;
-        let turn = match body {
-            Message::Register(request) => Turn::Register {
-                from,
-                life,
-                call,
-                request: *request,
-            },
-            Message::Death(request) => Turn::Death {
-                from,
-                life,
-                call,
-                request,
-            },
-            Message::Alter(request) => Turn::Alter {
-                from,
-                life,
-                call,
-                request,
-            },
-            Message::Heartbeat(request) => {
-                // The answer renews a lease, so only the current leader may send it.
-                if !is_leader || term.ended_at.is_some() {
-                    return;
-                }
-                let heard = self.ask_policy(node, |policy, now| policy.on_heartbeat(now, &request));
-                if let Some(answer) = heard.transpose() {
-                    self.answer(node, from, life, call, Message::Heard(answer));
-                    return;
-                }
-                Turn::Heartbeat {
-                    from,
-                    life,
-                    call,
-                    request,
-                }
-            }
-            _ => return,
-        };
-        if let Some(term) = self.controller(node) {
-            term.turns.push_back(turn);
         }
-        self.take_turns(node);
+        let heard = self.ask_policy(node, |policy, now| policy.on_heartbeat(now, &request));
+        match heard.transpose() {
+            Some(answer) => self.answer(node, from, Message::Heard(answer)),
+            None => self.enqueue(node, Turn::Heartbeat(from, request)),
+        }
     }
 
     pub(crate) fn operate(&mut self, operation: Operation) {
-        let Some(leader) = self.quorum.leader else {
-            return;
-        };
-        if let Some(term) = self.controller(leader.node) {
-            term.turns.push_back(Turn::Operator(operation));
-            self.take_turns(leader.node);
+        if let Some(leader) = self.quorum.leader {
+            self.enqueue(leader.node, Turn::Operator(operation));
+        }
+    }
+
+    /// Lets a request wait for its turn, if the broker believes that it is the controller.
+    pub(crate) fn enqueue(&mut self, node: usize, turn: Turn) {
+        if let Some(term) = self.controller(node) {
+            term.turns.push_back(turn);
+            self.take_turns(node);
         }
     }
 
     /// Decides one request at a time, each based on the committed state.
     fn take_turns(&mut self, node: usize) {
-        loop {
-            let Some(term) = self.controller(node) else {
-                return;
-            };
-            if term.busy.is_some() {
-                return;
-            }
-            let Some(turn) = term.turns.pop_front() else {
-                return;
-            };
+        while let Some(term) = self.controller(node)
+            && term.busy.is_none()
+            && let Some(turn) = term.turns.pop_front()
+        {
             let ended_at = term.ended_at;
             let leadership = term.leadership;
             let index = ended_at.unwrap_or(self.quorum.index());
@@ -277,7 +227,7 @@ impl Cluster {
             (decision.records, reply(decision.reply))
         }
         Ok(match turn {
-            Turn::Register { request, .. } => {
+            Turn::Register(_, request) => {
                 let durability = self.durability.clone();
                 let is_synced =
                     |topic: &TopicImage| durability.get(&topic.id) == Some(&Durability::Synced);
@@ -296,7 +246,7 @@ impl Cluster {
                     })
                 })
             }
-            Turn::Death { request, .. } => {
+            Turn::Death(_, request) => {
                 let decision =
                     self.ask_policy(node, |policy, now| policy.decide_death(now, request))?;
                 if decision.reply.is_registered {
@@ -304,13 +254,13 @@ impl Cluster {
                 }
                 split(decision, Reply::DeathNoted)
             }
-            Turn::Heartbeat { request, .. } => {
+            Turn::Heartbeat(_, request) => {
                 let decide = |policy: &mut ActiveController, now: &Situation<'_>| {
                     policy.decide_heartbeat(now, request)
                 };
                 split(self.ask_policy(node, decide)?, Reply::Heard)
             }
-            Turn::Alter { request, .. } => {
+            Turn::Alter(_, request) => {
                 let decision =
                     decide::alter_partition(image, request).map_err(|error| error.code())?;
                 split(decision, Reply::Altered)
@@ -328,6 +278,10 @@ impl Cluster {
         image: &ClusterImage,
         operation: &Operation,
     ) -> Vec<MetadataRecord> {
+        let alter = |topic: &str, isr_min, changes| {
+            let durability = DurabilityChange::Nothing;
+            records_of(decide::alter_topic_config(image, topic, isr_min, changes, durability).ok())
+        };
         match operation {
             Operation::Create { number, id } => {
                 let topic = &self.plan.topics[*number];
@@ -344,64 +298,39 @@ impl Cluster {
                     configs,
                     assigned: Vec::new(),
                 };
-                decide::create_topic(image, &command)
-                    .map_or(Vec::new(), |decision| decision.records)
+                records_of(decide::create_topic(image, &command).ok())
             }
             Operation::CreateCoordinators { kind } => {
                 crate::coordinators::create(image, *kind, &self.plan)
             }
-            Operation::Move { key, target } => {
-                let decision = match target {
-                    Some(target) => decide::set_replicas(image, key.0, key.1, target),
-                    None => decide::cancel_move(image, key.0, key.1),
-                };
-                decision.map_or(Vec::new(), |decision| decision.records)
-            }
-            Operation::Delete { topic } => {
-                decide::delete_topic(image, topic).map_or(Vec::new(), |decision| decision.records)
-            }
-            Operation::Settings { topic, change } => {
+            Operation::Move(key, target) => records_of(match target {
+                Some(target) => decide::set_replicas(image, key.0, key.1, target).ok(),
+                None => decide::cancel_move(image, key.0, key.1).ok(),
+            }),
+            Operation::Delete { topic } => records_of(decide::delete_topic(image, topic).ok()),
+            Operation::Settings(topic, change) => {
                 let named = image.topics().find(|one| one.name.as_str() == topic);
                 let isr_min = named.map_or(1, |topic| topic.isr_min);
-                let changes = vec![change.clone()];
-                decide::alter_topic_config(
-                    image,
-                    topic,
-                    isr_min,
-                    changes,
-                    DurabilityChange::Nothing,
-                )
-                .map_or(Vec::new(), |decision| decision.records)
+                alter(topic, isr_min, vec![change.clone()])
             }
-            Operation::Minimum { topic, isr_min } => decide::alter_topic_config(
-                image,
-                topic,
-                *isr_min,
-                Vec::new(),
-                DurabilityChange::Nothing,
-            )
-            .map_or(Vec::new(), |decision| decision.records),
+            Operation::Minimum { topic, isr_min } => alter(topic, *isr_min, Vec::new()),
             Operation::Elect { key, node } => {
                 let chosen = BTreeMap::from([(*key, *node)]);
                 decide::elect_nodes(image, &chosen).records
             }
             Operation::Drain { node, drain } => {
-                let request = highwater_protocol::messages::DrainNodeRequest {
+                let request = DrainNodeRequest {
                     node_id: *node,
                     drain: *drain,
                 };
-                decide::drain_node(image, &request).map_or(Vec::new(), |decision| decision.records)
+                records_of(decide::drain_node(image, &request).ok())
             }
             Operation::Unclean { key } => self.elect_unclean(image, *key),
         }
     }
 
     /// Acts like an operator when no replica is complete: elects the replica with the longest log.
-    fn elect_unclean(
-        &mut self,
-        image: &ClusterImage,
-        key: highwater_replica::key::Key,
-    ) -> Vec<MetadataRecord> {
+    fn elect_unclean(&mut self, image: &ClusterImage, key: Key) -> Vec<MetadataRecord> {
         let Some(topic) = image.topic_by_id(key.0) else {
             return Vec::new();
         };
@@ -411,7 +340,7 @@ impl Cluster {
         }];
         let mut answers = BTreeMap::new();
         for broker in decide::replicas_to_ask(image, &asked).into_keys() {
-            let Some(process) = &self.nodes[crate::node::number_of(broker)].process else {
+            let Some(process) = &self.nodes[number_of(broker)].process else {
                 continue;
             };
             let Some(broker_epoch) = process.broker_epoch else {
@@ -428,7 +357,7 @@ impl Cluster {
         }
         let winners = decide::choose_winners(image, &asked, &answers);
         let decision = decide::elect_leaders(image, Elect::Unclean(&winners), Some(&asked));
-        let records = decision.map_or(Vec::new(), |decision| decision.records);
+        let records = records_of(decision.ok());
         if !records.is_empty() {
             self.oracle.declare_unclean(key);
         }
@@ -457,57 +386,30 @@ impl Cluster {
     fn finish(&mut self, node: usize, turn: Turn, reply: Reply, index: usize) {
         let now_ms = self.local_ms(node);
         match (turn, reply) {
-            (
-                Turn::Register {
-                    from,
-                    life,
-                    call,
-                    request,
-                },
-                Reply::Registered(mut response),
-            ) => {
+            (Turn::Register(from, request), Reply::Registered(mut response)) => {
                 if response.broker_epoch.is_some()
                     && let Some(process) = &mut self.nodes[node].process
                 {
                     process.policy.registered(request.node_id, now_ms);
                 }
                 response.metadata_index = index as u64;
-                self.answer(node, from, life, call, Message::Registered(Ok(response)));
+                self.answer(node, from, Message::Registered(Ok(response)));
             }
-            (
-                Turn::Heartbeat {
-                    from,
-                    life,
-                    call,
-                    request,
-                },
-                Reply::Heard(judged),
-            ) => {
+            (Turn::Heartbeat(from, request), Reply::Heard(judged)) => {
                 let answer = self.ask_policy(node, |policy, now| {
                     Ok(policy.answer_heartbeat(now, &request, judged, index as u64))
                 });
-                self.answer(node, from, life, call, Message::Heard(answer));
+                self.answer(node, from, Message::Heard(answer));
             }
-            (
-                Turn::Alter {
-                    from, life, call, ..
-                },
-                Reply::Altered(response),
-            ) => {
-                self.answer(node, from, life, call, Message::Altered(Ok(response)));
+            (Turn::Alter(from, _), Reply::Altered(response)) => {
+                self.answer(node, from, Message::Altered(Ok(response)));
             }
-            (
-                Turn::Death {
-                    from, life, call, ..
-                },
-                Reply::DeathNoted(response),
-            ) => {
-                self.answer(node, from, life, call, Message::DeathNoted(Ok(response)));
+            (Turn::Death(from, _), Reply::DeathNoted(response)) => {
+                self.answer(node, from, Message::DeathNoted(Ok(response)));
             }
             (Turn::Upkeep(_), Reply::Ticked(ticked)) => {
                 for event in &ticked.events {
-                    self.trace
-                        .note(self.now, format_args!("upkeep by {node}: {event:?}"));
+                    self.note(format_args!("upkeep by {node}: {event:?}"));
                 }
                 if let Some(term) = self.controller(node) {
                     match ticked.next {
@@ -524,19 +426,11 @@ impl Cluster {
     }
 
     fn refuse(&mut self, node: usize, turn: &Turn, code: ErrorCode) {
-        let (from, life, call, body) = match turn {
-            Turn::Register {
-                from, life, call, ..
-            } => (from, life, call, Message::Registered(Err(code))),
-            Turn::Death {
-                from, life, call, ..
-            } => (from, life, call, Message::DeathNoted(Err(code))),
-            Turn::Heartbeat {
-                from, life, call, ..
-            } => (from, life, call, Message::Heard(Err(code))),
-            Turn::Alter {
-                from, life, call, ..
-            } => (from, life, call, Message::Altered(Err(code))),
+        let (from, body) = match turn {
+            Turn::Register(from, _) => (from, Message::Registered(Err(code))),
+            Turn::Death(from, _) => (from, Message::DeathNoted(Err(code))),
+            Turn::Heartbeat(from, _) => (from, Message::Heard(Err(code))),
+            Turn::Alter(from, _) => (from, Message::Altered(Err(code))),
             Turn::Upkeep(tick) => {
                 let what = format!("{tick:?} is refused: {code:?}");
                 self.oracle.broken("upkeep", what);
@@ -544,7 +438,7 @@ impl Cluster {
             }
             Turn::Operator(_) => return,
         };
-        self.answer(node, *from, *life, *call, body);
+        self.answer(node, *from, body);
     }
 
     // ---- upkeep ----
@@ -575,8 +469,13 @@ impl Cluster {
     }
 }
 
+/// The changes of a decision. One that was refused has none.
+pub(crate) fn records_of<R>(decision: Option<Decision<R>>) -> Vec<MetadataRecord> {
+    decision.map_or(Vec::new(), |decision| decision.records)
+}
+
 /// The durability as a topic setting.
-fn durability(durability: Durability) -> ConfigEntry {
+pub(crate) fn durability(durability: Durability) -> ConfigEntry {
     let value = match durability {
         Durability::Synced => "synced",
         Durability::Replicated => "replicated",

@@ -12,7 +12,7 @@ use highwater_coordination::transactions::Transactions;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, PartitionId, ProducerId, TopicId};
 use highwater_protocol::internal_topics::partition_of_id;
-use highwater_protocol::messages::{ConfigEntry, CoordinatorKind};
+use highwater_protocol::messages::CoordinatorKind;
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_replica::counters::Counters;
 use highwater_replica::key::Key;
@@ -25,7 +25,8 @@ use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::cluster::Cluster;
-use crate::message::{Envelope, Message};
+use crate::controller::{durability, records_of};
+use crate::message::{Message, Sender};
 use crate::node::{Operation, Process};
 use crate::plan::{Coordinated, Plan};
 use crate::schedule::Timer;
@@ -47,9 +48,6 @@ struct Asked<M: Machine> {
     from: Sender,
     outcome: Receiver<Outcome<M>>,
 }
-
-/// The sender of a request, its incarnation, and the call.
-pub(crate) type Sender = (usize, u64, u64);
 
 /// A machine that brokers host here.
 pub(crate) trait Hosted: Machine {
@@ -143,23 +141,20 @@ pub(crate) fn create(
         }
     }
     let mut configs = plan.compaction_settings();
-    configs.push(ConfigEntry {
-        key: "durability".to_owned(),
-        value: "synced".to_owned(),
-    });
+    configs.push(durability(Durability::Synced));
     let command = CreateInternalTopic {
         id: topic_id(kind),
         kind,
         partitions: plan.shards,
         configs,
     };
-    create_internal_topic(&image, &command).map_or(Vec::new(), |decision| decision.records)
+    records_of(create_internal_topic(&image, &command).ok())
 }
 
 impl Cluster {
     /// Whether the coordinators of the plan exist. Creates their topics.
     pub(crate) fn has_coordinators(&mut self) -> bool {
-        let image = Arc::clone(self.quorum.image());
+        let image = self.image();
         let kinds = self.plan.coordinated.kinds().iter();
         let missing = kinds.filter(|kind| image.topic(kind.topic()).is_none());
         let missing: Vec<_> = missing.copied().collect();
@@ -182,7 +177,7 @@ impl Cluster {
         node: usize,
         act: impl FnOnce(&mut Coordinators<M>, &Partitions, At<'_>) -> T,
     ) -> Option<T> {
-        let (now, wall) = (self.nodes[node].clock.moment(self.now), self.wall(node));
+        let (now, wall) = (self.moment(node), self.wall(node));
         let fresh_id = M::NEEDS_IDS.then(|| ProducerId::new(self.next_producer_id));
         self.next_producer_id += fresh_id.map_or(0, |_| IDS);
         let process = self.nodes[node].process.as_mut()?;
@@ -240,15 +235,9 @@ impl Cluster {
         // They may have written something.
         self.touched.extend(keys.into_iter().map(|key| (node, key)));
         for shard in begun {
-            self.trace.note(
-                self.now,
-                format_args!(
-                    "{node} loads coordinator {} in {}",
-                    shard.index(),
-                    shard.epoch()
-                ),
-            );
-            self.plan_timer(node, 1, Timer::Load(M::KIND, shard.index()));
+            let (index, epoch) = (shard.index(), shard.epoch());
+            self.note(format_args!("{node} loads coordinator {index} in {epoch}"));
+            self.plan_timer(node, 1, Timer::Load(M::KIND, index));
         }
     }
 
@@ -284,18 +273,17 @@ impl Cluster {
     /// A request for the coordinator of `id` arrives.
     pub(crate) fn on_coordinated<M: Hosted>(
         &mut self,
-        envelope: &Envelope,
+        node: usize,
+        sender: Sender,
         id: &str,
         request: M::Request,
     ) {
-        let node = envelope.to;
-        let sender = (envelope.from, envelope.from_life, envelope.call);
         let shard = self.coordinate::<M, _>(node, |coordinators, _, at| {
             coordinators.shards.of_id(id, at.cluster)
         });
         match shard {
             Some(Ok(shard)) => self.let_decide(node, &shard, request, sender),
-            Some(Err(refusal)) => self.refuse_coordinated::<M>(node, sender, &refusal),
+            Some(Err(refusal)) => self.answer(node, sender, M::response(Err(refusal.code))),
             None => {}
         }
     }
@@ -317,18 +305,8 @@ impl Cluster {
                     });
                 }
             }
-            Err(refusal) => self.refuse_coordinated::<M>(node, sender, &refusal),
+            Err(refusal) => self.answer(node, sender, M::response(Err(refusal.code))),
         }
-    }
-
-    fn refuse_coordinated<M: Hosted>(
-        &mut self,
-        node: usize,
-        (from, life, call): Sender,
-        refusal: &Refusal,
-    ) {
-        let refused = M::response(Err(refusal.code));
-        self.answer(node, from, life, call, refused);
     }
 
     /// Lets a shard decide on a request.
@@ -375,8 +353,8 @@ impl Cluster {
             answers.push((accepted.from, response));
             false
         });
-        for ((from, life, call), response) in answers {
-            self.answer(node, from, life, call, response);
+        for (from, response) in answers {
+            self.answer(node, from, response);
         }
     }
 
@@ -393,14 +371,12 @@ impl Cluster {
     }
 
     fn are_serving<M: Hosted>(&mut self) -> bool {
-        let image = Arc::clone(self.quorum.image());
+        let image = self.image();
         let Some(topic) = image.topic(M::KIND.topic()) else {
             return true;
         };
-        let processes = self
-            .nodes
-            .iter_mut()
-            .filter_map(|node| node.process.as_mut());
+        let nodes = self.nodes.iter_mut();
+        let processes = nodes.filter_map(|node| node.process.as_mut());
         let shards = processes.flat_map(|process| M::of(process).shards.all());
         let serving = shards.filter(|shard| shard.look(|_| ()).is_some());
         let mut serving: Vec<_> = serving

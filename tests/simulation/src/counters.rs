@@ -34,10 +34,8 @@ impl Cluster {
         let Client::Counter(CounterClient { call }) = &self.clients[number] else {
             return;
         };
-        if call
-            .as_ref()
-            .is_some_and(|call| self.now - call.since <= PATIENCE_MS)
-        {
+        let is_waiting = |call: &Call| self.now - call.since <= PATIENCE_MS;
+        if call.as_ref().is_some_and(is_waiting) {
             return;
         }
         let name = format!("c{}", self.dice.below(COUNTERS));

@@ -8,7 +8,7 @@ use highwater_protocol::messages::ReportDeathRequest;
 use highwater_storage::{Engine, EngineOptions};
 
 use crate::cluster::{Cluster, directory};
-use crate::message::{Envelope, Message};
+use crate::message::Message;
 use crate::node::{Node, incarnation, node_id, number_of};
 use crate::schedule::Timer;
 
@@ -40,9 +40,9 @@ impl Cluster {
         self.ask_again(node, controller, call, report);
     }
 
-    pub(crate) fn on_death_noted(&mut self, envelope: &Envelope) {
-        if let Some(process) = &mut self.nodes[envelope.to].process {
-            process.has_reported_death |= matches!(envelope.body, Message::DeathNoted(Ok(_)));
+    pub(crate) fn on_death_noted(&mut self, node: usize, is_noted: bool) {
+        if let Some(process) = &mut self.nodes[node].process {
+            process.has_reported_death |= is_noted;
         }
     }
 
@@ -58,8 +58,7 @@ impl Cluster {
         } else {
             copy.crash(&mut self.dice);
         }
-        self.trace
-            .note(self.now, format_args!("a copy of {node} starts"));
+        self.note(format_args!("a copy of {node} starts"));
         let options = EngineOptions {
             disk: Arc::new(copy),
             ..self.nodes[node].engine_options()

@@ -5,7 +5,7 @@ use highwater_protocol::internal_topics::is_internal;
 use highwater_protocol::messages::ConfigChange;
 use highwater_replica::key::Key;
 
-use crate::cluster::{Cluster, partitions, topic_name};
+use crate::cluster::{Cluster, partition_in, partitions, topic_name};
 use crate::message::{CLIENTS, Name};
 use crate::node::{Operation, node_id, number_of};
 use crate::schedule::{Event, Fault};
@@ -88,13 +88,11 @@ impl Cluster {
             Fault::Pause => {
                 let length = 10 + self.dice.below(3 * self.plan.session_ms);
                 self.nodes[node].paused_until = self.now + length;
-                self.trace
-                    .note(self.now, format_args!("{node} stands still for {length}"));
+                self.note(format_args!("{node} stands still for {length}"));
             }
             Fault::Cut => self.strike_links(node),
             Fault::Controller => {
-                self.trace
-                    .note(self.now, format_args!("the controller is deposed"));
+                self.note(format_args!("the controller is deposed"));
                 self.depose();
             }
             Fault::Move => self.strike_move(node),
@@ -115,8 +113,7 @@ impl Cluster {
             Fault::SyncFailure => {
                 let after = self.dice.below(4);
                 if self.nodes[node].is_up() {
-                    self.trace
-                        .note(self.now, format_args!("a sync of {node} fails soon"));
+                    self.note(format_args!("a sync of {node} fails soon"));
                     self.nodes[node].disk.fail_sync_after(after);
                 }
             }
@@ -177,14 +174,13 @@ impl Cluster {
             }
         }
         let length = 20 + self.dice.below(4 * self.plan.session_ms);
-        self.trace
-            .note(self.now, format_args!("cut for {length}: {links:?}"));
+        self.note(format_args!("cut for {length}: {links:?}"));
         let number = self.network.cut(links);
         self.schedule.at(self.now + length, Event::Mend(number));
     }
 
     fn some_partition(&mut self) -> Option<Key> {
-        let image = std::sync::Arc::clone(self.quorum.image());
+        let image = self.image();
         let all = partitions(&image);
         if all.is_empty() {
             return None;
@@ -195,20 +191,14 @@ impl Cluster {
 
     fn strike_move(&mut self, node: usize) {
         if self.dice.one_in(6) {
-            let drain = self.dice.one_in(2);
-            self.operate(Operation::Drain {
-                node: node_id(node),
-                drain,
-            });
-            return;
+            let (node, drain) = (node_id(node), self.dice.one_in(2));
+            return self.operate(Operation::Drain { node, drain });
         }
         let Some(key) = self.some_partition() else {
             return;
         };
-        let image = std::sync::Arc::clone(self.quorum.image());
-        let partition = image
-            .topic_by_id(key.0)
-            .and_then(|topic| topic.partition(key.1));
+        let image = self.image();
+        let partition = partition_in(&image, key);
         let Some(partition) = partition else { return };
         let target = if partition.is_moving() && self.dice.one_in(2) {
             None
@@ -220,11 +210,8 @@ impl Cluster {
             nodes.truncate(partition.target().len());
             Some(nodes)
         };
-        self.trace.note(
-            self.now,
-            format_args!("move {} to {target:?}", crate::message::Name(key)),
-        );
-        self.operate(Operation::Move { key, target });
+        self.note(format_args!("move {} to {target:?}", Name(key)));
+        self.operate(Operation::Move(key, target));
     }
 
     /// Takes the leaderships from a running broker, by moves, elections or its shutdown, and holds its metadata back. It goes
@@ -232,19 +219,15 @@ impl Cluster {
     fn strike_handover(&mut self, node: usize) {
         let length = self.dice.below(2 * self.plan.session_ms);
         self.nodes[node].held_back_until = self.now + length;
-        self.trace.note(
-            self.now,
-            format_args!("{node} learns of no successor for {length}"),
-        );
+        self.note(format_args!("{node} learns of no successor for {length}"));
         if self.dice.one_in(4) {
             return self.ask_to_stop(node);
         }
-        let image = std::sync::Arc::clone(self.quorum.image());
+        let image = self.image();
         let elects = self.dice.one_in(3);
         // A coordinator that stays sends its markers to the former leader: to itself.
         let coordinators_stay = self.dice.one_in(2);
-        for (key, topic, index) in partitions(&image) {
-            let partition = &topic.partitions[index];
+        for (key, topic, partition) in partitions(&image) {
             let stays = coordinators_stay && is_internal(topic.name.as_str());
             if partition.leader != Some(node_id(node)) || stays {
                 continue;
@@ -260,8 +243,7 @@ impl Cluster {
             }
             if spare.is_some() && target.len() < partition.target().len() {
                 target.extend(spare);
-                let target = Some(target);
-                self.operate(Operation::Move { key, target });
+                self.operate(Operation::Move(key, Some(target)));
             }
         }
     }
@@ -269,9 +251,8 @@ impl Cluster {
     /// Takes a replica away from a broker that is down, and gives it back when the others have removed tombstones that it
     /// lacks. In between, the broker does not count, and keeps its log.
     fn strike_exile(&mut self) {
-        let image = std::sync::Arc::clone(self.quorum.image());
-        for (key, topic, index) in partitions(&image) {
-            let partition = &topic.partitions[index];
+        let image = self.image();
+        for (key, topic, partition) in partitions(&image) {
             let is_down = |node: &usize| !self.nodes[*node].is_up();
             let Some(node) = (0..self.nodes.len()).find(is_down).map(node_id) else {
                 return;
@@ -286,12 +267,11 @@ impl Cluster {
             } else {
                 continue;
             }
-            self.trace.note(
-                self.now,
-                format_args!("{node} is down: {} goes to {target:?}", Name(key)),
-            );
-            let target = Some(target);
-            self.operate(Operation::Move { key, target });
+            self.note(format_args!(
+                "{node} is down: {} goes to {target:?}",
+                Name(key)
+            ));
+            self.operate(Operation::Move(key, Some(target)));
         }
     }
 
@@ -308,11 +288,7 @@ impl Cluster {
     fn strike_topic(&mut self) {
         let number = self.dice.below(self.plan.topics.len() as u64) as usize;
         let name = topic_name(number);
-        let is_there = self
-            .quorum
-            .image()
-            .topics()
-            .any(|topic| topic.name.as_str() == name);
+        let is_there = self.image().topics().any(|one| one.name.as_str() == name);
         let operation = if is_there {
             Operation::Delete { topic: name }
         } else {
@@ -330,7 +306,7 @@ impl Cluster {
             value: (!self.dice.one_in(4)).then_some(value),
         };
         let topic = topic_name(topic);
-        self.operate(Operation::Settings { topic, change });
+        self.operate(Operation::Settings(topic, change));
     }
 
     /// A leader deletes old records, below its high watermark; often all of them, as retention does in a quiet partition.
@@ -350,8 +326,7 @@ impl Cluster {
             let to = start.get() + end.get().saturating_sub(start.get()) * share / 100;
             // A deletion that fails half-way may have deleted some records.
             let name = Name(partition.key());
-            self.trace
-                .note(self.now, format_args!("{node} trims {name} to {to}"));
+            self.note(format_args!("{node} trims {name} to {to}"));
             self.oracle.on_trimmed(partition.key(), to);
             let _ = partition.log().trim_prefix(Offset::new(to));
             partition.announce_log_start();
@@ -361,7 +336,7 @@ impl Cluster {
 
     /// Ends all faults.
     pub(crate) fn heal(&mut self) {
-        self.trace.note(self.now, format_args!("faults are over"));
+        self.note(format_args!("faults are over"));
         self.network.mend_all();
         for node in 0..self.nodes.len() {
             self.nodes[node].paused_until = 0;
@@ -375,11 +350,8 @@ impl Cluster {
             }
             self.nodes[node].disk.fail_sync_after(u64::MAX);
             // An operator restarts brokers whose logs are offline.
-            let has_offline = self.nodes[node]
-                .process
-                .as_ref()
-                .is_some_and(|process| process.replicas.partitions.has_offline());
-            if has_offline {
+            let process = self.nodes[node].process.as_ref();
+            if process.is_some_and(|process| process.replicas.partitions.has_offline()) {
                 self.crash(node);
             }
             if !self.nodes[node].is_up() {
@@ -393,9 +365,8 @@ impl Cluster {
     ///
     /// `is_patient`: only where all brokers are running, and none has a complete replica.
     pub(crate) fn give_up_what_is_lost(&mut self, is_patient: bool) {
-        let image = std::sync::Arc::clone(self.quorum.image());
-        for (key, topic, index) in partitions(&image) {
-            let partition = &topic.partitions[index];
+        let image = self.image();
+        for (key, topic, partition) in partitions(&image) {
             let replicas = partition.target().len();
             if is_patient && usize::from(topic.isr_min) > replicas {
                 // After some replicas were taken away, the topic demands more than there are.

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use highwater_protocol::messages::{FetchRequest, FetchResponse};
 use highwater_replica::fetch::Fetch;
-use highwater_replica::fetcher::{Fetcher, Next, Sent, Situation};
+use highwater_replica::fetcher::{Fetcher, Next, Received, Sent, Situation};
 use highwater_replica::following::Source;
 use highwater_replica::key::Key;
 use highwater_replica::partition::Followed;
 
 use crate::cluster::Cluster;
-use crate::message::{Envelope, Message, Name};
+use crate::message::{Message, Name, Sender};
 use crate::node::{TakenIn, node_id};
 use crate::schedule::Timer;
 
@@ -48,9 +48,7 @@ struct Reporting {
 /// A follower's fetch that waits at the leader for records.
 #[derive(Debug)]
 pub(crate) struct Poll {
-    from: usize,
-    from_life: u64,
-    call: u64,
+    from: Sender,
     request: FetchRequest,
     fetch: Fetch,
     until: u64,
@@ -88,11 +86,14 @@ impl Link {
 impl Cluster {
     // ---- followers ----
 
+    fn link(&mut self, node: usize, leader: usize) -> Option<&mut Link> {
+        self.nodes[node].process.as_mut()?.links.get_mut(&leader)
+    }
+
     /// Schedules the next fetch from a leader, instead of one that was scheduled before.
     pub(crate) fn plan_fetch(&mut self, node: usize, leader: usize, after: u64) {
         let due = self.now + after;
-        let process = self.nodes[node].process.as_mut();
-        if let Some(link) = process.and_then(|process| process.links.get_mut(&leader)) {
+        if let Some(link) = self.link(node, leader) {
             link.due = Some(due);
             self.plan_timer(node, after, Timer::Fetch(leader));
         }
@@ -106,7 +107,7 @@ impl Cluster {
         Some(Situation {
             node: node_id(node),
             broker_epoch,
-            now: self.nodes[node].clock.moment(self.now),
+            now: self.moment(node),
             random: self.dice.below(u64::MAX),
             wait_ms_max: LONG_POLL_MS,
             bytes_max: has_room.then(|| 200 + self.dice.below(4000) as u32),
@@ -120,11 +121,11 @@ impl Cluster {
         let Some(situation) = self.situation(node) else {
             return;
         };
-        let process = self.nodes[node].process.as_mut();
-        let Some(link) = process.and_then(|process| process.links.get_mut(&leader)) else {
+        let now = self.now;
+        let Some(link) = self.link(node, leader) else {
             return;
         };
-        if link.fetching.is_some() || link.due.is_none_or(|due| due > self.now) {
+        if link.fetching.is_some() || link.due.is_none_or(|due| due > now) {
             return;
         }
         link.due = None;
@@ -143,8 +144,7 @@ impl Cluster {
         self.oracle
             .on_fetch(node, leader, &request, &followed, has_reported);
         let call = self.ask(node, leader, Message::Fetch(request), FETCH_MS);
-        let process = self.nodes[node].process.as_mut();
-        if let Some(link) = process.and_then(|process| process.links.get_mut(&leader)) {
+        if let Some(link) = self.link(node, leader) {
             link.fetching = Some((call, sent));
         }
     }
@@ -154,8 +154,7 @@ impl Cluster {
         let Some(situation) = self.situation(node) else {
             return;
         };
-        let process = self.nodes[node].process.as_mut();
-        let Some(link) = process.and_then(|process| process.links.get_mut(&leader)) else {
+        let Some(link) = self.link(node, leader) else {
             return;
         };
         if link.has_reported() || link.reporting.is_some() {
@@ -167,8 +166,7 @@ impl Cluster {
         };
         self.oracle.on_progress(node, &request);
         let call = self.ask(node, leader, Message::Fetch(request.clone()), FETCH_MS);
-        let process = self.nodes[node].process.as_mut();
-        if let Some(link) = process.and_then(|process| process.links.get_mut(&leader)) {
+        if let Some(link) = self.link(node, leader) {
             link.reporting = Some(Reporting {
                 call,
                 keys,
@@ -177,22 +175,20 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn on_fetched(&mut self, envelope: Envelope) {
-        let (node, leader, call) = (envelope.to, envelope.from, envelope.call);
-        let Message::Fetched(answer) = envelope.body else {
-            return;
-        };
-        let process = self.nodes[node].process.as_mut();
-        let Some(link) = process.and_then(|process| process.links.get_mut(&leader)) else {
+    pub(crate) fn on_fetched(
+        &mut self,
+        node: usize,
+        leader: usize,
+        call: u64,
+        answer: Option<FetchResponse>,
+    ) {
+        let Some(link) = self.link(node, leader) else {
             return;
         };
         if link.reporting.as_ref().is_some_and(|one| one.call == call) {
-            self.on_reported(node, leader, answer.as_ref().ok());
+            self.on_reported(node, leader, answer.as_ref());
         } else if let Some((_, sent)) = link.fetching.take_if(|(waits_for, _)| *waits_for == call) {
-            let received = answer
-                .ok()
-                .and_then(|answer| link.fetcher.on_answer(sent, answer));
-            match received {
+            match answer.and_then(|answer| link.fetcher.on_answer(sent, answer)) {
                 Some(received) => self.take_in(node, leader, received),
                 None => self.on_fetch_failure(node, leader),
             }
@@ -201,8 +197,7 @@ impl Cluster {
 
     /// Handles the response to a report, or its timeout.
     fn on_reported(&mut self, node: usize, leader: usize, answer: Option<&FetchResponse>) {
-        let process = self.nodes[node].process.as_mut();
-        let Some(link) = process.and_then(|process| process.links.get_mut(&leader)) else {
+        let Some(link) = self.link(node, leader) else {
             return;
         };
         let Some(reporting) = link.reporting.take() else {
@@ -218,8 +213,7 @@ impl Cluster {
 
     fn on_fetch_failure(&mut self, node: usize, leader: usize) {
         let random = self.dice.below(u64::MAX);
-        let process = self.nodes[node].process.as_mut();
-        if let Some(link) = process.and_then(|process| process.links.get_mut(&leader)) {
+        if let Some(link) = self.link(node, leader) {
             let wait = link.fetcher.on_failure(random);
             self.plan_fetch(node, leader, wait);
         }
@@ -235,23 +229,14 @@ impl Cluster {
             if link.reporting.as_ref().is_some_and(|one| one.call == call) {
                 return self.on_reported(node, leader, None);
             }
-            if link
-                .fetching
-                .take_if(|(waits_for, _)| *waits_for == call)
-                .is_some()
-            {
+            if link.fetching.take_if(|(one, _)| *one == call).is_some() {
                 return self.on_fetch_failure(node, leader);
             }
         }
     }
 
-    fn take_in(
-        &mut self,
-        node: usize,
-        leader: usize,
-        received: Vec<highwater_replica::fetcher::Received>,
-    ) {
-        let (wall, now) = (self.wall(node), self.nodes[node].clock.moment(self.now));
+    fn take_in(&mut self, node: usize, leader: usize, received: Vec<Received>) {
+        let (wall, now) = (self.wall(node), self.moment(node));
         let random = self.dice.below(u64::MAX);
         let Some(process) = &mut self.nodes[node].process else {
             return;
@@ -308,12 +293,8 @@ impl Cluster {
 
     // ---- leaders ----
 
-    pub(crate) fn on_fetch(&mut self, envelope: Envelope) {
-        let node = envelope.to;
-        let now = self.nodes[node].clock.moment(self.now);
-        let Message::Fetch(request) = envelope.body else {
-            return;
-        };
+    pub(crate) fn on_fetch(&mut self, node: usize, from: Sender, request: FetchRequest) {
+        let now = self.moment(node);
         let Some(process) = &self.nodes[node].process else {
             return;
         };
@@ -321,9 +302,7 @@ impl Cluster {
         match fetches.answer(request.clone(), now) {
             Ok(fetch) => {
                 let poll = Poll {
-                    from: envelope.from,
-                    from_life: envelope.from_life,
-                    call: envelope.call,
+                    from,
                     until: self.now + u64::from(request.wait_ms_max),
                     request,
                     fetch,
@@ -334,13 +313,7 @@ impl Cluster {
                 }
                 self.finish_or_wait(node, poll);
             }
-            Err(refusal) => self.answer(
-                node,
-                envelope.from,
-                envelope.from_life,
-                envelope.call,
-                Message::Fetched(Err(refusal.code)),
-            ),
+            Err(refusal) => self.answer(node, from, Message::Fetched(Err(refusal.code))),
         }
     }
 
@@ -383,12 +356,11 @@ impl Cluster {
             Some((partition.leads_in()?, partition.log().end()))
         };
         self.oracle
-            .on_fetch_answered(poll.from, node, &poll.request, &answer, leads);
+            .on_fetch_answered(poll.from.0, node, &poll.request, &answer, leads);
         let response = FetchResponse {
             throttle_ms: 0,
             topics: answer.topics,
         };
-        let body = Message::Fetched(Ok(response));
-        self.answer(node, poll.from, poll.from_life, poll.call, body);
+        self.answer(node, poll.from, Message::Fetched(Ok(response)));
     }
 }

@@ -183,18 +183,14 @@ impl Oracle {
 
     /// Number of committed batches.
     pub(crate) fn committed(&self) -> usize {
-        self.truths
-            .values()
-            .map(|truth| truth.committed.len())
-            .sum()
+        let truths = self.truths.values();
+        truths.map(|truth| truth.committed.len()).sum()
     }
 
     /// Number of batches that were acknowledged with `acks=all`.
     pub(crate) fn acknowledged(&self) -> usize {
-        self.truths
-            .values()
-            .map(|truth| truth.acknowledged.len())
-            .sum()
+        let truths = self.truths.values();
+        truths.map(|truth| truth.acknowledged.len()).sum()
     }
 
     /// Number of batches that producers gave up with unknown outcome.
@@ -215,6 +211,11 @@ impl Oracle {
     pub(crate) fn may_refuse_retries(&self, key: Key) -> bool {
         let truth = self.truths.get(&key);
         truth.is_some_and(|truth| truth.is_trimmed || truth.is_unclean)
+    }
+
+    fn durability_of(&self, key: Key) -> Durability {
+        let known = self.durability.get(&key).copied();
+        known.unwrap_or(Durability::Synced)
     }
 
     fn truth(&mut self, key: Key) -> &mut Truth {
@@ -272,11 +273,8 @@ impl Shadow {
     }
 
     fn starting_at(&self, base: u64) -> Option<&Fact> {
-        let at = self
-            .batches
-            .binary_search_by_key(&base, |fact| fact.base)
-            .ok()?;
-        self.batches.get(at)
+        let at = self.batches.binary_search_by_key(&base, |fact| fact.base);
+        self.batches.get(at.ok()?)
     }
 }
 

@@ -9,7 +9,7 @@ use highwater_coordination::partition_leader::AckWhen;
 use highwater_coordination::transactions::{Reply, Request, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::LeaderEpoch;
-use highwater_protocol::messages::WriteMarkersResponse;
+use highwater_protocol::messages::{FencedMarkersRequest, WriteMarkersResponse};
 use highwater_replica::markers::write::{self, MarkerWrite, Place};
 use highwater_replica::markers::{Delivered, Delivery, MarkerSender};
 use highwater_replica::partition::{Acknowledgement, Partition};
@@ -19,8 +19,7 @@ use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::cluster::Cluster;
-use crate::coordinators::Sender;
-use crate::message::{Envelope, Message};
+use crate::message::{Message, Sender};
 use crate::node::number_of;
 use crate::plan::{Coordinated, Plan};
 
@@ -97,7 +96,7 @@ impl Cluster {
     }
 
     fn run_errand(&mut self, node: usize, errand: &mut Errand) {
-        let now = self.nodes[node].clock.moment(self.now);
+        let now = self.moment(node);
         if let Some(poll) = &mut errand.poll {
             let markers = match poll.try_recv() {
                 Err(TryRecvError::Empty) => None,
@@ -132,24 +131,14 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn on_markers_written(&mut self, envelope: Envelope) {
-        if let Message::MarkersWritten(response) = envelope.body {
-            self.on_delivered(envelope.to, envelope.call, Some(response));
-        }
-    }
-
-    /// Whether a call was a request for markers. It has timed out.
-    pub(crate) fn on_markers_overdue(&mut self, node: usize, call: u64) -> bool {
-        self.on_delivered(node, call, None)
-    }
-
-    fn on_delivered(
+    /// Takes in the response to a call, or its timeout. Returns whether the call was a request for markers.
+    pub(crate) fn on_delivered(
         &mut self,
         node: usize,
         call: u64,
         response: Option<WriteMarkersResponse>,
     ) -> bool {
-        let now = self.nodes[node].clock.moment(self.now);
+        let now = self.moment(node);
         let Some(process) = &mut self.nodes[node].process else {
             return false;
         };
@@ -169,11 +158,13 @@ impl Cluster {
 
     // ---- leaders ----
 
-    pub(crate) fn on_write_markers(&mut self, envelope: &Envelope) {
-        let (node, wall) = (envelope.to, self.wall(envelope.to));
-        let Message::WriteMarkers(request) = &envelope.body else {
-            return;
-        };
+    pub(crate) fn on_write_markers(
+        &mut self,
+        node: usize,
+        from: Sender,
+        request: &FencedMarkersRequest,
+    ) {
+        let wall = self.wall(node);
         let Some(process) = &self.nodes[node].process else {
             return;
         };
@@ -205,7 +196,7 @@ impl Cluster {
             Ok(())
         });
         let marking = Marking {
-            from: (envelope.from, envelope.from_life, envelope.call),
+            from,
             response,
             batches,
             offsets,
@@ -235,8 +226,8 @@ impl Cluster {
             }
             answers.push((marking.from, marking.response));
         }
-        for ((from, life, call), response) in answers {
-            self.answer(node, from, life, call, Message::MarkersWritten(response));
+        for (from, response) in answers {
+            self.answer(node, from, Message::MarkersWritten(response));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{GroupEpoch, Offset, TopicName};
+use highwater_protocol::ids::{GroupEpoch, Offset, PartitionId, TopicName};
 use highwater_protocol::messages::{
     GroupHeartbeatRequest, GroupHeartbeatResponse, GroupIntent, GroupMember, GroupSubscription,
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetFetchGroup,
@@ -15,7 +15,7 @@ use highwater_replica::key::Key;
 
 use crate::client::Client;
 use crate::cluster::{Cluster, topic_name};
-use crate::message::{CLIENTS, Envelope, Message};
+use crate::message::{CLIENTS, Envelope, Message, Name};
 use crate::schedule::Event;
 
 /// Number of groups.
@@ -202,6 +202,15 @@ impl Member {
     }
 }
 
+impl Client {
+    fn member(&mut self) -> &mut Member {
+        match self {
+            Self::Member(member) => member,
+            other => unreachable!("{other:?} is no member of a group"),
+        }
+    }
+}
+
 impl Cluster {
     pub(crate) fn new_member(&mut self, number: usize) -> Box<Member> {
         let life = self.next_call();
@@ -219,9 +228,7 @@ impl Cluster {
         let now = self.now;
         let may_fail = self.is_faulty;
         let (event, choice) = (self.dice.below(200), self.dice.below(8));
-        let Client::Member(member) = &mut self.clients[number] else {
-            return;
-        };
+        let member = self.clients[number].member();
         if now < member.stands_still_until {
             return;
         }
@@ -230,13 +237,11 @@ impl Cluster {
             0 if may_fail => {
                 let leave = member.heartbeat_with(GroupIntent::Leave, None);
                 self.ask_coordinator(number, leave);
-                let next = self.new_member(number);
-                self.clients[number] = Client::Member(next);
+                self.clients[number] = Client::Member(self.new_member(number));
                 return;
             }
             1 if may_fail => {
-                let next = self.new_member(number);
-                self.clients[number] = Client::Member(next);
+                self.clients[number] = Client::Member(self.new_member(number));
                 return;
             }
             2 if may_fail => {
@@ -250,9 +255,7 @@ impl Cluster {
         }
         if let Some(heartbeat) = member.beat(now) {
             let call = self.ask_coordinator(number, heartbeat);
-            if let Client::Member(member) = &mut self.clients[number] {
-                member.heartbeat = call.map(|call| (call, now));
-            }
+            self.clients[number].member().heartbeat = call.map(|call| (call, now));
         }
         self.use_offsets(number, choice);
     }
@@ -261,9 +264,7 @@ impl Cluster {
     fn use_offsets(&mut self, number: usize, choice: u64) {
         let now = self.now;
         let drawn = self.dice.below(1000) as usize;
-        let Client::Member(member) = &mut self.clients[number] else {
-            return;
-        };
+        let member = self.clients[number].member();
         let is_waiting = |call: &Call| now - call.since <= PATIENCE_MS;
         if member.other.as_ref().is_some_and(is_waiting) {
             return;
@@ -297,21 +298,16 @@ impl Cluster {
             }
         };
         let call = self.ask_coordinator(number, request);
-        if let Client::Member(member) = &mut self.clients[number] {
-            member.other = call.map(|number| Call {
-                number,
-                since: now,
-                purpose,
-            });
-        }
+        self.clients[number].member().other = call.map(|number| Call {
+            number,
+            since: now,
+            purpose,
+        });
     }
 
     /// Sends a request to the broker that seems to be the coordinator.
     fn ask_coordinator(&mut self, number: usize, request: GroupRequest) -> Option<u64> {
-        let Client::Member(member) = &self.clients[number] else {
-            return None;
-        };
-        let group = member.group.clone();
+        let group = self.clients[number].member().group.clone();
         let key = self.coordinator_of::<Groups>(&group)?;
         let coordinator = self.leader_for_client(key)?;
         let call = self.next_call();
@@ -323,9 +319,7 @@ impl Cluster {
 
     pub(crate) fn on_grouped(&mut self, envelope: Envelope) {
         let (number, now) = (envelope.to - CLIENTS, self.now);
-        let Client::Member(member) = &mut self.clients[number] else {
-            return;
-        };
+        let member = self.clients[number].member();
         if now < member.stands_still_until {
             let until = member.stands_still_until;
             self.schedule.at(until, Event::Deliver(Box::new(envelope)));
@@ -365,11 +359,8 @@ impl Cluster {
         let Some(call) = member.other.take_if(|call| call.number == envelope.call) else {
             return;
         };
-        let is_unclean = self
-            .coordinator_of::<Groups>(&group)
-            .is_some_and(|key| self.oracle.is_unclean(key));
         let Ok(reply) = answer else { return };
-        if is_unclean {
+        if self.is_unclean_group(&group) {
             return;
         }
         match (call.purpose, *reply) {
@@ -387,8 +378,7 @@ impl Cluster {
                 if self.quorum.image().topic_by_id(key.0).is_some() {
                     self.oracle.on_offset(&group, key, known, offset);
                 }
-                if let Client::Member(member) = &mut self.clients[number]
-                    && let Some(position) = member.owned.get_mut(&key)
+                if let Some(position) = self.clients[number].member().owned.get_mut(&key)
                     && position.is_none()
                 {
                     *position = Some(offset.unwrap_or(0));
@@ -403,14 +393,18 @@ impl Cluster {
         }
     }
 
+    /// Whether an operator gave up records of the coordinator of a group.
+    fn is_unclean_group(&self, group: &str) -> bool {
+        let key = self.coordinator_of::<Groups>(group);
+        key.is_some_and(|key| self.oracle.is_unclean(key))
+    }
+
     /// G4, after a member has heard of its partitions.
     fn check_readers(&mut self, number: usize) {
         let Client::Member(one) = &self.clients[number] else {
             return;
         };
-        let is_unclean = self
-            .coordinator_of::<Groups>(&one.group)
-            .is_some_and(|key| self.oracle.is_unclean(key));
+        let is_unclean = self.is_unclean_group(&one.group);
         let others = self.clients.iter().filter_map(|client| match client {
             Client::Member(other) if other.id != one.id && other.group == one.group => Some(other),
             _ => None,
@@ -424,7 +418,7 @@ impl Cluster {
         });
         let found = shared.next().filter(|_| !is_unclean);
         if let Some((key, other)) = found {
-            let name = crate::message::Name(key);
+            let name = Name(key);
             let what = format!("{name} is read by {} and {other}", one.id);
             self.oracle.broken("G4", what);
         }
@@ -442,7 +436,7 @@ impl Cluster {
             let existing = topics.filter_map(|topic| self.quorum.image().topic(topic.as_str()));
             let mut wanted = existing.flat_map(|topic| {
                 let indexes = 0..topic.partitions.len() as u32;
-                indexes.map(|index| (topic.id, highwater_protocol::ids::PartitionId::new(index)))
+                indexes.map(|index| (topic.id, PartitionId::new(index)))
             });
             wanted.all(|key| {
                 let is_reader = |member: &&&Member| {
@@ -465,14 +459,19 @@ fn member_commit(member: &Member, key: Key, offset: u64) -> OffsetCommitRequest 
             number: member.commits,
         }),
         transaction: None,
-        topics: vec![OffsetCommitTopic {
-            topic_id: key.0,
-            partitions: vec![OffsetCommitPartition {
-                partition: key.1,
-                offset: Offset::new(offset),
-                leader_epoch: None,
-                metadata: None,
-            }],
+        topics: vec![commit_topic(key, offset)],
+    }
+}
+
+/// The part of a request that commits the offset of one partition.
+pub(crate) fn commit_topic(key: Key, offset: u64) -> OffsetCommitTopic {
+    OffsetCommitTopic {
+        topic_id: key.0,
+        partitions: vec![OffsetCommitPartition {
+            partition: key.1,
+            offset: Offset::new(offset),
+            leader_epoch: None,
+            metadata: None,
         }],
     }
 }

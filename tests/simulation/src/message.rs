@@ -42,6 +42,9 @@ pub(crate) struct Envelope {
     pub(crate) body: Message,
 }
 
+/// The sender of a request, its incarnation, and the call.
+pub(crate) type Sender = (usize, u64, u64);
+
 /// See the module.
 #[derive(Debug, Clone)]
 pub(crate) enum Message {

@@ -33,6 +33,7 @@ use crate::clock::Clock;
 use crate::coordinators::Coordinators;
 use crate::fetching::{Link, Poll};
 use crate::markers::{Errand, Marking};
+use crate::message::Sender;
 use crate::quorum::Leadership;
 use crate::replicas::Replicas;
 use crate::verification::Unverified;
@@ -108,30 +109,10 @@ pub(crate) struct Renewal {
 /// A request that waits for the controller.
 #[derive(Debug, Clone)]
 pub(crate) enum Turn {
-    Register {
-        from: usize,
-        life: u64,
-        call: u64,
-        request: RegisterBrokerRequest,
-    },
-    Death {
-        from: usize,
-        life: u64,
-        call: u64,
-        request: ReportDeathRequest,
-    },
-    Heartbeat {
-        from: usize,
-        life: u64,
-        call: u64,
-        request: BrokerHeartbeatRequest,
-    },
-    Alter {
-        from: usize,
-        life: u64,
-        call: u64,
-        request: AlterPartitionRequest,
-    },
+    Register(Sender, RegisterBrokerRequest),
+    Death(Sender, ReportDeathRequest),
+    Heartbeat(Sender, BrokerHeartbeatRequest),
+    Alter(Sender, AlterPartitionRequest),
     Upkeep(Tick),
     Operator(Operation),
 }
@@ -150,39 +131,15 @@ pub(crate) enum Reply {
 /// A request of an operator.
 #[derive(Debug, Clone)]
 pub(crate) enum Operation {
-    Create {
-        number: usize,
-        id: TopicId,
-    },
-    Delete {
-        topic: String,
-    },
-    Settings {
-        topic: String,
-        change: ConfigChange,
-    },
-    Move {
-        key: Key,
-        target: Option<Vec<NodeId>>,
-    },
-    Minimum {
-        topic: String,
-        isr_min: u16,
-    },
-    Elect {
-        key: Key,
-        node: NodeId,
-    },
-    Drain {
-        node: NodeId,
-        drain: bool,
-    },
-    Unclean {
-        key: Key,
-    },
-    CreateCoordinators {
-        kind: CoordinatorKind,
-    },
+    Create { number: usize, id: TopicId },
+    Delete { topic: String },
+    Settings(String, ConfigChange),
+    Move(Key, Option<Vec<NodeId>>),
+    Minimum { topic: String, isr_min: u16 },
+    Elect { key: Key, node: NodeId },
+    Drain { node: NodeId, drain: bool },
+    Unclean { key: Key },
+    CreateCoordinators { kind: CoordinatorKind },
 }
 
 /// A process that is the controller, or believes that it is.
@@ -299,9 +256,7 @@ impl Node {
 
     /// The broker epoch, if the registered incarnation is running.
     pub(crate) fn broker_epoch(&self) -> Option<BrokerEpoch> {
-        self.process
-            .as_ref()
-            .and_then(|process| process.broker_epoch)
+        self.process.as_ref()?.broker_epoch
     }
 }
 
@@ -358,6 +313,17 @@ impl Process {
             unverified: BTreeMap::new(),
             cleaner: Cleaner::default(),
         }
+    }
+
+    /// The `min.insync.replicas` of a partition, as this process knows it.
+    pub(crate) fn isr_min(&self, key: Key) -> usize {
+        let topic = self.image.topic_by_id(key.0);
+        topic.map_or(1, |topic| topic.isr_min.into())
+    }
+
+    /// Whether the registration still waits for the response to a call.
+    pub(crate) fn is_registering_with(&self, call: u64) -> bool {
+        self.registered_at.is_none() && self.registering.as_ref().is_some_and(|one| one.0 == call)
     }
 
     /// Whether a replica is offline.

@@ -18,7 +18,7 @@ use highwater_replica::reconcile::{OpenedPartition, Reconcile, ReconcileDeps};
 use highwater_replica::topic_settings::TopicSettings;
 use highwater_storage::{Engine, Log};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, partition_in};
 use crate::fetching::Link;
 use crate::message::Name;
 use crate::node::{incarnation, node_id, number_of};
@@ -108,7 +108,7 @@ pub(crate) fn settings(plan: &Plan) -> TopicSettings {
 impl Cluster {
     /// Takes over the logs that the start has opened.
     pub(crate) fn take_in_opened(&mut self, node: usize, opened: Vec<OpenedPartition>) {
-        let now = self.nodes[node].clock.moment(self.now);
+        let now = self.moment(node);
         let Some(process) = &self.nodes[node].process else {
             return;
         };
@@ -138,7 +138,7 @@ impl Cluster {
 
     /// Applies all changes between two images to the replicas.
     pub(crate) fn reconcile(&mut self, node: usize, before: &ClusterImage, after: &ClusterImage) {
-        let now = self.nodes[node].clock.moment(self.now);
+        let now = self.moment(node);
         let Some(process) = &self.nodes[node].process else {
             return;
         };
@@ -150,7 +150,7 @@ impl Cluster {
 
     /// Reports unusable replicas, and rebuilds those that are not required.
     pub(crate) fn rebuild_all(&mut self, node: usize) {
-        let now = self.nodes[node].clock.moment(self.now);
+        let now = self.moment(node);
         let Some(process) = &self.nodes[node].process else {
             return;
         };
@@ -159,8 +159,7 @@ impl Cluster {
         reconcile.note_unused(&image);
         let begun = reconcile.rebuild_all(&image, &|| now);
         if begun > 0 {
-            self.trace
-                .note(self.now, format_args!("{node} fills {begun} replicas anew"));
+            self.note(format_args!("{node} fills {begun} replicas anew"));
             self.after_metadata(node, &image);
         }
     }
@@ -215,13 +214,9 @@ impl Cluster {
             if before.get(&key) == Some(&epoch) {
                 continue;
             }
-            self.trace.note(
-                self.now,
-                format_args!("{node} leads {} in {epoch}", Name(key)),
-            );
+            self.note(format_args!("{node} leads {} in {epoch}", Name(key)));
             self.look_at(node, key);
-            let topic = image.topic_by_id(key.0);
-            if let Some(partition) = topic.and_then(|topic| topic.partition(key.1)) {
+            if let Some(partition) = partition_in(image, key) {
                 self.oracle.on_leader(node, life, key, partition);
             }
         }

@@ -7,7 +7,7 @@ use highwater_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse
 use highwater_replica::by_topic;
 
 use crate::cluster::Cluster;
-use crate::message::{Envelope, Message, Name};
+use crate::message::{Message, Name};
 use crate::node::{Altering, node_id};
 use crate::schedule::Timer;
 
@@ -17,7 +17,7 @@ const ALTER_MS: u64 = 80;
 impl Cluster {
     pub(crate) fn tick_isr(&mut self, node: usize) {
         self.plan_timer(node, 1 + self.plan.lag_ms / 4, Timer::IsrTick);
-        let now = self.nodes[node].clock.moment(self.now);
+        let now = self.moment(node);
         let Some(process) = &mut self.nodes[node].process else {
             return;
         };
@@ -67,15 +67,9 @@ impl Cluster {
         }
         for (partition, proposal) in &sent {
             let isr = proposal.isr.iter().map(|one| one.node_id.get());
-            self.trace.note(
-                self.now,
-                format_args!(
-                    "{node} proposes for {} {:?} at {}",
-                    Name(partition.key()),
-                    isr.collect::<Vec<_>>(),
-                    proposal.partition_epoch
-                ),
-            );
+            let (name, isr) = (Name(partition.key()), isr.collect::<Vec<_>>());
+            let at = proposal.partition_epoch;
+            self.note(format_args!("{node} proposes for {name} {isr:?} at {at}"));
             self.oracle.on_proposed(partition.key(), proposal);
         }
         let proposals = sent
@@ -92,18 +86,17 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn on_altered(&mut self, envelope: Envelope) {
-        let node = envelope.to;
-        let Message::Altered(answer) = envelope.body else {
-            return;
-        };
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
-        let Some(altering) = process.altering.take_if(|one| one.call == envelope.call) else {
-            return;
-        };
-        self.resolve(node, altering, answer.ok().as_ref());
+    pub(crate) fn on_altered(
+        &mut self,
+        node: usize,
+        call: u64,
+        answer: Option<&AlterPartitionResponse>,
+    ) {
+        if let Some(process) = &mut self.nodes[node].process
+            && let Some(altering) = process.altering.take_if(|one| one.call == call)
+        {
+            self.resolve(node, altering, answer);
+        }
     }
 
     fn resolve(
@@ -112,7 +105,7 @@ impl Cluster {
         altering: Altering,
         answer: Option<&AlterPartitionResponse>,
     ) {
-        let now = self.nodes[node].clock.moment(self.now);
+        let now = self.moment(node);
         for (partition, proposal) in altering.sent {
             let key = partition.key();
             let decision = answer.and_then(|answer| {
@@ -120,10 +113,7 @@ impl Cluster {
                 topic.partitions.iter().find(|one| one.partition == key.1)
             });
             let outcome = decision.map_or(AlterOutcome::Unknown, AlterOutcome::of);
-            self.trace.note(
-                self.now,
-                format_args!("{node} hears for {} {outcome:?}", Name(key)),
-            );
+            self.note(format_args!("{node} hears for {} {outcome:?}", Name(key)));
             partition.on_alter_outcome(&proposal, outcome, now);
             self.touched.push((node, key));
         }
@@ -134,15 +124,8 @@ impl Cluster {
         let Some(process) = &mut self.nodes[node].process else {
             return;
         };
-        process
-            .heartbeat
-            .take_if(|(waits_for, _)| *waits_for == call);
-        if process.registered_at.is_none()
-            && process
-                .registering
-                .as_ref()
-                .is_some_and(|(waits_for, _)| *waits_for == call)
-        {
+        process.heartbeat.take_if(|(one, _)| *one == call);
+        if process.is_registering_with(call) {
             self.plan_timer(node, 1, Timer::Register);
             return;
         }
@@ -150,7 +133,7 @@ impl Cluster {
             self.resolve(node, altering, None);
             return;
         }
-        if self.on_verification_overdue(node, call) || self.on_markers_overdue(node, call) {
+        if self.on_verification_overdue(node, call) || self.on_delivered(node, call, None) {
             return;
         }
         self.on_fetch_overdue(node, call);

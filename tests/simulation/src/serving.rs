@@ -1,38 +1,37 @@
 //! The leader's handling of requests of producers and readers.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchTopic, Isolation};
 use highwater_protocol::record_batch::BatchHeader;
 use highwater_replica::key::Key;
-use highwater_replica::partition::Acknowledgement;
+use highwater_replica::partition::{Acknowledgement, Appended, Partition};
 
 use crate::cluster::Cluster;
-use crate::message::{Envelope, Message, Name};
+use crate::message::{Message, Name, Sender};
 use crate::node::Waiting;
 
 impl Cluster {
-    pub(crate) fn on_produce(&mut self, envelope: Envelope) {
-        let node = envelope.to;
+    pub(crate) fn on_produce(
+        &mut self,
+        node: usize,
+        from: Sender,
+        key: Key,
+        acks: Acks,
+        batch: &Bytes,
+    ) {
         let now = self.wall(node);
-        let Envelope {
-            from,
-            call,
-            body: Message::Produce { key, acks, batch },
-            ..
-        } = envelope
-        else {
-            return;
-        };
-        let known = self.oracle.verdict(node, key, &batch);
-        let Some(process) = &mut self.nodes[node].process else {
+        let known = self.oracle.verdict(node, key, batch);
+        let Some(process) = &self.nodes[node].process else {
             return;
         };
         let leaders = process.replicas.fetches(&self.plan, node).leaders;
         let leader = leaders.find(key, None);
         let appended = leader.map_err(|refusal| refusal.code).and_then(|leader| {
-            let appended = leader.append_as_leader(&batch, acks, now);
+            let appended = leader.append_as_leader(batch, acks, now);
             appended
                 .map(|appended| (leader, appended))
                 .map_err(|error| {
@@ -44,25 +43,42 @@ impl Cluster {
         self.touched.push((node, key));
         match appended {
             Err(code) => {
-                self.oracle.on_verdict(key, &batch, known, Err(code));
-                self.answer(node, from, 0, call, Message::Produced(Err(code)));
+                self.oracle.on_verdict(key, batch, known, Err(code));
+                self.answer(node, from, Message::Produced(Err(code)));
             }
             Ok((partition, appended)) => {
-                self.oracle.on_verdict(key, &batch, known, Ok(appended));
-                let records = BatchHeader::parse(&batch).map_or(0, |header| header.record_count);
-                process.waiting.entry(key).or_default().push(Waiting {
-                    partition,
-                    client: from,
-                    call,
-                    epoch: appended.epoch,
-                    when: appended.ack,
-                    base_offset: appended.base_offset,
-                    records: records.into(),
-                    acks,
-                });
-                self.use_disk(node);
+                self.oracle.on_verdict(key, batch, known, Ok(appended));
+                self.await_ack(node, from, partition, appended, batch, acks);
             }
         }
+    }
+
+    /// Lets a producer wait until the batch that was appended is acknowledged.
+    pub(crate) fn await_ack(
+        &mut self,
+        node: usize,
+        (client, _, call): Sender,
+        partition: Arc<Partition>,
+        appended: Appended,
+        batch: &[u8],
+        acks: Acks,
+    ) {
+        let Some(process) = &mut self.nodes[node].process else {
+            return;
+        };
+        let records = BatchHeader::parse(batch).map_or(0, |header| header.record_count);
+        let waiting = process.waiting.entry(partition.key()).or_default();
+        waiting.push(Waiting {
+            partition,
+            client,
+            call,
+            epoch: appended.epoch,
+            when: appended.ack,
+            base_offset: appended.base_offset,
+            records: records.into(),
+            acks,
+        });
+        self.use_disk(node);
     }
 
     /// Responds to the producers whose records are acknowledged, or never will be.
@@ -96,27 +112,20 @@ impl Cluster {
                 let high_watermark = waiting.partition.high_watermark();
                 self.oracle.on_ack(key, &waiting, high_watermark);
             }
-            self.answer(
-                node,
-                waiting.client,
-                0,
-                waiting.call,
-                Message::Produced(answer),
-            );
+            let client = (waiting.client, 0, waiting.call);
+            self.answer(node, client, Message::Produced(answer));
         }
     }
 
-    pub(crate) fn on_read(&mut self, envelope: &Envelope) {
-        let node = envelope.to;
-        let now = self.nodes[node].clock.moment(self.now);
-        let Message::Read {
-            key,
-            offset,
-            isolation,
-        } = envelope.body
-        else {
-            return;
-        };
+    pub(crate) fn on_read(
+        &mut self,
+        node: usize,
+        from: Sender,
+        key: Key,
+        offset: Offset,
+        isolation: Isolation,
+    ) {
+        let now = self.moment(node);
         let bytes_max = 200 + self.dice.below(2000) as u32;
         let request = read_request(key, offset, isolation, bytes_max);
         let Some(process) = &self.nodes[node].process else {
@@ -149,13 +158,7 @@ impl Cluster {
         if let Ok((records, _)) = &answer {
             self.oracle.on_shown(key, records);
         }
-        self.answer(
-            node,
-            envelope.from,
-            0,
-            envelope.call,
-            Message::Records(answer),
-        );
+        self.answer(node, from, Message::Records(answer));
     }
 }
 

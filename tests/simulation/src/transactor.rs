@@ -8,7 +8,6 @@
 //! whether its last batch was written takes another identity, like Java's (KIP-360).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use highwater_coordination::groups::{GroupReply, GroupRequest, Groups};
@@ -16,8 +15,7 @@ use highwater_coordination::transactions::{Identity, ProducerRequest, Reply, Tra
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::Offset;
 use highwater_protocol::messages::{
-    CommitInTransaction, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
-    OffsetFetchGroup, PartitionsOfTopic,
+    CommitInTransaction, OffsetCommitRequest, OffsetFetchGroup, PartitionsOfTopic,
 };
 use highwater_protocol::record_batch::{BatchHeader, set_transactional};
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
@@ -26,6 +24,7 @@ use highwater_replica::key::Key;
 use crate::client::{Client, Keys, client_partitions, new_batch};
 use crate::cluster::Cluster;
 use crate::invariants::Deed;
+use crate::members::commit_topic;
 use crate::message::{CLIENTS, Envelope, Message};
 
 /// Number of transactional ids.
@@ -184,10 +183,10 @@ impl Transactor {
 }
 
 impl Cluster {
-    fn transactor(&mut self, number: usize) -> Option<&mut Transactor> {
+    fn transactor(&mut self, number: usize) -> &mut Transactor {
         match &mut self.clients[number] {
-            Client::Transactor(transactor) => Some(transactor),
-            _ => None,
+            Client::Transactor(transactor) => transactor,
+            other => unreachable!("{other:?} has no transactions"),
         }
     }
 
@@ -207,9 +206,7 @@ impl Cluster {
         let (now, event) = (self.now, self.dice.below(250));
         let length = 100 + self.dice.below(1500);
         let may_fail = self.is_faulty;
-        let Some(this) = self.transactor(number) else {
-            return;
-        };
+        let this = self.transactor(number);
         match event {
             // Nobody else knows the identity of a producer that has died.
             0 if may_fail => this.begin_again(now + length / 4),
@@ -226,9 +223,7 @@ impl Cluster {
 
     fn transact(&mut self, number: usize) {
         let is_healing = self.is_healing;
-        let Some(this) = self.transactor(number) else {
-            return;
-        };
+        let this = self.transactor(number);
         if matches!(this.stage, Stage::Idle) {
             if is_healing {
                 return;
@@ -250,9 +245,10 @@ impl Cluster {
     /// Draws the next transaction.
     fn begin_transaction(&mut self, number: usize) {
         let keys = client_partitions(self.quorum.image());
-        let Some(this) = self.transactor(number).filter(|_| !keys.is_empty()) else {
+        if keys.is_empty() {
             return;
-        };
+        }
+        let this = self.transactor(number);
         this.number += u32::from(this.is_older());
         let (id, is_older) = (this.id.clone(), this.is_older());
         let known = keys.iter().map(|key| this.sequences.get(key).copied());
@@ -291,18 +287,14 @@ impl Cluster {
         if let Some(offsets) = self.coordinator_of::<Groups>(&id).filter(|_| is_older) {
             open.add_partitions(offsets);
         }
-        if let Some(this) = self.transactor(number) {
-            this.stage = Stage::Open(open);
-        }
+        self.transactor(number).stage = Stage::Open(open);
     }
 
     /// Sends the next request of the present transaction.
     fn go_on_with_transaction(&mut self, number: usize) {
         let (now, wants_abort) = (self.now, self.dice.one_in(4));
-        let image = Arc::clone(self.quorum.image());
-        let Some(this) = self.transactor(number) else {
-            return;
-        };
+        let image = self.image();
+        let this = self.transactor(number);
         let (Some(identity), id) = (this.identity, this.id.clone()) else {
             return;
         };
@@ -314,13 +306,11 @@ impl Cluster {
                 _ if now - began > EFFORT_MS => this.abort(),
                 None => {
                     let open = open.clone();
-                    this.end(
-                        match wants_abort {
-                            true => TransactionResult::Abort,
-                            false => TransactionResult::Commit,
-                        },
-                        open,
-                    );
+                    let result = match wants_abort {
+                        true => TransactionResult::Abort,
+                        false => TransactionResult::Commit,
+                    };
+                    this.end(result, open);
                 }
                 // The topic was deleted.
                 Some(Step::Write(key, ..) | Step::Add(key))
@@ -364,9 +354,7 @@ impl Cluster {
             }
         }
         let is_replaced_now = self.oracle.is_replaced(&id, identity);
-        let Some(this) = self.transactor(number) else {
-            return;
-        };
+        let this = self.transactor(number);
         match &mut this.stage {
             Stage::Ends {
                 result,
@@ -400,9 +388,7 @@ impl Cluster {
     }
 
     fn ask_transactions(&mut self, number: usize, request: ProducerRequest) {
-        let Some(id) = self.transactor(number).map(|this| this.id.clone()) else {
-            return;
-        };
+        let id = self.transactor(number).id.clone();
         let key = self.coordinator_of::<Transactions>(&id);
         let request = Box::new(request);
         self.call(number, key, Message::Transact { id, request });
@@ -414,17 +400,13 @@ impl Cluster {
             return;
         };
         let (now, call) = (self.now, self.next_call());
-        if let Some(this) = self.transactor(number) {
-            this.call = Some((call, now));
-        }
+        self.transactor(number).call = Some((call, now));
         self.ask_again(CLIENTS + number, leader, call, message);
     }
 
     pub(crate) fn transactor_hears(&mut self, envelope: Envelope) {
         let (number, now) = (envelope.to - CLIENTS, self.now);
-        let Some(this) = self.transactor(number) else {
-            return;
-        };
+        let this = self.transactor(number);
         let is_call = |(call, _): &mut (u64, u64)| *call == envelope.call;
         if this.call.take_if(is_call).is_none() {
             return;
@@ -436,19 +418,14 @@ impl Cluster {
             _ => return,
         };
         // After a refusal, the next attempt waits for the next event of the client.
-        let rests = self
-            .transactor(number)
-            .is_none_or(|this| now < this.rests_until);
-        if !is_refused && !rests {
+        if !is_refused && now >= self.transactor(number).rests_until {
             self.transact(number);
         }
     }
 
     /// Takes in the response to a write. Returns whether it was refused.
     fn on_written(&mut self, number: usize, answer: Result<Option<Offset>, ErrorCode>) -> bool {
-        let Some(this) = self.transactor(number) else {
-            return true;
-        };
+        let this = self.transactor(number);
         let (Stage::Open(open), Some(identity)) = (&mut this.stage, this.identity) else {
             return true;
         };
@@ -476,10 +453,8 @@ impl Cluster {
 
     /// Takes in a response of the coordinator of groups. Returns whether it was refused.
     fn on_offsets(&mut self, number: usize, answer: Result<Box<GroupReply>, ErrorCode>) -> bool {
-        let image = Arc::clone(self.quorum.image());
-        let Some(this) = self.transactor(number) else {
-            return true;
-        };
+        let image = self.image();
+        let this = self.transactor(number);
         let id = this.id.clone();
         let code = match (&mut this.stage, answer.map(|reply| *reply)) {
             (Stage::Open(open), Ok(GroupReply::Commit(response))) => {
@@ -527,9 +502,7 @@ impl Cluster {
         let (reads_offsets, stable_only) = (self.dice.one_in(2), self.dice.one_in(2));
         let drift = self.plan.faults.drift;
         let has_duplicates = self.plan.faults.duplicates > 0;
-        let Some(this) = self.transactor(number) else {
-            return true;
-        };
+        let this = self.transactor(number);
         let (id, before) = (this.id.clone(), this.deed());
         if before.is_none() {
             let identity = match answer.as_deref() {
@@ -580,8 +553,8 @@ impl Cluster {
                         (key, known.filter(|_| stable_only))
                     });
                     let known = known.collect();
-                    if let Some(this) = self.transactor(number).filter(|_| reads_offsets) {
-                        this.stage = Stage::Reads { known, stable_only };
+                    if reads_offsets {
+                        self.transactor(number).stage = Stage::Reads { known, stable_only };
                     }
                 }
                 return false;
@@ -631,15 +604,7 @@ fn commit(
     offset: u64,
     keys: &[Key],
 ) -> OffsetCommitRequest {
-    let topics = keys.iter().map(|key| OffsetCommitTopic {
-        topic_id: key.0,
-        partitions: vec![OffsetCommitPartition {
-            partition: key.1,
-            offset: Offset::new(offset),
-            leader_epoch: None,
-            metadata: None,
-        }],
-    });
+    let topics = keys.iter().map(|key| commit_topic(*key, offset));
     OffsetCommitRequest {
         group_id: id.to_owned(),
         member: None,

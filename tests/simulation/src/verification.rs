@@ -5,20 +5,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use highwater_coordination::groups::{GroupRequest, Groups};
 use highwater_coordination::transactions::{Identity, ProducerRequest, Reply, Transactions};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{Acks, CommitInTransaction, OffsetCommitRequest};
-use highwater_protocol::record_batch::BatchHeader;
 use highwater_protocol::transaction_record::TransactionVersion;
 use highwater_replica::key::Key;
 use highwater_replica::partition::TransactionalWrite;
 use highwater_replica::shard::Shard;
 
 use crate::cluster::Cluster;
-use crate::coordinators::Sender;
-use crate::message::{Envelope, Message};
-use crate::node::Waiting;
+use crate::message::{Message, Sender};
 use crate::schedule::Timer;
 
 /// The coordinator is asked until this time has passed, in ms.
@@ -66,17 +64,15 @@ impl Work {
 }
 
 impl Cluster {
-    pub(crate) fn on_produce_in_transaction(&mut self, envelope: Envelope) {
-        let (node, from) = (envelope.to, sender(&envelope));
-        let Message::ProduceInTransaction {
-            key,
-            transaction,
-            version,
-            batch,
-        } = envelope.body
-        else {
-            return;
-        };
+    pub(crate) fn on_produce_in_transaction(
+        &mut self,
+        node: usize,
+        from: Sender,
+        key: Key,
+        transaction: CommitInTransaction,
+        version: TransactionVersion,
+        batch: Bytes,
+    ) {
         let Some(process) = &self.nodes[node].process else {
             return;
         };
@@ -85,29 +81,21 @@ impl Cluster {
         match partition {
             Ok(partition) => {
                 let write = TransactionalWrite::new(partition, batch, version);
-                self.go_on(
-                    node,
-                    Unverified {
-                        from,
-                        transaction,
-                        version,
-                        until: self.now + VERIFY_MS,
-                        work: Work::Write { write, attempts: 0 },
-                    },
-                );
+                let work = Work::Write { write, attempts: 0 };
+                self.go_on(node, self.unverified(from, transaction, version, work));
             }
-            Err(refusal) => self.reply(node, from, Message::Produced(Err(refusal.code))),
+            Err(refusal) => self.answer(node, from, Message::Produced(Err(refusal.code))),
         }
     }
 
     pub(crate) fn on_commit_in_transaction(
         &mut self,
-        envelope: &Envelope,
+        node: usize,
+        from: Sender,
         request: &OffsetCommitRequest,
         version: TransactionVersion,
     ) {
-        let (node, from) = (envelope.to, sender(envelope));
-        let now = self.nodes[node].clock.moment(self.now);
+        let now = self.moment(node);
         let (Some(process), Some(transaction)) =
             (&self.nodes[node].process, request.transaction.clone())
         else {
@@ -125,22 +113,28 @@ impl Cluster {
             TransactionVersion::Two => GroupRequest::Commit(request.clone()),
         };
         match shard {
-            Ok(shard) => self.verify(
-                node,
-                Unverified {
-                    from,
-                    transaction,
-                    version,
-                    until: self.now + VERIFY_MS,
-                    work: Work::Commit(shard, Box::new(request)),
-                },
-            ),
-            Err(refusal) => self.reply(node, from, Message::Grouped(Err(refusal.code))),
+            Ok(shard) => {
+                let work = Work::Commit(shard, Box::new(request));
+                self.verify(node, self.unverified(from, transaction, version, work));
+            }
+            Err(refusal) => self.answer(node, from, Message::Grouped(Err(refusal.code))),
         }
     }
 
-    fn reply(&mut self, node: usize, (from, life, call): Sender, body: Message) {
-        self.answer(node, from, life, call, body);
+    fn unverified(
+        &self,
+        from: Sender,
+        transaction: CommitInTransaction,
+        version: TransactionVersion,
+        work: Work,
+    ) -> Unverified {
+        Unverified {
+            from,
+            transaction,
+            version,
+            until: self.now + VERIFY_MS,
+            work,
+        }
     }
 
     /// Asks the coordinator to add the partition. A producer of the first protocol has added it itself, so it is only looked
@@ -214,10 +208,10 @@ impl Cluster {
         };
         if !code.is_retriable() {
             let refusal = waiting.work.refusal(code);
-            self.reply(node, waiting.from, refusal);
+            self.answer(node, waiting.from, refusal);
         } else if self.now >= waiting.until {
             let refusal = waiting.work.refusal(ErrorCode::Busy);
-            self.reply(node, waiting.from, refusal);
+            self.answer(node, waiting.from, refusal);
         } else {
             let number = self.verify_later(node);
             if let Some(process) = &mut self.nodes[node].process {
@@ -245,7 +239,7 @@ impl Cluster {
         }
         if !self.has_lease(node) {
             let refusal = waiting.work.refusal(ErrorCode::NotLeader);
-            return self.reply(node, waiting.from, refusal);
+            return self.answer(node, waiting.from, refusal);
         }
         let (write, attempts) = match &mut waiting.work {
             Work::Write { write, attempts } => (write, attempts),
@@ -265,29 +259,10 @@ impl Cluster {
             Some(appended) => appended.map_err(|error| error.code()),
         };
         match appended {
-            Err(code) => self.reply(node, waiting.from, Message::Produced(Err(code))),
+            Err(code) => self.answer(node, waiting.from, Message::Produced(Err(code))),
             Ok(appended) => {
-                let header = BatchHeader::parse(&records);
-                let Some(process) = &mut self.nodes[node].process else {
-                    return;
-                };
-                let key = partition.key();
-                process.waiting.entry(key).or_default().push(Waiting {
-                    partition,
-                    client,
-                    call,
-                    epoch: appended.epoch,
-                    when: appended.ack,
-                    base_offset: appended.base_offset,
-                    records: header.map_or(0, |header| header.record_count).into(),
-                    acks: Acks::All,
-                });
-                self.use_disk(node);
+                self.await_ack(node, waiting.from, partition, appended, &records, Acks::All);
             }
         }
     }
-}
-
-fn sender(envelope: &Envelope) -> Sender {
-    (envelope.from, envelope.from_life, envelope.call)
 }

@@ -1,10 +1,8 @@
 //! Checks the cluster from outside after each step.
 
-use std::sync::Arc;
-
 use highwater_replica::key::Key;
 
-use crate::cluster::{Cluster, partitions};
+use crate::cluster::{Cluster, partition_in, partitions};
 use crate::invariants::Oracle;
 use crate::node::{TakenIn, node_id, number_of};
 
@@ -33,10 +31,7 @@ impl Cluster {
         let Some(process) = &mut self.nodes[node].process else {
             return;
         };
-        let isr_min = process
-            .image
-            .topic_by_id(key.0)
-            .map_or(1, |topic| topic.isr_min.into());
+        let isr_min = process.isr_min(key);
         let TakenIn { restarted, records } = process.taken_in.remove(&key).unwrap_or_default();
         let Some(replica) = process.replicas.partitions.online_one(key) else {
             return;
@@ -64,10 +59,8 @@ impl Cluster {
 
     /// Checks that all replicas that may lead a partition are complete.
     fn look_at_members(&mut self, key: Key) {
-        let image = Arc::clone(self.quorum.image());
-        let partition = image
-            .topic_by_id(key.0)
-            .and_then(|topic| topic.partition(key.1));
+        let image = self.image();
+        let partition = partition_in(&image, key);
         let Some(partition) = partition else { return };
         for member in partition.isr.iter().chain(&partition.elr) {
             let Some(process) = &self.nodes[number_of(*member)].process else {
@@ -83,10 +76,8 @@ impl Cluster {
     }
 
     fn look_at_leader(&mut self, node: usize, key: Key) {
-        let image = Arc::clone(self.quorum.image());
-        let partition = image
-            .topic_by_id(key.0)
-            .and_then(|topic| topic.partition(key.1));
+        let image = self.image();
+        let partition = partition_in(&image, key);
         let Some(partition) = partition.filter(|one| one.leader == Some(node_id(node))) else {
             return;
         };
@@ -96,10 +87,7 @@ impl Cluster {
         if process.broker_epoch != Oracle::registration(&image, node_id(node)) {
             return;
         }
-        let isr_min = process
-            .image
-            .topic_by_id(key.0)
-            .map_or(1, |topic| topic.isr_min.into());
+        let isr_min = process.isr_min(key);
         if let Some(replica) = process.replicas.partitions.online_one(key) {
             replica.with_leader(|leader| {
                 if let Some(leader) = leader {
@@ -124,7 +112,7 @@ impl Cluster {
     }
 
     fn look_at_standing(&mut self) {
-        let image = Arc::clone(self.quorum.image());
+        let image = self.image();
         for node in 0..self.nodes.len() {
             let has_lease = self.has_lease(node);
             let registration = Oracle::registration(&image, node_id(node));

@@ -27,7 +27,7 @@ impl Cluster {
     /// Whether the cluster has converged.
     pub(crate) fn has_converged(&mut self) -> bool {
         self.give_up_what_is_lost(true);
-        let image = Arc::clone(self.quorum.image());
+        let image = self.image();
         let all_active = image.brokers().all(|(_, broker)| broker.is_active());
         let mut processes = self.nodes.iter().map(|node| node.process.as_ref());
         let all_know = processes
@@ -37,8 +37,7 @@ impl Cluster {
             && self.all_batches_ended()
             && self.are_coordinators_serving()
             && self.have_all_readers()
-            && partitions(&image).into_iter().all(|(key, topic, index)| {
-                let partition = &topic.partitions[index];
+            && partitions(&image).into_iter().all(|(key, _, partition)| {
                 let isr: BTreeSet<NodeId> = partition.isr.iter().copied().collect();
                 let replicas: BTreeSet<NodeId> = partition.replicas.iter().copied().collect();
                 partition.leader.is_some()
@@ -75,12 +74,12 @@ impl Cluster {
     pub(crate) fn check_converged(&mut self) {
         self.check_counters();
         self.check_groups();
-        let image = Arc::clone(self.quorum.image());
+        let image = self.image();
         let settings = crate::replicas::settings(&self.plan);
-        for (key, topic, index) in partitions(&image) {
+        for (key, topic, partition) in partitions(&image) {
             let mut logs = Vec::new();
             let options = settings.log_options(&settings.in_force(&topic.configs));
-            for node in &topic.partitions[index].replicas {
+            for node in &partition.replicas {
                 if let Some(replica) = self.replica(number_of(*node), key) {
                     if replica.log().options() != options {
                         let what =
@@ -133,8 +132,7 @@ impl Cluster {
                 self.quorum.index()
             );
         }
-        for (key, topic, index) in partitions(image) {
-            let partition = &topic.partitions[index];
+        for (key, topic, partition) in partitions(image) {
             let _ = write!(text, "{}: {partition:?} min {}; ", Name(key), topic.isr_min);
             for node in &partition.replicas {
                 let process = self.nodes[number_of(*node)].process.as_ref();

@@ -49,11 +49,7 @@ impl Oracle {
         let start_before = shadow.start;
         let (before, lost_some) = (shadow.end(), end < shadow.end());
         if lost_some {
-            let gone = shadow
-                .batches
-                .iter()
-                .filter(|fact| fact.base >= end)
-                .copied();
+            let gone = shadow.batches.iter().filter(|fact| fact.base >= end);
             shadow.lost.extend(gone);
         }
         shadow.batches = facts;
@@ -67,12 +63,10 @@ impl Oracle {
                     "broker {node} found other records than it had: {log:?}, which began at {start_before} and ended at {before}"
                 ));
         } else if end < durable {
-            self.broken(
-                "S4",
-                format!(
-                    "broker {node} had synced up to {durable} of {before} and found {end}: {log:?}"
-                ),
+            let what = format!(
+                "broker {node} had synced up to {durable} of {before} and found {end}: {log:?}"
             );
+            self.broken("S4", what);
         }
         self.check_epochs(node, key, log);
         if !is_unsure {
@@ -109,10 +103,9 @@ impl Oracle {
             shadow.empty_end = end;
             shadow.high_watermark = high_watermark.min(end);
             if end < high_watermark && !is_unclean {
-                self.broken(
-                    "R13",
-                    format!("broker {node} cut {log:?} below its high watermark {high_watermark}"),
-                );
+                let what =
+                    format!("broker {node} cut {log:?} below its high watermark {high_watermark}");
+                self.broken("R13", what);
             }
             self.check_witnesses(node, key);
             self.check_epochs(node, key, log);
@@ -192,16 +185,12 @@ impl Oracle {
             let is_first = last.is_none();
             shadow.batches.push(*fact);
             if !is_first && fact.base != end {
-                self.broken(
-                    "R9",
-                    format!("broker {node}: {fact:?} does not follow {last:?}"),
-                );
+                let what = format!("broker {node}: {fact:?} does not follow {last:?}");
+                self.broken("R9", what);
             }
             if last.is_some_and(|last| last.epoch > fact.epoch) {
-                self.broken(
-                    "R9",
-                    format!("broker {node}: {fact:?} has an earlier epoch than {last:?}"),
-                );
+                let what = format!("broker {node}: {fact:?} has an earlier epoch than {last:?}");
+                self.broken("R9", what);
             }
             let before = last.map(|last| (last.epoch, last.base));
             let is_trimmed = self.truths.get(&key).is_some_and(|truth| truth.is_trimmed);
@@ -212,17 +201,13 @@ impl Oracle {
                 .or_insert((*fact, before));
             let (known, known_before) = *known;
             if known != *fact {
-                self.broken(
-                    "R4",
-                    format!("broker {node} has {fact:?}, its leader appended {known:?}"),
-                );
+                let what = format!("broker {node} has {fact:?}, its leader appended {known:?}");
+                self.broken("R4", what);
             } else if known_before != before && !is_trimmed {
-                self.broken(
-                    "R3",
-                    format!(
-                        "broker {node} has {fact:?} after {before:?}, others after {known_before:?}"
-                    ),
+                let what = format!(
+                    "broker {node} has {fact:?} after {before:?}, others after {known_before:?}"
                 );
+                self.broken("R3", what);
             }
             self.check_sequence(node, key, *fact);
         }

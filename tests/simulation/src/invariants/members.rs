@@ -22,6 +22,7 @@ use highwater_replica::key::Key;
 use highwater_storage::Durability;
 
 use super::Oracle;
+use crate::cluster::{partition_in, partitions};
 use crate::node::number_of;
 
 impl Oracle {
@@ -56,11 +57,8 @@ impl Oracle {
         if let Err(rule) = check_image(after) {
             self.broken("R10", rule.to_string());
         }
-        for (key, topic, index) in crate::cluster::partitions(after) {
-            let now = &topic.partitions[index];
-            let was = before
-                .topic_by_id(key.0)
-                .and_then(|topic| topic.partition(key.1));
+        for (key, _, now) in partitions(after) {
+            let was = partition_in(before, key);
             let Some(was) = was.filter(|was| *was != now) else {
                 continue;
             };
@@ -106,15 +104,15 @@ impl Oracle {
                 .flat_map(|proposal| &proposal.isr)
                 .any(|member| member.node_id == *node && Some(member.broker_epoch) == registration);
             if !is_proposed {
-                self.broken(
-                    "R11",
-                    format!("{node} joins in epoch {epoch} as {registration:?}, under which nobody proposed it"),
+                let what = format!(
+                    "{node} joins in epoch {epoch} as {registration:?}, under which nobody proposed it"
                 );
+                self.broken("R11", what);
             } else if proved.is_none_or(|end| end < start) {
-                self.broken(
-                    "R11",
-                    format!("{node} joins in epoch {epoch} that begins at {start}, with {proved:?} reported under {registration:?}"),
+                let what = format!(
+                    "{node} joins in epoch {epoch} that begins at {start}, with {proved:?} reported under {registration:?}"
                 );
+                self.broken("R11", what);
             }
         }
     }
@@ -123,32 +121,22 @@ impl Oracle {
     pub(super) fn check_registered(&mut self, image: &ClusterImage, node: NodeId, life: u64) {
         let number = number_of(node);
         let before = self.registered.insert(number, life).unwrap_or(0);
-        let lost = self
-            .power_losses
-            .get(&number)
-            .is_some_and(|lives| lives.iter().any(|ended| (before..life).contains(ended)));
-        if !lost {
+        let mut lives = self.power_losses.get(&number).into_iter().flatten();
+        if !lives.any(|ended| (before..life).contains(ended)) {
             return;
         }
-        for (key, topic, index) in crate::cluster::partitions(image) {
-            let partition = &topic.partitions[index];
+        for (key, _, partition) in partitions(image) {
             let counts = partition.isr.contains(&node) || partition.elr.contains(&node);
             if counts && self.durability.get(&key) == Some(&Durability::Replicated) {
-                self.broken(
-                    "R12",
-                    format!("{node} lost its power and counts as complete: {partition:?}"),
-                );
+                let what = format!("{node} lost its power and counts as complete: {partition:?}");
+                self.broken("R12", what);
             }
         }
     }
 
     /// Checks that a member is complete, if its registered incarnation is running.
     pub(crate) fn check_complete(&mut self, key: Key, node: NodeId) {
-        let durability = self
-            .durability
-            .get(&key)
-            .copied()
-            .unwrap_or(Durability::Synced);
+        let durability = self.durability_of(key);
         let Some(truth) = self.truths.get(&key) else {
             return;
         };
@@ -165,10 +153,10 @@ impl Oracle {
                 || committed.is_none_or(|fact| shadow.ending_at(fact.next) == Some(fact))
         });
         if written < high_watermark || !has_last {
-            self.broken(
-                "R2",
-                format!("{node} counts as complete with {written} of {high_watermark} (durability {durability:?})"),
+            let what = format!(
+                "{node} counts as complete with {written} of {high_watermark} (durability {durability:?})"
             );
+            self.broken("R2", what);
         }
     }
 
@@ -183,16 +171,10 @@ impl Oracle {
             return;
         }
         let counted: BTreeSet<NodeId> = leader.maximal_isr().collect();
-        let missing = now
-            .isr
-            .iter()
-            .chain(&now.elr)
-            .find(|node| !counted.contains(node));
-        if let Some(node) = missing {
-            self.broken(
-                "R5",
-                format!("the leader counts {counted:?} and not {node} of {now:?}"),
-            );
+        let mut complete = now.isr.iter().chain(&now.elr);
+        if let Some(node) = complete.find(|node| !counted.contains(node)) {
+            let what = format!("the leader counts {counted:?} and not {node} of {now:?}");
+            self.broken("R5", what);
         }
     }
 

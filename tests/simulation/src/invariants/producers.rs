@@ -124,11 +124,7 @@ impl Oracle {
             return Some(Verdict::Duplicate(*base));
         }
         let next = first + last_count;
-        let is_compacted = self
-            .truths
-            .get(&key)
-            .is_some_and(|truth| truth.is_compacted);
-        if is_compacted && sequence < next {
+        if self.is_compacted(key) && sequence < next {
             return None;
         }
         Some(match sequence {
@@ -167,10 +163,8 @@ impl Oracle {
         };
         if !fits {
             let header = BatchHeader::parse(batch);
-            self.broken(
-                "P2",
-                format!("{key:?}: {header:?} is {known:?} and was {found:?}"),
-            );
+            let what = format!("{key:?}: {header:?} is {known:?} and was {found:?}");
+            self.broken("P2", what);
         }
     }
 
@@ -180,10 +174,9 @@ impl Oracle {
             .base_offset
             .map_or(0, |base| base.get() + waiting.records);
         if high_watermark.get() < end {
-            self.broken(
-                "P6",
-                format!("{key:?}: {waiting:?} is acknowledged at high watermark {high_watermark}"),
-            );
+            let what =
+                format!("{key:?}: {waiting:?} is acknowledged at high watermark {high_watermark}");
+            self.broken("P6", what);
         }
     }
 
@@ -198,11 +191,8 @@ impl Oracle {
         let (id, epoch) = writer;
         let is_unclean = self.is_unclean(key);
         let truth = self.truth(key);
-        let known = truth
-            .acknowledged
-            .get(&(writer, sequence))
-            .copied()
-            .flatten();
+        let known = truth.acknowledged.get(&(writer, sequence));
+        let known = known.copied().flatten();
         // A leader whose log began after a deletion does not know the producer, and appends the retry of a deleted batch again.
         let is_second_copy = |offset: &Offset| {
             let mut earlier = truth.committed.range(..offset.get());
@@ -231,17 +221,14 @@ impl Oracle {
         let is_unordered = before.is_some_and(|(_, one)| one.is_some_and(|one| one >= offset))
             || after.is_some_and(|(_, one)| one.is_some_and(|one| one <= offset));
         if is_other {
-            self.broken(
-                "P4",
-                format!(
-                    "sequence {sequence} of {id} in epoch {epoch} is at {known:?} and at {offset}"
-                ),
+            let what = format!(
+                "sequence {sequence} of {id} in epoch {epoch} is at {known:?} and at {offset}"
             );
+            self.broken("P4", what);
         } else if is_unordered {
-            self.broken(
-                "P5",
-                format!("sequence {sequence} of {id} in epoch {epoch} is out of order at {offset}"),
-            );
+            let what =
+                format!("sequence {sequence} of {id} in epoch {epoch} is out of order at {offset}");
+            self.broken("P5", what);
         }
     }
 }

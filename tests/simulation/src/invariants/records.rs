@@ -13,7 +13,6 @@
 use highwater_coordination::cluster_image::PartitionImage;
 use highwater_protocol::transaction_record::TransactionResult;
 use highwater_replica::key::Key;
-use highwater_storage::Durability;
 
 use super::Oracle;
 
@@ -54,21 +53,15 @@ impl Oracle {
             .range(start..)
             .find(|(base, fact)| shadow.starting_at(**base) != Some(*fact))
             .map(|(_, fact)| *fact);
-        let is_newest = truth
-            .leaders
-            .keys()
-            .next_back()
-            .is_none_or(|newest| *newest <= epoch);
+        let is_newest = truth.leaders.keys().all(|other| *other <= epoch);
         if let Some(fact) = missing
             && is_newest
             && !truth.is_unclean
         {
-            self.broken(
-                "R1",
-                format!(
-                    "broker {node} leads in epoch {epoch} with {end} records and lacks {fact:?}"
-                ),
+            let what = format!(
+                "broker {node} leads in epoch {epoch} with {end} records and lacks {fact:?}"
             );
+            self.broken("R1", what);
         }
         self.note_leader(node, life, key, epoch, end);
         self.check_keys(node, key);
@@ -115,19 +108,11 @@ impl Oracle {
 
     /// Checks that enough replicas have the records up to a leader's new high watermark.
     pub(super) fn check_holders(&mut self, node: usize, key: Key, to: u64, isr_min: usize) {
-        let durability = self
-            .durability
-            .get(&key)
-            .copied()
-            .unwrap_or(Durability::Synced);
-        let Some(fact) = self
-            .shadows
-            .get(&(node, key))
-            .and_then(|shadow| shadow.ending_at(to))
-        else {
+        let durability = self.durability_of(key);
+        let shadow = self.shadows.get(&(node, key));
+        let Some(&fact) = shadow.and_then(|shadow| shadow.ending_at(to)) else {
             return;
         };
-        let fact = *fact;
         let holders = self.shadows.iter().filter(|((_, of), shadow)| {
             *of == key
                 && ((shadow.written(durability) >= to && shadow.ending_at(to) == Some(&fact))
@@ -136,12 +121,10 @@ impl Oracle {
         });
         let holders = holders.count();
         if holders < isr_min {
-            self.broken(
-                "R14",
-                format!(
-                    "broker {node} committed up to {to}, which {holders} replicas have of {isr_min}"
-                ),
+            let what = format!(
+                "broker {node} committed up to {to}, which {holders} replicas have of {isr_min}"
             );
+            self.broken("R14", what);
         }
     }
 

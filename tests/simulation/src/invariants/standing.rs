@@ -16,6 +16,8 @@ use highwater_replica::key::Key;
 use highwater_storage::Durability;
 
 use super::Oracle;
+use crate::cluster::{partition_in, partitions};
+use crate::message::Name;
 
 impl Oracle {
     pub(super) fn note_leader(&mut self, node: usize, life: u64, key: Key, epoch: u32, end: u64) {
@@ -23,13 +25,11 @@ impl Oracle {
         truth.epoch_starts.entry(epoch).or_insert(end);
         let known = *truth.leaders.entry(epoch).or_insert((node, life));
         if known != (node, life) {
-            self.broken(
-                "R4",
-                format!(
-                    "life {life} of broker {node} leads in epoch {epoch}, life {} of broker {} did",
-                    known.1, known.0
-                ),
+            let what = format!(
+                "life {life} of broker {node} leads in epoch {epoch}, life {} of broker {} did",
+                known.1, known.0
             );
+            self.broken("R4", what);
         }
     }
 
@@ -55,7 +55,7 @@ impl Oracle {
         after: &ClusterImage,
         durability: &BTreeMap<TopicId, Durability>,
     ) {
-        for (key, topic, index) in crate::cluster::partitions(after) {
+        for (key, topic, now) in partitions(after) {
             if let Some(durability) = durability.get(&key.0) {
                 self.durability.insert(key, *durability);
             }
@@ -63,10 +63,7 @@ impl Oracle {
             if policy.is_some_and(|policy| policy.contains("compact")) {
                 self.truth(key).is_compacted = true;
             }
-            let now = &topic.partitions[index];
-            let was = before
-                .topic_by_id(key.0)
-                .and_then(|topic| topic.partition(key.1));
+            let was = partition_in(before, key);
             let goes_back = was.is_some_and(|was| {
                 was.leader_epoch > now.leader_epoch
                     || (was != now && was.partition_epoch >= now.partition_epoch)
@@ -85,10 +82,8 @@ impl Oracle {
                 continue;
             }
             if broker.epoch() <= highest || !broker.fenced {
-                self.broken(
-                    "Q4",
-                    format!("{node} is registered as {broker:?}, {highest:?} was there"),
-                );
+                let what = format!("{node} is registered as {broker:?}, {highest:?} was there");
+                self.broken("Q4", what);
             }
             if let Some(registration) = &broker.registration {
                 let bytes = registration.incarnation.into_bytes();
@@ -103,7 +98,7 @@ impl Oracle {
     pub(crate) fn check_answering(&mut self, node: usize, key: Key, end: u64) {
         let committed = self.truth(key).high_watermark;
         if end < committed && !self.is_unclean(key) {
-            let name = crate::message::Name(key);
+            let name = Name(key);
             let what =
                 format!("broker {node} answers for {name} with {end} of {committed} records");
             self.broken("R28", what);

@@ -30,15 +30,11 @@ impl Oracle {
             return;
         }
         if now > end.max(start) {
-            self.broken(
-                "R6",
-                format!("broker {node}: high watermark {now} past the end {end}"),
-            );
+            let what = format!("broker {node}: high watermark {now} past the end {end}");
+            self.broken("R6", what);
         } else if now < before && !self.is_unclean(key) {
-            self.broken(
-                "R6",
-                format!("broker {node}: high watermark went back from {before} to {now}"),
-            );
+            let what = format!("broker {node}: high watermark went back from {before} to {now}");
+            self.broken("R6", what);
         }
         if now <= before {
             return;
@@ -56,10 +52,10 @@ impl Oracle {
         // checks.
         let in_sync = leader.isr().len().max(in_sync_before);
         if in_sync < isr_min && before > 0 {
-            self.broken(
-                "R6",
-                format!("broker {node} moved the high watermark from {before} to {now} with {in_sync} of {isr_min} in sync"),
+            let what = format!(
+                "broker {node} moved the high watermark from {before} to {now} with {in_sync} of {isr_min} in sync"
             );
+            self.broken("R6", what);
         }
         if before > 0 {
             self.check_holders(node, key, now, isr_min);
