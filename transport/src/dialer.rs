@@ -80,10 +80,8 @@ pub(crate) struct Greeting {
 
 impl Greeting {
     pub(crate) fn version_of(&self, api: ApiKey) -> Option<ApiVersion> {
-        self.versions
-            .iter()
-            .find(|(key, _)| *key == api)
-            .map(|(_, version)| *version)
+        let found = self.versions.iter().find(|(key, _)| *key == api);
+        found.map(|(_, version)| *version)
     }
 }
 

@@ -105,13 +105,8 @@ impl PendingRequests {
             table.next_look = None;
             return None;
         };
-        let late = |entry: &Entry| entry.deadline <= now;
-        let mut ids: Vec<CorrelationId> = table
-            .entries
-            .iter()
-            .filter(|(_, e)| late(e))
-            .map(|(id, _)| *id)
-            .collect();
+        let late = table.entries.iter().filter(|(_, one)| one.deadline <= now);
+        let mut ids: Vec<CorrelationId> = late.map(|(id, _)| *id).collect();
         ids.sort_unstable();
         let entries = ids.iter().filter_map(|id| table.entries.remove(id));
         Some(Expired {

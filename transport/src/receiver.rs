@@ -141,6 +141,8 @@ impl Receiver {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
+
     use super::*;
 
     fn framed(frames: &[Vec<u8>]) -> Vec<u8> {
@@ -165,34 +167,21 @@ mod tests {
             1 << 20,
             17,
         ];
-        let frames: Vec<Vec<u8>> = sizes
-            .iter()
-            .enumerate()
-            .map(|(i, n)| vec![i as u8; *n])
-            .collect();
+        let frames: Vec<Vec<u8>> = sizes.iter().zip(0u8..).map(|(n, i)| vec![i; *n]).collect();
         let stream = framed(&frames);
         // A pipe with little room hands out the stream in odd pieces.
         let (mut near, mut far) = tokio::io::duplex(4093);
-        let sender = tokio::spawn(async move {
-            tokio::io::AsyncWriteExt::write_all(&mut far, &stream)
-                .await
-                .unwrap();
-        });
+        let sender = tokio::spawn(async move { far.write_all(&stream).await.unwrap() });
         let mut receiver = Receiver::new(2 << 20);
         let mut total = 0;
         for frame in &frames {
-            let got = receiver
-                .next_frame(&mut near, |n| total += n)
-                .await
-                .unwrap();
-            assert!(got == frame[..]);
+            let got = receiver.next_frame(&mut near, |n| total += n).await;
+            assert!(got.unwrap() == frame[..]);
         }
         sender.await.unwrap();
         assert_eq!(total, frames.iter().map(|f| f.len() + 4).sum::<usize>());
-        assert!(matches!(
-            receiver.next_frame(&mut near, |_| ()).await,
-            Err(ReceiveError::Closed)
-        ));
+        let end = receiver.next_frame(&mut near, |_| ()).await;
+        assert!(matches!(end, Err(ReceiveError::Closed)));
     }
 
     #[tokio::test]
@@ -205,12 +194,8 @@ mod tests {
         let mut receiver = Receiver::new(announced as usize);
         let end = receiver.next_frame(&mut input, |_| ()).await;
         assert!(matches!(end, Err(ReceiveError::Cut)));
-        let buffer = receiver.large.unwrap().buffer;
-        assert!(
-            buffer.capacity() <= RESERVED_BYTES_MAX,
-            "{}",
-            buffer.capacity()
-        );
+        let capacity = receiver.large.unwrap().buffer.capacity();
+        assert!(capacity <= RESERVED_BYTES_MAX, "{capacity}");
 
         let frame = vec![9; RESERVED_BYTES_MAX * 2 + 12_345];
         let stream = framed(&[frame.clone(), vec![1]]);
@@ -232,9 +217,7 @@ mod tests {
     async fn a_cut_frame_is_told_from_an_orderly_end() {
         let mut input: &[u8] = &[0, 0, 0, 9, 1, 2];
         let mut receiver = Receiver::new(1 << 20);
-        assert!(matches!(
-            receiver.next_frame(&mut input, |_| ()).await,
-            Err(ReceiveError::Cut)
-        ));
+        let end = receiver.next_frame(&mut input, |_| ()).await;
+        assert!(matches!(end, Err(ReceiveError::Cut)));
     }
 }

@@ -308,10 +308,8 @@ impl Trust {
             }
             Err(error) => {
                 let list = revocations.lists().next();
-                Err(TlsFileError::of(
-                    list.map_or(*path, |list| &*list.path),
-                    error,
-                ))
+                let path = list.map_or(*path, |list| &*list.path);
+                Err(TlsFileError::of(path, error))
             }
         };
         let demanding: Arc<Unrevoked> = finish(builder.clone())?;

@@ -103,7 +103,7 @@ fn load(
             let others = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
             let verifier = Pinned {
                 certificate: reading.certificates(path)?.swap_remove(0),
-                others: others.map_err(|error| TlsFileError::of(trust, error))?,
+                chains: others.map_err(|error| TlsFileError::of(trust, error))?,
             };
             builder
                 .dangerous()

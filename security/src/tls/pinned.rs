@@ -7,11 +7,13 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
+use super::delegate_signatures;
+
 /// Accepts one certificate as it is, and checks all others as usual. The server must prove that it has the key in both cases.
 #[derive(Debug)]
 pub(super) struct Pinned {
     pub(super) certificate: CertificateDer<'static>,
-    pub(super) others: Arc<WebPkiServerVerifier>,
+    pub(super) chains: Arc<WebPkiServerVerifier>,
 }
 
 impl ServerCertVerifier for Pinned {
@@ -26,30 +28,8 @@ impl ServerCertVerifier for Pinned {
         if *first == self.certificate {
             return Ok(ServerCertVerified::assertion());
         }
-        self.others.verify_server_cert(first, rest, name, ocsp, now)
+        self.chains.verify_server_cert(first, rest, name, ocsp, now)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.others
-            .verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.others
-            .verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.others.supported_verify_schemes()
-    }
+    delegate_signatures!();
 }

@@ -18,8 +18,7 @@ use x509_parser::oid_registry::{
     OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER, OID_X509_EXT_ISSUER_DISTRIBUTION_POINT,
 };
 
-use super::TlsFileError;
-use super::nodes::delegate_signatures;
+use super::{TlsFileError, delegate_signatures};
 
 /// A certificate revocation list that is in force.
 #[derive(Debug, Clone)]
