@@ -121,9 +121,7 @@ impl Cluster {
 
     pub(crate) fn register(&mut self, node: usize) {
         let controller = self.believed_controller(node);
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         if process.registered_at.is_some() {
             return;
         }
@@ -132,9 +130,7 @@ impl Cluster {
         };
         let request = Message::Register(Box::new(request.clone()));
         let call = self.ask(node, controller, request, 3 * REGISTER_PAUSE_MS);
-        if let Some(process) = &mut self.nodes[node].process
-            && let Some((waits_for, _)) = &mut process.registering
-        {
+        if let Some((waits_for, _)) = &mut self.nodes[node].running_mut().registering {
             *waits_for = call;
         }
     }
@@ -145,10 +141,10 @@ impl Cluster {
         call: u64,
         answer: Option<&RegisterBrokerResponse>,
     ) {
-        let process = self.nodes[node].process.as_mut();
-        let Some(process) = process.filter(|process| process.is_registering_with(call)) else {
+        let process = self.nodes[node].running_mut();
+        if !process.is_registering_with(call) {
             return;
-        };
+        }
         let Some(answer) = answer else {
             return self.plan_timer(node, REGISTER_PAUSE_MS, Timer::Register);
         };
@@ -169,9 +165,7 @@ impl Cluster {
 
     /// Once the broker has applied its own registration, it stores the broker epoch and takes its roles.
     fn begin_serving(&mut self, node: usize) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let Some((epoch, index)) = process.registered_at else {
             return;
         };
@@ -214,10 +208,7 @@ impl Cluster {
             return;
         }
         let mut newest = self.quorum.index();
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
-        let known = process.newest.0;
+        let known = self.nodes[node].running().newest.0;
         if self.now < self.nodes[node].held_back_until {
             let deposing = (known..newest).find(|index| self.is_deposed_after(node, *index));
             newest = deposing.unwrap_or(newest);
@@ -246,9 +237,7 @@ impl Cluster {
     /// requires. New roles may have to wait for the disk.
     fn apply_up_to(&mut self, node: usize, index: usize) {
         let after = Arc::clone(self.quorum.image_at(index));
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         if index < process.newest.0 {
             let what = format!("broker {node} goes back to metadata {index}");
             return self.oracle.broken("R16", what);
@@ -278,9 +267,7 @@ impl Cluster {
     }
 
     pub(crate) fn take_roles(&mut self, node: usize) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let (index, after) = process.newest.clone();
         if index == process.index {
             return;
@@ -289,9 +276,7 @@ impl Cluster {
         let before = std::mem::replace(&mut process.image, Arc::clone(&after));
         self.note(format_args!("{node} takes the roles of metadata {index}"));
         self.reconcile(node, &before, &after);
-        if let Some(process) = &self.nodes[node].process {
-            process.replicas.published.store(after);
-        }
+        self.nodes[node].running().replicas.published.store(after);
     }
 
     // ---- heartbeats ----
@@ -301,9 +286,7 @@ impl Cluster {
         let controller = self.believed_controller(node);
         let now_ms = self.local_ms(node);
         let now = self.moment(node);
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let Some(broker_epoch) = process.broker_epoch else {
             return;
         };
@@ -328,9 +311,7 @@ impl Cluster {
         };
         let within = self.plan.session_ms / 3;
         let call = self.ask(node, controller, Message::Heartbeat(request), within);
-        if let Some(process) = &mut self.nodes[node].process {
-            process.heartbeat = Some((call, now));
-        }
+        self.nodes[node].running_mut().heartbeat = Some((call, now));
     }
 
     pub(crate) fn on_heard(
@@ -340,9 +321,7 @@ impl Cluster {
         answer: Result<BrokerHeartbeatResponse, ErrorCode>,
     ) {
         let ends_ms = self.local_ms(node) + self.plan.session_ms / 3;
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let Some((_, sent)) = process.heartbeat.take_if(|(one, _)| *one == call) else {
             return;
         };
@@ -369,9 +348,7 @@ impl Cluster {
     fn renew_lease(&mut self, node: usize) {
         let now_ms = self.local_ms(node);
         let session_ms = self.plan.session_ms;
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let gave_up_at = process.newest.0 as u64;
         let Some(Renewal { sent, answer, .. }) =
             process.renewal.as_ref().filter(|one| now_ms <= one.ends_ms)
@@ -437,16 +414,14 @@ impl Cluster {
     }
 
     fn stop_if_allowed(&mut self, node: usize) {
-        let process = self.nodes[node].process.as_ref();
-        if process.is_some_and(|process| process.wish == Wish::Stop && process.may_stop) {
+        let process = self.nodes[node].running();
+        if process.wish == Wish::Stop && process.may_stop {
             self.stop_now(node);
         }
     }
 
     pub(crate) fn stop_now(&mut self, node: usize) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         checkpoint_high_watermarks(process);
         process.cleaner.stop();
         process.lease_until_ms = 0;
@@ -461,9 +436,7 @@ impl Cluster {
     pub(crate) fn keep_house(&mut self, node: usize) {
         let again = 20 + self.dice.below(150);
         self.plan_timer(node, again, Timer::Housekeeping);
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         checkpoint_high_watermarks(process);
         for partition in process.replicas.partitions.online() {
             partition.log().request_flush();
@@ -481,9 +454,7 @@ fn checkpoint_high_watermarks(process: &mut Process) {
 
 fn opened(found: OpenedLog) -> Option<OpenedPartition> {
     let meta = found.meta?;
-    let log = match found.result {
-        Ok((log, _)) => Ok(log),
-        Err(error) => Err(Arc::from(error.to_string())),
-    };
+    let log = found.result.map(|(log, _)| log);
+    let log = log.map_err(|error| Arc::from(error.to_string()));
     Some(OpenedPartition { meta, log })
 }

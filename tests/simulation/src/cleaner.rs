@@ -42,9 +42,7 @@ impl Cluster {
         let bytes = 1 + self.dice.below(self.plan.cleaning.step_bytes);
         let memory = MEMORY_BYTES[usize::from(!self.dice.one_in(4))];
         let now = self.wall(node);
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let cleaned = go_on(process, bytes, now).or_else(|| begin(process, now, memory));
         let Some(cleaned) = cleaned else {
             return self.plan_timer(node, pause + IDLE_MS, Timer::Clean);
@@ -56,7 +54,7 @@ impl Cluster {
             self.note(format_args!(
                 "{node} compacts {name}: {removed} records less"
             ));
-            self.oracle.on_pass(removed);
+            self.oracle.compacted += removed;
         }
         // An offline log is not read any more. Reading takes operations of the disk, which may be its last ones.
         let is_doomed = self.nodes[node].is_doomed();

@@ -389,7 +389,7 @@ impl Cluster {
                                 self.now,
                                 format_args!("{id} gives up {sequence} and later ones in {name}"),
                             );
-                            self.oracle.on_given_up(lane.unacked.len());
+                            self.oracle.given_up += lane.unacked.len();
                             lane.begin_epoch();
                         }
                         // This batch and the following ones are sent again.

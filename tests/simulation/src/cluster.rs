@@ -186,10 +186,11 @@ impl Cluster {
             Event::Start(node) => self.start(node),
             Event::Committed { number } => self.on_committed(number),
             Event::Quorum => self.watch_quorum(),
-            Event::Fault(fault) => self.strike(fault),
+            Event::Fault(fault, every) => self.strike(fault, every),
             Event::Mend(number) => self.network.mend(number),
         }
-        if let Some(node) = at {
+        // The event may have ended the process.
+        if let Some(node) = at.filter(|node| self.nodes[*node].is_up()) {
             self.announce_proposals(node);
             self.answer_coordinated(node);
             self.send_markers(node);
@@ -485,13 +486,12 @@ impl Cluster {
     }
 
     fn all_led(&mut self) -> bool {
-        partitions(&self.image())
-            .into_iter()
-            .all(|(key, _, partition)| {
-                let leader = partition.leader.map(number_of);
-                let replica = leader.and_then(|leader| self.replica(leader, key));
-                replica.is_some_and(|replica| replica.leads_in().is_some())
-            })
+        let image = self.quorum.image();
+        partitions(image).into_iter().all(|(key, _, partition)| {
+            let leader = partition.leader.map(number_of);
+            let replica = leader.and_then(|leader| self.replica(leader, key));
+            replica.is_some_and(|replica| replica.leads_in().is_some())
+        })
     }
 
     /// The leader of a partition according to the image.

@@ -11,10 +11,11 @@ use highwater_coordination::controller::{
 };
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, ConfigEntry, DrainNodeRequest, PartitionsOfTopic,
-    RegisterBrokerResponse, ReplicaLogsRequest, TopicPartition,
+    BrokerHeartbeatRequest, ConfigEntry, DrainNodeRequest, RegisterBrokerResponse,
+    ReplicaLogsRequest, TopicPartition,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
+use highwater_replica::by_topic;
 use highwater_replica::key::Key;
 use highwater_storage::Durability;
 
@@ -97,16 +98,14 @@ impl Cluster {
         self.commit(&[]);
         self.note(format_args!("{node} is the controller of term {term}"));
         self.quorum.leader = Some(leadership);
-        if let Some(process) = &mut self.nodes[node].process {
-            process.controller = Some(ControllerTerm {
-                leadership,
-                turns: VecDeque::new(),
-                busy: None,
-                ended_at: None,
-                is_ticking: false,
-                idle_since_ms: None,
-            });
-        }
+        self.nodes[node].running_mut().controller = Some(ControllerTerm {
+            leadership,
+            turns: VecDeque::new(),
+            busy: None,
+            ended_at: None,
+            is_ticking: false,
+            idle_since_ms: None,
+        });
         self.keep_up(node);
     }
 
@@ -130,9 +129,7 @@ impl Cluster {
             index: index as u64,
             now_ms,
         };
-        let process = self.nodes[node].process.as_mut();
-        let policy = &mut process.ok_or(ErrorCode::NotController)?.policy;
-        ask(policy, &now).map_err(|error| error.code())
+        ask(&mut self.nodes[node].running_mut().policy, &now).map_err(|error| error.code())
     }
 
     /// The broker that another broker believes to be the controller.
@@ -347,10 +344,7 @@ impl Cluster {
                 continue;
             };
             let request = ReplicaLogsRequest {
-                topics: vec![PartitionsOfTopic {
-                    topic_id: key.0,
-                    partitions: vec![key.1],
-                }],
+                topics: by_topic::partitions([key]),
             };
             let partitions = &process.replicas.partitions;
             answers.insert(broker, partitions.replica_logs(&request, broker_epoch));
@@ -387,10 +381,9 @@ impl Cluster {
         let now_ms = self.local_ms(node);
         match (turn, reply) {
             (Turn::Register(from, request), Reply::Registered(mut response)) => {
-                if response.broker_epoch.is_some()
-                    && let Some(process) = &mut self.nodes[node].process
-                {
-                    process.policy.registered(request.node_id, now_ms);
+                if response.broker_epoch.is_some() {
+                    let policy = &mut self.nodes[node].running_mut().policy;
+                    policy.registered(request.node_id, now_ms);
                 }
                 response.metadata_index = index as u64;
                 self.answer(node, from, Message::Registered(Ok(response)));
@@ -454,9 +447,7 @@ impl Cluster {
             // The old controller learns of the new term as soon as it reaches another broker.
             let idle_ms = now_ms.saturating_sub(term.idle_since_ms.unwrap_or(0));
             if is_in_touch || idle_ms > 2 * ELECTION_MS {
-                if let Some(process) = &mut self.nodes[node].process {
-                    process.controller = None;
-                }
+                self.nodes[node].running_mut().controller = None;
                 return;
             }
         } else if !term.is_ticking {

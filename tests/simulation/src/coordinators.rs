@@ -45,7 +45,7 @@ pub(crate) struct Coordinators<M: Machine> {
 }
 
 struct Asked<M: Machine> {
-    from: Sender,
+    sender: Sender,
     outcome: Receiver<Outcome<M>>,
 }
 
@@ -176,11 +176,11 @@ impl Cluster {
         &mut self,
         node: usize,
         act: impl FnOnce(&mut Coordinators<M>, &Partitions, At<'_>) -> T,
-    ) -> Option<T> {
+    ) -> T {
         let (now, wall) = (self.moment(node), self.wall(node));
         let fresh_id = M::NEEDS_IDS.then(|| ProducerId::new(self.next_producer_id));
         self.next_producer_id += fresh_id.map_or(0, |_| IDS);
-        let process = self.nodes[node].process.as_mut()?;
+        let process = self.nodes[node].running_mut();
         let image = Arc::clone(&process.image);
         let partitions = Arc::clone(&process.replicas.partitions);
         let at = At {
@@ -198,7 +198,7 @@ impl Cluster {
                 self.oracle.broken(rule, what);
             }
         }
-        Some(result)
+        result
     }
 
     /// Follows the roles of the broker, and lets the coordinators do what is due.
@@ -217,7 +217,7 @@ impl Cluster {
 
     fn tick<M: Hosted>(&mut self, node: usize) {
         let has_lease = self.has_lease(node);
-        let begun = self.coordinate::<M, _>(node, |coordinators, partitions, at| {
+        let (begun, keys) = self.coordinate::<M, _>(node, |coordinators, partitions, at| {
             let begun = coordinators.shards.follow_roles(at.cluster, partitions);
             let all = coordinators.shards.all();
             for (shard, number) in all.iter().zip(0..) {
@@ -231,7 +231,6 @@ impl Cluster {
             let keys = all.iter().map(|shard| shard.partition().key());
             (begun, keys.collect::<Vec<_>>())
         });
-        let (begun, keys) = begun.unwrap_or_default();
         // They may have written something.
         self.touched.extend(keys.into_iter().map(|key| (node, key)));
         for shard in begun {
@@ -261,7 +260,7 @@ impl Cluster {
             let shard = shards.iter().find(|shard| shard.index() == index);
             shard.map(|shard| shard.load_step(LOAD_BYTES, &at))
         });
-        match step.flatten() {
+        match step {
             Some(LoadStep::More | LoadStep::Failed(_)) => {
                 self.plan_timer(node, pause, Timer::Load(M::KIND, index));
             }
@@ -282,9 +281,8 @@ impl Cluster {
             coordinators.shards.of_id(id, at.cluster)
         });
         match shard {
-            Some(Ok(shard)) => self.let_decide(node, &shard, request, sender),
-            Some(Err(refusal)) => self.answer(node, sender, M::response(Err(refusal.code))),
-            None => {}
+            Ok(shard) => self.let_decide(node, &shard, request, sender),
+            Err(refusal) => self.answer(node, sender, M::response(Err(refusal.code))),
         }
     }
 
@@ -297,13 +295,9 @@ impl Cluster {
         sender: Sender,
     ) {
         match self.ask_shard(node, shard, request) {
-            Ok(accepted) => {
-                if let Some(process) = &mut self.nodes[node].process {
-                    M::of(process).accepted.push(Asked {
-                        from: sender,
-                        outcome: accepted.outcome,
-                    });
-                }
+            Ok(Accepted { outcome, .. }) => {
+                let coordinators = M::of(self.nodes[node].running_mut());
+                coordinators.accepted.push(Asked { sender, outcome });
             }
             Err(refusal) => self.answer(node, sender, M::response(Err(refusal.code))),
         }
@@ -318,8 +312,7 @@ impl Cluster {
     ) -> Result<Accepted<M>, Refusal> {
         check_lease(Ok(()), self.has_lease(node))?;
         self.touched.push((node, shard.partition().key()));
-        let accepted = self.coordinate::<M, _>(node, |_, _, at| shard.request(request, &at));
-        accepted.unwrap_or_else(|| Err(not_coordinator()))
+        self.coordinate::<M, _>(node, |_, _, at| shard.request(request, &at))
     }
 
     /// Sends the responses that are ready.
@@ -337,9 +330,7 @@ impl Cluster {
 
     fn answer_those_of<M: Hosted>(&mut self, node: usize) {
         let has_lease = self.has_lease(node);
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let coordinators = M::of(process);
         coordinators.shards.deliver();
         let mut answers = Vec::new();
@@ -350,7 +341,7 @@ impl Cluster {
                 Err(TryRecvError::Closed) => Err(not_coordinator()),
             };
             let response = M::response(outcome.map_err(|refusal| refusal.code));
-            answers.push((accepted.from, response));
+            answers.push((accepted.sender, response));
             false
         });
         for (from, response) in answers {

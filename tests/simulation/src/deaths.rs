@@ -41,9 +41,7 @@ impl Cluster {
     }
 
     pub(crate) fn on_death_noted(&mut self, node: usize, is_noted: bool) {
-        if let Some(process) = &mut self.nodes[node].process {
-            process.has_reported_death |= is_noted;
-        }
+        self.nodes[node].running_mut().has_reported_death |= is_noted;
     }
 
     /// A process starts on a copy of a running broker's disk, on the same machine or on another. It is stopped before it

@@ -12,67 +12,44 @@ use crate::schedule::{Event, Fault};
 
 impl Cluster {
     pub(crate) fn begin_faults(&mut self) {
-        for fault in [
-            Fault::Crash,
-            Fault::Copy,
-            Fault::Power,
-            Fault::Outage,
-            Fault::Pause,
-            Fault::Cut,
-            Fault::Controller,
-            Fault::Move,
-            Fault::Minimum,
-            Fault::Election,
-            Fault::Stop,
-            Fault::SyncFailure,
-            Fault::Trim,
-            Fault::Delete,
-            Fault::Settings,
-            Fault::Exile,
-            Fault::GiveUp,
-            Fault::Handover,
+        let faults = self.plan.faults;
+        for (fault, every) in [
+            (Fault::Crash, faults.crash_every),
+            (Fault::Copy, 4 * faults.crash_every),
+            (Fault::Power, faults.power_every),
+            (Fault::Outage, faults.outage_every),
+            (Fault::Pause, faults.pause_every),
+            (Fault::Cut, faults.cut_every),
+            (Fault::Controller, faults.controller_every),
+            (Fault::Move, faults.move_every),
+            (Fault::Minimum, faults.minimum_every),
+            (Fault::Election, faults.election_every),
+            (Fault::Stop, faults.stop_every),
+            (Fault::SyncFailure, faults.sync_failure_every),
+            (Fault::Trim, faults.trim_every),
+            (Fault::Delete, faults.delete_every),
+            (Fault::Settings, faults.settings_every),
+            (Fault::Exile, faults.exile_every),
+            (Fault::GiveUp, faults.give_up_every),
+            (Fault::Handover, faults.handover_every),
         ] {
-            self.plan_fault(fault);
+            self.plan_fault(fault, every);
         }
     }
 
-    fn plan_fault(&mut self, fault: Fault) {
-        let every = self.every(fault);
+    fn plan_fault(&mut self, fault: Fault, every: u64) {
         if every > 0 {
             let after = 1 + self.dice.below(2 * every);
-            self.schedule.at(self.now + after, Event::Fault(fault));
+            self.schedule
+                .at(self.now + after, Event::Fault(fault, every));
         }
     }
 
-    fn every(&self, fault: Fault) -> u64 {
-        let faults = &self.plan.faults;
-        match fault {
-            Fault::Crash => faults.crash_every,
-            Fault::Copy => 4 * faults.crash_every,
-            Fault::Power => faults.power_every,
-            Fault::Outage => faults.outage_every,
-            Fault::Pause => faults.pause_every,
-            Fault::Cut => faults.cut_every,
-            Fault::Controller => faults.controller_every,
-            Fault::Move => faults.move_every,
-            Fault::Minimum => faults.minimum_every,
-            Fault::Election => faults.election_every,
-            Fault::Stop => faults.stop_every,
-            Fault::SyncFailure => faults.sync_failure_every,
-            Fault::Trim => faults.trim_every,
-            Fault::Delete => faults.delete_every,
-            Fault::Settings => faults.settings_every,
-            Fault::Exile => faults.exile_every,
-            Fault::GiveUp => faults.give_up_every,
-            Fault::Handover => faults.handover_every,
-        }
-    }
-
-    pub(crate) fn strike(&mut self, fault: Fault) {
+    pub(crate) fn strike(&mut self, fault: Fault, every: u64) {
         if !self.is_faulty {
             return;
         }
-        self.plan_fault(fault);
+        self.plan_fault(fault, every);
         let node = self.dice.below(self.nodes.len() as u64) as usize;
         match fault {
             Fault::Crash => self.crash(node),

@@ -87,7 +87,7 @@ impl Cluster {
     // ---- followers ----
 
     fn link(&mut self, node: usize, leader: usize) -> Option<&mut Link> {
-        self.nodes[node].process.as_mut()?.links.get_mut(&leader)
+        self.nodes[node].running_mut().links.get_mut(&leader)
     }
 
     /// Schedules the next fetch from a leader, instead of one that was scheduled before.
@@ -100,8 +100,7 @@ impl Cluster {
     }
 
     fn situation(&mut self, node: usize) -> Option<Situation> {
-        let process = self.nodes[node].process.as_ref()?;
-        let broker_epoch = process.broker_epoch?;
+        let broker_epoch = self.nodes[node].broker_epoch()?;
         // Sometimes a disk is full.
         let has_room = !self.is_faulty || !self.dice.one_in(100);
         Some(Situation {
@@ -221,9 +220,7 @@ impl Cluster {
 
     /// The response to a fetch has timed out.
     pub(crate) fn on_fetch_overdue(&mut self, node: usize, call: u64) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         for (leader, link) in &mut process.links {
             let leader = *leader;
             if link.reporting.as_ref().is_some_and(|one| one.call == call) {
@@ -238,9 +235,7 @@ impl Cluster {
     fn take_in(&mut self, node: usize, leader: usize, received: Vec<Received>) {
         let (wall, now) = (self.wall(node), self.moment(node));
         let random = self.dice.below(u64::MAX);
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let mut all_applied = Vec::with_capacity(received.len());
         for one in received {
             let replica = Arc::clone(one.partition());
@@ -295,9 +290,7 @@ impl Cluster {
 
     pub(crate) fn on_fetch(&mut self, node: usize, from: Sender, request: FetchRequest) {
         let now = self.moment(node);
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let fetches = process.replicas.fetches(&self.plan, node);
         match fetches.answer(request.clone(), now) {
             Ok(fetch) => {
@@ -321,9 +314,7 @@ impl Cluster {
     pub(crate) fn on_poll(&mut self, node: usize, number: u64) {
         // When the connection fails, the waiting fetch is lost, and so is its session.
         let is_cut_off = self.is_faulty && self.dice.one_in(200);
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let poll = process.polls.remove(&number);
         if let Some(mut poll) = poll.filter(|_| !is_cut_off) {
             let fetches = process.replicas.fetches(&self.plan, node);
@@ -335,9 +326,7 @@ impl Cluster {
     fn finish_or_wait(&mut self, node: usize, mut poll: Poll) {
         let number = self.next_call();
         let wait = 1 + self.dice.below(8);
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         if !poll.fetch.is_enough() && self.now < poll.until {
             process.polls.insert(number, poll);
             self.plan_timer(node, wait, Timer::Poll(number));

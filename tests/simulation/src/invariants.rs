@@ -142,17 +142,17 @@ pub(crate) struct Oracle {
     /// The fetch sessions, by follower and leader.
     sessions: BTreeMap<(usize, usize), sessions::Session>,
     /// Number of batches that producers gave up with unknown outcome.
-    given_up: usize,
+    pub(crate) given_up: usize,
     /// What clients know about the counters.
     counters: BTreeMap<String, counters::Known>,
     /// Number of responses of coordinators.
-    counted: usize,
+    pub(crate) counted: usize,
     /// The highest committed offsets that clients know, by group and partition.
     offsets: BTreeMap<(String, Key), u64>,
     /// Number of offsets that clients committed or read.
-    grouped: usize,
+    pub(crate) grouped: usize,
     /// Number of records that compaction has removed from replicas.
-    compacted: u64,
+    pub(crate) compacted: u64,
     /// What is known about transactions in all partitions.
     decisions: transactions::Decisions,
 }
@@ -191,15 +191,6 @@ impl Oracle {
     pub(crate) fn acknowledged(&self) -> usize {
         let truths = self.truths.values();
         truths.map(|truth| truth.acknowledged.len()).sum()
-    }
-
-    /// Number of batches that producers gave up with unknown outcome.
-    pub(crate) fn given_up(&self) -> usize {
-        self.given_up
-    }
-
-    pub(crate) fn on_given_up(&mut self, batches: usize) {
-        self.given_up += batches;
     }
 
     pub(crate) fn is_unclean(&self, key: Key) -> bool {

@@ -135,12 +135,12 @@ pub fn run_plan(seed: u64, plan: Plan, is_printed: bool) -> Outcome {
         last: cluster.trace.last(),
         committed: cluster.oracle.committed(),
         acknowledged: cluster.oracle.acknowledged(),
-        given_up: cluster.oracle.given_up(),
-        counted: cluster.oracle.counted(),
-        grouped: cluster.oracle.grouped(),
+        given_up: cluster.oracle.given_up,
+        counted: cluster.oracle.counted,
+        grouped: cluster.oracle.grouped,
         transacted: cluster.oracle.transacted().0,
         transacted_by_older: cluster.oracle.transacted().1,
-        compacted: cluster.oracle.compacted(),
+        compacted: cluster.oracle.compacted,
         virtual_ms: cluster.now,
     }
 }

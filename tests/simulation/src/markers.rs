@@ -70,15 +70,11 @@ impl Cluster {
         if self.plan.coordinated != Coordinated::Transactions {
             return;
         }
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let shards = process.transactions.shards.all();
         process.errands.retain(|_, errand| !errand.shard.is_over());
         for shard in shards {
-            let Some(process) = &mut self.nodes[node].process else {
-                return;
-            };
+            let process = self.nodes[node].running_mut();
             let mut errand = match process.errands.remove(&shard.index()) {
                 Some(errand) if Arc::ptr_eq(&errand.shard, &shard) => errand,
                 _ => Errand {
@@ -89,9 +85,10 @@ impl Cluster {
                 },
             };
             self.run_errand(node, &mut errand);
-            if let Some(process) = &mut self.nodes[node].process {
-                process.errands.insert(shard.index(), errand);
-            }
+            self.nodes[node]
+                .running_mut()
+                .errands
+                .insert(shard.index(), errand);
         }
     }
 
@@ -116,10 +113,7 @@ impl Cluster {
                 Err(_) => errand.sender.on_refused(request, now),
             }
         }
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
-        let image = Arc::clone(&process.image);
+        let image = Arc::clone(&self.nodes[node].running().image);
         for delivery in errand.sender.due(&image, now) {
             let mut request = delivery.request.clone();
             if !is_fenced(&self.plan, node, &delivery) {
@@ -139,9 +133,7 @@ impl Cluster {
         response: Option<WriteMarkersResponse>,
     ) -> bool {
         let now = self.moment(node);
-        let Some(process) = &mut self.nodes[node].process else {
-            return false;
-        };
+        let process = self.nodes[node].running_mut();
         for errand in process.errands.values_mut() {
             if let Some(delivery) = errand.in_flight.remove(&call) {
                 let delivered = match response {
@@ -165,16 +157,12 @@ impl Cluster {
         request: &FencedMarkersRequest,
     ) {
         let wall = self.wall(node);
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let image = Arc::clone(&process.image);
         let arrivals = Arc::clone(&process.arrivals);
         let (mut batches, mut offsets) = (Vec::new(), Vec::new());
         let response = write::write_all(request, &image, &arrivals, |place, key, epoch, write| {
-            let Some(process) = &self.nodes[node].process else {
-                return Err(refusal(ErrorCode::ShuttingDown));
-            };
+            let process = self.nodes[node].running();
             match write {
                 MarkerWrite::Batch(marker, version) => {
                     let leaders = process.replicas.fetches(&self.plan, node).leaders;
@@ -202,18 +190,14 @@ impl Cluster {
             offsets,
             until: self.now + COMMIT_MS,
         };
-        if let Some(process) = &mut self.nodes[node].process {
-            process.marking.push(marking);
-        }
+        self.nodes[node].running_mut().marking.push(marking);
         self.use_disk(node);
     }
 
     /// Answers the requests whose markers are committed, or will not be in time.
     pub(crate) fn answer_markers(&mut self, node: usize) {
         let (now, has_lease) = (self.now, self.has_lease(node));
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let mut answers = Vec::new();
         for mut marking in std::mem::take(&mut process.marking) {
             marking.look(now);

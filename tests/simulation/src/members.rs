@@ -11,6 +11,7 @@ use highwater_protocol::messages::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetFetchGroup,
     PartitionsOfTopic,
 };
+use highwater_replica::by_topic;
 use highwater_replica::key::Key;
 
 use crate::client::Client;
@@ -26,7 +27,7 @@ const TIMEOUT_MS: u64 = 1000;
 const PATIENCE_MS: u64 = 400;
 
 /// A member of a group, as a client library implements it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Member {
     pub(crate) group: String,
     id: String,
@@ -77,19 +78,8 @@ impl Member {
             group: format!("g{}", number % GROUPS),
             id: format!("m{number}-{life}"),
             topics,
-            epoch: 0,
-            owned: BTreeMap::new(),
-            revoked: BTreeSet::new(),
-            revoked_until: 0,
-            reported: None,
-            heartbeats: 0,
-            commits: 0,
-            heartbeat: None,
-            unanswered_since: None,
-            heard_at: 0,
             limit_ms: TIMEOUT_MS * (1000 - 2 * drift) / 1000,
-            other: None,
-            stands_still_until: 0,
+            ..Self::default()
         }
     }
 
@@ -145,7 +135,7 @@ impl Member {
         let is_told = !is_join && self.reported.as_ref() != Some(&owned);
         self.unanswered_since.get_or_insert(now);
         self.reported = None;
-        Some(self.heartbeat_with(intent, is_told.then(|| by_topic(&owned))))
+        Some(self.heartbeat_with(intent, is_told.then(|| by_topic::partitions(owned))))
     }
 
     fn heartbeat_with(
@@ -288,7 +278,7 @@ impl Cluster {
                 let known = self.oracle.known_offset(&group_id, key);
                 let group = OffsetFetchGroup {
                     group_id,
-                    topics: Some(by_topic(&BTreeSet::from([key]))),
+                    topics: Some(by_topic::partitions([key])),
                 };
                 let fetch = GroupRequest::Fetch {
                     group,
@@ -474,20 +464,6 @@ pub(crate) fn commit_topic(key: Key, offset: u64) -> OffsetCommitTopic {
             metadata: None,
         }],
     }
-}
-
-fn by_topic(keys: &BTreeSet<Key>) -> Vec<PartitionsOfTopic> {
-    let mut topics: Vec<PartitionsOfTopic> = Vec::new();
-    for (topic_id, partition) in keys {
-        match topics.last_mut() {
-            Some(last) if last.topic_id == *topic_id => last.partitions.push(*partition),
-            _ => topics.push(PartitionsOfTopic {
-                topic_id: *topic_id,
-                partitions: vec![*partition],
-            }),
-        }
-    }
-    topics
 }
 
 fn flat(topics: &[PartitionsOfTopic]) -> BTreeSet<Key> {

@@ -250,6 +250,15 @@ impl Node {
         process.is_some_and(|process| process.power_ends_at.is_some())
     }
 
+    /// The process that handles the present event. Timers and messages reach only a broker that is up.
+    pub(crate) fn running(&self) -> &Process {
+        self.process.as_ref().expect("the broker is up")
+    }
+
+    pub(crate) fn running_mut(&mut self) -> &mut Process {
+        self.process.as_mut().expect("the broker is up")
+    }
+
     pub(crate) fn is_up(&self) -> bool {
         self.process.is_some()
     }

@@ -109,9 +109,7 @@ impl Cluster {
     /// Takes over the logs that the start has opened.
     pub(crate) fn take_in_opened(&mut self, node: usize, opened: Vec<OpenedPartition>) {
         let now = self.moment(node);
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let image = Arc::clone(&process.image);
         let reconcile = &process.replicas.reconcile;
         reconcile.give_up_leaderships(&ClusterImage::default(), &image);
@@ -126,9 +124,7 @@ impl Cluster {
         before: &ClusterImage,
         after: &Arc<ClusterImage>,
     ) {
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let replicas = &process.replicas;
         replicas.reconcile.give_up_leaderships(before, after);
         for partition in replicas.partitions.online() {
@@ -139,9 +135,7 @@ impl Cluster {
     /// Applies all changes between two images to the replicas.
     pub(crate) fn reconcile(&mut self, node: usize, before: &ClusterImage, after: &ClusterImage) {
         let now = self.moment(node);
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let reconcile = &process.replicas.reconcile;
         reconcile.apply(before, after, &|| now, || {});
         reconcile.finish(after, &|| now);
@@ -173,9 +167,7 @@ impl Cluster {
     }
 
     fn note_logs(&mut self, node: usize) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let online = process.replicas.partitions.online();
         let mut before = std::mem::take(&mut process.replicas.logs);
         for partition in online {
@@ -199,9 +191,7 @@ impl Cluster {
     }
 
     fn note_leaders(&mut self, node: usize, image: &ClusterImage) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let life = process.life;
         let online = process.replicas.partitions.online();
         let led = online.iter().filter_map(|partition| {
@@ -224,9 +214,7 @@ impl Cluster {
 
     /// Fetches from a leader at once if the partitions that are followed there have changed.
     fn note_sources(&mut self, node: usize) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let mut changed = Vec::new();
         for source in process.replicas.following.sources() {
             let leader = number_of(source.leader());

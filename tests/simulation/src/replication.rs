@@ -18,9 +18,7 @@ impl Cluster {
     pub(crate) fn tick_isr(&mut self, node: usize) {
         self.plan_timer(node, 1 + self.plan.lag_ms / 4, Timer::IsrTick);
         let now = self.moment(node);
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         for partition in process.replicas.partitions.online() {
             partition.on_isr_tick(now);
             self.touched.push((node, partition.key()));
@@ -29,9 +27,7 @@ impl Cluster {
 
     /// Schedules the sending of proposals.
     pub(crate) fn announce_proposals(&mut self, node: usize) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let is_due = !process.replicas.partitions.proposals().is_empty()
             && !process.is_proposing
             && process.altering.is_none();
@@ -44,9 +40,7 @@ impl Cluster {
     /// Sends all pending proposals. One request is in flight at a time.
     pub(crate) fn propose(&mut self, node: usize) {
         let controller = self.believed_controller(node);
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         process.is_proposing = false;
         let Some(broker_epoch) = process.broker_epoch else {
             return;
@@ -81,9 +75,7 @@ impl Cluster {
             topics: by_topic::proposals(proposals),
         };
         let call = self.ask(node, controller, Message::Alter(request), ALTER_MS);
-        if let Some(process) = &mut self.nodes[node].process {
-            process.altering = Some(Altering { call, sent });
-        }
+        self.nodes[node].running_mut().altering = Some(Altering { call, sent });
     }
 
     pub(crate) fn on_altered(
@@ -92,9 +84,8 @@ impl Cluster {
         call: u64,
         answer: Option<&AlterPartitionResponse>,
     ) {
-        if let Some(process) = &mut self.nodes[node].process
-            && let Some(altering) = process.altering.take_if(|one| one.call == call)
-        {
+        let process = self.nodes[node].running_mut();
+        if let Some(altering) = process.altering.take_if(|one| one.call == call) {
             self.resolve(node, altering, answer);
         }
     }
@@ -121,9 +112,7 @@ impl Cluster {
 
     /// The response to a call has timed out.
     pub(crate) fn on_overdue(&mut self, node: usize, call: u64) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         process.heartbeat.take_if(|(one, _)| *one == call);
         if process.is_registering_with(call) {
             self.plan_timer(node, 1, Timer::Register);
@@ -143,14 +132,12 @@ impl Cluster {
 
     /// Completes pending disk operations after a while.
     pub(crate) fn use_disk(&mut self, node: usize) {
-        let wait = 1 + self.dice.below(if self.is_faulty {
-            self.plan.faults.sync_ms
-        } else {
-            3
-        });
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
+        let slowest = match self.is_faulty {
+            true => self.plan.faults.sync_ms,
+            false => 3,
         };
+        let wait = 1 + self.dice.below(slowest);
+        let process = self.nodes[node].running_mut();
         if !process.is_disk_busy {
             process.is_disk_busy = true;
             self.plan_timer(node, wait, Timer::Disk);
@@ -158,9 +145,7 @@ impl Cluster {
     }
 
     pub(crate) fn disk_done(&mut self, node: usize) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         process.is_disk_busy = false;
         process.engine.run_pending();
         for partition in process.replicas.partitions.online() {

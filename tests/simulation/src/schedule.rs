@@ -27,8 +27,8 @@ pub(crate) enum Event {
     Committed { number: u64 },
     /// The voters check whether there is a leader.
     Quorum,
-    /// A fault.
-    Fault(Fault),
+    /// A fault, and the mean time until the next one of its kind, in ms.
+    Fault(Fault, u64),
     /// Cut links are restored.
     Mend(u64),
 }

@@ -25,9 +25,7 @@ impl Cluster {
     ) {
         let now = self.wall(node);
         let known = self.oracle.verdict(node, key, batch);
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let leaders = process.replicas.fetches(&self.plan, node).leaders;
         let leader = leaders.find(key, None);
         let appended = leader.map_err(|refusal| refusal.code).and_then(|leader| {
@@ -63,9 +61,7 @@ impl Cluster {
         batch: &[u8],
         acks: Acks,
     ) {
-        let Some(process) = &mut self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running_mut();
         let records = BatchHeader::parse(batch).map_or(0, |header| header.record_count);
         let waiting = process.waiting.entry(partition.key()).or_default();
         waiting.push(Waiting {
@@ -128,9 +124,7 @@ impl Cluster {
         let now = self.moment(node);
         let bytes_max = 200 + self.dice.below(2000) as u32;
         let request = read_request(key, offset, isolation, bytes_max);
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let fetches = process.replicas.fetches(&self.plan, node);
         let answer = fetches.answer(request, now).map(|mut fetch| {
             fetch.bring_in();

@@ -73,9 +73,7 @@ impl Cluster {
         version: TransactionVersion,
         batch: Bytes,
     ) {
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let leaders = process.replicas.fetches(&self.plan, node).leaders;
         let partition = leaders.find(key, None);
         match partition {
@@ -96,11 +94,10 @@ impl Cluster {
         version: TransactionVersion,
     ) {
         let now = self.moment(node);
-        let (Some(process), Some(transaction)) =
-            (&self.nodes[node].process, request.transaction.clone())
-        else {
+        let Some(transaction) = request.transaction.clone() else {
             return;
         };
+        let process = self.nodes[node].running();
         let shards = &process.groups.shards;
         let shard = shards.of_id(&request.group_id, &process.image);
         let request = match version {
@@ -140,9 +137,7 @@ impl Cluster {
     /// Asks the coordinator to add the partition. A producer of the first protocol has added it itself, so it is only looked
     /// up.
     fn verify(&mut self, node: usize, waiting: Unverified) {
-        let Some(process) = &self.nodes[node].process else {
-            return;
-        };
+        let process = self.nodes[node].running();
         let id = waiting.transaction.transactional_id.clone();
         let coordinator = self
             .coordinator_of::<Transactions>(&id)
@@ -168,9 +163,10 @@ impl Cluster {
             Some(to) => self.ask(node, to, Message::Transact { id, request }, ANSWER_MS),
             None => self.verify_later(node),
         };
-        if let Some(process) = &mut self.nodes[node].process {
-            process.unverified.insert(number, waiting);
-        }
+        self.nodes[node]
+            .running_mut()
+            .unverified
+            .insert(number, waiting);
     }
 
     fn verify_later(&mut self, node: usize) -> u64 {
@@ -180,8 +176,7 @@ impl Cluster {
     }
 
     fn take_unverified(&mut self, node: usize, number: u64) -> Option<Unverified> {
-        let process = self.nodes[node].process.as_mut()?;
-        process.unverified.remove(&number)
+        self.nodes[node].running_mut().unverified.remove(&number)
     }
 
     pub(crate) fn verify_again(&mut self, node: usize, number: u64) {
@@ -214,16 +209,16 @@ impl Cluster {
             self.answer(node, waiting.from, refusal);
         } else {
             let number = self.verify_later(node);
-            if let Some(process) = &mut self.nodes[node].process {
-                process.unverified.insert(number, waiting);
-            }
+            self.nodes[node]
+                .running_mut()
+                .unverified
+                .insert(number, waiting);
         }
     }
 
     /// Whether a call was one to a coordinator. It has timed out.
     pub(crate) fn on_verification_overdue(&mut self, node: usize, call: u64) -> bool {
-        let process = self.nodes[node].process.as_ref();
-        let is_waiting = process.is_some_and(|process| process.unverified.contains_key(&call));
+        let is_waiting = self.nodes[node].running().unverified.contains_key(&call);
         if is_waiting {
             self.on_verified(node, call, Err(ErrorCode::Busy));
         }

@@ -60,8 +60,9 @@ impl Cluster {
     /// Checks that all replicas that may lead a partition are complete.
     fn look_at_members(&mut self, key: Key) {
         let image = self.image();
-        let partition = partition_in(&image, key);
-        let Some(partition) = partition else { return };
+        let Some(partition) = partition_in(&image, key) else {
+            return;
+        };
         for member in partition.isr.iter().chain(&partition.elr) {
             let Some(process) = &self.nodes[number_of(*member)].process else {
                 continue;

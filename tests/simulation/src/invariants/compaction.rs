@@ -198,20 +198,16 @@ impl Oracle {
                 None if committed == Some(*offset) && record.value.is_none() => continue,
                 None => "L1",
             };
-            wrong = Some((
-                rule,
-                format!(
-                    "{record:?} at {offset} is {found:?}, the newest record of its key is at {last}"
-                ),
-            ));
+            let what = format!(
+                "{record:?} at {offset} is {found:?}, the newest record of its key is at {last}"
+            );
+            wrong = Some((rule, what));
             break;
         }
         let others = shadow.records.range(shadow.start..).count();
         if wrong.is_none() && others != present {
-            wrong = Some((
-                "L1",
-                format!("{others} records, of which {present} were appended"),
-            ));
+            let what = format!("{others} records, of which {present} were appended");
+            wrong = Some(("L1", what));
         }
         if let Some((rule, what)) = wrong {
             let what = format!(
@@ -225,19 +221,8 @@ impl Oracle {
 
     /// Whether the topic of a partition is compacted.
     pub(crate) fn is_compacted(&self, key: Key) -> bool {
-        self.truths
-            .get(&key)
-            .is_some_and(|truth| truth.is_compacted)
-    }
-
-    /// A pass is complete.
-    pub(crate) fn on_pass(&mut self, removed: u64) {
-        self.compacted += removed;
-    }
-
-    /// Number of records that compaction has removed from replicas.
-    pub(crate) fn compacted(&self) -> u64 {
-        self.compacted
+        let truth = self.truths.get(&key);
+        truth.is_some_and(|truth| truth.is_compacted)
     }
 }
 

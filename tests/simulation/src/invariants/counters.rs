@@ -25,11 +25,6 @@ impl Oracle {
         self.counters.get(name).map_or(0, |known| known.count)
     }
 
-    /// Number of responses with a counter.
-    pub(crate) fn counted(&self) -> usize {
-        self.counted
-    }
-
     /// A client got a response. `known` is what was known about the counter when the request was sent.
     pub(crate) fn on_counted(&mut self, request: &CounterRequest, known: u64, reply: CounterReply) {
         self.counted += 1;

@@ -110,9 +110,4 @@ impl Oracle {
             }
         }
     }
-
-    /// Number of offsets that clients committed or read.
-    pub(crate) fn grouped(&self) -> usize {
-        self.grouped
-    }
 }

@@ -196,9 +196,7 @@ impl Oracle {
     /// A marker was committed.
     pub(super) fn on_marker(&mut self, key: Key, end: End) {
         match end {
-            Ok((deed, result)) => {
-                self.decided("X1", deed, result, || Name(key).to_string());
-            }
+            Ok((deed, result)) => self.decided("X1", deed, result, || Name(key).to_string()),
             Err(what) => self.broken_by_transaction("X2", format!("{}: {what}", Name(key))),
         }
     }
@@ -213,10 +211,8 @@ impl Oracle {
             return;
         }
         let high_watermark = replica.high_watermark().get();
-        let (found, stable) = (
-            replica.last_stable().get(),
-            truth.transactions.last_stable(high_watermark),
-        );
+        let found = replica.last_stable().get();
+        let stable = truth.transactions.last_stable(high_watermark);
         if !stable.contains(&found) {
             let what = format!(
                 "broker {node}: {} is stable up to {found}, not {stable:?}, with high watermark {high_watermark}",
