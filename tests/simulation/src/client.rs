@@ -109,6 +109,15 @@ impl Lane {
     }
 }
 
+/// A client that reads one partition.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    key: Key,
+    isolation: Isolation,
+    position: Offset,
+    call: Option<(u64, u64)>,
+}
+
 /// A client.
 #[derive(Debug)]
 pub(crate) enum Client {
@@ -117,12 +126,7 @@ pub(crate) enum Client {
         lanes: Vec<Lane>,
         acks: Acks,
     },
-    Reader {
-        key: Key,
-        isolation: Isolation,
-        position: Offset,
-        call: Option<(u64, u64)>,
-    },
+    Reader(Reader),
     Counter(CounterClient),
     Member(Box<Member>),
     Transactor(Box<Transactor>),
@@ -152,12 +156,12 @@ impl Cluster {
                 true => Isolation::ReadCommitted,
                 false => Isolation::ReadUncommitted,
             };
-            self.clients.push(Client::Reader {
+            self.clients.push(Client::Reader(Reader {
                 key,
                 isolation,
                 position: Offset::ZERO,
                 call: None,
-            });
+            }));
         }
         for number in 0..self.plan.coordinated_clients {
             let version = match number < self.plan.older_clients {
@@ -181,7 +185,7 @@ impl Cluster {
     }
 
     /// The broker that a client believes to be the leader, according to the latest metadata of some broker.
-    pub(crate) fn leader_for_client(&mut self, key: Key) -> Option<usize> {
+    fn leader_for_client(&mut self, key: Key) -> Option<usize> {
         let some = self.dice.below(self.nodes.len() as u64) as usize;
         let process = self.nodes[some].process.as_ref();
         let image = process.map_or(self.quorum.image(), |process| &process.image);
@@ -200,15 +204,10 @@ impl Cluster {
                     }
                 }
             }
-            Client::Reader {
-                key,
-                position,
-                call,
-                ..
-            } => {
-                if !keys.is_empty() && !keys.contains(key) {
-                    *key = keys[self.dice.below(keys.len() as u64) as usize];
-                    (*position, *call) = (Offset::ZERO, None);
+            Client::Reader(reader) => {
+                if !keys.is_empty() && !keys.contains(&reader.key) {
+                    reader.key = keys[self.dice.below(keys.len() as u64) as usize];
+                    (reader.position, reader.call) = (Offset::ZERO, None);
                 }
             }
             Client::Counter(_) | Client::Member(_) | Client::Transactor(_) => {}
@@ -228,7 +227,7 @@ impl Cluster {
                 let lane = self.dice.below(lanes.len() as u64) as usize;
                 self.produce(number, lane);
             }
-            Client::Reader { .. } => self.read(number),
+            Client::Reader(_) => self.read(number),
             Client::Counter(_) => self.count(number),
             Client::Member(_) => self.member_acts(number),
             Client::Transactor(_) => self.transactor_acts(number),
@@ -291,9 +290,8 @@ impl Cluster {
         }
         let under_way = lane_of.unacked.iter().take(most);
         let to_send = under_way.filter(|one| one.call.is_none());
-        let to_send: Vec<_> = to_send
-            .map(|one| (one.sequence, one.batch.clone()))
-            .collect();
+        let to_send = to_send.map(|one| (one.sequence, one.batch.clone()));
+        let to_send: Vec<_> = to_send.collect();
         let mut is_alone = lane_of.unacked.iter().all(|one| one.call.is_none());
         let (leader, _) = leader;
         for (sequence, batch) in to_send {
@@ -307,7 +305,7 @@ impl Cluster {
                 one.call = Some((call, now));
                 one.is_alone = std::mem::take(&mut is_alone);
             }
-            let request = Message::Produce { key, acks, batch };
+            let request = Message::Produce(key, acks, batch);
             self.ask_again(CLIENTS + number, leader, call, request);
         }
     }
@@ -315,38 +313,30 @@ impl Cluster {
     fn read(&mut self, number: usize) {
         let begins_anew = self.dice.one_in(10);
         let now = self.now;
-        let Client::Reader {
-            key,
-            isolation,
-            position,
-            call,
-        } = &mut self.clients[number]
-        else {
+        let Client::Reader(reader) = &mut self.clients[number] else {
             return;
         };
-        if call.is_some_and(|(_, since)| now - since <= PATIENCE_MS) {
+        if reader.call.is_some_and(|(_, at)| now - at <= PATIENCE_MS) {
             return;
         }
         if begins_anew {
-            *position = Offset::ZERO;
+            reader.position = Offset::ZERO;
         }
-        let (key, offset, isolation) = (*key, *position, *isolation);
-        let Some(leader) = self.leader_for_client(key) else {
-            return;
-        };
-        let call = self.next_call();
-        if let Client::Reader {
-            call: waits_for, ..
-        } = &mut self.clients[number]
+        let key = reader.key;
+        let request = Message::Read(key, reader.position, reader.isolation);
+        if let Some(call) = self.ask_leader(number, key, request)
+            && let Client::Reader(reader) = &mut self.clients[number]
         {
-            *waits_for = Some((call, now));
+            reader.call = Some((call, now));
         }
-        let request = Message::Read {
-            key,
-            offset,
-            isolation,
-        };
+    }
+
+    /// Sends the request of a client to the broker that seems to lead a partition. Returns the call.
+    pub(crate) fn ask_leader(&mut self, number: usize, key: Key, request: Message) -> Option<u64> {
+        let leader = self.leader_for_client(key)?;
+        let call = self.next_call();
         self.ask_again(CLIENTS + number, leader, call, request);
+        Some(call)
     }
 
     pub(crate) fn client_hears(&mut self, envelope: Envelope) {
@@ -397,7 +387,7 @@ impl Cluster {
                     }
                 }
             }
-            (Client::Reader { position, call, .. }, Message::Records(answer))
+            (Client::Reader(Reader { position, call, .. }), Message::Records(answer))
                 if call.is_some_and(|(waits_for, _)| waits_for == envelope.call) =>
             {
                 *call = None;
@@ -421,7 +411,7 @@ impl Cluster {
         self.clients.iter().all(|client| match client {
             Client::Producer { lanes, .. } => lanes.iter().all(|lane| lane.unacked.is_empty()),
             Client::Transactor(transactor) => transactor.is_done(),
-            Client::Reader { .. } | Client::Counter(_) | Client::Member(_) => true,
+            Client::Reader(_) | Client::Counter(_) | Client::Member(_) => true,
         })
     }
 }

@@ -321,14 +321,10 @@ impl Cluster {
             Message::DeathNoted(answer) => self.on_death_noted(node, answer.is_ok()),
             Message::Heard(answer) => self.on_heard(node, call, answer),
             Message::Altered(answer) => self.on_altered(node, call, answer.as_ref().ok()),
-            Message::Produce { key, acks, batch } => {
-                self.on_produce(node, sender, key, acks, &batch);
+            Message::Produce(key, acks, batch) => self.on_produce(node, sender, key, acks, &batch),
+            Message::Read(key, offset, isolation) => {
+                self.on_read(node, sender, key, offset, isolation);
             }
-            Message::Read {
-                key,
-                offset,
-                isolation,
-            } => self.on_read(node, sender, key, offset, isolation),
             Message::Count(request) => {
                 let name = request.name().to_owned();
                 self.on_coordinated::<Counters>(node, sender, &name, request);
@@ -352,12 +348,9 @@ impl Cluster {
             Message::Transacted(answer) => {
                 self.on_verified(node, call, answer.as_deref().map_err(|code| *code));
             }
-            Message::ProduceInTransaction {
-                key,
-                transaction,
-                version,
-                batch,
-            } => self.on_produce_in_transaction(node, sender, key, transaction, version, batch),
+            Message::ProduceInTransaction(key, transaction, version, batch) => {
+                self.on_produce_in_transaction(node, sender, key, transaction, version, batch);
+            }
             Message::WriteMarkers(request) => self.on_write_markers(node, sender, &request),
             Message::MarkersWritten(response) => {
                 self.on_delivered(node, call, Some(response));

@@ -53,19 +53,16 @@ impl Cluster {
             },
             _ => CounterRequest::Read { name },
         };
-        let Some(coordinator) = self.leader_for_client(key) else {
+        let Some(call) = self.ask_leader(number, key, Message::Count(request.clone())) else {
             return;
         };
-        let call = self.next_call();
-        self.clients[number] = Client::Counter(CounterClient {
-            call: Some(Call {
-                number: call,
-                since: self.now,
-                request: request.clone(),
-                known,
-            }),
+        let call = Some(Call {
+            number: call,
+            since: self.now,
+            request,
+            known,
         });
-        self.ask_again(CLIENTS + number, coordinator, call, Message::Count(request));
+        self.clients[number] = Client::Counter(CounterClient { call });
     }
 
     pub(crate) fn on_counted(&mut self, envelope: &Envelope) {

@@ -175,8 +175,9 @@ impl Cluster {
             return;
         };
         let image = self.image();
-        let partition = partition_in(&image, key);
-        let Some(partition) = partition else { return };
+        let Some(partition) = partition_in(&image, key) else {
+            return;
+        };
         let target = if partition.is_moving() && self.dice.one_in(2) {
             None
         } else {

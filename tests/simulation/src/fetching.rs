@@ -301,9 +301,7 @@ impl Cluster {
                     fetch,
                 };
                 // A fetch of a session applies to all partitions of the session, whether it names them or not.
-                for partition in process.replicas.partitions.online() {
-                    self.touched.push((node, partition.key()));
-                }
+                self.touch_all(node);
                 self.finish_or_wait(node, poll);
             }
             Err(refusal) => self.answer(node, from, Message::Fetched(Err(refusal.code))),

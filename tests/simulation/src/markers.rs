@@ -85,10 +85,8 @@ impl Cluster {
                 },
             };
             self.run_errand(node, &mut errand);
-            self.nodes[node]
-                .running_mut()
-                .errands
-                .insert(shard.index(), errand);
+            let errands = &mut self.nodes[node].running_mut().errands;
+            errands.insert(shard.index(), errand);
         }
     }
 

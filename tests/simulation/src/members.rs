@@ -299,12 +299,8 @@ impl Cluster {
     fn ask_coordinator(&mut self, number: usize, request: GroupRequest) -> Option<u64> {
         let group = self.clients[number].member().group.clone();
         let key = self.coordinator_of::<Groups>(&group)?;
-        let coordinator = self.leader_for_client(key)?;
-        let call = self.next_call();
         let request = Box::new(request);
-        let message = Message::Group { group, request };
-        self.ask_again(CLIENTS + number, coordinator, call, message);
-        Some(call)
+        self.ask_leader(number, key, Message::Group { group, request })
     }
 
     pub(crate) fn on_grouped(&mut self, envelope: Envelope) {

@@ -58,17 +58,9 @@ pub(crate) enum Message {
     Heard(Result<BrokerHeartbeatResponse, ErrorCode>),
     Alter(AlterPartitionRequest),
     Altered(Result<AlterPartitionResponse, ErrorCode>),
-    Produce {
-        key: Key,
-        acks: Acks,
-        batch: Bytes,
-    },
+    Produce(Key, Acks, Bytes),
     Produced(Result<Option<Offset>, ErrorCode>),
-    Read {
-        key: Key,
-        offset: Offset,
-        isolation: Isolation,
-    },
+    Read(Key, Offset, Isolation),
     /// Records, and the high watermark.
     Records(Result<(Bytes, Offset), ErrorCode>),
     /// A request to a coordinator.
@@ -81,12 +73,7 @@ pub(crate) enum Message {
     },
     Grouped(Result<Box<GroupReply>, ErrorCode>),
     /// A batch of a transaction, answered like others.
-    ProduceInTransaction {
-        key: Key,
-        transaction: CommitInTransaction,
-        version: TransactionVersion,
-        batch: Bytes,
-    },
+    ProduceInTransaction(Key, CommitInTransaction, TransactionVersion, Bytes),
     /// A request to the coordinator of a transactional id.
     Transact {
         id: String,
@@ -124,9 +111,9 @@ impl Message {
             Self::Heard(_) => "heard",
             Self::Alter(_) => "alter",
             Self::Altered(_) => "altered",
-            Self::Produce { .. } => "produce",
+            Self::Produce(..) => "produce",
             Self::Produced(_) => "produced",
-            Self::Read { .. } => "read",
+            Self::Read(..) => "read",
             Self::Records(_) => "records",
             Self::Count(_) => "count",
             Self::Counted(_) => "counted",
@@ -136,7 +123,7 @@ impl Message {
                 _ => "question about a group",
             },
             Self::Grouped(_) => "grouped",
-            Self::ProduceInTransaction { .. } => "produce in a transaction",
+            Self::ProduceInTransaction(..) => "produce in a transaction",
             Self::Transact { request, .. } => match **request {
                 ProducerRequest::Initialize { .. } => "initialize",
                 ProducerRequest::End { .. } => "end",

@@ -124,12 +124,9 @@ impl Cluster {
         before: &ClusterImage,
         after: &Arc<ClusterImage>,
     ) {
-        let process = self.nodes[node].running();
-        let replicas = &process.replicas;
+        let replicas = &self.nodes[node].running().replicas;
         replicas.reconcile.give_up_leaderships(before, after);
-        for partition in replicas.partitions.online() {
-            self.touched.push((node, partition.key()));
-        }
+        self.touch_all(node);
     }
 
     /// Applies all changes between two images to the replicas.
@@ -145,6 +142,7 @@ impl Cluster {
     /// Reports unusable replicas, and rebuilds those that are not required.
     pub(crate) fn rebuild_all(&mut self, node: usize) {
         let now = self.moment(node);
+        // The metadata that was applied just before may have ended the process.
         let Some(process) = &self.nodes[node].process else {
             return;
         };

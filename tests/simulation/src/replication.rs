@@ -148,10 +148,8 @@ impl Cluster {
         let process = self.nodes[node].running_mut();
         process.is_disk_busy = false;
         process.engine.run_pending();
-        for partition in process.replicas.partitions.online() {
-            self.touched.push((node, partition.key()));
-        }
         let leaders: Vec<usize> = process.links.keys().copied().collect();
+        self.touch_all(node);
         for leader in leaders {
             self.report(node, leader);
         }

@@ -328,12 +328,7 @@ impl Cluster {
                 }
                 Some(Step::Write(key, _, batch)) => {
                     this.is_in_doubt = true;
-                    let write = Message::ProduceInTransaction {
-                        key,
-                        transaction,
-                        version,
-                        batch,
-                    };
+                    let write = Message::ProduceInTransaction(key, transaction, version, batch);
                     return self.call(number, Some(key), write);
                 }
                 Some(Step::Commit(offset, keys)) => {
@@ -396,12 +391,9 @@ impl Cluster {
 
     /// Sends a request to the leader of a partition.
     fn call(&mut self, number: usize, key: Option<Key>, message: Message) {
-        let Some(leader) = key.and_then(|key| self.leader_for_client(key)) else {
-            return;
-        };
-        let (now, call) = (self.now, self.next_call());
-        self.transactor(number).call = Some((call, now));
-        self.ask_again(CLIENTS + number, leader, call, message);
+        if let Some(call) = key.and_then(|key| self.ask_leader(number, key, message)) {
+            self.transactor(number).call = Some((call, self.now));
+        }
     }
 
     pub(crate) fn transactor_hears(&mut self, envelope: Envelope) {

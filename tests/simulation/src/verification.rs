@@ -163,10 +163,8 @@ impl Cluster {
             Some(to) => self.ask(node, to, Message::Transact { id, request }, ANSWER_MS),
             None => self.verify_later(node),
         };
-        self.nodes[node]
-            .running_mut()
-            .unverified
-            .insert(number, waiting);
+        let unverified = &mut self.nodes[node].running_mut().unverified;
+        unverified.insert(number, waiting);
     }
 
     fn verify_later(&mut self, node: usize) -> u64 {
@@ -209,10 +207,8 @@ impl Cluster {
             self.answer(node, waiting.from, refusal);
         } else {
             let number = self.verify_later(node);
-            self.nodes[node]
-                .running_mut()
-                .unverified
-                .insert(number, waiting);
+            let unverified = &mut self.nodes[node].running_mut().unverified;
+            unverified.insert(number, waiting);
         }
     }
 

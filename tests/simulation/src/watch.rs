@@ -26,6 +26,13 @@ impl Cluster {
         self.look_at_standing();
     }
 
+    /// Has all replicas of a broker checked after this step.
+    pub(crate) fn touch_all(&mut self, node: usize) {
+        for partition in self.nodes[node].running().replicas.partitions.online() {
+            self.touched.push((node, partition.key()));
+        }
+    }
+
     /// Checks the log and the high watermark of one replica.
     pub(crate) fn look_at(&mut self, node: usize, key: Key) {
         let Some(process) = &mut self.nodes[node].process else {
