@@ -10,7 +10,6 @@ use highwater_protocol::ids::{PartitionId, TopicId, TopicName};
 use highwater_protocol::messages::{
     GroupHeartbeatRequest, GroupHeartbeatResponse, GroupSubscription,
 };
-use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::random::Random;
 use tokio::time::Instant;
 
@@ -26,7 +25,7 @@ use crate::reader::Key;
 )]
 mod shard;
 
-use shard::Shard;
+use shard::{Shard, topic_created};
 
 const PARTITIONS: u32 = 7;
 const SESSION: Duration = Duration::from_secs(10);
@@ -43,6 +42,14 @@ struct Client {
     /// What the application is giving up, and when it is done.
     giving_up: Option<(Vec<Key>, Instant)>,
     has_ended: bool,
+}
+
+impl Client {
+    /// The next heartbeat takes the place of the one that waits.
+    fn beat_at(&mut self, time: Instant) {
+        self.waiting = None;
+        self.next_heartbeat_at = time;
+    }
 }
 
 struct World {
@@ -66,14 +73,7 @@ fn topic_name() -> TopicName {
 impl World {
     fn new(seed: u64) -> Self {
         let mut shard = Shard::default();
-        shard.change(&MetadataRecord::TopicCreated {
-            id: topic_id(),
-            name: topic_name(),
-            partitions: PARTITIONS,
-            replicas: 1,
-            isr_min: 1,
-            configs: Vec::new(),
-        });
+        shard.change(&topic_created(topic_id(), "orders", PARTITIONS));
         let start = Instant::now();
         let mut world = Self {
             shard,
@@ -126,8 +126,7 @@ impl World {
             client_name: String::new(),
             client_host: String::new(),
         };
-        let now = self.now_ms();
-        self.shard.ask(request, now)
+        self.shard.ask(request, self.now_ms())
     }
 
     /// Sends the next heartbeat of a member, and returns the response.
@@ -145,17 +144,14 @@ impl World {
         let client = &mut self.clients[chosen];
         client.member.name(topic_id(), topic_name());
         if client.member.expire(now) {
-            client.waiting = None;
-            client.next_heartbeat_at = now;
+            client.beat_at(now);
         }
         if let Some((ticket, is_lost)) = client.waiting {
-            let answer = self.shard.answer(ticket);
-            let next = match answer {
+            let next = match self.shard.answer(ticket) {
                 None => return,
                 Some(_) if is_lost => {
-                    let address = "b".into();
                     let lost = RequestError::ConnectionLost {
-                        address,
+                        address: "b".into(),
                         reason: "lost".into(),
                         sent: true,
                     };
@@ -172,14 +168,13 @@ impl World {
                 }
                 Some(other) => panic!("{other:?}"),
             };
-            client.waiting = None;
             client.member.name(topic_id(), topic_name());
-            client.next_heartbeat_at = now
-                + match next {
-                    Next::Heartbeat(pause) => pause,
-                    Next::Retry => Duration::from_millis(100),
-                    Next::Fail => panic!("nothing here is a reason to fail"),
-                };
+            let pause = match next {
+                Next::Heartbeat(pause) => pause,
+                Next::Retry => Duration::from_millis(100),
+                Next::Fail => panic!("nothing here is a reason to fail"),
+            };
+            client.beat_at(now + pause);
             return;
         }
         if now < client.next_heartbeat_at {
@@ -209,9 +204,7 @@ impl World {
                 return;
             }
             if client.member.release(keys) {
-                // A new heartbeat takes the place of the one that waits.
-                client.waiting = None;
-                client.next_heartbeat_at = now;
+                client.beat_at(now);
             }
             client.giving_up = None;
         }
@@ -245,13 +238,11 @@ impl World {
                 self.ask(late);
             }
             3 => {
-                let now = self.now_ms();
-                self.shard.fail_over(now);
+                self.shard.fail_over(self.now_ms());
                 // Late requests go to the old coordinator.
                 self.late.clear();
                 for client in &mut self.clients {
-                    client.waiting = None;
-                    client.next_heartbeat_at = self.now;
+                    client.beat_at(self.now);
                 }
             }
             4 if self.source.below(4) == 0 => self.now += SESSION,
@@ -260,8 +251,7 @@ impl World {
                 client.member.leave(self.now);
                 client.using.clear();
                 client.giving_up = None;
-                client.waiting = None;
-                client.next_heartbeat_at = self.now;
+                client.beat_at(self.now);
             }
             _ => {}
         }
@@ -277,8 +267,7 @@ impl World {
             _ => {
                 let longest = if has_faults { 1500 } else { 150 };
                 self.now += Duration::from_millis(self.source.below(longest) as u64);
-                let now = self.now_ms();
-                self.shard.tick(now);
+                self.shard.tick(self.now_ms());
             }
         }
         if self.clients[chosen].has_ended {

@@ -93,8 +93,7 @@ impl Bench {
         let mut bench = Self::new();
         bench.push();
         bench.take();
-        bench.deliver(None);
-        bench.answer();
+        bench.exchange(None);
         assert_eq!(bench.log.values, [0]);
         (0..waiting).for_each(|_| bench.push());
         bench
@@ -161,6 +160,26 @@ impl Bench {
         }
     }
 
+    /// The broker reads one request, and the next answer arrives.
+    fn exchange(&mut self, refuse: Option<ErrorCode>) {
+        self.deliver(refuse);
+        self.answer();
+    }
+
+    /// The pause after a failure is over.
+    fn retry(&mut self) {
+        self.queue.release();
+        self.take_all();
+    }
+
+    /// Settles, and checks that the log has exactly these values.
+    #[track_caller]
+    fn ends_with(&mut self, values: &[u64]) {
+        self.settle();
+        self.check();
+        assert_eq!(self.log.values, values);
+    }
+
     fn attempt(&mut self, number: u64, attempt: Attempt) {
         let finished = self.queue.on_attempt(number, attempt, &self.options);
         self.finish(finished);
@@ -176,9 +195,8 @@ impl Bench {
     /// The connection breaks: what the broker has not read yet may still come.
     fn lose_connection(&mut self) {
         self.connection += 1;
-        let unread: Vec<Sent> = self.sent.drain(..).collect();
-        self.late
-            .push(unread.iter().map(|sent| sent.bytes.clone()).collect());
+        let unread = self.sent.drain(..).map(|sent| sent.bytes);
+        self.late.push(unread.collect());
         let open: Vec<u64> = self.queue.in_flight.iter().map(|b| b.number).collect();
         self.answers.clear();
         for number in open {
@@ -210,10 +228,8 @@ impl Bench {
     /// Everything goes well from now on, until nothing is left to do.
     fn settle(&mut self) {
         for _ in 0..10_000 {
-            self.queue.release();
-            self.take_all();
-            self.deliver(None);
-            self.answer();
+            self.retry();
+            self.exchange(None);
             if !self.queue.has_waiting() && self.queue.in_flight.is_empty() {
                 return;
             }
@@ -286,8 +302,7 @@ fn one_batch_is_in_flight_until_the_broker_knows_the_producer() {
     (0..9).for_each(|_| bench.push());
     bench.take_all();
     assert_eq!(sequences(&bench), [(0, 0)]);
-    bench.deliver(None);
-    bench.answer();
+    bench.exchange(None);
     bench.take_all();
     assert_eq!(sequences(&bench), [(0, 1), (0, 2), (0, 3), (0, 4), (0, 5)]);
     bench.settle();
@@ -303,8 +318,7 @@ fn one_batch_is_in_flight_until_the_next_leader_knows_the_producer() {
     bench.lose_connection();
     // What the old leader acknowledged alone is gone, and with it all that is known of the producer.
     bench.log = Log::default();
-    bench.queue.release();
-    bench.take_all();
+    bench.retry();
     bench.deliver(Some(ErrorCode::NotLeader));
     // Whatever else was sent on its heels is taken: the leadership has begun meanwhile.
     while !bench.sent.is_empty() {
@@ -325,14 +339,11 @@ fn an_attempt_in_doubt_is_repeated_byte_for_byte() {
     let mut bench = Bench::proven(1);
     bench.take();
     let first = bench.sent[0].bytes.clone();
-    bench.deliver(Some(ErrorCode::RequestTimedOut));
-    bench.answer();
+    bench.exchange(Some(ErrorCode::RequestTimedOut));
     bench.queue.release();
     bench.take();
     assert_eq!(bench.sent[0].bytes, first);
-    bench.settle();
-    bench.check();
-    assert_eq!(bench.log.values, [0, 1]);
+    bench.ends_with(&[0, 1]);
     assert_eq!(bench.outcome(1).as_ref().unwrap().unwrap().get(), 1);
 }
 
@@ -343,12 +354,9 @@ fn batches_behind_a_refused_one_go_again_behind_it() {
     bench.deliver(Some(ErrorCode::DiskFull));
     (0..3).for_each(|_| bench.deliver(None));
     (0..4).for_each(|_| bench.answer());
-    bench.queue.release();
-    bench.take_all();
+    bench.retry();
     assert_eq!(sequences(&bench), [(0, 1), (0, 2), (0, 3), (0, 4)]);
-    bench.settle();
-    bench.check();
-    assert_eq!(bench.log.values, [0, 1, 2, 3, 4]);
+    bench.ends_with(&[0, 1, 2, 3, 4]);
 }
 
 #[test]
@@ -358,9 +366,7 @@ fn a_batch_that_fails_for_good_makes_the_sequence_start_over() {
     bench.deliver(Some(ErrorCode::BatchTooLarge));
     (0..2).for_each(|_| bench.deliver(None));
     (0..3).for_each(|_| bench.answer());
-    bench.settle();
-    bench.check();
-    assert_eq!(bench.log.values, [0, 2, 3]);
+    bench.ends_with(&[0, 2, 3]);
     assert!(!bench.outcome(1).as_ref().unwrap_err().may_have_committed());
     bench.push();
     bench.take();
@@ -390,9 +396,7 @@ fn what_was_given_up_in_doubt_and_is_there_leaves_no_hole() {
     bench.deliver(None);
     bench.lose_connection();
     bench.give_up_first();
-    bench.settle();
-    bench.check();
-    assert_eq!(bench.log.values, [0, 1, 2]);
+    bench.ends_with(&[0, 1, 2]);
     bench.push();
     bench.take();
     assert_eq!(sequences(&bench), [(0, 3)], "the sequence goes on");
@@ -405,17 +409,14 @@ fn behind_a_doubtful_one_that_is_missing_nothing_in_doubt_gets_new_numbers() {
     bench.take();
     bench.lose_connection();
     bench.give_up_first();
-    bench.queue.release();
-    bench.take_all();
+    bench.retry();
     assert_eq!(sequences(&bench), [(0, 2)]);
     bench.deliver(None);
     // Now both requests of the lost connection come after all.
     bench.arrive_late(0);
     bench.arrive_late(0);
     bench.answer();
-    bench.settle();
-    bench.check();
-    assert_eq!(bench.log.values, [0, 1, 2, 3]);
+    bench.ends_with(&[0, 1, 2, 3]);
     assert!(bench.outcome(2).as_ref().unwrap_err().may_have_committed());
     assert!(bench.outcome(3).is_ok());
 }
@@ -428,11 +429,9 @@ fn another_log_has_another_sequence() {
     assert!(!bench.queue.in_flight.is_empty());
     bench.take_all();
     assert_eq!(bench.sent.len(), 1, "not before the answers");
-    bench.deliver(Some(ErrorCode::UnknownTopicId));
-    bench.answer();
+    bench.exchange(Some(ErrorCode::UnknownTopicId));
     bench.log = Log::default();
-    bench.queue.release();
-    bench.take_all();
+    bench.retry();
     assert_eq!(sequences(&bench), [(0, 0)]);
     bench.settle();
     assert_eq!(bench.log.values, [1, 2]);
@@ -459,13 +458,11 @@ fn what_may_be_in_a_deleted_topic_is_not_stored_in_the_next_of_its_name() {
 fn a_broker_that_lost_everything_is_begun_with_anew() {
     let mut bench = Bench::proven(2);
     bench.take();
-    bench.deliver(None);
-    bench.answer();
+    bench.exchange(None);
     // Not even the acknowledged batch is there: a leader with a shorter log.
     bench.log = Log::default();
     assert!(bench.take());
-    let old = BatchHeader::parse(&bench.sent[0].bytes).unwrap();
-    let mut first = old;
+    let mut first = BatchHeader::parse(&bench.sent[0].bytes).unwrap();
     if let Some(stamp) = &mut first.producer {
         stamp.base_sequence = Some(highwater_protocol::ids::Sequence::new(0));
     }
@@ -479,15 +476,12 @@ fn a_broker_that_lost_everything_is_begun_with_anew() {
 fn a_fenced_id_is_replaced_and_nothing_is_given_up() {
     let mut bench = Bench::proven(2);
     bench.take();
-    bench.deliver(Some(ErrorCode::InvalidProducerEpoch));
-    bench.answer();
+    bench.exchange(Some(ErrorCode::InvalidProducerEpoch));
     let sent = bench.queue.take(1, bench.topic_id, &bench.options, false);
     assert!(sent.is_none());
     assert!(bench.queue.lacks_identity());
     assert_eq!(bench.queue.used_up_identity(), Some(ProducerId::new(1)));
-    bench.settle();
-    bench.check();
-    assert_eq!(bench.log.values, [0, 1, 2]);
+    bench.ends_with(&[0, 1, 2]);
     assert_eq!(bench.next_id, 3);
 }
 
@@ -505,9 +499,7 @@ fn what_a_leader_cannot_know_any_more_is_not_sent_under_new_numbers() {
     let mut header = BatchHeader::parse(&second).unwrap();
     header.base_offset = Offset::new(2);
     bench.log.producers.record(&header, None);
-    bench.settle();
-    bench.check();
-    assert_eq!(bench.log.values, [0, 1, 2]);
+    bench.ends_with(&[0, 1, 2]);
     assert!(bench.outcome(1).as_ref().unwrap_err().may_have_committed());
     bench.push();
     bench.settle();

@@ -42,12 +42,10 @@ impl Bench {
     /// A queue of so many batches of one record each, of which the first `sent` are in flight.
     fn new(batches: u64, sent: u64) -> Self {
         let topic = TopicName::new("t").unwrap();
-        let queue = PartitionQueue::new(topic, PartitionId::new(0), Numbering::None);
-        let builders = Builders::new(Compression::None, None, 10_000, 8);
         let mut bench = Self {
-            queue,
+            queue: PartitionQueue::new(topic, PartitionId::new(0), Numbering::None),
             options: options(),
-            builders,
+            builders: Builders::new(Compression::None, None, 10_000, 8),
         };
         for _ in 0..batches {
             bench.push();
@@ -130,11 +128,8 @@ fn nothing_more_is_sent_once_a_batch_came_back() {
     assert_eq!(bench.take(), None, "two are still in flight");
     assert_eq!(numbers(&bench.appended(0)), [0]);
     assert!(bench.refused(2).is_empty());
-    assert_eq!(
-        bench.retry(),
-        [1, 2, 3, 4, 5],
-        "in order, and then the rest"
-    );
+    let sent = bench.retry();
+    assert_eq!(sent, [1, 2, 3, 4, 5], "in order, and then the rest");
 }
 
 #[test]
@@ -166,12 +161,8 @@ fn one_that_may_have_been_appended_overtakes_too() {
     bench.in_doubt(0);
     bench.refused(1);
     bench.in_doubt(2);
-    let finished = bench.refused(3);
-    assert_eq!(
-        numbers(&finished),
-        [1],
-        "0 may be there already, 3 comes after it"
-    );
+    let finished = numbers(&bench.refused(3));
+    assert_eq!(finished, [1], "0 may be there already, 3 comes after it");
     assert_eq!(bench.retry(), [0, 2, 3]);
 }
 
@@ -180,12 +171,8 @@ fn without_retries_in_doubt_order_is_kept_all_the_same() {
     let mut bench = Bench::new(3, 3);
     bench.options.retry_in_doubt = false;
     bench.refused(0);
-    let finished = bench.in_doubt(1);
-    assert_eq!(
-        numbers(&finished),
-        [1, 0],
-        "1 may be there, so 0 is too late"
-    );
+    let finished = numbers(&bench.in_doubt(1));
+    assert_eq!(finished, [1, 0], "1 may be there, so 0 is too late");
     bench.refused(2);
     assert_eq!(bench.retry(), [2]);
 }

@@ -4,25 +4,19 @@ use std::time::Duration;
 
 use highwater_broker::EmbeddedBroker;
 use highwater_client::{
-    Acks, AdminError, Backoff, Client, ConfigSource, ErrorCode, NewTopic, Offset, OffsetSpec,
-    PartitionId, PartitionName, ProducerRecord, RecordSlices, Start, Timestamp, TransactionState,
-    Until,
+    Acks, AdminError, Client, ConfigSource, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionId,
+    PartitionName, ProducerRecord, RecordSlices, Start, Timestamp, TransactionState, Until,
 };
 
 use crate::support::{
-    build_reader, next_offset, next_record, reader_to_end, send, send_error, send_many, soon,
+    QUICK_BACKOFF, assert_matches, build_reader, fails, next_offset, next_record, reader_to_end,
+    send, send_error, send_many, soon, succeeds,
 };
 
 async fn start() -> (EmbeddedBroker, Client) {
     let broker = soon(EmbeddedBroker::start()).await.unwrap();
-    let client = Client::builder()
-        .seeds([broker.address().to_string()])
-        .backoff(Backoff {
-            first: Duration::from_millis(2),
-            max: Duration::from_millis(20),
-        })
-        .connect();
-    let client = soon(client).await.unwrap();
+    let builder = Client::builder().seeds([broker.address().to_string()]);
+    let client = succeeds(builder.backoff(QUICK_BACKOFF).connect()).await;
     (broker, client)
 }
 
@@ -47,9 +41,7 @@ async fn topics_are_created_described_changed_and_deleted() {
             .partitions(3)
             .config("retention.ms", "16m40s")
     };
-    let checked = soon(admin.create_topic(new().validate_only()))
-        .await
-        .unwrap();
+    let checked = succeeds(admin.create_topic(new().validate_only())).await;
     assert_eq!((checked.partitions, checked.topic_id), (3, None));
     assert!(soon(admin.list_topics()).await.unwrap().is_empty());
 
@@ -58,53 +50,32 @@ async fn topics_are_created_described_changed_and_deleted() {
     let error = soon(admin.create_topic(new())).await.unwrap_err();
     assert_refused(&error, ErrorCode::TopicAlreadyExists);
     assert!(!error.is_retriable() && !error.may_have_committed());
-    let again = soon(admin.create_topic(new().if_not_exists()))
-        .await
-        .unwrap();
+    let again = succeeds(admin.create_topic(new().if_not_exists())).await;
     assert_eq!((again.created, again.topic_id), (false, created.topic_id));
 
     let described = soon(admin.describe_topic("orders")).await.unwrap();
     assert_eq!(Some(described.topic_id), created.topic_id);
     assert_eq!(described.partitions.len(), 3);
     soon(admin.add_partitions("orders", 5)).await.unwrap();
-    assert_eq!(
-        soon(admin.describe_topic("orders"))
-            .await
-            .unwrap()
-            .partitions
-            .len(),
-        5
-    );
+    let grown = succeeds(admin.describe_topic("orders")).await;
+    assert_eq!(grown.partitions.len(), 5);
 
-    let configs = soon(admin.describe_configs("orders", Some(&["retention.ms"])))
-        .await
-        .unwrap();
+    let configs = succeeds(admin.describe_configs("orders", Some(&["retention.ms"]))).await;
     let [retention] = &configs[..] else {
         panic!("{configs:?}")
     };
-    assert_eq!(
-        (&*retention.value, retention.source),
-        ("16m40s", ConfigSource::Topic)
-    );
-    soon(admin.validate_configs("orders", [("retention.ms", Some("7"))]))
-        .await
-        .unwrap();
-    soon(admin.alter_configs("orders", [("retention.ms", None::<String>)]))
-        .await
-        .unwrap();
-    let configs = soon(admin.describe_configs("orders", Some(&["retention.ms"])))
-        .await
-        .unwrap();
+    assert_eq!(&*retention.value, "16m40s");
+    assert_eq!(retention.source, ConfigSource::Topic);
+    succeeds(admin.validate_configs("orders", [("retention.ms", Some("7"))])).await;
+    succeeds(admin.alter_configs("orders", [("retention.ms", None::<String>)])).await;
+    let configs = succeeds(admin.describe_configs("orders", Some(&["retention.ms"]))).await;
     assert_ne!(configs[0].source, ConfigSource::Topic);
-    let bad = soon(admin.alter_configs("orders", [("retention.mss", Some("1"))])).await;
-    assert_eq!(
-        bad.unwrap_err().broker_code(),
-        Some(ErrorCode::InvalidConfig)
-    );
+    let error = fails(admin.alter_configs("orders", [("retention.mss", Some("1"))])).await;
+    assert_refused(&error, ErrorCode::InvalidConfig);
 
     soon(admin.delete_topic("orders")).await.unwrap();
     let error = soon(admin.describe_topic("orders")).await.unwrap_err();
-    assert!(matches!(error, AdminError::Refused { .. }), "{error}");
+    assert_matches!(error, AdminError::Refused { .. });
     let cluster = soon(admin.describe_cluster()).await.unwrap();
     assert_eq!(cluster.cluster_id, client.cluster_id());
     assert_eq!(cluster.brokers.len(), 1);
@@ -114,36 +85,23 @@ async fn topics_are_created_described_changed_and_deleted() {
 async fn refusals_of_the_broker_name_what_is_wrong() {
     let (_broker, client) = start().await;
     let admin = client.admin();
-    let error = soon(admin.create_topic(NewTopic::new("a/b")))
-        .await
-        .unwrap_err();
+    let error = fails(admin.create_topic(NewTopic::new("a/b"))).await;
     assert_refused(&error, ErrorCode::InvalidTopic);
-    let error = soon(admin.create_topic(NewTopic::new("t").replicas(3)))
-        .await
-        .unwrap_err();
+    let error = fails(admin.create_topic(NewTopic::new("t").replicas(3))).await;
     assert_refused(&error, ErrorCode::InvalidReplicationFactor);
     let error = soon(admin.delete_topic("nope")).await.unwrap_err();
     assert_refused(&error, ErrorCode::UnknownTopicOrPartition);
-    let error = soon(admin.list_offsets("nope", OffsetSpec::Latest))
-        .await
-        .unwrap_err();
+    let error = fails(admin.list_offsets("nope", OffsetSpec::Latest)).await;
     assert_refused(&error, ErrorCode::UnknownTopicOrPartition);
-    soon(admin.create_topic(NewTopic::new("t").partitions(1)))
-        .await
-        .unwrap();
+    succeeds(admin.create_topic(NewTopic::new("t").partitions(1))).await;
     let wanted = [(PartitionId::new(7), OffsetSpec::Latest)];
-    let error = soon(admin.list_partition_offsets("t", &wanted))
-        .await
-        .unwrap_err();
+    let error = fails(admin.list_partition_offsets("t", &wanted)).await;
     assert_refused(&error, ErrorCode::UnknownTopicOrPartition);
     let producer = client.producer().batch_bytes(8 << 20).build();
     let large = ProducerRecord::new("t", vec![0; 2 << 20]);
     let error = send_error(&producer, large).await;
-    assert_eq!(
-        error.broker_code(),
-        Some(ErrorCode::BatchTooLarge),
-        "{error}"
-    );
+    let code = error.broker_code();
+    assert_eq!(code, Some(ErrorCode::BatchTooLarge), "{error}");
 }
 
 #[tokio::test]
@@ -215,10 +173,7 @@ async fn bulk_goes_through_unchanged() {
     let values: Vec<Vec<u8>> = (0..200_000_u32)
         .map(|n| n.to_be_bytes().repeat(20))
         .collect();
-    let pending = soon(producer.enqueue_many("t", None, &values))
-        .await
-        .unwrap();
-    assert_eq!(soon(pending).await.unwrap().records(), 200_000);
+    assert_eq!(send_many(&producer, None, &values).await.records(), 200_000);
     let mut seen = vec![false; values.len()];
     let mut reader = reader_to_end(&client).await;
     while let Some(batch) = soon(reader.next_batch()).await.unwrap() {
@@ -254,14 +209,11 @@ async fn an_empty_value_is_a_value_and_a_tombstone_has_none() {
 async fn transactions_are_listed_described_and_aborted() {
     let (_broker, client) = start().await;
     let admin = client.admin();
-    let topic = NewTopic::new("orders").partitions(2);
-    soon(admin.create_topic(topic)).await.unwrap();
-    let unknown = soon(admin.describe_transaction("billing")).await;
-    let unknown = unknown.unwrap_err();
+    succeeds(admin.create_topic(NewTopic::new("orders").partitions(2))).await;
+    let unknown = fails(admin.describe_transaction("billing")).await;
     assert_eq!(unknown.code(), "TransactionNotFound", "{unknown}");
 
-    let producer = client.transactional("billing").build();
-    let mut producer = soon(producer).await.unwrap();
+    let mut producer = succeeds(client.transactional("billing").build()).await;
     let old = Some(Duration::from_secs(3600));
     for is_partition_known in [false, true] {
         let transaction = soon(producer.begin()).await.unwrap();
@@ -281,10 +233,8 @@ async fn transactions_are_listed_described_and_aborted() {
         assert_eq!(described.timeout, Duration::from_secs(60));
 
         let open = soon(admin.open_transactions(None)).await.unwrap();
-        assert_eq!(
-            (open.transactions.len(), &open.unavailable[..]),
-            (1, &[][..])
-        );
+        assert_eq!(open.transactions.len(), 1);
+        assert_eq!(open.unavailable, []);
         let open = &open.transactions[0];
         assert_eq!(open.partition, partition);
         assert_eq!(open.producer_id, described.producer_id);
@@ -299,7 +249,6 @@ async fn transactions_are_listed_described_and_aborted() {
         assert_eq!(error.code(), "TransactionExpired", "{error}");
         soon(producer.settle()).await.unwrap();
     }
-    let reader = client.reader("orders").until(Until::End).build();
-    let mut reader = soon(reader).await.unwrap();
+    let mut reader = build_reader(client.reader("orders").until(Until::End)).await;
     assert!(soon(reader.next()).await.unwrap().is_none());
 }

@@ -1,9 +1,13 @@
 //! The size of the buffer is limited in bytes. Records that do not fit wait, or are returned to the caller.
 
+use std::time::Duration;
+
 use highwater_client::{PartitionId, ProducerRecord, SendError};
 use tokio::sync::oneshot;
 
-use crate::support::{FakeBroker, Verdict, eventually, send, soon, start};
+use crate::support::{
+    FakeBroker, Verdict, assert_matches, eventually, fails, send, send_many, soon, start, succeeds,
+};
 
 const KIB: usize = 1 << 10;
 
@@ -14,12 +18,9 @@ fn record(partition: u32) -> ProducerRecord {
 /// Holds the responses for partition 0 until the returned senders are dropped.
 fn hold_partition_0(broker: &FakeBroker) -> Vec<super::support::Held> {
     let (holds, mut told): (Vec<_>, Vec<_>) = (0..100).map(|_| oneshot::channel()).unzip();
-    broker.on_produce(move |call| {
-        if call.partition.get() == 0 {
-            Verdict::AppendAndHold(told.pop().unwrap())
-        } else {
-            Verdict::Append
-        }
+    broker.on_produce(move |call| match call.partition.get() {
+        0 => Verdict::AppendAndHold(told.pop().unwrap()),
+        _ => Verdict::Append,
     });
     holds
 }
@@ -40,10 +41,7 @@ async fn a_full_buffer_makes_senders_wait_until_records_are_acknowledged() {
             Err(rejected) => break rejected,
         }
     };
-    assert!(
-        matches!(rejected.error, SendError::BufferFull { .. }),
-        "{rejected}"
-    );
+    assert_matches!(rejected.error, SendError::BufferFull { .. });
     assert_eq!(*rejected.record, record(0), "it is handed back untouched");
     assert!(
         (28..=32).contains(&taken),
@@ -80,13 +78,9 @@ async fn a_stuck_partition_does_not_stop_the_others() {
 async fn a_bulk_call_goes_through_a_small_buffer() {
     let (broker, client) = start(3).await;
     let producer = client.producer().buffer_bytes(32 * KIB).build();
-    let values: Vec<Vec<u8>> = (0..2000).map(|n: u32| n.to_string().into_bytes()).collect();
-    let big: Vec<Vec<u8>> = values
-        .iter()
-        .map(|v| [v.clone(), vec![b'.'; 500]].concat())
-        .collect();
-    let pending = soon(producer.enqueue_many("t", None, &big)).await.unwrap();
-    assert_eq!(soon(pending).await.unwrap().records(), 2000);
+    let padded = |n: u32| format!("{n}{}", ".".repeat(500)).into_bytes();
+    let big: Vec<Vec<u8>> = (0..2000).map(padded).collect();
+    assert_eq!(send_many(&producer, None, &big).await.records(), 2000);
     let total: usize = (0..3).map(|p| broker.records("t", p).len()).sum();
     assert_eq!(total, 2000);
     eventually("the buffer is empty", || producer.buffered_bytes() == 0).await;
@@ -97,13 +91,8 @@ async fn a_bulk_call_that_is_broken_off_says_what_was_taken() {
     let (_broker, client) = start(1).await;
     let producer = client.producer().buffer_bytes(32 * KIB).build();
     let values = [vec![1; 100], vec![2; 100], vec![3; 20 * KIB], vec![4; 100]];
-    let broken = soon(producer.enqueue_many("t", None, &values))
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(broken.error, SendError::RecordTooLarge { .. }),
-        "{broken}"
-    );
+    let broken = fails(producer.enqueue_many("t", None, &values)).await;
+    assert_matches!(broken.error, SendError::RecordTooLarge { .. });
     assert_eq!(soon(broken.enqueued.unwrap()).await.unwrap().records(), 2);
     eventually("the buffer is empty", || producer.buffered_bytes() == 0).await;
 }
@@ -111,12 +100,8 @@ async fn a_bulk_call_that_is_broken_off_says_what_was_taken() {
 #[tokio::test]
 async fn a_full_buffer_ends_the_lingering() {
     let (_broker, client) = start(2).await;
-    let hour = std::time::Duration::from_secs(3600);
-    let producer = client
-        .producer()
-        .linger(hour)
-        .buffer_bytes(16 * KIB)
-        .build();
+    let lingering = client.producer().linger(Duration::from_secs(3600));
+    let producer = lingering.buffer_bytes(16 * KIB).build();
     for _ in 0..20 {
         for partition in [0, 1] {
             let _ack = soon(producer.enqueue(record(partition))).await.unwrap();
@@ -124,7 +109,5 @@ async fn a_full_buffer_ends_the_lingering() {
     }
     let values = vec![[7; KIB]; 50];
     let slices = values.iter().map(|value| &value[..]);
-    let _pending = soon(producer.enqueue_many("t", None, slices))
-        .await
-        .unwrap();
+    let _pending = succeeds(producer.enqueue_many("t", None, slices)).await;
 }

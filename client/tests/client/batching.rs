@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::support::{
-    FakeBroker, Verdict, all_good, connect, enqueue, eventually, numbers, record, send, send_many,
-    soon, start, start_producer,
+    CODECS, FakeBroker, Verdict, all_good, connect, enqueue, eventually, numbers, record, send,
+    send_error, send_many, send_many_to, soon, start, start_producer, succeeds,
 };
 use highwater_client::{Acks, ProducerRecord, SendError};
 use tokio::sync::oneshot;
@@ -41,15 +41,9 @@ async fn full_batches_do_not_wait_for_answers() {
     let producer = client.producer().batch_records(10).build();
     send(&producer, record(0)).await;
     let _first = producer.enqueue(record(0)).await.unwrap();
-    let pending = producer
-        .enqueue_many("t", None, (1..36).map(|_| "x").collect::<Vec<_>>())
-        .await
-        .unwrap();
+    let pending = succeeds(producer.enqueue_many("t", None, ["x"; 35])).await;
     // 35 more records: three full batches are sent, and the other five records wait for the held response.
-    eventually("full batches are there", || {
-        broker.records("t", 0).len() == 32
-    })
-    .await;
+    eventually("full batches are there", || broker.values(0).len() == 32).await;
     drop(pending);
 }
 
@@ -81,11 +75,8 @@ async fn lingering_gathers_records_after_the_first() {
         tokio::task::yield_now().await;
     }
     all_good(acks).await;
-    assert_eq!(
-        broker.produce_calls(),
-        2,
-        "one at once, one after the linger time"
-    );
+    let calls = broker.produce_calls();
+    assert_eq!(calls, 2, "one at once, one after the linger time");
 }
 
 #[tokio::test]
@@ -116,32 +107,20 @@ async fn without_acknowledgements_records_are_written_and_offsets_unknown() {
 async fn a_record_that_no_buffer_holds_is_refused() {
     let (_broker, client) = start(1).await;
     let producer = client.producer().buffer_bytes(10_000).build();
-    let error = soon(producer.send(ProducerRecord::new("t", vec![0; 6000]))).await;
-    assert!(
-        matches!(
-            error,
-            Err(SendError::RecordTooLarge {
-                bytes_max: 5000,
-                ..
-            })
-        ),
-        "{error:?}"
-    );
+    let error = send_error(&producer, ProducerRecord::new("t", vec![0; 6000])).await;
+    let SendError::RecordTooLarge { bytes_max, .. } = error else {
+        panic!("{error:?}")
+    };
+    assert_eq!(bytes_max, 5000);
     send(&producer, ProducerRecord::new("t", vec![0; 4000])).await;
     assert_eq!(producer.buffered_bytes(), 0);
 }
 
 #[tokio::test]
 async fn compressed_batches_arrive_compressed() {
-    use highwater_client::Compression;
     let broker = FakeBroker::start().await;
     let client = connect(&broker).await;
-    for codec in [
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ] {
+    for codec in CODECS {
         let topic = codec.to_string();
         broker.topic(&topic, 1);
         let bytes = std::sync::Arc::new(std::sync::Mutex::new(0));
@@ -152,11 +131,7 @@ async fn compressed_batches_arrive_compressed() {
         });
         let producer = client.producer().compression(codec).build();
         let lines = vec!["the same line again and again"; 10_000];
-        soon(producer.enqueue_many(&topic, None, lines))
-            .await
-            .unwrap()
-            .await
-            .unwrap();
+        send_many_to(&producer, &topic, None, lines).await;
         assert_eq!(broker.records(&topic, 0).len(), 10_000);
         assert!(*bytes.lock().unwrap() < 10_000 * 29 / 2, "{codec}");
     }

@@ -4,12 +4,12 @@ use std::future::Future;
 use std::task::Poll;
 use std::time::Duration;
 
-use highwater_client::{ProducerRecord, Until};
+use highwater_client::{Compression, ProducerRecord};
 
 use crate::consuming;
 use crate::support::{
-    DEADLINE, FakeBroker, connect, eventually, numbers, quick, record, send, send_many, soon,
-    start, start_producer,
+    DEADLINE, FakeBroker, connect, eventually, next, numbers, quick, reader_to_end, record, send,
+    send_many, soon, start, start_producer, text,
 };
 
 /// Polls a future a few times and drops it.
@@ -97,8 +97,8 @@ async fn a_dropped_consumer_leaves_its_group() {
     consuming::fill(&client, 0, 10).await;
     for polls in [1, 2, 3, 5, 8, 100] {
         let mut consumer = soon(first()).await.unwrap();
-        let batch = soon(consumer.next_batch()).await.unwrap();
-        assert!(consumer.mark(&batch.unwrap()));
+        let batch = next(&mut consumer).await;
+        assert!(consumer.mark(&batch));
         let closed = poll_and_drop(consumer.close(DEADLINE), polls).await;
         assert!(soon(consumer.next_batch()).await.unwrap().is_none());
         if closed.is_none() && polls % 2 == 1 {
@@ -112,37 +112,23 @@ async fn a_dropped_consumer_leaves_its_group() {
 #[tokio::test]
 async fn a_dropped_read_loses_no_record() {
     let (_broker, client) = start(1).await;
-    let compressed = client
-        .producer()
-        .compression(highwater_client::Compression::Lz4)
-        .batch_records(20_000)
-        .build();
+    let compressed = client.producer().compression(Compression::Lz4);
+    let compressed = compressed.batch_records(20_000).build();
     // Hardly compressible, so that it is decompressed in a separate task, where a dropped call could lose it.
-    let noise: Vec<String> = (0..60_000_u64)
-        .map(|n| {
-            format!(
-                "{n} {:x}",
-                n.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29)
-            )
-        })
-        .collect();
+    let mix = |n: u64| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
+    let noise: Vec<String> = (0..60_000).map(|n| format!("{n} {:x}", mix(n))).collect();
     let lines = noise.iter().map(String::as_str);
     send_many(&compressed, None, lines).await;
 
-    let mut reader = client.reader("t").until(Until::End).build().await.unwrap();
+    let mut reader = reader_to_end(&client).await;
     let mut seen = Vec::new();
     loop {
         match poll_and_drop(reader.next_batch(), 1).await {
             None => tokio::time::sleep(Duration::from_micros(200)).await,
-            Some(batch) => match batch.unwrap() {
-                Some(batch) => {
-                    for record in &batch {
-                        let value = record.unwrap().value.unwrap();
-                        seen.push(String::from_utf8(value.to_vec()).unwrap());
-                    }
-                }
-                None => break,
-            },
+            Some(batch) => {
+                let Some(batch) = batch.unwrap() else { break };
+                seen.extend(batch.records().map(|record| text(record.unwrap().value)));
+            }
         }
     }
     assert!(seen == noise, "{} of {}", seen.len(), noise.len());

@@ -6,20 +6,19 @@ use highwater_client::{ProducerRecord, SendError};
 use highwater_protocol::record::BatchRecords;
 
 use crate::support::{
-    Verdict, all_good, enqueue, eventually, record, send, send_error, soon, start, start_producer,
+    Verdict, all_good, assert_matches, enqueue, eventually, fails, record, send, send_error, soon,
+    start, start_producer, succeeds, text,
 };
 
 #[tokio::test]
 async fn close_waits_for_what_was_enqueued() {
     let (broker, client) = start(1).await;
     let producer = client.producer().linger(Duration::from_secs(3600)).build();
-    for n in 0..10 {
-        let _ack = producer.enqueue(record(n)).await.unwrap();
-    }
+    drop(enqueue(&producer, 0..10).await);
     soon(producer.close(Duration::from_secs(10))).await.unwrap();
     assert_eq!(broker.records("t", 0).len(), 10);
     let error = send_error(&producer, record(11)).await;
-    assert!(matches!(error, SendError::Closed), "{error}");
+    assert_matches!(error, SendError::Closed);
     soon(producer.close(Duration::ZERO)).await.unwrap();
 }
 
@@ -30,9 +29,7 @@ async fn close_hands_back_what_was_not_delivered() {
     let first = producer.enqueue(record(0)).await.unwrap();
     let second = producer.enqueue(record(1)).await.unwrap();
     eventually("the first is there", || broker.produce_calls() == 1).await;
-    let error = soon(producer.close(Duration::from_millis(20)))
-        .await
-        .unwrap_err();
+    let error = fails(producer.close(Duration::from_millis(20))).await;
     assert_eq!(error.records(), 2);
     assert!(error.may_have_committed());
     let [sent, unsent] = &error.undelivered[..] else {
@@ -40,23 +37,12 @@ async fn close_hands_back_what_was_not_delivered() {
     };
     assert!(sent.may_have_committed && !unsent.may_have_committed);
     let back = BatchRecords::open(unsent.batch.clone(), Default::default()).unwrap();
-    let values: Vec<_> = back
-        .iter()
-        .map(|r| r.unwrap().value.unwrap().to_vec())
-        .collect();
-    assert_eq!(values, [b"1"]);
+    let values: Vec<_> = back.iter().map(|r| text(r.unwrap().value)).collect();
+    assert_eq!(values, ["1"]);
     assert!(soon(first).await.unwrap_err().may_have_committed());
     let error = soon(second).await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            SendError::Abandoned {
-                may_have_committed: false,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert_matches!(error, SendError::Abandoned { .. });
+    assert!(!error.may_have_committed(), "{error}");
     assert_eq!(producer.buffered_bytes(), 0);
 }
 
@@ -74,10 +60,7 @@ async fn close_wakes_those_who_wait_for_space() {
     });
     tokio::task::yield_now().await;
     let _ = soon(producer.close(Duration::ZERO)).await;
-    assert!(matches!(
-        soon(waiting).await.unwrap(),
-        Err(SendError::Closed)
-    ));
+    assert_matches!(succeeds(waiting).await, Err(SendError::Closed));
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use highwater_client::{Client, Offset, Reader, Start, Until};
 
-use crate::support::{FakeBroker, build_reader, name, send_many, soon, start};
+use crate::support::{FakeBroker, build_reader, name, read_rest, send_many, soon, start};
 
 /// Ten batches of ten records, of which these are left.
 async fn compacted() -> (FakeBroker, Client, Vec<u64>) {
@@ -36,11 +36,8 @@ async fn in_batches(reader: &mut Reader) -> Vec<u64> {
 }
 
 async fn one_by_one(reader: &mut Reader) -> Vec<u64> {
-    let mut offsets = Vec::new();
-    while let Some(record) = soon(reader.next()).await.unwrap() {
-        offsets.push(record.offset.get());
-    }
-    offsets
+    let records = read_rest(reader).await;
+    records.iter().map(|record| record.offset.get()).collect()
 }
 
 #[tokio::test]

@@ -8,8 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use crate::support::{
-    FakeBroker, Verdict, build_reader, connect, eventually, quick, record, send, send_error, soon,
-    start,
+    FakeBroker, Verdict, assert_matches, build_reader, connect, eventually, fails, quick, record,
+    send, send_error, soon, start, succeeds,
 };
 
 /// Listens on a free port. Also returns the address.
@@ -74,7 +74,7 @@ async fn a_silent_service_times_out() {
         .connect_timeout(Duration::from_millis(50))
         .connect();
     let error = soon(connecting).await.unwrap_err();
-    assert!(matches!(error, ConnectError::TimedOut { .. }), "{error}");
+    assert_matches!(error, ConnectError::TimedOut { .. });
     assert!(error.is_retriable());
 }
 
@@ -83,7 +83,7 @@ async fn nobody_there_is_an_error_that_names_the_address() {
     let (listener, address) = listen().await;
     drop(listener);
     let error = soon(Client::connect(&address)).await.unwrap_err();
-    assert!(matches!(error, ConnectError::Io { .. }), "{error}");
+    assert_matches!(error, ConnectError::Io { .. });
     assert!(error.to_string().contains(&address), "{error}");
     assert!(error.is_retriable());
 }
@@ -106,27 +106,17 @@ async fn any_seed_that_answers_will_do() {
     let broker = FakeBroker::start().await;
     let (listener, gone) = listen().await;
     drop(listener);
-    let client = soon(Client::builder().seeds([gone, broker.address()]).connect())
-        .await
-        .unwrap();
-    drop(client);
+    succeeds(Client::builder().seeds([gone, broker.address()]).connect()).await;
 }
 
 #[tokio::test]
 async fn the_expected_cluster_is_demanded() {
     let broker = FakeBroker::start().await;
     let client = connect(&broker).await;
-    soon(quick(&broker).expect_cluster(client.cluster_id()).connect())
-        .await
-        .unwrap();
+    succeeds(quick(&broker).expect_cluster(client.cluster_id()).connect()).await;
     let other = highwater_client::ClusterId::random();
-    let error = soon(quick(&broker).expect_cluster(other).connect())
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(error, ConnectError::WrongCluster { .. }),
-        "{error}"
-    );
+    let error = fails(quick(&broker).expect_cluster(other).connect()).await;
+    assert_matches!(error, ConnectError::WrongCluster { .. });
 }
 
 #[tokio::test]
@@ -164,19 +154,13 @@ async fn one_connection_serves_all_and_answers_come_in_any_order() {
 async fn a_silent_connection_is_given_up_and_made_anew() {
     let broker = FakeBroker::with_topic(1).await;
     broker.on_first_produces(vec![Verdict::AppendAndForget]);
-    let client = quick(&broker)
-        .request_timeout(Duration::from_millis(500))
-        .connect();
-    let client = soon(client).await.unwrap();
+    let builder = quick(&broker).request_timeout(Duration::from_millis(500));
+    let client = succeeds(builder.connect()).await;
     let producer = client.producer().build();
     send(&producer, record("x")).await;
     assert_eq!(broker.connections(), 2);
     assert_eq!(broker.produce_calls(), 2);
-    assert_eq!(
-        broker.records("t", 0).len(),
-        1,
-        "the second attempt is recognized"
-    );
+    assert_eq!(broker.values(0), ["x"], "the second attempt is recognized");
 }
 
 #[tokio::test]
@@ -186,8 +170,6 @@ async fn dropping_everything_closes_the_connection() {
     drop(client);
     // Its tasks must end. Otherwise they would stay in a current-thread runtime forever.
     let metrics = tokio::runtime::Handle::current().metrics();
-    eventually("only the broker's tasks are left", || {
-        metrics.num_alive_tasks() <= 1
-    })
-    .await;
+    let have_ended = || metrics.num_alive_tasks() <= 1;
+    eventually("only the broker's tasks are left", have_ended).await;
 }

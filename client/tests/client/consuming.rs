@@ -13,7 +13,8 @@ use highwater_protocol::api_key::ApiKey;
 use parking_lot::Mutex;
 
 use crate::support::{
-    FakeBroker, GroupVerdict, connect, eventually, name, next, quick, send_many, soon, start,
+    FakeBroker, GroupVerdict, connect, eventually, fails, name, next, quick, send_many, soon,
+    start, succeeds,
 };
 
 /// The shortest session that coordinators accept.
@@ -58,7 +59,7 @@ async fn session_ends(consumer: &Consumer) {
 /// The changes that a consumer has told.
 type Told = Arc<Mutex<Vec<String>>>;
 
-fn telling(builder: ConsumerBuilder) -> (ConsumerBuilder, Told) {
+async fn telling(builder: ConsumerBuilder) -> (Consumer, Told) {
     let told = Told::default();
     let list = Arc::clone(&told);
     let builder = builder.on_rebalance(move |change| {
@@ -75,7 +76,7 @@ fn telling(builder: ConsumerBuilder) -> (ConsumerBuilder, Told) {
             list.lock().push(format!("{what}{}", numbers.join(",")));
         }
     });
-    (builder, told)
+    (succeeds(builder.build()).await, told)
 }
 
 #[tokio::test]
@@ -119,27 +120,21 @@ async fn without_a_committed_offset_a_consumer_starts_where_it_was_told_or_asks(
 
     let end = client.consumer("end").topics(["t"]).start(Start::End);
     let mut end = soon(end.build()).await.unwrap();
-    let nothing = tokio::time::timeout(Duration::from_millis(50), end.next_batch()).await;
-    assert!(nothing.is_err());
+    idle_for(&mut end, 50).await;
     fill(&client, 0, 10).await;
     assert_eq!(range(&next(&mut end).await), (0, 30..40));
 
     let nothing = soon(client.consumer("g").build()).await;
     assert_eq!(nothing.unwrap_err().code(), "NothingToRead");
-    let error = soon(client.consumer("").topics(["t"]).build()).await;
-    let error = error.unwrap_err();
-    assert_eq!(
-        error.broker_code(),
-        Some(ErrorCode::InvalidGroupId),
-        "{error}"
-    );
+    let error = fails(client.consumer("").topics(["t"]).build()).await;
+    let code = error.broker_code();
+    assert_eq!(code, Some(ErrorCode::InvalidGroupId), "{error}");
 }
 
 #[tokio::test]
 async fn partitions_move_when_members_come_and_go() {
     let (_broker, client) = start(4).await;
-    let (builder, told) = telling(consumer(&client));
-    let mut first = soon(builder.build()).await.unwrap();
+    let (mut first, told) = telling(consumer(&client)).await;
     for partition in 0..4 {
         fill(&client, partition, 10).await;
     }
@@ -149,11 +144,10 @@ async fn partitions_move_when_members_come_and_go() {
     }
     assert_eq!(*told.lock(), ["+0,1,2,3"]);
 
-    let (builder, told_second) = telling(consumer(&client));
-    let mut second = soon(builder.build()).await.unwrap();
+    let (mut second, told_second) = telling(consumer(&client)).await;
     while second.partitions().len() < 2 {
-        idle(&mut first).await;
-        idle(&mut second).await;
+        idle_for(&mut first, 20).await;
+        idle_for(&mut second, 20).await;
     }
     assert_eq!(first.partitions().len(), 2);
     assert_eq!(told.lock().len(), 2, "{told:?}");
@@ -161,7 +155,7 @@ async fn partitions_move_when_members_come_and_go() {
     soon(first.close(CLOSE)).await.unwrap();
     assert_eq!(told.lock().len(), 3, "{told:?}");
     while second.partitions().len() < 4 {
-        idle(&mut second).await;
+        idle_for(&mut second, 20).await;
     }
     assert_eq!(told_second.lock().len(), 2, "{told_second:?}");
     // It begins where the first one has stopped.
@@ -170,8 +164,8 @@ async fn partitions_move_when_members_come_and_go() {
 }
 
 /// Waits for a moment in which only a rebalance may happen.
-async fn idle(consumer: &mut Consumer) {
-    let waited = tokio::time::timeout(Duration::from_millis(20), consumer.next_batch()).await;
+pub(crate) async fn idle_for(consumer: &mut Consumer, millis: u64) {
+    let waited = tokio::time::timeout(Duration::from_millis(millis), consumer.next_batch()).await;
     assert!(waited.is_err(), "{waited:?}");
 }
 
@@ -250,7 +244,7 @@ async fn with_commit_every_marked_batches_are_committed_at_an_interval() {
         let batch = next(&mut first).await;
         assert!(first.mark(&batch));
     }
-    eventually("a commit", || broker.requests(ApiKey::OffsetCommit) > 0).await;
+    broker.more_requests_than(ApiKey::OffsetCommit, 0).await;
     drop(first);
     // A dropped consumer leaves at once.
     let mut second = soon(consumer(&client).build()).await.unwrap();
@@ -265,8 +259,7 @@ async fn with_commit_before_handling_no_record_comes_twice() {
     assert_eq!(range(&next(&mut first).await), (0, 0..10));
     // The commits of the next batch get lost, and the caller loses patience.
     on_commits(&broker, GroupVerdict::Lose);
-    let impatient = tokio::time::timeout(Duration::from_millis(50), first.next_batch());
-    assert!(impatient.await.is_err());
+    idle_for(&mut first, 50).await;
     broker.on_group_request(|_| GroupVerdict::Answer);
     assert_eq!(range(&next(&mut first).await), (0, 10..20));
     drop(first);
@@ -346,8 +339,7 @@ async fn a_moved_coordinator_is_found_and_nobody_loses_partitions() {
     let brokers = FakeBroker::cluster(3).await;
     brokers[0].topic("t", 2);
     let client = connect(&brokers[0]).await;
-    let (builder, told) = telling(consumer(&client));
-    let mut consumer = soon(builder.build()).await.unwrap();
+    let (mut consumer, told) = telling(consumer(&client)).await;
     for round in 0..6 {
         fill(&client, 0, 10).await;
         let batch = next(&mut consumer).await;
@@ -361,14 +353,12 @@ async fn a_moved_coordinator_is_found_and_nobody_loses_partitions() {
 #[tokio::test]
 async fn a_consumer_that_is_cut_off_loses_its_partitions_and_joins_again() {
     let (broker, client) = filled(1, 30).await;
-    let (builder, told) = telling(consumer(&client).session_timeout(SESSION));
-    let mut consumer = soon(builder.build()).await.unwrap();
+    let (mut consumer, told) = telling(consumer(&client).session_timeout(SESSION)).await;
     let batch = next(&mut consumer).await;
     broker.on_group_request(|_| GroupVerdict::Lose);
     session_ends(&consumer).await;
     // Records that were fetched before are not handed out any more.
-    let cut_off = tokio::time::timeout(Duration::from_millis(100), consumer.next_batch());
-    assert!(cut_off.await.is_err());
+    idle_for(&mut consumer, 100).await;
     assert_eq!(*told.lock(), ["+0", "lost 0"]);
     assert!(!consumer.mark(&batch));
     let error = soon(consumer.commit(&batch)).await.unwrap_err();
@@ -383,7 +373,7 @@ async fn a_consumer_that_is_cut_off_loses_its_partitions_and_joins_again() {
 }
 
 /// Sets what the coordinator does with commits. It answers all other requests.
-fn on_commits(broker: &FakeBroker, verdict: GroupVerdict) {
+pub(crate) fn on_commits(broker: &FakeBroker, verdict: GroupVerdict) {
     broker.on_group_request(move |call| match call.api {
         ApiKey::OffsetCommit => verdict,
         _ => GroupVerdict::Answer,
@@ -399,8 +389,7 @@ fn hold_up_commits(broker: &FakeBroker) {
 #[tokio::test]
 async fn a_commit_that_is_repeated_does_not_count_for_a_later_ownership() {
     let (broker, client) = filled(1, 30).await;
-    let (builder, told) = telling(consumer(&client));
-    let mut consumer = soon(builder.build()).await.unwrap();
+    let (mut consumer, told) = telling(consumer(&client)).await;
     let batch = next(&mut consumer).await;
     hold_up_commits(&broker);
     // It goes on although nobody waits for it.
@@ -422,8 +411,7 @@ async fn a_commit_fails_if_the_partition_is_lost_before_its_turn() {
     let batch = next(&mut consumer).await;
     hold_up_commits(&broker);
     let lose = async {
-        let commits = || broker.requests(ApiKey::OffsetCommit);
-        eventually("a commit", || commits() > 0).await;
+        broker.more_requests_than(ApiKey::OffsetCommit, 0).await;
         broker.skip(SESSION * 60);
         session_ends(&consumer).await;
         broker.on_group_request(|_| GroupVerdict::Answer);
@@ -502,18 +490,12 @@ async fn partitions_can_be_paused_and_set_anew() {
     assert!((4..=5).contains(&of_1), "{of_1}");
     consumer.resume(&[name(0)]);
     let lag = soon(consumer.lag()).await.unwrap();
-    let records: Vec<_> = lag
-        .iter()
-        .map(|l| (l.partition.clone(), l.records))
-        .collect();
+    let records = lag.iter().map(|l| (l.partition.clone(), l.records));
+    let records: Vec<_> = records.collect();
     let left = 50 - consumer.positions()[&name(0)].get();
     assert_eq!(records, [(name(0), left), (name(1), 0)]);
     consumer.seek(&name(1), at(40)).unwrap();
-    while consumer
-        .positions()
-        .values()
-        .any(|position| *position < at(50))
-    {
+    while consumer.positions().values().any(|next| *next < at(50)) {
         next(&mut consumer).await;
     }
     let error = consumer.seek(&name(2), at(0)).unwrap_err();
@@ -524,8 +506,7 @@ async fn partitions_can_be_paused_and_set_anew() {
 async fn topics_may_be_deleted_and_created() {
     let (broker, client) = start(1).await;
     let builder = client.consumer("g").pattern("t.*").start(Start::Beginning);
-    let (builder, told) = telling(builder.fetch_wait(Duration::from_millis(50)));
-    let mut consumer = soon(builder.build()).await.unwrap();
+    let (mut consumer, told) = telling(builder.fetch_wait(Duration::from_millis(50))).await;
     fill(&client, 0, 10).await;
     assert_eq!(range(&next(&mut consumer).await), (0, 0..10));
     broker.delete_topic("t");
@@ -534,7 +515,7 @@ async fn topics_may_be_deleted_and_created() {
     let other = [PartitionName::new("t2", PartitionId::new(0))];
     let moved = async {
         while consumer.partitions() != other {
-            idle(&mut consumer).await;
+            idle_for(&mut consumer, 20).await;
         }
     };
     soon(moved).await;

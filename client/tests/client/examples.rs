@@ -9,7 +9,7 @@ use highwater_broker::EmbeddedBroker;
 use highwater_client::{Client, NewTopic, Offset, Until};
 use tokio::sync::oneshot;
 
-use crate::support::soon;
+use crate::support::{send_many_to, soon, sorted_values};
 
 #[path = "../../examples/consume_group.rs"]
 mod consume_group;
@@ -37,8 +37,7 @@ async fn broker_with(topic: &str, values: &[&str]) -> (EmbeddedBroker, String, C
     let new = NewTopic::new(topic).partitions(2);
     soon(client.admin().create_topic(new)).await.unwrap();
     let producer = client.producer().build();
-    let written = producer.enqueue_many(topic, None, values.iter().copied());
-    soon(soon(written).await.unwrap()).await.unwrap();
+    send_many_to(&producer, topic, None, values.iter().copied()).await;
     (broker, address, client)
 }
 
@@ -79,15 +78,7 @@ async fn until_handled(
 }
 
 async fn values(client: &Client, topic: &str) -> Vec<String> {
-    let reader = client.reader(topic).until(Until::End).build();
-    let mut reader = soon(reader).await.unwrap();
-    let mut values = Vec::new();
-    while let Some(record) = soon(reader.next()).await.unwrap() {
-        let value = record.value.as_deref().unwrap_or_default();
-        values.push(String::from_utf8(value.to_vec()).unwrap());
-    }
-    values.sort();
-    values
+    sorted_values(client.reader(topic).until(Until::End)).await
 }
 
 #[tokio::test]

@@ -10,8 +10,8 @@ use highwater_client::{
 use highwater_protocol::api_key::ApiKey;
 
 use crate::support::{
-    FakeBroker, all_good, build_reader, connect, eventually, name, next_offset, next_record,
-    numbers, reader_to_end, send, soon,
+    FakeBroker, all_good, build_reader, connect, name, next_offset, next_record, numbers,
+    read_rest, reader_to_end, send, soon,
 };
 
 fn record(partition: u32, value: u32) -> ProducerRecord {
@@ -47,18 +47,20 @@ async fn cluster(count: u32) -> (Vec<FakeBroker>, Client) {
     (brokers, client)
 }
 
+async fn cluster_with_producer(count: u32) -> (Vec<FakeBroker>, Client, Producer) {
+    let (brokers, client) = cluster(count).await;
+    let producer = client.producer().build();
+    (brokers, client, producer)
+}
+
 #[tokio::test]
 async fn one_seed_leads_to_all_leaders() {
-    let (brokers, client) = cluster(3).await;
-    let producer = client.producer().build();
+    let (brokers, client, producer) = cluster_with_producer(3).await;
     for partition in 0..3 {
         send(&producer, record(partition, partition)).await;
     }
-    let mut reader = reader_to_end(&client).await;
-    let mut seen = Vec::new();
-    while let Some(record) = soon(reader.next()).await.unwrap() {
-        seen.push(record.partition.get());
-    }
+    let records = read_rest(&mut reader_to_end(&client).await).await;
+    let mut seen: Vec<_> = records.iter().map(|r| r.partition.get()).collect();
     seen.sort_unstable();
     assert_eq!(seen, [0, 1, 2]);
     for broker in &brokers {
@@ -94,16 +96,14 @@ async fn records_flow_on_each_once_and_in_order_while_leaders_move_and_die() {
 
 #[tokio::test]
 async fn a_dead_broker_keeps_nobody_from_the_others() {
-    let (mut brokers, client) = cluster(2).await;
-    let producer = client.producer().build();
+    let (mut brokers, client, producer) = cluster_with_producer(2).await;
     all_good(enqueue(&producer, 0, 0..1).await).await;
     brokers[0].stop().await;
     let waiting = enqueue(&producer, 0, 1..10).await;
     all_good(enqueue(&producer, 1, 0..200).await).await;
     assert_eq!(brokers[0].records("t", 0).len(), 1);
 
-    let reading = reader_of(&client, 1);
-    let mut reader = build_reader(reading).await;
+    let mut reader = build_reader(reader_of(&client, 1)).await;
     assert!(soon(reader.next()).await.unwrap().is_some());
 
     brokers[1].lead("t", 0, Some(2));
@@ -113,8 +113,7 @@ async fn a_dead_broker_keeps_nobody_from_the_others() {
 
 #[tokio::test]
 async fn a_partition_without_a_leader_waits_for_one() {
-    let (brokers, client) = cluster(2).await;
-    let producer = client.producer().build();
+    let (brokers, client, producer) = cluster_with_producer(2).await;
     let mut reader = build_reader(client.reader("t").start(Start::Beginning)).await;
     brokers[0].lead("t", 0, None);
     let waiting = enqueue(&producer, 0, 0..5).await;
@@ -157,8 +156,7 @@ async fn a_reader_follows_the_leader_without_gaps_or_repetitions() {
 
 #[tokio::test]
 async fn producers_and_readers_leave_a_leader_that_is_busy_recovering() {
-    let (brokers, client) = cluster(2).await;
-    let producer = client.producer().build();
+    let (brokers, client, producer) = cluster_with_producer(2).await;
     // With its own client, the reader does not learn the leader from the producer.
     let other = connect(&brokers[1]).await;
     let reading = reader_of(&other, 0).fetch_wait(Duration::from_millis(20));
@@ -181,20 +179,15 @@ async fn a_lower_end_at_a_new_leader_is_no_truncation() {
             .on_out_of_range(OutOfRange::Beginning)
             .fetch_wait(Duration::from_millis(5));
         let mut reader = build_reader(reading).await;
-        for n in 0..10 {
-            assert_eq!(next_offset(&mut reader).await, n);
-        }
         let records = u32::try_from(brokers[0].records("t", 0).len()).unwrap();
-        for extra in 10..records {
-            assert_eq!(next_offset(&mut reader).await, u64::from(extra));
+        for n in 0..records.max(10) {
+            assert_eq!(next_offset(&mut reader).await, u64::from(n));
         }
         let fetches = brokers[1].requests(ApiKey::Fetch);
         brokers[0].refuse_beyond_end(code);
         brokers[0].limit_visible("t", 0, Some(4));
         brokers[0].lead("t", 0, Some(2));
-        let asked_often = eventually("the new leader was asked again and again", || {
-            brokers[1].requests(ApiKey::Fetch) > fetches + 3
-        });
+        let asked_often = brokers[1].more_requests_than(ApiKey::Fetch, fetches + 3);
         // The reader only makes progress while `next` is polled. It must not return a record.
         tokio::select! {
             () = asked_often => {}
@@ -243,8 +236,7 @@ async fn an_end_that_stays_lower_is_reported_in_the_end() {
 
 #[tokio::test]
 async fn metadata_of_a_broker_that_lags_behind_is_not_believed() {
-    let (brokers, client) = cluster(2).await;
-    let producer = client.producer().build();
+    let (brokers, client, producer) = cluster_with_producer(2).await;
     all_good(enqueue(&producer, 0, 0..1).await).await;
     brokers[0].lead("t", 0, Some(2));
     all_good(enqueue(&producer, 0, 1..2).await).await;
@@ -255,18 +247,14 @@ async fn metadata_of_a_broker_that_lags_behind_is_not_believed() {
     soon(client.admin().describe_topic("t")).await.unwrap();
     let calls = brokers[0].produce_calls();
     all_good(enqueue(&producer, 0, 2..3).await).await;
-    assert_eq!(
-        brokers[0].produce_calls(),
-        calls + 1,
-        "straight to the leader"
-    );
+    let after = brokers[0].produce_calls();
+    assert_eq!(after, calls + 1, "straight to the leader");
     assert_eq!(brokers[0].values(0), numbers(3));
 }
 
 #[tokio::test]
 async fn when_all_known_brokers_are_gone_the_seeds_are_tried_again() {
-    let (mut brokers, client) = cluster(2).await;
-    let producer = client.producer().build();
+    let (mut brokers, _client, producer) = cluster_with_producer(2).await;
     all_good(enqueue(&producer, 0, 0..1).await).await;
     all_good(enqueue(&producer, 1, 0..1).await).await;
     for broker in &mut brokers {
@@ -282,8 +270,7 @@ async fn when_all_known_brokers_are_gone_the_seeds_are_tried_again() {
 
 #[tokio::test]
 async fn a_broker_that_hangs_is_left_for_the_new_leader() {
-    let (brokers, client) = cluster(2).await;
-    let producer = client.producer().build();
+    let (brokers, client, producer) = cluster_with_producer(2).await;
     all_good(enqueue(&producer, 0, 0..1).await).await;
     let mut reader = build_reader(reader_of(&client, 0)).await;
     next_record(&mut reader).await;
@@ -325,10 +312,7 @@ async fn a_topic_that_not_every_broker_has_heard_of_is_there() {
         let client = client.clone();
         async move { client.reader("t").until(Until::End).build().await }
     });
-    eventually("the leader was asked", || {
-        brokers[1].requests(ApiKey::ListOffsets) > 2
-    })
-    .await;
+    brokers[1].more_requests_than(ApiKey::ListOffsets, 2).await;
     brokers[1].lag_behind("t", false);
     let mut reader = soon(building).await.unwrap().unwrap();
     for _ in 0..3 {

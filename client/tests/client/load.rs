@@ -8,7 +8,7 @@ use highwater_client::{
     ReplicaMove, sum_current, sum_history, sum_topics,
 };
 
-const DEADLINE: Duration = Duration::from_secs(60);
+use crate::support::DEADLINE;
 
 async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let began = Instant::now();
@@ -130,13 +130,8 @@ async fn a_move_reports_growing_progress_and_the_time_left() {
     let mut done = 0;
     for _ in 0..2 {
         let progress = until("the copy gains on the leader", async || {
-            let progress = admin
-                .balance_status()
-                .await
-                .unwrap()
-                .moves
-                .pop()?
-                .progress?;
+            let mut status = admin.balance_status().await.unwrap();
+            let progress = status.moves.pop()?.progress?;
             (progress.done_bytes > done && progress.left_ms.is_some()).then_some(progress)
         })
         .await;

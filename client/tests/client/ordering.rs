@@ -5,20 +5,21 @@ use highwater_client::{ErrorCode, PartitionId, PendingAck, Producer, ProducerRec
 use tokio::sync::oneshot;
 
 use crate::support::{
-    FakeBroker, Verdict, all_good, connect, enqueue, eventually, numbers, record, send, send_error,
-    soon, start, start_producer,
+    FakeBroker, Verdict, all_good, assert_matches, enqueue, eventually, numbers, record, send,
+    send_error, soon, start, start_producer,
 };
 
 /// Puts every record into its own batch, so that several are in flight.
-async fn one_by_one(broker: &FakeBroker) -> Producer {
-    let client = connect(broker).await;
-    client.producer().batch_records(1).build()
+async fn one_by_one(partitions: usize) -> (FakeBroker, Producer) {
+    let (broker, client) = start(partitions).await;
+    (broker, client.producer().batch_records(1).build())
 }
 
 /// Like [`one_by_one`], but without sequence numbers, which let the broker keep the order.
-async fn without_numbers(broker: &FakeBroker) -> Producer {
-    let client = connect(broker).await;
-    client.producer().batch_records(1).idempotent(false).build()
+async fn without_numbers() -> (FakeBroker, Producer) {
+    let (broker, client) = start(1).await;
+    let builder = client.producer().batch_records(1);
+    (broker, builder.idempotent(false).build())
 }
 
 async fn expect_offsets_in_order(acks: Vec<PendingAck>) {
@@ -29,11 +30,10 @@ async fn expect_offsets_in_order(acks: Vec<PendingAck>) {
 
 #[tokio::test]
 async fn several_requests_are_in_flight_and_stay_in_order() {
-    let broker = FakeBroker::with_topic(1).await;
+    let (broker, producer) = one_by_one(1).await;
     let (held, told) = oneshot::channel();
     // The first batch is sent alone, because the broker does not know the producer yet.
     broker.on_first_produces(vec![Verdict::Append, Verdict::AppendAndHold(told)]);
-    let producer = one_by_one(&broker).await;
     let acks = enqueue(&producer, 0..200).await;
     eventually("the pipe is full", || broker.produce_calls() >= 6).await;
     held.send(()).unwrap();
@@ -43,25 +43,23 @@ async fn several_requests_are_in_flight_and_stay_in_order() {
 
 #[tokio::test]
 async fn refused_batches_go_again_in_order() {
-    let broker = FakeBroker::with_topic(1).await;
+    let (broker, producer) = one_by_one(1).await;
     // All five batches in flight are rejected at the start, and five more calls in the middle of the stream.
     broker.on_produce(|call| match call.number {
         0..5 | 30..35 => Verdict::Refuse(ErrorCode::DiskFull),
         _ => Verdict::Append,
     });
-    let producer = one_by_one(&broker).await;
     expect_offsets_in_order(enqueue(&producer, 0..100).await).await;
     assert_eq!(broker.values(0), numbers(100));
 }
 
 #[tokio::test]
 async fn refused_batches_go_again_in_order_or_not_at_all_without_numbers() {
-    let broker = FakeBroker::with_topic(1).await;
+    let (broker, producer) = without_numbers().await;
     broker.on_produce(|call| match call.number {
         0..5 | 30..35 => Verdict::Refuse(ErrorCode::DiskFull),
         _ => Verdict::Append,
     });
-    let producer = without_numbers(&broker).await;
     let acks = enqueue(&producer, 0..100).await;
     let mut kept = Vec::new();
     for (n, ack) in acks.into_iter().enumerate() {
@@ -79,17 +77,16 @@ async fn refused_batches_go_again_in_order_or_not_at_all_without_numbers() {
 
 #[tokio::test]
 async fn without_numbers_a_batch_that_was_overtaken_fails() {
-    let broker = FakeBroker::with_topic(1).await;
+    let (broker, producer) = without_numbers().await;
     broker.on_first_produces(vec![
         Verdict::Append,
         Verdict::Refuse(ErrorCode::Busy),
         Verdict::Append,
     ]);
-    let producer = without_numbers(&broker).await;
     let mut acks = enqueue(&producer, 0..3).await.into_iter();
     soon(acks.next().unwrap()).await.unwrap();
     let error = soon(acks.next().unwrap()).await.unwrap_err();
-    assert!(matches!(error, SendError::Overtaken { .. }), "{error}");
+    assert_matches!(error, SendError::Overtaken { .. });
     assert!(error.is_retriable() && !error.may_have_committed());
     assert_eq!(error.code(), "Overtaken");
     soon(acks.next().unwrap()).await.unwrap();
@@ -103,26 +100,21 @@ async fn with_one_in_flight_nothing_is_overtaken_without_numbers_either() {
         0 => Verdict::Refuse(ErrorCode::Busy),
         _ => Verdict::Append,
     });
-    let producer = client
-        .producer()
-        .batch_records(1)
-        .idempotent(false)
-        .max_in_flight(1)
-        .build();
+    let builder = client.producer().batch_records(1).idempotent(false);
+    let producer = builder.max_in_flight(1).build();
     all_good(enqueue(&producer, 0..60).await).await;
     assert_eq!(broker.values(0), numbers(60));
 }
 
 #[tokio::test]
 async fn a_lost_connection_neither_repeats_records_nor_reorders_them() {
-    let broker = FakeBroker::with_topic(1).await;
+    let (broker, producer) = one_by_one(1).await;
     broker.on_produce(|call| match call.number {
         7 | 40 => Verdict::AppendAndHangUp,
         23 | 61 => Verdict::HangUp,
         34 | 72 => Verdict::HangUpAndAppendLate(3),
         _ => Verdict::Append,
     });
-    let producer = one_by_one(&broker).await;
     expect_offsets_in_order(enqueue(&producer, 0..100).await).await;
     assert_eq!(broker.values(0), numbers(100));
     assert!(broker.connections() >= 7);
@@ -130,13 +122,12 @@ async fn a_lost_connection_neither_repeats_records_nor_reorders_them() {
 
 #[tokio::test]
 async fn without_numbers_a_lost_connection_repeats_records_but_never_reorders_them() {
-    let broker = FakeBroker::with_topic(1).await;
+    let (broker, producer) = without_numbers().await;
     broker.on_produce(|call| match call.number {
         7 | 40 => Verdict::AppendAndHangUp,
         23 | 61 => Verdict::HangUp,
         _ => Verdict::Append,
     });
-    let producer = without_numbers(&broker).await;
     all_good(enqueue(&producer, 0..100).await).await;
     // Without the duplicates, the log is in order. A duplicate always has a lower number.
     let mut next = 0;
@@ -152,15 +143,8 @@ async fn without_numbers_a_lost_connection_repeats_records_but_never_reorders_th
 #[tokio::test]
 async fn batches_behind_a_refused_one_wait_for_it() {
     let (broker, producer) = start_producer(1).await;
-    let mut refusals = 4;
-    broker.on_produce(move |_| {
-        refusals -= 1;
-        if refusals >= 0 {
-            Verdict::Refuse(ErrorCode::NotEnoughReplicas)
-        } else {
-            Verdict::Append
-        }
-    });
+    let refusals = (0..4).map(|_| Verdict::Refuse(ErrorCode::NotEnoughReplicas));
+    broker.on_first_produces(refusals.collect());
     let first = producer.enqueue(record("0")).await.unwrap();
     let second = producer.enqueue(record("1")).await.unwrap();
     soon(second).await.unwrap();
@@ -189,10 +173,8 @@ async fn what_comes_late_on_a_lost_connection_is_refused_after_the_next_epoch_be
     for n in 2..120 {
         send(&producer, record(n)).await;
     }
-    let expected: Vec<String> = (0..120)
-        .filter(|n| *n != 1)
-        .map(|n| n.to_string())
-        .collect();
+    let mut expected = numbers(120);
+    expected.remove(1);
     assert_eq!(broker.values(0), expected);
 }
 
@@ -203,8 +185,7 @@ async fn each_record_gets_its_own_offset_while_others_are_enqueued() {
     const PARTITIONS: u32 = 64;
     const TASKS: usize = 4;
     const ROUNDS: usize = 100;
-    let broker = FakeBroker::with_topic(PARTITIONS as usize).await;
-    let producer = one_by_one(&broker).await;
+    let (broker, producer) = one_by_one(PARTITIONS as usize).await;
     let enqueuing = (0..TASKS).map(|task| {
         let producer = producer.clone();
         tokio::spawn(async move {
@@ -230,9 +211,7 @@ async fn each_record_gets_its_own_offset_while_others_are_enqueued() {
     for task in enqueuing {
         told.extend(task.await.unwrap());
     }
-    let logs: Vec<_> = (0..PARTITIONS)
-        .map(|partition| broker.values(partition))
-        .collect();
+    let logs: Vec<_> = (0..PARTITIONS).map(|p| broker.values(p)).collect();
     for (partition, offset, value) in told {
         let found = &logs[partition as usize][offset];
         assert_eq!(*found, value, "at {partition}/{offset}");

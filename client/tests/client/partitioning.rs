@@ -4,7 +4,7 @@
 use highwater_client::{PartitionId, Partitioner, SendError, TopicName};
 use highwater_protocol::partitioner::partition_for_key;
 
-use crate::support::{record, send, send_many, soon, start, start_producer};
+use crate::support::{assert_matches, record, send, send_many, soon, start, start_producer};
 
 #[tokio::test]
 async fn records_of_a_key_go_to_its_partition() {
@@ -72,10 +72,7 @@ async fn a_partition_that_is_named_is_used() {
         assert_eq!(ack.partition.get(), n);
     }
     let error = send_to(3).await.unwrap_err();
-    assert!(
-        matches!(error, SendError::UnknownPartition { partitions: 3, .. }),
-        "{error}"
-    );
+    assert_matches!(error, SendError::UnknownPartition { partitions: 3, .. });
     broker.add_partition("t");
     send_to(3).await.unwrap();
 }

@@ -11,8 +11,8 @@ use highwater_client::{
 use highwater_protocol::api_key::ApiKey;
 
 use crate::support::{
-    FakeBroker, build_reader, eventually, name, next_offset, next_record, reader_to_end, send_many,
-    soon, start,
+    CODECS, FakeBroker, assert_matches, build_reader, fails, name, next_offset, next_record,
+    reader_to_end, send_many, send_many_to, soon, start, text,
 };
 
 async fn filled(records: u32, batch: u32) -> (FakeBroker, Client) {
@@ -41,8 +41,7 @@ async fn rest_in_batches(reader: &mut Reader) -> Vec<u32> {
     let mut all = Vec::new();
     while let Some(batch) = soon(reader.next_batch()).await.unwrap() {
         for record in &batch {
-            let value = record.unwrap().value.unwrap();
-            all.push(std::str::from_utf8(value).unwrap().parse().unwrap());
+            all.push(text(record.unwrap().value).parse().unwrap());
         }
     }
     all
@@ -137,8 +136,7 @@ async fn a_reader_reads_several_topics() {
     broker.topic("u", 2);
     let producer = client.producer().build();
     for partition in [0, 1].map(PartitionId::new) {
-        let sent = producer.enqueue_many("u", Some(partition), ["x"; 10]);
-        soon(soon(sent).await.unwrap()).await.unwrap();
+        send_many_to(&producer, "u", Some(partition), ["x"; 10]).await;
     }
     let u1 = PartitionName::new("u", PartitionId::new(1));
     let builder = client.reader("t").topics(["u", "t"]).until(Until::End);
@@ -150,10 +148,8 @@ async fn a_reader_reads_several_topics() {
         *seen.entry(partition).or_default() += 1;
     }
     let u0 = PartitionName::new("u", PartitionId::new(0));
-    assert_eq!(
-        seen,
-        BTreeMap::from([(name(0), 20), (u0, 10), (u1.clone(), 3)])
-    );
+    let expected = [(name(0), 20), (u0, 10), (u1.clone(), 3)];
+    assert_eq!(seen, BTreeMap::from(expected));
     reader.seek(&u1, Offset::new(9)).unwrap();
     let last = next_record(&mut reader).await;
     assert_eq!((last.topic.as_str(), last.offset.get()), ("u", 9));
@@ -171,15 +167,13 @@ async fn paused_partitions_are_left_out_until_resumed() {
     let mut reader = reader_to_end(&client).await;
     reader.pause([&name(0)]);
     for _ in 0..50 {
-        let record = next_record(&mut reader).await;
-        assert_eq!(record.partition.get(), 1);
+        assert_eq!(next_record(&mut reader).await.partition.get(), 1);
     }
     let nothing = tokio::time::timeout(Duration::from_millis(50), reader.next()).await;
     assert!(nothing.is_err(), "{nothing:?}");
     reader.resume([&name(0)]);
     for _ in 0..50 {
-        let record = next_record(&mut reader).await;
-        assert_eq!(record.partition.get(), 0);
+        assert_eq!(next_record(&mut reader).await.partition.get(), 0);
     }
     assert!(soon(reader.next()).await.unwrap().is_none());
 }
@@ -258,7 +252,7 @@ async fn a_damaged_batch_is_reported_and_nothing_behind_it_is_handed_out() {
     let mut reader = reader_to_end(&client).await;
     for _ in 0..3 {
         let error = soon(reader.next_batch()).await.unwrap_err();
-        assert!(matches!(error, ReadError::CorruptBatch { .. }), "{error}");
+        assert_matches!(error, ReadError::CorruptBatch { .. });
         assert_eq!(reader.positions()[&name(0)].get(), 0);
     }
     broker.corrupt_fetches(false);
@@ -278,12 +272,7 @@ async fn a_damaged_batch_is_reported_and_nothing_behind_it_is_handed_out() {
 async fn compressed_batches_come_out_whole_in_any_size() {
     let (_broker, client) = start(1).await;
     let mut count = 0_u32;
-    for codec in [
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ] {
+    for codec in CODECS {
         let producer = client.producer().compression(codec).build();
         for records in [1, 100, 50_000] {
             let values: Vec<_> = (count..count + records).map(|n| n.to_string()).collect();
@@ -303,10 +292,7 @@ async fn compressed_batches_come_out_whole_in_any_size() {
             Err(error) => break error,
         }
     };
-    assert!(
-        matches!(error, ReadError::UnreadableBatch { .. }),
-        "{error}"
-    );
+    assert_matches!(error, ReadError::UnreadableBatch { .. });
 }
 
 /// One unreadable batch must not stop every consumer permanently.
@@ -346,7 +332,7 @@ async fn damaged_batches_can_be_skipped_and_each_is_reported_once() {
     let builder = client.reader("t").until(Until::End).skip_damaged(true);
     let mut reader = build_reader(builder).await;
     let error = soon(reader.next_batch()).await.unwrap_err();
-    assert!(matches!(error, ReadError::CorruptBatch { .. }), "{error}");
+    assert_matches!(error, ReadError::CorruptBatch { .. });
     assert!(soon(reader.next_batch()).await.unwrap().is_none());
 }
 
@@ -356,7 +342,7 @@ async fn fetching_ahead_stops_at_its_limit() {
     let builder = client.reader("t").fetch_bytes_max(200).prefetch_bytes(1000);
     let mut reader = build_reader(builder).await;
     // No record is consumed, so after a while no further fetch is sent.
-    eventually("the first fetches", || broker.requests(ApiKey::Fetch) >= 2).await;
+    broker.more_requests_than(ApiKey::Fetch, 1).await;
     let mut fetches = 0;
     while std::mem::replace(&mut fetches, broker.requests(ApiKey::Fetch)) != fetches {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -395,7 +381,7 @@ async fn a_broker_that_stays_away_is_reported_after_the_retry_timeout() {
     }
     broker.stop().await;
     let error = soon(reader.next()).await.unwrap_err();
-    assert!(matches!(error, ReadError::Stalled { .. }), "{error}");
+    assert_matches!(error, ReadError::Stalled { .. });
     assert!(error.is_retriable());
     broker.restart().await;
     fill(&client, 5..6, 1).await;
@@ -418,37 +404,16 @@ async fn a_deleted_topic_ends_the_reader_even_if_it_is_made_anew() {
     broker.topic("t", 1);
     fill(&client, 0..1, 1).await;
     let error = soon(reader.next()).await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            ReadError::UnknownTopic {
-                was_there: true,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    assert_matches!(error, ReadError::UnknownTopic { was_there, .. } if *was_there);
 }
 
 #[tokio::test]
 async fn unknown_topics_and_partitions_are_told_when_building() {
     let (_broker, client) = filled(1, 1).await;
     let error = soon(client.reader("nope").build()).await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            ReadError::UnknownTopic {
-                was_there: false,
-                ..
-            }
-        ),
-        "{error}"
-    );
-    let error = soon(client.reader("t").partitions([PartitionId::new(4)]).build()).await;
-    assert!(matches!(
-        error,
-        Err(ReadError::UnknownPartition { partitions: 1, .. })
-    ));
+    assert_matches!(error, ReadError::UnknownTopic { was_there, .. } if !*was_there);
+    let error = fails(client.reader("t").partitions([PartitionId::new(4)]).build()).await;
+    assert_matches!(error, ReadError::UnknownPartition { partitions: 1, .. });
     let error = soon(client.reader("no/good").build()).await.unwrap_err();
     assert_eq!(error.code(), "InvalidTopic");
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use highwater_client::{PartitionId, ProducerRecord, Reader, Until};
 use highwater_protocol::api_key::ApiKey;
 
-use crate::support::{FakeBroker, build_reader, connect, eventually, send_many, soon, start};
+use crate::support::{FakeBroker, build_reader, connect, send_many, soon, start};
 
 /// A reader whose fetches have room for `bytes`, of a topic with so many batches of one record in each partition.
 async fn reader(broker: &FakeBroker, partitions: u32, batches: u32, bytes: u32) -> Reader {
@@ -79,10 +79,7 @@ async fn a_failed_fetch_is_repeated_while_fetched_batches_are_still_taken_out() 
     send_many(&producer, None, vec!["x"; 2000]).await;
     let mut reader = build_reader(client.reader("t")).await;
     soon(reader.next()).await.unwrap();
-    eventually("the next fetch waits", || {
-        broker.requests(ApiKey::Fetch) > 1
-    })
-    .await;
+    broker.more_requests_than(ApiKey::Fetch, 1).await;
     let before = broker.requests(ApiKey::Fetch);
     broker.hang_up();
     for _ in 0..1900 {

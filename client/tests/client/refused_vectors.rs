@@ -12,7 +12,7 @@ use highwater_protocol::messages as m;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::support::soon;
+use crate::support::{soon, succeeds};
 
 const V1: ApiVersion = ApiVersion(1);
 
@@ -45,10 +45,8 @@ async fn ask(socket: &mut TcpStream, frame: &[u8]) -> (ErrorCode, Decoder) {
             let header = decode_response_header(&mut frame).unwrap();
             return (header.error, frame);
         }
-        assert!(
-            soon(socket.read_buf(&mut received)).await.unwrap() > 0,
-            "the broker hung up"
-        );
+        let bytes = succeeds(socket.read_buf(&mut received)).await;
+        assert!(bytes > 0, "the broker hung up");
     }
 }
 

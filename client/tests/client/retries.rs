@@ -6,8 +6,8 @@ use highwater_client::{Client, ErrorCode, Producer, SendError};
 use highwater_protocol::api_key::ApiKey;
 
 use crate::support::{
-    FakeBroker, Verdict, all_good, connect, eventually, record, send, send_error, start,
-    start_producer,
+    FakeBroker, Verdict, all_good, assert_matches, connect, eventually, record, send, send_error,
+    start, start_producer,
 };
 
 fn impatient(client: &Client, timeout_ms: u64) -> Producer {
@@ -63,7 +63,7 @@ async fn a_deleted_topic_fails_its_records() {
     send(&producer, record("x")).await;
     broker.delete_topic("t");
     let error = send_error(&producer, record("x")).await;
-    assert!(matches!(error, SendError::UnknownTopic { .. }), "{error}");
+    assert_matches!(error, SendError::UnknownTopic { .. });
     assert_eq!(producer.buffered_bytes(), 0);
 }
 
@@ -73,7 +73,7 @@ async fn an_unknown_topic_fails_and_can_be_used_once_it_exists() {
     let client = connect(&broker).await;
     let producer = client.producer().build();
     let error = send_error(&producer, record("x")).await;
-    assert!(matches!(error, SendError::UnknownTopic { .. }), "{error}");
+    assert_matches!(error, SendError::UnknownTopic { .. });
     broker.topic("t", 1);
     send(&producer, record("x")).await;
 }
@@ -97,10 +97,8 @@ async fn the_delivery_timeout_ends_the_retries_and_tells_what_the_last_one_met()
     };
     assert!(*attempts > 3, "{attempts}");
     assert!(!may_have_committed);
-    assert_eq!(
-        last.as_ref().unwrap().broker_code(),
-        Some(ErrorCode::DiskFull)
-    );
+    let last = last.as_ref().unwrap();
+    assert_eq!(last.broker_code(), Some(ErrorCode::DiskFull));
     assert_eq!(producer.buffered_bytes(), 0);
 }
 
@@ -136,10 +134,7 @@ async fn a_broker_that_stays_away_fails_records_after_the_delivery_timeout() {
     send(&producer, record("x")).await;
     broker.stop().await;
     let error = send_error(&producer, record("x")).await;
-    assert!(
-        matches!(error, SendError::DeliveryTimedOut { .. }),
-        "{error}"
-    );
+    assert_matches!(error, SendError::DeliveryTimedOut { .. });
     eventually("the buffer is empty", || producer.buffered_bytes() == 0).await;
 }
 
@@ -170,7 +165,7 @@ async fn a_cluster_without_producer_ids_fails_the_records() {
     broker.refuse_producer_ids(ErrorCode::Unsupported, 2);
     let producer = client.producer().build();
     let error = send_error(&producer, record("x")).await;
-    assert!(matches!(error, SendError::NoProducerId { .. }), "{error}");
+    assert_matches!(error, SendError::NoProducerId { .. });
     assert_eq!(error.broker_code(), Some(ErrorCode::Unsupported));
     assert!(!error.is_retriable() && !error.may_have_committed());
     assert_eq!(producer.buffered_bytes(), 0);

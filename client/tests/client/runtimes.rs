@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use highwater_client::{Acks, Client, Producer, ProducerRecord, Reader, Until};
 
-use crate::support::{reader_to_end, send_many, soon, start};
+use crate::support::{reader_to_end, send_many, soon, start, text};
 
 fn is_send_and_static<T: Send + 'static>(_: &T) {}
 fn is_sync<T: Sync>() {}
@@ -31,9 +31,7 @@ async fn many_tasks_share_one_producer() {
     let mut reader = reader_to_end(&client).await;
     let mut count = 0;
     while let Some(record) = soon(reader.next()).await.unwrap() {
-        let n: i32 = String::from_utf8_lossy(record.value.as_ref().unwrap())
-            .parse()
-            .unwrap();
+        let n: i32 = text(record.value.as_deref()).parse().unwrap();
         let before = last.insert(record.key.clone(), n).unwrap_or(-1);
         assert_eq!(n, before + 1, "each task's records in order");
         count += 1;

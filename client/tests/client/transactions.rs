@@ -8,14 +8,21 @@ use highwater_client::{
 };
 use highwater_protocol::api_key::ApiKey;
 
+use crate::consuming::{idle_for, on_commits};
 use crate::support::{
-    GroupVerdict, Verdict, build_reader, eventually, next, quick, send, send_error, soon, start,
+    FakeBroker, GroupVerdict, Verdict, assert_matches, fails, next, quick, send, send_error,
+    send_many_to, soon, sorted_values, start, succeeds, text,
 };
 
 async fn producer(client: &Client) -> TransactionalProducer {
-    soon(client.transactional("billing-7").build())
-        .await
-        .unwrap()
+    succeeds(client.transactional("billing-7").build()).await
+}
+
+/// A broker that has the topic `t`, a client of it, and its producer.
+async fn with_producer(partitions: usize) -> (FakeBroker, Client, TransactionalProducer) {
+    let (broker, client) = start(partitions).await;
+    let producer = producer(&client).await;
+    (broker, client, producer)
 }
 
 fn record(partition: u32, value: &str) -> ProducerRecord {
@@ -25,17 +32,7 @@ fn record(partition: u32, value: &str) -> ProducerRecord {
 async fn read(client: &Client, isolation: Isolation) -> Vec<String> {
     let reader = client.reader("t").until(Until::End).isolation(isolation);
     // Many responses, each with its own list of aborted transactions.
-    let mut reader = build_reader(reader.fetch_bytes_max(1)).await;
-    let mut values = Vec::new();
-    while let Some(record) = soon(reader.next()).await.unwrap() {
-        values.push(text(record.value.as_deref()));
-    }
-    values.sort_unstable();
-    values
-}
-
-fn text(value: Option<&[u8]>) -> String {
-    String::from_utf8_lossy(value.unwrap_or_default()).into_owned()
+    sorted_values(reader.fetch_bytes_max(1)).await
 }
 
 async fn committed(client: &Client) -> Vec<String> {
@@ -61,23 +58,18 @@ async fn commit(producer: &mut TransactionalProducer, partitions: u32, value: &s
 
 #[tokio::test]
 async fn a_transaction_counts_in_all_partitions_or_in_none() {
-    let (_broker, client) = start(3).await;
-    let mut producer = producer(&client).await;
+    let (_broker, client, mut producer) = with_producer(3).await;
     let plain = client.producer().build();
     for round in 0..4_usize {
         let transaction = soon(producer.begin()).await.unwrap();
         for partition in 0..3 {
             let value = format!("{round}-{partition}");
-            soon(transaction.send(record(partition, &value)))
-                .await
-                .unwrap();
+            succeeds(transaction.send(record(partition, &value))).await;
         }
         // An open transaction holds back what comes after it.
         send(&plain, record(0, &format!("plain {round}"))).await;
-        assert_eq!(
-            committed(&client).await.len(),
-            round.div_ceil(2) * 3 + round
-        );
+        let visible = committed(&client).await;
+        assert_eq!(visible.len(), round.div_ceil(2) * 3 + round);
         if round % 2 == 0 {
             soon(transaction.commit()).await.unwrap();
         } else {
@@ -93,8 +85,7 @@ async fn a_transaction_counts_in_all_partitions_or_in_none() {
 
 #[tokio::test]
 async fn a_transaction_without_records_needs_no_coordinator() {
-    let (broker, client) = start(1).await;
-    let mut producer = producer(&client).await;
+    let (broker, client, mut producer) = with_producer(1).await;
     assert_eq!(soon(producer.settle()).await.unwrap(), None);
     let transaction = soon(producer.begin()).await.unwrap();
     soon(transaction.commit()).await.unwrap();
@@ -116,16 +107,7 @@ async fn the_last_producer_to_start_is_the_only_one() {
     let late = soon(transaction.send(record(0, "late"))).await;
     assert!(late.is_err());
     let fenced = soon(transaction.commit()).await.unwrap_err();
-    assert!(
-        matches!(
-            fenced,
-            TransactionError::Fenced {
-                may_have_committed: false,
-                ..
-            }
-        ),
-        "{fenced:?}"
-    );
+    assert_matches!(fenced, TransactionError::Fenced { .. });
     assert!(!fenced.is_retriable() && !fenced.may_have_committed());
     let again = soon(first.begin()).await.unwrap_err();
     assert_eq!(again.code(), "ProducerFenced");
@@ -136,8 +118,7 @@ async fn the_last_producer_to_start_is_the_only_one() {
 
 #[tokio::test]
 async fn a_record_that_is_given_up_aborts_the_transaction() {
-    let (broker, client) = start(2).await;
-    let mut producer = producer(&client).await;
+    let (broker, client, mut producer) = with_producer(2).await;
     let transaction = begin_with(&mut producer, "a").await;
     broker.on_first_produces(vec![Verdict::Refuse(ErrorCode::BatchTooLarge)]);
     let pending = soon(transaction.enqueue(record(1, "b"))).await.unwrap();
@@ -149,10 +130,7 @@ async fn a_record_that_is_given_up_aborts_the_transaction() {
     assert_eq!(error.broker_code(), Some(ErrorCode::BatchTooLarge));
     assert_eq!(broker.produce_calls(), calls);
     let error = soon(transaction.commit()).await.unwrap_err();
-    assert!(
-        matches!(error, TransactionError::Undelivered { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, TransactionError::Undelivered { .. });
     assert!(!error.is_retriable() && !error.may_have_committed());
     assert_eq!(committed(&client).await, [""; 0]);
     commit(&mut producer, 2, "d").await;
@@ -168,8 +146,7 @@ async fn a_record_that_is_given_up_aborts_the_transaction() {
 
 #[tokio::test]
 async fn batches_are_retried_without_duplicates() {
-    let (broker, client) = start(1).await;
-    let mut producer = producer(&client).await;
+    let (broker, client, mut producer) = with_producer(1).await;
     broker.on_first_produces(vec![
         Verdict::AppendAndHangUp,
         Verdict::Refuse(ErrorCode::Busy),
@@ -190,8 +167,7 @@ async fn the_result_is_found_out_although_responses_are_lost() {
         GroupVerdict::HangUp,
         GroupVerdict::Refuse(ErrorCode::CoordinatorLoading),
     ] {
-        let (broker, client) = start(2).await;
-        let mut producer = producer(&client).await;
+        let (broker, client, mut producer) = with_producer(2).await;
         let mut ends = 0;
         broker.on_group_request(move |call| {
             ends += usize::from(call.api == ApiKey::EndTransaction);
@@ -213,24 +189,20 @@ async fn the_result_is_found_out_although_responses_are_lost() {
 
 #[tokio::test]
 async fn a_commit_that_nobody_waits_for_has_a_result() {
-    let (broker, client) = start(1).await;
-    let mut producer = producer(&client).await;
+    let (broker, client, mut producer) = with_producer(1).await;
     for value in ["a", "b"] {
         let transaction = begin_with(&mut producer, value).await;
         let mut is_first = true;
-        broker.on_group_request(move |_| {
-            if std::mem::take(&mut is_first) {
-                GroupVerdict::HangUp
-            } else {
-                GroupVerdict::Answer
-            }
+        broker.on_group_request(move |_| match std::mem::take(&mut is_first) {
+            true => GroupVerdict::HangUp,
+            false => GroupVerdict::Answer,
         });
         let ended = broker.requests(ApiKey::EndTransaction);
         let committing = transaction.commit();
         tokio::select! {
             biased;
             committed = committing => panic!("{committed:?}"),
-            () = eventually("the request", || broker.requests(ApiKey::EndTransaction) > ended) => {}
+            () = broker.more_requests_than(ApiKey::EndTransaction, ended) => {}
         }
         if value == "a" {
             let result = soon(producer.settle()).await.unwrap();
@@ -243,8 +215,7 @@ async fn a_commit_that_nobody_waits_for_has_a_result() {
 
 #[tokio::test]
 async fn a_dropped_or_leaked_transaction_is_aborted() {
-    let (_broker, client) = start(1).await;
-    let mut producer = producer(&client).await;
+    let (_broker, client, mut producer) = with_producer(1).await;
     for is_leaked in [false, true] {
         let transaction = begin_with(&mut producer, "a").await;
         let _pending = soon(transaction.enqueue(record(0, "b"))).await.unwrap();
@@ -262,8 +233,7 @@ async fn a_dropped_or_leaked_transaction_is_aborted() {
 
 #[tokio::test]
 async fn records_outside_of_a_transaction_fail() {
-    let (_broker, client) = start(1).await;
-    let mut producer = producer(&client).await;
+    let (_broker, client, mut producer) = with_producer(1).await;
     let transaction = soon(producer.begin()).await.unwrap();
     let other_task = transaction.producer().clone();
     send(&other_task, record(0, "a")).await;
@@ -288,10 +258,7 @@ async fn a_transaction_that_is_open_for_too_long_is_aborted() {
             assert!(late.is_retriable(), "{late:?}");
         }
         let error = soon(transaction.commit()).await.unwrap_err();
-        assert!(
-            matches!(error, TransactionError::Expired { .. }),
-            "{error:?}"
-        );
+        assert_matches!(error, TransactionError::Expired { .. });
         assert!(error.is_retriable() && !error.may_have_committed());
     }
     commit(&mut producer, 1, "c").await;
@@ -308,15 +275,9 @@ async fn an_unreachable_coordinator_leaves_the_result_open() {
     let lost = GroupVerdict::Refuse(ErrorCode::CoordinatorUnavailable);
     broker.on_group_request(move |_| lost);
     let error = soon(transaction.commit()).await.unwrap_err();
-    assert!(
-        matches!(error, TransactionError::InDoubt { .. }),
-        "{error:?}"
-    );
+    assert_matches!(error, TransactionError::InDoubt { .. });
     assert!(error.may_have_committed());
-    assert_eq!(
-        soon(producer.begin()).await.unwrap_err().code(),
-        "TransactionInDoubt"
-    );
+    assert_eq!(fails(producer.begin()).await.code(), "TransactionInDoubt");
     broker.on_group_request(|_| GroupVerdict::Answer);
     let result = loop {
         if let Ok(result) = soon(producer.settle()).await {
@@ -355,19 +316,15 @@ async fn what_was_read_is_processed_exactly_once() {
     broker.topic("in", 1);
     let mut consumer = consumer(&client).await;
     // The group begins at the end, and must not go to another end when it goes back.
-    let waiting = tokio::time::timeout(Duration::from_millis(50), consumer.next_batch());
-    assert!(waiting.await.is_err());
+    idle_for(&mut consumer, 50).await;
     let input = client.producer().batch_records(1).build();
     let values: Vec<String> = (100..120).map(|n| n.to_string()).collect();
-    let sent = input.enqueue_many("in", None, values.iter().map(String::as_str));
-    soon(soon(sent).await.unwrap()).await.unwrap();
+    send_many_to(&input, "in", None, values.iter().map(String::as_str)).await;
 
     let mut calls = 0;
     broker.on_group_request(move |call| {
-        calls += usize::from(matches!(
-            call.api,
-            ApiKey::OffsetCommit | ApiKey::EndTransaction
-        ));
+        let is_counted = matches!(call.api, ApiKey::OffsetCommit | ApiKey::EndTransaction);
+        calls += usize::from(is_counted);
         match (call.api, calls) {
             (ApiKey::OffsetCommit, 5) | (ApiKey::EndTransaction, 12) => GroupVerdict::HangUp,
             (ApiKey::OffsetCommit, n) if n % 7 == 0 => {
@@ -409,9 +366,7 @@ async fn an_open_transaction_delays_only_its_own_partitions() {
     let batch = next(&mut first).await;
     let mut producer = producer(&client).await;
     let transaction = soon(producer.begin()).await.unwrap();
-    soon(transaction.commit_offsets(&first, &batch))
-        .await
-        .unwrap();
+    succeeds(transaction.commit_offsets(&first, &batch)).await;
     soon(first.close(Duration::from_secs(5))).await.unwrap();
 
     send_to(0).await;
@@ -446,14 +401,11 @@ async fn offsets_that_may_be_missing_abort_the_transaction() {
     {
         let commits = broker.requests(ApiKey::OffsetCommit);
         let committing = transaction.commit_offsets(&consumer, &batch);
-        broker.on_group_request(|call| match call.api {
-            ApiKey::OffsetCommit => GroupVerdict::AnswerNobody,
-            _ => GroupVerdict::Answer,
-        });
+        on_commits(&broker, GroupVerdict::AnswerNobody);
         tokio::select! {
             biased;
             committed = committing => panic!("{committed:?}"),
-            () = eventually("the commit", || broker.requests(ApiKey::OffsetCommit) > commits) => {}
+            () = broker.more_requests_than(ApiKey::OffsetCommit, commits) => {}
         }
     }
     broker.on_group_request(|_| GroupVerdict::Answer);

@@ -49,20 +49,12 @@ pub(super) fn handle(shared: &Arc<Shared>, mut frame: Decoder, outbox: &Outbox) 
     let api = ApiKey::from_code(header.api).unwrap();
     shared.requests.lock().push(api);
     match api {
-        ApiKey::Hello => hello(
-            shared,
-            &body::<m::HelloRequest>(frame, reply),
-            reply,
-            outbox,
-        ),
+        ApiKey::Hello => hello(shared, &body(frame, reply), reply, outbox),
         _ if *shared.recovering.lock() => reply.refuse(outbox, ErrorCode::Busy, "recovering"),
         ApiKey::Metadata => reply.send(outbox, &metadata(shared, &body(frame, reply))),
         ApiKey::Produce => return produce(shared, body(frame, reply), reply, outbox),
         ApiKey::Fetch => fetch(shared, body(frame, reply), reply, outbox),
-        ApiKey::DeleteTopics => {
-            let request: m::DeleteTopicsRequest = body(frame, reply);
-            reply.send(outbox, &delete_topics(shared, request));
-        }
+        ApiKey::DeleteTopics => reply.send(outbox, &delete_topics(shared, body(frame, reply))),
         ApiKey::InitProducerId => init_producer_id(shared, reply, outbox),
         ApiKey::ListOffsets => reply.send(outbox, &list_offsets(shared, &body(frame, reply))),
         ApiKey::FindCoordinator => {
@@ -93,19 +85,14 @@ pub(super) fn body<R: Request>(frame: Decoder, reply: Reply) -> R {
 fn hello(shared: &Shared, request: &m::HelloRequest, reply: Reply, outbox: &Outbox) {
     assert_eq!(request.magic, m::HELLO_MAGIC);
     let cluster_id = *shared.world.cluster.lock();
-    if request
-        .cluster_id
-        .is_some_and(|expected| expected != cluster_id)
-    {
+    if request.cluster_id.is_some_and(|id| id != cluster_id) {
         let message = format!("this is cluster {cluster_id}");
         reply.refuse(outbox, ErrorCode::WrongCluster, &message);
         return;
     }
     let node = NodeId::new(shared.node);
-    reply.send(
-        outbox,
-        &responses::hello(cluster_id, node, &shared.apis.lock(), 64 << 20),
-    );
+    let answer = responses::hello(cluster_id, node, &shared.apis.lock(), 64 << 20);
+    reply.send(outbox, &answer);
 }
 
 fn delete_topics(shared: &Shared, request: m::DeleteTopicsRequest) -> m::DeleteTopicsResponse {
@@ -207,12 +194,9 @@ fn produce(
                 partition: id,
                 bytes: partition.records.len(),
             };
-            let verdict = match &mut *world.script.lock() {
-                Some(script) => script(&call),
-                None => Verdict::Append,
-            };
+            let verdict = world.script.lock().as_mut().map(|script| script(&call));
             let mut refused = None;
-            match verdict {
+            match verdict.unwrap_or(Verdict::Append) {
                 Verdict::Append => {}
                 Verdict::Refuse(code) => {
                     results.push(refusal(id, code));
@@ -235,15 +219,14 @@ fn produce(
             }
             let transactional_id = request.transactional_id.as_deref();
             let (at, records) = ((topic.topic_id, id), &partition.records);
-            results.push(
-                match verify(world, transactional_id, at, &led.log, records) {
-                    Err(code) => refusal(id, code),
-                    Ok(()) => match (led.append(records), refused) {
-                        (Ok(Some(_)), Some(code)) => refusal(id, code),
-                        (appended, _) => responses::produced(id, appended, led.log.start),
-                    },
-                },
-            );
+            if let Err(code) = verify(world, transactional_id, at, &led.log, records) {
+                results.push(refusal(id, code));
+                continue;
+            }
+            results.push(match (led.append(records), refused) {
+                (Ok(Some(_)), Some(code)) => refusal(id, code),
+                (appended, _) => responses::produced(id, appended, led.log.start),
+            });
         }
         answer.topics.push(m::ProduceTopicResult {
             topic_id: topic.topic_id,
@@ -339,10 +322,8 @@ fn list_offsets(shared: &Shared, request: &m::ListOffsetsRequest) -> m::ListOffs
     let topics = shared.world.topics.lock();
     let unheard = shared.unheard.lock();
     responses::list_offsets(request, |id, asked| {
-        if topics
-            .iter()
-            .any(|(name, topic)| topic.id == id && unheard.contains(name))
-        {
+        let mut hidden = unheard.iter().filter_map(|name| topics.get(name));
+        if hidden.any(|topic| topic.id == id) {
             return Err(Refused::new(ErrorCode::UnknownTopicId, "unknown topic id"));
         }
         let log = led_log(shared, &topics, id, asked.partition)?;

@@ -1,5 +1,6 @@
 //! Calls of the client whose outcome a test knows. Another outcome, or none in time, fails the test.
 
+use std::fmt::Debug;
 use std::ops::Range;
 
 use highwater_client::{
@@ -7,7 +8,15 @@ use highwater_client::{
     ReadRecord, Reader, ReaderBuilder, RecordSlices, SendError, Until,
 };
 
-use super::{FakeBroker, quick, record, soon};
+use super::{FakeBroker, quick, record, soon, text};
+
+pub async fn succeeds<T, E: Debug>(call: impl Future<Output = Result<T, E>>) -> T {
+    soon(call).await.unwrap()
+}
+
+pub async fn fails<T: Debug, E>(call: impl Future<Output = Result<T, E>>) -> E {
+    soon(call).await.unwrap_err()
+}
 
 /// A client of the broker that retries quickly.
 pub async fn connect(broker: &FakeBroker) -> Client {
@@ -28,7 +37,16 @@ pub async fn send_many<'r>(
     partition: Option<PartitionId>,
     records: impl IntoIterator<Item: Into<RecordSlices<'r>>>,
 ) -> BatchAck {
-    let pending = soon(producer.enqueue_many("t", partition, records)).await;
+    send_many_to(producer, "t", partition, records).await
+}
+
+pub async fn send_many_to<'r>(
+    producer: &Producer,
+    topic: &str,
+    partition: Option<PartitionId>,
+    records: impl IntoIterator<Item: Into<RecordSlices<'r>>>,
+) -> BatchAck {
+    let pending = soon(producer.enqueue_many(topic, partition, records)).await;
     soon(pending.unwrap()).await.unwrap()
 }
 
@@ -62,6 +80,22 @@ pub async fn next_record(reader: &mut Reader) -> ReadRecord {
 
 pub async fn next_offset(reader: &mut Reader) -> u64 {
     next_record(reader).await.offset.get()
+}
+
+/// All records up to the end of a reader.
+pub async fn read_rest(reader: &mut Reader) -> Vec<ReadRecord> {
+    let mut records = Vec::new();
+    while let Some(record) = soon(reader.next()).await.unwrap() {
+        records.push(record);
+    }
+    records
+}
+
+pub async fn sorted_values(builder: ReaderBuilder) -> Vec<String> {
+    let records = read_rest(&mut build_reader(builder).await).await;
+    let mut values: Vec<_> = records.iter().map(|r| text(r.value.as_deref())).collect();
+    values.sort_unstable();
+    values
 }
 
 /// The next batch of a consumer.

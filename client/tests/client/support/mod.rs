@@ -12,8 +12,8 @@ mod transactions;
 mod world;
 
 pub use calls::{
-    all_good, build_reader, connect, enqueue, next, next_offset, next_record, reader_to_end, send,
-    send_error, send_many,
+    all_good, build_reader, connect, enqueue, fails, next, next_offset, next_record, read_rest,
+    reader_to_end, send, send_error, send_many, send_many_to, sorted_values, succeeds,
 };
 pub use groups::GroupVerdict;
 pub use server::{FakeBroker, Held, Verdict};
@@ -21,11 +21,35 @@ pub use server::{FakeBroker, Held, Verdict};
 use std::time::Duration;
 
 use highwater_client::{
-    Backoff, Client, ClientBuilder, PartitionId, PartitionName, Producer, ProducerRecord,
+    Backoff, Client, ClientBuilder, Compression, PartitionId, PartitionName, Producer,
+    ProducerRecord,
 };
+
+/// Fails the test, and shows the value, unless it matches the pattern.
+macro_rules! assert_matches {
+    ($value:expr, $pattern:pat $(if $guard:expr)?) => {
+        match &$value {
+            $pattern $(if $guard)? => {}
+            other => panic!("{other:?} is not {}", stringify!($pattern $(if $guard)?)),
+        }
+    };
+}
+pub(crate) use assert_matches;
 
 /// No step in these tests takes longer unless it hangs.
 pub const DEADLINE: Duration = Duration::from_secs(60);
+
+pub const CODECS: [Compression; 4] = [
+    Compression::Gzip,
+    Compression::Snappy,
+    Compression::Lz4,
+    Compression::Zstd,
+];
+
+pub const QUICK_BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(2),
+    max: Duration::from_millis(20),
+};
 
 /// A client that retries quickly.
 pub fn quick(broker: &FakeBroker) -> ClientBuilder {
@@ -34,10 +58,7 @@ pub fn quick(broker: &FakeBroker) -> ClientBuilder {
         .client_name("test")
         .connect_timeout(Duration::from_secs(5))
         .request_timeout(Duration::from_secs(10))
-        .backoff(Backoff {
-            first: Duration::from_millis(2),
-            max: Duration::from_millis(20),
-        })
+        .backoff(QUICK_BACKOFF)
 }
 
 /// A broker that has the topic `t`, and a client of it.
@@ -66,6 +87,11 @@ pub fn numbers(count: u32) -> Vec<String> {
 /// A record for the topic `t`.
 pub fn record(value: impl std::fmt::Display) -> ProducerRecord {
     ProducerRecord::new("t", value.to_string())
+}
+
+/// The value of a record, which must be text.
+pub fn text(value: Option<&[u8]>) -> String {
+    String::from_utf8(value.unwrap_or_default().to_vec()).unwrap()
 }
 
 /// Fails the test if the future takes too long.

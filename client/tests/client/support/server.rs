@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use highwater_client::{ClusterId, ErrorCode, Offset, PartitionId, TopicId, TopicName};
+use highwater_client::{ClusterId, ErrorCode, Offset, PartitionId, TopicId};
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::codec::Decoder;
 use highwater_protocol::frame::FrameReader;
 use highwater_protocol::metadata_record::MetadataRecord;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -19,8 +19,10 @@ use tokio::task::JoinHandle;
 
 use super::answers::handle;
 use super::compacted::{as_control, with_first_records};
+use super::eventually;
 use super::groups::{GroupCall, GroupVerdict};
 use super::log::{Appended, Partition, Topic, records};
+use super::shard::topic_created;
 use super::transactions::write_markers;
 use super::world::World;
 
@@ -60,6 +62,7 @@ pub type Held = oneshot::Sender<()>;
 
 pub(super) type Script = Box<dyn FnMut(&ProduceCall) -> Verdict + Send>;
 
+#[derive(Default)]
 pub(super) struct Shared {
     pub(super) world: Arc<World>,
     pub(super) node: u32,
@@ -114,17 +117,8 @@ impl FakeBroker {
         let shared = Arc::new(Shared {
             world,
             node,
-            requests: Mutex::default(),
-            named: AtomicUsize::new(0),
-            connections: AtomicUsize::new(0),
-            address: Mutex::default(),
             apis: Mutex::new(ApiKey::ALL.to_vec()),
-            hang_up: watch::Sender::new(0),
-            corrupt_fetches: Mutex::new(false),
-            frozen: Mutex::new(false),
-            recovering: Mutex::new(false),
-            unheard: Mutex::default(),
-            stale_metadata: Mutex::default(),
+            ..Shared::default()
         });
         let mut broker = Self {
             shared,
@@ -159,16 +153,8 @@ impl FakeBroker {
     pub fn topic(&self, name: &str, partitions: usize) -> TopicId {
         self.delete_topic(name);
         let id = TopicId::random();
-        self.shared
-            .world
-            .tell_coordinators(&MetadataRecord::TopicCreated {
-                id,
-                name: TopicName::new(name).unwrap(),
-                partitions: u32::try_from(partitions).unwrap(),
-                replicas: 1,
-                isr_min: 1,
-                configs: Vec::new(),
-            });
+        let created = topic_created(id, name, u32::try_from(partitions).unwrap());
+        self.shared.world.tell_coordinators(&created);
         let partitions = (0..partitions).map(|_| Partition::led_by(1)).collect();
         let mut topics = self.shared.world.topics.lock();
         topics.insert(name.to_owned(), Topic { id, partitions });
@@ -181,9 +167,8 @@ impl FakeBroker {
         topic.partitions.push(Partition::led_by(1));
         let (id, total) = (topic.id, u32::try_from(topic.partitions.len()).unwrap());
         drop(topics);
-        self.shared
-            .world
-            .tell_coordinators(&MetadataRecord::PartitionsAdded { id, total });
+        let added = MetadataRecord::PartitionsAdded { id, total };
+        self.shared.world.tell_coordinators(&added);
     }
 
     pub fn delete_topic(&self, name: &str) {
@@ -217,27 +202,25 @@ impl FakeBroker {
 
     /// Deletes the records before an offset.
     pub fn trim(&self, name: &str, partition: u32, start: u64) {
-        let mut topics = self.shared.world.topics.lock();
-        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize].log;
-        log.start = Offset::new(start);
+        self.partition(name, partition).log.start = Offset::new(start);
     }
 
     /// Removes the records of a batch, except the first ones, as compaction does.
     pub fn compact(&self, name: &str, partition: u32, batch: usize, keep: usize) {
-        self.rewrite(name, partition, batch, |bytes| {
-            with_first_records(bytes, keep)
-        });
+        let bytes = &mut self.partition(name, partition).log.batches[batch].1;
+        *bytes = with_first_records(bytes, keep);
     }
 
     /// Turns a batch into a control batch.
     pub fn make_control(&self, name: &str, partition: u32, batch: usize) {
-        self.rewrite(name, partition, batch, as_control);
+        let bytes = &mut self.partition(name, partition).log.batches[batch].1;
+        *bytes = as_control(bytes);
     }
 
-    fn rewrite(&self, name: &str, partition: u32, batch: usize, to: impl Fn(&Bytes) -> Bytes) {
-        let mut topics = self.shared.world.topics.lock();
-        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize].log;
-        log.batches[batch].1 = to(&log.batches[batch].1);
+    fn partition(&self, name: &str, partition: u32) -> MappedMutexGuard<'_, Partition> {
+        MutexGuard::map(self.shared.world.topics.lock(), |topics| {
+            &mut topics.get_mut(name).unwrap().partitions[partition as usize]
+        })
     }
 
     /// Sets the script that decides about every partition of every produce request from now on.
@@ -266,7 +249,7 @@ impl FakeBroker {
 
     /// The records of a partition.
     pub fn records(&self, name: &str, partition: u32) -> Vec<Appended> {
-        records(&self.shared.world.topics.lock()[name].partitions[partition as usize].log)
+        records(&self.partition(name, partition).log)
     }
 
     /// Number of partitions in all produce requests so far.
@@ -276,12 +259,14 @@ impl FakeBroker {
 
     /// Number of requests of an API so far.
     pub fn requests(&self, api: ApiKey) -> usize {
-        self.shared
-            .requests
-            .lock()
-            .iter()
-            .filter(|seen| **seen == api)
-            .count()
+        let requests = self.shared.requests.lock();
+        requests.iter().filter(|seen| **seen == api).count()
+    }
+
+    /// Waits until there were more than `count` requests of an API.
+    pub async fn more_requests_than(&self, api: ApiKey, count: usize) {
+        let what = format!("more than {count} requests of {api:?}");
+        eventually(&what, || self.requests(api) > count).await;
     }
 
     /// Number of partitions in all fetches so far.
@@ -352,11 +337,10 @@ impl FakeBroker {
 
     /// Changes the leader of a partition. `None`: it has no leader.
     pub fn lead(&self, name: &str, partition: u32, leader: Option<u32>) {
-        let mut topics = self.shared.world.topics.lock();
-        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize];
-        log.leader = leader;
-        log.epoch += 1;
-        drop(topics);
+        let mut led = self.partition(name, partition);
+        led.leader = leader;
+        led.epoch += 1;
+        drop(led);
         self.shared.world.appended.notify_waiters();
     }
 
@@ -367,10 +351,7 @@ impl FakeBroker {
 
     /// Limits the high watermark of a partition for readers, as after a change of leader.
     pub fn limit_visible(&self, name: &str, partition: u32, end: Option<u64>) {
-        let mut topics = self.shared.world.topics.lock();
-        let log = &mut topics.get_mut(name).unwrap().partitions[partition as usize].log;
-        log.visible = end.map(Offset::new);
-        drop(topics);
+        self.partition(name, partition).log.visible = end.map(Offset::new);
         self.shared.world.appended.notify_waiters();
     }
 

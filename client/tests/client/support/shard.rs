@@ -5,8 +5,20 @@ use std::collections::BTreeMap;
 use highwater_coordination::cluster_image::ClusterImage;
 use highwater_coordination::moment::Moment;
 use highwater_coordination::shard::{At, Decision, Machine, ShardRecord, Ticket};
-use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp};
+use highwater_protocol::ids::{LeaderEpoch, ProducerId, Timestamp, TopicId, TopicName};
 use highwater_protocol::metadata_record::MetadataRecord;
+
+/// The creation of a topic with one replica.
+pub fn topic_created(id: TopicId, name: &str, partitions: u32) -> MetadataRecord {
+    MetadataRecord::TopicCreated {
+        id,
+        name: TopicName::new(name).unwrap(),
+        partitions,
+        replicas: 1,
+        isr_min: 1,
+        configs: Vec::new(),
+    }
+}
 
 /// A shard of groups or transactions.
 pub struct Shard<M: Machine> {

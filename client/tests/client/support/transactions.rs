@@ -73,11 +73,10 @@ pub(super) fn handle(
                 producer_id: next.producer_id,
                 producer_epoch: next.epoch,
             };
-            match api {
-                ApiKey::InitTransactions => {
-                    reply.send(outbox, &m::InitTransactionsResponse { identity });
-                }
-                _ => reply.send(outbox, &m::EndTransactionResponse { identity }),
+            if api == ApiKey::InitTransactions {
+                reply.send(outbox, &m::InitTransactionsResponse { identity });
+            } else {
+                reply.send(outbox, &m::EndTransactionResponse { identity });
             }
         }
         Answer::Refused(refusal) => reply.refuse(outbox, refusal.code, &refusal.message),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use highwater_client::{ClusterId, ErrorCode, PartitionId, TopicId, TopicName};
+use highwater_client::{ClusterId, ErrorCode, PartitionId, TopicId};
 use highwater_coordination::groups::Groups;
 use highwater_coordination::transactions::Transactions;
 use highwater_protocol::messages::CoordinatorKind;
@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::groups::GroupScript;
 use super::log::Topics;
 use super::server::Script;
-use super::shard::Shard;
+use super::shard::{Shard, topic_created};
 use super::transactions::OFFSETS;
 
 /// A batch from a lost connection that is appended later.
@@ -58,14 +58,7 @@ pub(super) struct World {
 impl Default for World {
     fn default() -> Self {
         let mut transactions = Shard::default();
-        transactions.change(&MetadataRecord::TopicCreated {
-            id: OFFSETS.0,
-            name: TopicName::new(CoordinatorKind::Group.topic()).unwrap(),
-            partitions: 1,
-            replicas: 1,
-            isr_min: 1,
-            configs: Vec::new(),
-        });
+        transactions.change(&topic_created(OFFSETS.0, CoordinatorKind::Group.topic(), 1));
         Self {
             cluster: Mutex::new(ClusterId::random()),
             topics: Mutex::default(),
@@ -114,11 +107,8 @@ impl World {
 
     /// Appends all batches that are due, in the order in which they were sent.
     pub(super) fn append_late(&self, number: usize) {
-        let mut late = self.late.lock();
-        let (due, rest) = late.drain(..).partition(|late| late.due <= number);
-        *late = rest;
-        drop(late);
-        let due: Vec<Late> = due;
+        let is_due = |late: &mut Late| late.due <= number;
+        let due: Vec<Late> = self.late.lock().extract_if(.., is_due).collect();
         let mut topics = self.topics.lock();
         for late in due {
             if let Some(topic) = topics.values_mut().find(|topic| topic.id == late.topic_id) {
