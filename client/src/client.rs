@@ -184,17 +184,16 @@ impl ClientBuilder {
                 return Err(ConnectError::NoSeeds);
             }
             for address in &self.seeds {
-                let port = address
-                    .rsplit_once(':')
-                    .filter(|(host, _)| !host.is_empty());
-                if port.is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
-                    return Err(ConnectError::InvalidAddress {
-                        address: address.clone(),
-                    });
+                let parts = address.rsplit_once(':');
+                if parts.is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err())
+                {
+                    let address = address.clone();
+                    return Err(ConnectError::InvalidAddress { address });
                 }
             }
             let seeds = self.seeds.into_iter().map(Arc::from).collect();
             let core = Arc::new_cyclic(|core| {
+                let tls = self.config.tls;
                 let dialer = Dialer {
                     name: self.client_name.into(),
                     node_id: None,
@@ -205,10 +204,7 @@ impl ClientBuilder {
                     silence_max: SILENCE_MAX.min(self.request_timeout),
                     on_silence: Some(successor::search(Weak::clone(core))),
                     spins: self.spins,
-                    tls: self
-                        .config
-                        .tls
-                        .map(|tls| Arc::new(move || tls.config()) as _),
+                    tls: tls.map(|tls| Arc::new(move || tls.config()) as _),
                 };
                 ClientCore {
                     brokers: Brokers::new(seeds, dialer, self.backoff),
@@ -342,10 +338,9 @@ impl ClientCore {
                 if !self.brokers.has_live() {
                     break;
                 }
-                let seen = self.metadata.topic(name.as_str()).map(|t| t.generation);
                 tokio::select! {
                     result = &mut connecting => return result.map(|_| ()),
-                    _ = self.refresh(name, seen) => told(),
+                    _ = self.refresh_cached(name) => told(),
                 }
             }
         }
@@ -357,9 +352,8 @@ impl ClientCore {
         &self,
         request: &R,
     ) -> Result<R::Response, RequestError> {
-        self.ask_until(request, |_| false, Vec::new())
-            .await
-            .map(|(_, answer)| answer)
+        let (_, answer) = self.ask_until(request, |_| false, Vec::new()).await?;
+        Ok(answer)
     }
 
     /// Like [`Self::ask_any`], but also retries temporary refusals inside the response. Brokers in
@@ -402,6 +396,15 @@ impl ClientCore {
             Some(topic) => Ok(topic),
             None => self.refresh(name, None).await,
         }
+    }
+
+    /// Metadata of a topic that is newer than what the cache has now.
+    pub(crate) fn refresh_cached<'a>(
+        &'a self,
+        name: &'a TopicName,
+    ) -> BoxFuture<'a, Result<Arc<Topic>, LookupError>> {
+        let cached = self.metadata.topic(name.as_str());
+        self.refresh(name, cached.map(|topic| topic.generation))
     }
 
     /// Requests the topic's metadata again, unless another task has done so since generation

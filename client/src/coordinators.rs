@@ -173,10 +173,7 @@ impl ClientCore {
         if known.is_some() {
             self.brokers.note_answer(asked, is_news);
         }
-        Ok(self
-            .coordinators
-            .get(subject)
-            .map_or(node, |known| known.node))
+        Ok(self.coordinators.node(subject).unwrap_or(node))
     }
 
     fn take_over_coordinator(

@@ -127,10 +127,8 @@ impl Admin {
         moves: Vec<ReplicaMove>,
     ) -> Result<Vec<PartitionOutcome>, AdminError> {
         let request = m::MoveReplicasRequest { moves };
-        let answer = self
-            .ask(&request, |a| a.results.first().map(|result| result.error))
-            .await?;
-        Ok(answer.results.into_iter().map(Into::into).collect())
+        let answer = self.ask(&request, |a| a.results.first().map(|result| result.error));
+        Ok(answer.await?.results.into_iter().map(Into::into).collect())
     }
 
     /// Elects leaders of some partitions, in their order, or of all: then the outcomes are of those
@@ -156,10 +154,8 @@ impl Admin {
             node_id,
             partitions: partitions.map(<[_]>::to_vec),
         };
-        let answer = self
-            .ask(&request, |a| a.results.first().map(|result| result.error))
-            .await?;
-        Ok(answer.results.into_iter().map(Into::into).collect())
+        let answer = self.ask(&request, |a| a.results.first().map(|result| result.error));
+        Ok(answer.await?.results.into_iter().map(Into::into).collect())
     }
 
     /// The moves that would give every node its share.

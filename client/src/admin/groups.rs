@@ -90,11 +90,8 @@ impl Admin {
             };
             let refused =
                 |answer: &m::DescribeGroupsResponse| error_of(answer.groups.first()?.error);
-            let answer = self
-                .core
-                .ask_coordinator(&subject, request, refused)
-                .await?;
-            let group = only(answer.groups, name)?;
+            let answer = self.core.ask_coordinator(&subject, request, refused);
+            let group = only(answer.await?.groups, name)?;
             check(name, group.error, group.message.clone())?;
 
             let owned = group.members.iter();
@@ -160,10 +157,7 @@ impl Admin {
         at: &PartitionName,
     ) -> Result<Option<Offset>, AdminError> {
         let key = (self.describe_topic(&at.topic).await?.topic_id, at.partition);
-        let found = self
-            .core
-            .committed_offsets(&Coordinated::group(name), Some(&[key]), Unstable::Await)
-            .await?;
+        let found = self.committed(name, Some(&[key]), Unstable::Await).await?;
         let mut partitions = found.topics.into_iter().flat_map(|topic| topic.partitions);
         Ok(partitions.find_map(|partition| Some(partition.committed?.offset)))
     }
@@ -179,11 +173,7 @@ impl Admin {
         &self,
         name: &str,
     ) -> Result<BTreeMap<PartitionName, m::CommittedOffset>, AdminError> {
-        let subject = Coordinated::group(name);
-        let found = self
-            .core
-            .committed_offsets(&subject, None, Unstable::Ignore)
-            .await?;
+        let found = self.committed(name, None, Unstable::Ignore).await?;
         let names = self.names(found.topics.iter().map(|topic| topic.topic_id).collect());
         let names = names.await?;
         let mut committed = BTreeMap::new();
@@ -212,11 +202,7 @@ impl Admin {
         &self,
         name: &str,
     ) -> Result<Vec<PartitionName>, AdminError> {
-        let subject = Coordinated::group(name);
-        let found = self
-            .core
-            .committed_offsets(&subject, None, Unstable::LeaveOut)
-            .await?;
+        let found = self.committed(name, None, Unstable::LeaveOut).await?;
         let mut pending = Vec::new();
         for topic in found.topics {
             let partitions = topic.partitions.iter();
@@ -229,6 +215,17 @@ impl Admin {
             Some(PartitionName::new(names.get(&id)?.as_str(), partition))
         });
         Ok(pending.collect())
+    }
+
+    async fn committed(
+        &self,
+        name: &str,
+        partitions: Option<&[Key]>,
+        unstable: Unstable,
+    ) -> Result<m::OffsetFetchGroupResult, AdminError> {
+        let group = Coordinated::group(name);
+        let found = self.core.committed_offsets(&group, partitions, unstable);
+        Ok(found.await?)
     }
 
     /// Asks the leaders for the ends of partitions of one topic, and for the age of the first records that wait.
@@ -336,11 +333,8 @@ impl Admin {
             let subject = Coordinated::group(name);
             let refused =
                 |answer: &m::OffsetCommitResponse| first_error(&answer.topics).map(|e| e.1);
-            let answer = self
-                .core
-                .ask_coordinator(&subject, request, refused)
-                .await?;
-            self.check_partitions(answer.topics).await
+            let answer = self.core.ask_coordinator(&subject, request, refused);
+            self.check_partitions(answer.await?.topics).await
         })
     }
 
@@ -357,11 +351,8 @@ impl Admin {
             groups: vec![name.to_owned()],
         };
         let refused = |answer: &m::DeleteGroupsResponse| error_of(answer.groups.first()?.error);
-        let answer = self
-            .core
-            .ask_coordinator(&subject, request, refused)
-            .await?;
-        let result = only(answer.groups, name)?;
+        let answer = self.core.ask_coordinator(&subject, request, refused);
+        let result = only(answer.await?.groups, name)?;
         check(name, result.error, result.message)
     }
 
@@ -393,11 +384,8 @@ impl Admin {
         };
         let subject = Coordinated::group(name);
         let refused = |answer: &m::OffsetDeleteResponse| first_error(&answer.topics).map(|e| e.1);
-        let answer = self
-            .core
-            .ask_coordinator(&subject, request, refused)
-            .await?;
-        self.check_partitions(answer.topics).await
+        let answer = self.core.ask_coordinator(&subject, request, refused);
+        self.check_partitions(answer.await?.topics).await
     }
 
     /// The error of the first partition that was refused.

@@ -88,11 +88,8 @@ fn lookup_failed(name: &TopicName, error: LookupError) -> AdminError {
     match error {
         LookupError::Unknown => {
             let message = format!("topic {name} does not exist");
-            AdminError::refused(
-                name.as_str(),
-                ErrorCode::UnknownTopicOrPartition,
-                Some(message),
-            )
+            let code = ErrorCode::UnknownTopicOrPartition;
+            AdminError::refused(name.as_str(), code, Some(message))
         }
         LookupError::Request(error) => error.into(),
     }
@@ -110,11 +107,8 @@ fn no_partition(topic: &Topic, partition: PartitionId) -> AdminError {
 
 fn no_leader(topic: &Topic, partition: PartitionId) -> AdminError {
     let subject = format!("{}/{partition}", topic.name);
-    AdminError::refused(
-        &subject,
-        ErrorCode::NotLeader,
-        Some("it has no leader now".to_owned()),
-    )
+    let message = "it has no leader now".to_owned();
+    AdminError::refused(&subject, ErrorCode::NotLeader, Some(message))
 }
 
 /// The broker that leads a partition.
@@ -166,14 +160,17 @@ impl ClientCore {
         wanted: &[(PartitionId, OffsetSpec)],
         found: &mut BTreeMap<usize, PartitionOffset>,
     ) -> Result<(), AdminError> {
-        let open = wanted.iter().copied().enumerate();
-        let open = open.filter(|(place, _)| !found.contains_key(place));
-        for (node, places) in by_leader(topic, open.collect())? {
+        let mut by_leader = BTreeMap::<NodeId, Vec<usize>>::new();
+        for (place, (partition, _)) in wanted.iter().enumerate() {
+            if !found.contains_key(&place) {
+                let node = leader(topic, *partition)?;
+                by_leader.entry(node).or_default().push(place);
+            }
+        }
+        for (node, places) in by_leader {
             let asked = places.iter().map(|place| wanted[*place]).collect();
             let offsets = self.list_offsets_of(topic, node, asked).await?;
-            for (place, offset) in places.into_iter().zip(offsets) {
-                found.insert(place, offset);
-            }
+            found.extend(places.into_iter().zip(offsets));
         }
         Ok(())
     }
@@ -247,12 +244,8 @@ impl ClientCore {
         };
         let answer = self.ask(node, &request).await?;
         let subject = format!("{}/{partition}", topic.name);
-        let results = answer
-            .topics
-            .into_iter()
-            .flat_map(|topic| topic.partitions)
-            .collect();
-        let result = super::only(results, &subject)?;
+        let results = answer.topics.into_iter().flat_map(|topic| topic.partitions);
+        let result = super::only(results.collect(), &subject)?;
         super::check(&subject, result.error, result.message)?;
         let log_start = result.log_start.ok_or(AdminError::Incomplete { subject })?;
         Ok(TrimmedPartition {
@@ -330,10 +323,8 @@ impl ClientCore {
         }
         if fresh_helps {
             let seen = Some(attempts.topic.generation);
-            attempts.topic = self
-                .refresh(name, seen)
-                .await
-                .map_err(|e| lookup_failed(name, e))?;
+            let topic = self.refresh(name, seen).await;
+            attempts.topic = topic.map_err(|e| lookup_failed(name, e))?;
         }
         Ok(())
     }
@@ -344,19 +335,6 @@ pub(super) struct Attempts {
     pub(super) topic: Arc<Topic>,
     deadline: Instant,
     failures: u32,
-}
-
-/// The look-ups, numbered, for the leader of each partition.
-fn by_leader(
-    topic: &Topic,
-    wanted: Vec<(usize, (PartitionId, OffsetSpec))>,
-) -> Result<BTreeMap<NodeId, Vec<usize>>, AdminError> {
-    let mut leaders = BTreeMap::<NodeId, Vec<usize>>::new();
-    for (place, (partition, _)) in wanted {
-        let node = leader(topic, partition)?;
-        leaders.entry(node).or_default().push(place);
-    }
-    Ok(leaders)
 }
 
 impl AdminError {
@@ -372,13 +350,10 @@ impl AdminError {
                 code,
                 message: format!("{subject}: {message}"),
             },
-            Self::Incomplete { .. } => {
-                let message = self.to_string();
-                RequestError::Refused {
-                    code: ErrorCode::Internal,
-                    message,
-                }
-            }
+            Self::Incomplete { .. } => RequestError::Refused {
+                code: ErrorCode::Internal,
+                message: self.to_string(),
+            },
         }
     }
 }

@@ -160,11 +160,8 @@ impl Admin {
     /// Dropping the future only discards the response.
     pub async fn list_topics(&self) -> Result<Vec<TopicDescription>, AdminError> {
         let answer = self.core.look_up_topics(None).await?;
-        Ok(answer
-            .topics
-            .into_iter()
-            .filter_map(TopicDescription::new)
-            .collect())
+        let topics = answer.topics.into_iter();
+        Ok(topics.filter_map(TopicDescription::new).collect())
     }
 
     /// All topics, sorted by name, with the internal ones, in which the cluster keeps the state of consumer groups and

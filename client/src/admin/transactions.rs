@@ -278,12 +278,8 @@ impl Admin {
             check(&topic.name, topic.error, None)?;
             if let Some(id) = topic.topic_id {
                 names.insert(id, topic.name);
-                partitions.extend(
-                    topic
-                        .partitions
-                        .iter()
-                        .map(|at| ((id, at.partition), at.leader)),
-                );
+                let of_topic = topic.partitions.iter();
+                partitions.extend(of_topic.map(|at| ((id, at.partition), at.leader)));
             }
         }
         let mut open = OpenInPartitions::default();

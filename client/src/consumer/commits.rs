@@ -113,10 +113,8 @@ impl Group {
     pub(super) fn uncommitted(&self) -> usize {
         let member = self.member.lock();
         let marks = self.commits.marks.lock();
-        let owned = marks
-            .iter()
-            .filter(|(key, mark)| member.owns(**key, mark.tenure));
-        owned.count()
+        let is_owned = |(key, mark): &(&Key, &Mark)| member.owns(**key, mark.tenure);
+        marks.iter().filter(is_owned).count()
     }
 
     /// Whether a commit came too late for this ownership of a partition.
@@ -136,15 +134,12 @@ impl Group {
 
     /// The marks of partitions that are still owned, with the epoch in which they are. The others are dropped.
     fn take_stock(&self) -> (GroupEpoch, Marks) {
-        let (epoch, (owned, lost)) = {
-            let member = self.member.lock();
-            let marks = self.commits.marks.lock().clone();
-            let is_owned = |(key, mark): &(Key, Mark)| member.owns(*key, mark.tenure);
-            (
-                member.epoch(),
-                marks.into_iter().partition::<Marks, _>(is_owned),
-            )
-        };
+        let member = self.member.lock();
+        let epoch = member.epoch();
+        let marks = self.commits.marks.lock().clone();
+        let is_owned = |(key, mark): &(Key, Mark)| member.owns(*key, mark.tenure);
+        let (owned, lost): (Marks, Marks) = marks.into_iter().partition(is_owned);
+        drop(member);
         for (key, mark) in &lost {
             self.lose(*key, mark);
         }
@@ -154,12 +149,10 @@ impl Group {
     /// Commits all marks, except those of partitions that belong to others by now: see [`Self::was_too_late`].
     pub(super) fn commit(self: &Arc<Self>) -> Committing {
         let group = Arc::clone(self);
+        let commit = async move { group.commit_marks().await };
         Committing {
             group: self.id(),
-            task: self
-                .client
-                .runtime
-                .spawn(async move { group.commit_marks().await }),
+            task: self.client.runtime.spawn(commit),
         }
     }
 
@@ -264,30 +257,25 @@ impl Group {
                 number: member.next_commit(),
             }
         };
-        let mut topics: Vec<OffsetCommitTopic> = Vec::new();
-        for ((topic_id, partition), mark) in marks {
-            if topics
-                .last()
-                .is_none_or(|topic| topic.topic_id != *topic_id)
-            {
-                topics.push(OffsetCommitTopic {
-                    topic_id: *topic_id,
-                    partitions: Vec::new(),
-                });
-            }
-            let of_topic = topics.last_mut().expect("just added");
-            of_topic.partitions.push(OffsetCommitPartition {
-                partition: *partition,
+        let marks: Vec<_> = marks.iter().collect();
+        let topics = marks.chunk_by(|(a, _), (b, _)| a.0 == b.0).map(|of_topic| {
+            let ((topic_id, _), _) = of_topic[0];
+            let partitions = of_topic.iter().map(|(key, mark)| OffsetCommitPartition {
+                partition: key.1,
                 offset: mark.offset,
                 leader_epoch: mark.leader_epoch,
                 metadata: None,
             });
-        }
+            OffsetCommitTopic {
+                topic_id: *topic_id,
+                partitions: partitions.collect(),
+            }
+        });
         OffsetCommitRequest {
             group_id: self.subject.id().to_string(),
             member: Some(member),
             transaction: transaction.cloned(),
-            topics,
+            topics: topics.collect(),
         }
     }
 

@@ -219,11 +219,7 @@ impl Member {
         self.has_failed = false;
         match self.phase {
             Phase::Joining | Phase::Joined => {}
-            Phase::Leaving if !self.has_sent_leave => return Next::Heartbeat(Duration::ZERO),
-            Phase::Leaving | Phase::Over => {
-                self.phase = Phase::Over;
-                return Next::Heartbeat(Duration::ZERO);
-            }
+            Phase::Leaving | Phase::Over => return self.on_answer_while_leaving(),
         }
         let sent_at = self.sent_at.unwrap_or(now);
         let asked_since = self.asked_since.take().unwrap_or(sent_at);
@@ -246,6 +242,14 @@ impl Member {
         } else {
             (sent_at + interval).saturating_duration_since(now)
         })
+    }
+
+    /// Only the answer to the leave itself ends the membership.
+    fn on_answer_while_leaving(&mut self) -> Next {
+        if self.has_sent_leave {
+            self.phase = Phase::Over;
+        }
+        Next::Heartbeat(Duration::ZERO)
     }
 
     fn assign(&mut self, assigned: &BTreeSet<Key>, asked_since: Instant) {
@@ -290,11 +294,7 @@ impl Member {
                     Next::Heartbeat(Duration::ZERO)
                 }
                 Phase::Joining => Next::Retry,
-                Phase::Leaving if !self.has_sent_leave => Next::Heartbeat(Duration::ZERO),
-                Phase::Leaving | Phase::Over => {
-                    self.phase = Phase::Over;
-                    Next::Heartbeat(Duration::ZERO)
-                }
+                Phase::Leaving | Phase::Over => self.on_answer_while_leaving(),
             },
             // After a crash, the session of the earlier process has to end first.
             _ if self.has_tried_to_leave(now) => {
@@ -340,10 +340,8 @@ impl Member {
 
     /// When the member loses its partitions, unless something happens before.
     pub(super) fn expires_at(&self) -> Option<Instant> {
-        match (self.session_until, self.revoked_until) {
-            (Some(session), Some(revoked)) => Some(session.min(revoked)),
-            (session, revoked) => session.or(revoked),
-        }
+        let limits = [self.session_until, self.revoked_until];
+        limits.into_iter().flatten().min()
     }
 
     /// Gives up everything if the session is over, or if revoked partitions were kept for too long. Returns whether it
@@ -389,11 +387,7 @@ impl Member {
     pub(super) fn release(&mut self, partitions: &[Key]) -> bool {
         let before = self.owned.len();
         for key in partitions {
-            if self
-                .owned
-                .get(key)
-                .is_some_and(|o| o.stage == Stage::Ending)
-            {
+            if self.owned.get(key).map(|owned| owned.stage) == Some(Stage::Ending) {
                 self.owned.remove(key);
             }
         }

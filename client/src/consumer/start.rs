@@ -17,7 +17,7 @@ use super::member::by_topic;
 use crate::client::ClientCore;
 use crate::coordinators::Coordinated;
 use crate::error::{ConsumeError, ReadError, RequestError};
-use crate::metadata::LookupError;
+use crate::metadata::{LookupError, Topic};
 use crate::reader::{Assigned, Bounds, Key, Start, Until, lookup_failed};
 
 /// Where to start in partitions without a committed offset; `None` is an error.
@@ -113,23 +113,20 @@ impl Group {
             }
             let keys: Vec<Key> = waiting.iter().map(|(key, _)| *key).collect();
             let mut problems = BTreeMap::new();
-            match self.find_starts(&keys, chosen, Unstable::LeaveOut).await {
-                Ok(found) => {
-                    for (key, start) in found {
-                        match start {
-                            Ok(assigned) => {
-                                let mut waiting = waiting.iter();
-                                if let Some((_, tenure)) = waiting.find(|(of, _)| *of == key) {
-                                    self.read(assigned, *tenure);
-                                }
-                            }
-                            Err(error) => {
-                                problems.insert(key, error);
-                            }
+            let found = self.find_starts(&keys, chosen, Unstable::LeaveOut).await;
+            let fail_all =
+                |error: ConsumeError| keys.iter().map(|key| (*key, Err(error.clone()))).collect();
+            for (key, start) in found.unwrap_or_else(fail_all) {
+                match start {
+                    Ok(assigned) => {
+                        if let Some((_, tenure)) = waiting.iter().find(|(of, _)| *of == key) {
+                            self.read(assigned, *tenure);
                         }
                     }
+                    Err(error) => {
+                        problems.insert(key, error);
+                    }
                 }
-                Err(error) => problems.extend(keys.iter().map(|key| (*key, error.clone()))),
             }
             let is_retried = |error: &ConsumeError| error.is_retriable() || is_deleted(error);
             waiting.retain(|(key, _)| problems.get(key).is_some_and(is_retried));
@@ -192,12 +189,9 @@ impl Group {
         let open = partitions.iter().filter(|key| !chosen.contains_key(key));
         let open: Vec<Key> = open.copied().collect();
         if !open.is_empty() {
-            let committed = self
-                .client
-                .committed_offsets(&self.subject, Some(&open), unstable);
-            let committed = committed
-                .await
-                .map_err(|error| self.coordinator_failed(error))?;
+            let (client, group) = (&self.client, &self.subject);
+            let committed = client.committed_offsets(group, Some(&open), unstable).await;
+            let committed = committed.map_err(|error| self.coordinator_failed(error))?;
             for topic in committed.topics {
                 for partition in topic.partitions {
                     let key = (topic.topic_id, partition.partition);
@@ -276,11 +270,7 @@ impl Group {
     }
 
     /// The topic with this id, which may have been created again since.
-    async fn topic(
-        &self,
-        id: TopicId,
-        name: &TopicName,
-    ) -> Result<Arc<crate::metadata::Topic>, ReadError> {
+    async fn topic(&self, id: TopicId, name: &TopicName) -> Result<Arc<Topic>, ReadError> {
         let failed = |error| lookup_failed(name, error, true);
         let topic = self.client.topic(name).await.map_err(failed)?;
         if topic.id == id {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicName};
 use parking_lot::Mutex;
@@ -138,6 +138,10 @@ struct Wait {
 }
 
 impl Wait {
+    fn new(state: Arc<BatchState>) -> Self {
+        Self { state, slot: None }
+    }
+
     fn poll(&mut self, cx: &Context<'_>) -> Poll<&Outcome> {
         let polled = self.state.poll(&mut self.slot, cx);
         if polled.is_ready() {
@@ -155,7 +159,7 @@ impl Drop for Wait {
 
 /// Waits until the outcome of a batch is known.
 pub(super) async fn resolved(state: Arc<BatchState>) {
-    let mut wait = Wait { state, slot: None };
+    let mut wait = Wait::new(state);
     std::future::poll_fn(|cx| wait.poll(cx).map(|_| ())).await;
 }
 
@@ -175,7 +179,7 @@ pub struct PendingAck {
 impl PendingAck {
     pub(super) fn new(state: Arc<BatchState>, index: u32, timestamp: Timestamp) -> Self {
         Self {
-            wait: Wait { state, slot: None },
+            wait: Wait::new(state),
             index,
             timestamp,
         }
@@ -188,11 +192,7 @@ impl Future for PendingAck {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         let (index, timestamp) = (this.index, this.timestamp);
-        let base = match this.wait.poll(cx) {
-            Poll::Pending => return Poll::Pending,
-            Poll::Ready(Err(error)) => return Poll::Ready(Err(error.clone())),
-            Poll::Ready(Ok(base)) => *base,
-        };
+        let base = ready!(this.wait.poll(cx)).clone()?;
         Poll::Ready(Ok(Ack {
             topic: this.wait.state.topic.clone(),
             partition: this.wait.state.partition,
@@ -226,11 +226,12 @@ impl BatchAck {
     /// Total number of records.
     #[must_use]
     pub fn records(&self) -> u64 {
-        self.ranges
-            .iter()
-            .map(|range| u64::from(range.records))
-            .sum()
+        records_in(&self.ranges)
     }
+}
+
+fn records_in(ranges: &[AckRange]) -> u64 {
+    ranges.iter().map(|range| u64::from(range.records)).sum()
 }
 
 /// The outcomes of many records.
@@ -270,10 +271,7 @@ pub struct PendingBatch {
 
 impl PendingBatch {
     pub(super) fn new(topic: TopicName, segments: Vec<Segment>) -> Self {
-        let records = segments
-            .iter()
-            .map(|segment| u64::from(segment.records))
-            .sum();
+        let records = segments.iter().map(|s| u64::from(s.records)).sum();
         let ranges = Vec::with_capacity(segments.len());
         Self {
             topic,
@@ -296,23 +294,11 @@ impl PendingBatch {
     /// Dropping the future does not affect the delivery of the records.
     pub async fn settle(self) -> Settled {
         let mut settled = Settled {
-            acknowledged: self
-                .ranges
-                .iter()
-                .map(|range| u64::from(range.records))
-                .sum(),
+            acknowledged: records_in(&self.ranges),
             ..Settled::default()
         };
         let begun = self.waiting.map(|(wait, _, records)| (wait, records));
-        let rest = self.segments.map(|segment| {
-            (
-                Wait {
-                    state: segment.state,
-                    slot: None,
-                },
-                segment.records,
-            )
-        });
+        let rest = self.segments.map(|s| (Wait::new(s.state), s.records));
         for (mut wait, records) in begun.into_iter().chain(rest) {
             let error = std::future::poll_fn(|cx| {
                 wait.poll(cx).map(|outcome| outcome.as_ref().err().cloned())
@@ -339,21 +325,14 @@ impl Future for PendingBatch {
                 let Some(segment) = this.segments.next() else {
                     break;
                 };
-                let wait = Wait {
-                    state: segment.state,
-                    slot: None,
-                };
+                let wait = Wait::new(segment.state);
                 this.waiting = Some((wait, segment.first_index, segment.records));
             }
             let Some((wait, first_index, records)) = &mut this.waiting else {
                 break;
             };
             let partition = wait.state.partition;
-            let base = match wait.poll(cx) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(error.clone())),
-                Poll::Ready(Ok(base)) => *base,
-            };
+            let base = ready!(wait.poll(cx)).clone()?;
             let first_offset = base.and_then(|base| base.checked_add((*first_index).into()));
             this.ranges.push(AckRange {
                 partition,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_protocol::ids::{NodeId, TopicName};
 use highwater_protocol::messages::Acks;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::ack::PendingAck;
 use super::batch::Builders;
@@ -16,7 +16,7 @@ use super::builder::ProducerBuilder;
 use super::dispatch::Lane;
 use super::identity::{self, IdentityCell};
 use super::partitioner::Partitioner;
-use super::queue::{Finished, QueueOptions, Readiness};
+use super::queue::{Finished, PartitionQueue, QueueOptions, Readiness};
 use super::record::RecordSlices;
 use super::sequences::Numbering;
 use super::topic::{Partition, ProducerTopic};
@@ -94,10 +94,7 @@ impl ProducerCore {
             backoff: builder.backoff,
         };
         let level = builder.compression_level;
-        let kept = builder
-            .max_in_flight
-            .saturating_add(BULK_BATCHES_AHEAD + 1)
-            .min(64);
+        let kept = builder.max_in_flight.saturating_add(BULK_BATCHES_AHEAD + 1);
         Self {
             request_timeout: builder.client.request_timeout,
             client: builder.client,
@@ -106,7 +103,7 @@ impl ProducerCore {
             max_in_flight: builder.max_in_flight,
             options,
             partitioner: builder.partitioner,
-            builders: Builders::new(builder.compression, level, batch_bytes, kept),
+            builders: Builders::new(builder.compression, level, batch_bytes, kept.min(64)),
             topics: RwLock::default(),
             lanes: Mutex::default(),
             upkeep: Upkeep::default(),
@@ -131,6 +128,11 @@ impl ProducerCore {
         self.hurry.load(Ordering::Acquire) > 0
     }
 
+    #[inline]
+    pub(super) fn readiness(&self, queue: &PartitionQueue) -> Readiness {
+        queue.readiness(&self.options, self.hurries())
+    }
+
     pub(super) fn known_topic(&self, name: &str) -> Option<Arc<ProducerTopic>> {
         self.topics.read().get(name).cloned()
     }
@@ -148,11 +150,8 @@ impl ProducerCore {
             // In parallel to the look-up of the topic, because the first batch needs the id.
             identity::ask(self);
         }
-        let found = self
-            .client
-            .topic(&name)
-            .await
-            .map_err(|error| lookup_failed(&name, error))?;
+        let found = self.client.topic(&name).await;
+        let found = found.map_err(|error| lookup_failed(&name, error))?;
         Ok(self.adopt(&name, found.partition_count()))
     }
 
@@ -167,16 +166,8 @@ impl ProducerCore {
 
     /// The topic, if the partition has been added to it in the meantime.
     pub(super) async fn look_again(&self, topic: &ProducerTopic) -> Result<(), SendError> {
-        let seen = self
-            .client
-            .metadata
-            .topic(topic.name.as_str())
-            .map(|topic| topic.generation);
-        let found = self
-            .client
-            .refresh(&topic.name, seen)
-            .await
-            .map_err(|error| lookup_failed(&topic.name, error))?;
+        let found = self.client.refresh_cached(&topic.name).await;
+        let found = found.map_err(|error| lookup_failed(&topic.name, error))?;
         topic.set_count(found.partition_count());
         Ok(())
     }
@@ -214,13 +205,8 @@ impl ProducerCore {
 
     fn try_take_buffer(&self, bytes: usize) -> bool {
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        match self.buffer.try_acquire_many(permits) {
-            Ok(room) => {
-                room.forget();
-                true
-            }
-            Err(_) => false,
-        }
+        let room = self.buffer.try_acquire_many(permits);
+        room.map(SemaphorePermit::forget).is_ok()
     }
 
     /// Waits for buffer space. The caller owns it until a record is enqueued with it.
@@ -248,11 +234,8 @@ impl ProducerCore {
             return Ok(());
         }
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let room = self
-            .buffer
-            .acquire_many(permits)
-            .await
-            .map_err(|_| SendError::Closed)?;
+        let room = self.buffer.acquire_many(permits).await;
+        let room = room.map_err(|_| SendError::Closed)?;
         self.check_open()?;
         room.forget();
         Ok(())
@@ -290,11 +273,7 @@ impl ProducerCore {
             let placed = queue.push(record, timestamp, charge, &self.options, &self.builders);
             let state = queue.open_state().expect("a push leaves a batch open");
             let ack = PendingAck::new(Arc::clone(state), placed.index, timestamp);
-            (
-                ack,
-                placed.closed_one,
-                queue.readiness(&self.options, self.hurries()),
-            )
+            (ack, placed.closed_one, self.readiness(&queue))
         };
         if closed_one {
             topic.move_on(partition.id);

@@ -60,7 +60,19 @@ struct Carried {
     number: u64,
 }
 
+impl Carried {
+    fn refused(&self, code: ErrorCode, message: Option<&str>) -> SendError {
+        SendError::Refused {
+            topic: self.partition.topic.clone(),
+            partition: self.partition.id,
+            code,
+            message: message.unwrap_or(code.name()).to_owned(),
+        }
+    }
+}
+
 /// A request that is being built.
+#[derive(Default)]
 struct Load {
     topics: Vec<ProduceTopic>,
     carried: Vec<Carried>,
@@ -71,12 +83,8 @@ struct Load {
 impl ProducerCore {
     fn lane(&self, node: NodeId) -> Arc<Lane> {
         let mut lanes = self.lanes.lock();
-        let new = || {
-            Arc::new(Lane {
-                node,
-                state: Mutex::default(),
-            })
-        };
+        let state = Mutex::default();
+        let new = || Arc::new(Lane { node, state });
         Arc::clone(lanes.entry(node).or_insert_with(new))
     }
 
@@ -90,9 +98,7 @@ impl ProducerCore {
     /// Queues the partition; `None` if it is already queued or has no leader.
     fn line_up(&self, partition: &Arc<Partition>) -> Option<Arc<Lane>> {
         let topic = self.client.metadata.topic(partition.topic.as_str());
-        let leader = topic
-            .and_then(|topic| topic.leader(partition.id))
-            .and_then(|l| l.node);
+        let leader = topic.and_then(|topic| topic.leader(partition.id)?.node);
         let Some(node) = leader else {
             self.upkeep.trouble(partition);
             return None;
@@ -161,12 +167,7 @@ impl ProducerCore {
 
     /// Takes one batch from each waiting partition until the request is large enough.
     fn load(self: &Arc<Self>, lane: &Lane, connection: &Connection) -> Load {
-        let mut load = Load {
-            topics: Vec::new(),
-            carried: Vec::new(),
-            bytes: 0,
-            deadline: None,
-        };
+        let mut load = Load::default();
         let mut again = Vec::new();
         let mut aboard = HashSet::new();
         while load.bytes < REQUEST_BYTES_TARGET {
@@ -205,7 +206,7 @@ impl ProducerCore {
                 let mut given_up = queue.expire(Instant::now(), &self.options);
                 given_up.extend(queue.follow(topic_id));
                 let sent = queue.take(connection.id(), topic_id, &self.options, self.hurries());
-                let readiness = queue.readiness(&self.options, self.hurries());
+                let readiness = self.readiness(&queue);
                 // Only further batches follow this one. If the next batch could not be taken, it
                 // waits for a response.
                 queue.scheduled = sent.is_some() && readiness == Readiness::Now;
@@ -227,20 +228,14 @@ impl ProducerCore {
             let Some(sent) = sent else { continue };
             self.move_on(&partition);
             load.bytes += sent.bytes.len();
-            load.deadline = Some(
-                load.deadline
-                    .map_or(sent.deadline, |d| d.min(sent.deadline)),
-            );
+            let earliest = load.deadline.unwrap_or(sent.deadline);
+            load.deadline = Some(earliest.min(sent.deadline));
             let entry = ProducePartition {
                 partition: partition.id,
                 leader_epoch: Some(leader.epoch),
                 records: sent.bytes,
             };
-            match load
-                .topics
-                .iter_mut()
-                .find(|topic| topic.topic_id == topic_id)
-            {
+            match load.topics.iter_mut().find(|t| t.topic_id == topic_id) {
                 Some(topic) => topic.partitions.push(entry),
                 None => load.topics.push(ProduceTopic {
                     topic_id,
@@ -270,12 +265,9 @@ impl ProducerCore {
     }
 
     fn submit(self: &Arc<Self>, lane: &Arc<Lane>, connection: &Connection, load: Load) {
-        let left = load
-            .deadline
-            .map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        let timeout = left
-            .unwrap_or(self.request_timeout)
-            .min(self.request_timeout);
+        let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+        let timeout = load.deadline.map_or(self.request_timeout, left);
+        let timeout = timeout.min(self.request_timeout);
         let broker_timeout = timeout.saturating_sub(ANSWER_MARGIN.min(timeout / 4));
         let request = ProduceRequest {
             transactional_id: self.transactional_id.as_deref().map(str::to_owned),
@@ -304,16 +296,10 @@ impl ProducerCore {
         carried: &[Carried],
         written: &Result<(), RequestError>,
     ) {
-        lane.state.lock().in_flight -= 1;
-        let mut lanes = Vec::new();
-        for item in carried {
-            let attempt = match written {
-                Ok(()) => Attempt::Appended(None),
-                Err(error) => self.attempt_of_error(item, error.clone()),
-            };
-            lanes.extend(self.settle(item, attempt));
-        }
-        self.pump_all(lane, &lanes);
+        self.settle_all(lane, carried, |item| match written {
+            Ok(()) => Attempt::Appended(None),
+            Err(error) => self.attempt_of_error(item, error.clone()),
+        });
     }
 
     /// Processes a response, or the reason why there is none. Runs in the connection's read task.
@@ -323,32 +309,17 @@ impl ProducerCore {
         carried: &[Carried],
         answer: Result<Answer, RequestError>,
     ) {
-        lane.state.lock().in_flight -= 1;
-        let mut lanes = Vec::new();
-        match answer.and_then(Answer::decode::<ProduceRequest>) {
-            Ok(response) => {
-                for item in carried {
-                    let attempt = match result_for(&response, item) {
-                        Some(result) => self.attempt_of_result(item, result),
-                        None => Attempt::Failed(SendError::Refused {
-                            topic: item.partition.topic.clone(),
-                            partition: item.partition.id,
-                            code: ErrorCode::Internal,
-                            message: "the broker's response does not contain this partition"
-                                .to_owned(),
-                        }),
-                    };
-                    lanes.extend(self.settle(item, attempt));
+        let response = answer.and_then(Answer::decode::<ProduceRequest>);
+        self.settle_all(lane, carried, |item| match &response {
+            Ok(response) => match result_for(response, item) {
+                Some(result) => self.attempt_of_result(item, result),
+                None => {
+                    let message = "the broker's response does not contain this partition";
+                    Attempt::Failed(item.refused(ErrorCode::Internal, Some(message)))
                 }
-            }
-            Err(error) => {
-                for item in carried {
-                    let attempt = self.attempt_of_error(item, error.clone());
-                    lanes.extend(self.settle(item, attempt));
-                }
-            }
-        }
-        self.pump_all(lane, &lanes);
+            },
+            Err(error) => self.attempt_of_error(item, error.clone()),
+        });
     }
 
     fn attempt_of_result(&self, item: &Carried, result: &ProducePartitionResult) -> Attempt {
@@ -356,15 +327,7 @@ impl ProducerCore {
             return Attempt::Appended(result.base_offset);
         }
         let code = result.error;
-        let error = SendError::Refused {
-            topic: item.partition.topic.clone(),
-            partition: item.partition.id,
-            code,
-            message: result
-                .message
-                .clone()
-                .unwrap_or_else(|| code.name().to_owned()),
-        };
+        let error = item.refused(code, result.message.as_deref());
         match code {
             ErrorCode::OutOfOrderSequence if self.options.numbering != Numbering::None => {
                 return Attempt::OutOfOrder(error);
@@ -415,7 +378,7 @@ impl ProducerCore {
         let (finished, readiness) = {
             let mut queue = item.partition.queue.lock();
             let finished = queue.on_attempt(item.number, attempt, &self.options);
-            (finished, queue.readiness(&self.options, self.hurries()))
+            (finished, self.readiness(&queue))
         };
         self.finish(&item.partition, finished);
         if readiness == Readiness::Now {
@@ -427,7 +390,17 @@ impl ProducerCore {
 
     /// Sends the requests of the lane that received the response, and of those to which partitions
     /// moved.
-    fn pump_all(self: &Arc<Self>, lane: &Arc<Lane>, others: &[Arc<Lane>]) {
+    fn settle_all(
+        self: &Arc<Self>,
+        lane: &Arc<Lane>,
+        carried: &[Carried],
+        attempt_of: impl Fn(&Carried) -> Attempt,
+    ) {
+        lane.state.lock().in_flight -= 1;
+        let mut others = Vec::new();
+        for item in carried {
+            others.extend(self.settle(item, attempt_of(item)));
+        }
         self.pump(lane);
         for other in others.iter().filter(|other| !Arc::ptr_eq(other, lane)) {
             self.pump(other);
@@ -439,12 +412,8 @@ fn result_for<'a>(
     response: &'a ProduceResponse,
     item: &Carried,
 ) -> Option<&'a ProducePartitionResult> {
-    let topic = response
-        .topics
-        .iter()
-        .find(|topic| topic.topic_id == item.topic_id)?;
-    topic
-        .partitions
-        .iter()
-        .find(|result| result.partition == item.partition.id)
+    let mut topics = response.topics.iter();
+    let topic = topics.find(|topic| topic.topic_id == item.topic_id)?;
+    let mut results = topic.partitions.iter();
+    results.find(|result| result.partition == item.partition.id)
 }

@@ -199,10 +199,7 @@ where
         if closed_one {
             target.topic.move_on(partition.id);
         }
-        let readiness = partition
-            .queue
-            .lock()
-            .readiness(&core.options, core.hurries());
+        let readiness = core.readiness(&partition.queue.lock());
         core.act_on(&partition, readiness);
     }
     Ok(())

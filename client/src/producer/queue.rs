@@ -504,24 +504,16 @@ impl PartitionQueue {
 
     /// The deadline of the oldest batch that is not in flight.
     pub(super) fn next_deadline(&self, options: &QueueOptions) -> Option<Instant> {
-        let waiting = self
-            .ready
-            .iter()
-            .chain(&self.returned)
-            .map(|batch| batch.opened_at);
-        let opened = waiting
-            .chain(self.open.as_ref().map(|open| open.opened_at))
-            .min()?;
+        let closed = self.ready.iter().chain(&self.returned);
+        let open = self.open.as_ref().map(|open| open.opened_at);
+        let opened = closed.map(|batch| batch.opened_at).chain(open).min()?;
         Some(opened + options.delivery_timeout)
     }
 
     /// All unresolved batches, for callers that wait for them.
     pub(super) fn unresolved(&self) -> Vec<Arc<BatchState>> {
-        let closed = self
-            .in_flight
-            .iter()
-            .chain(&self.returned)
-            .chain(&self.ready);
+        let sent = self.in_flight.iter().chain(&self.returned);
+        let closed = sent.chain(&self.ready);
         let states = closed.map(|batch| Arc::clone(&batch.ticket.state));
         states.chain(self.open_state().cloned()).collect()
     }

@@ -47,10 +47,8 @@ impl Upkeep {
         if std::mem::replace(&mut partition.queue.lock().lingering, true) {
             return;
         }
-        self.lists
-            .lock()
-            .lingering
-            .push((Arc::clone(partition), due));
+        let entry = (Arc::clone(partition), due);
+        self.lists.lock().lingering.push(entry);
         self.wake();
     }
 
@@ -122,10 +120,7 @@ fn pass(core: &Arc<ProducerCore>) -> Option<Instant> {
             Verdict::Well => {
                 partition.queue.lock().troubled = false;
                 partition.unwell.store(false, Ordering::Relaxed);
-                let readiness = partition
-                    .queue
-                    .lock()
-                    .readiness(&core.options, core.hurries());
+                let readiness = core.readiness(&partition.queue.lock());
                 core.act_on(&partition, readiness);
             }
             Verdict::Wait(due) => {
@@ -139,10 +134,7 @@ fn pass(core: &Arc<ProducerCore>) -> Option<Instant> {
 }
 
 fn earlier(a: Option<Instant>, b: Option<Instant>) -> Option<Instant> {
-    match (a, b) {
-        (Some(a), Some(b)) => Some(a.min(b)),
-        (a, b) => a.or(b),
-    }
+    a.into_iter().chain(b).min()
 }
 
 /// Sends batches whose linger time is over. Returns the next such time.
@@ -150,18 +142,15 @@ fn send_lingering(core: &Arc<ProducerCore>, now: Instant) -> Option<Instant> {
     let mut due = Vec::new();
     let mut next = None;
     let hurry = core.hurries();
-    core.upkeep
-        .lists
-        .lock()
-        .lingering
-        .retain(|(partition, at)| {
-            if *at <= now || hurry {
-                due.push(Arc::clone(partition));
-                return false;
-            }
-            next = earlier(next, Some(*at));
-            true
-        });
+    let lists = &core.upkeep.lists;
+    lists.lock().lingering.retain(|(partition, at)| {
+        if *at <= now || hurry {
+            due.push(Arc::clone(partition));
+            return false;
+        }
+        next = earlier(next, Some(*at));
+        true
+    });
     for partition in due {
         let readiness = {
             let mut queue = partition.queue.lock();
@@ -176,20 +165,13 @@ fn send_lingering(core: &Arc<ProducerCore>, now: Instant) -> Option<Instant> {
 
 /// Determines what a partition needs, and starts it.
 fn look_at(core: &Arc<ProducerCore>, partition: &Arc<Partition>, now: Instant) -> Verdict {
-    let (expired, waiting, hold_until, needs_newer, deadline, nameless) = {
-        let mut queue = partition.queue.lock();
-        let nameless = queue.lacks_identity() && !core.identify(&mut queue);
-        let expired = queue.expire(now, &core.options);
-        let deadline = queue.next_deadline(&core.options);
-        (
-            expired,
-            queue.has_waiting(),
-            queue.hold_until(),
-            queue.needs_newer(),
-            deadline,
-            nameless,
-        )
-    };
+    let mut queue = partition.queue.lock();
+    let nameless = queue.lacks_identity() && !core.identify(&mut queue);
+    let expired = queue.expire(now, &core.options);
+    let deadline = queue.next_deadline(&core.options);
+    let waiting = queue.has_waiting();
+    let (hold_until, needs_newer) = (queue.hold_until(), queue.needs_newer());
+    drop(queue);
     core.finish(partition, expired);
     if !waiting {
         return Verdict::Well;
@@ -254,11 +236,8 @@ async fn refresh(core: &Arc<ProducerCore>, name: &TopicName) {
     match core.client.refresh(name, seen).await {
         Ok(topic) => {
             core.adopt(name, topic.partition_count());
-            let leaderless = |p: &Arc<Partition>| {
-                topic
-                    .leader(p.id)
-                    .is_some_and(|leader| leader.node.is_none())
-            };
+            let leaderless =
+                |p: &Arc<Partition>| topic.leader(p.id).is_some_and(|l| l.node.is_none());
             for partition in troubled_of(core, name) {
                 if topic.leader(partition.id).is_none() {
                     let error = SendError::UnknownPartition {
@@ -286,9 +265,9 @@ async fn refresh(core: &Arc<ProducerCore>, name: &TopicName) {
             if error.is_retriable() {
                 tokio::time::sleep(core.options.backoff.wait(2)).await;
             } else {
-                troubled_of(core, name)
-                    .iter()
-                    .for_each(|partition| fail(core, partition, &error));
+                for partition in troubled_of(core, name) {
+                    fail(core, &partition, &error);
+                }
             }
         }
     }
@@ -296,12 +275,8 @@ async fn refresh(core: &Arc<ProducerCore>, name: &TopicName) {
 
 fn troubled_of(core: &ProducerCore, name: &TopicName) -> Vec<Arc<Partition>> {
     let lists = core.upkeep.lists.lock();
-    lists
-        .troubled
-        .iter()
-        .filter(|partition| partition.topic == *name)
-        .cloned()
-        .collect()
+    let of_topic = lists.troubled.iter().filter(|p| p.topic == *name);
+    of_topic.cloned().collect()
 }
 
 fn fail(core: &ProducerCore, partition: &Partition, error: &SendError) {

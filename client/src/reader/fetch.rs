@@ -17,7 +17,7 @@ use highwater_transport::{Answer, Connection};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::leaders::{Leaders, Route};
+use super::leaders::Leaders;
 use super::options::{OutOfRange, ReaderOptions};
 use super::state::{Assigned, Key, Next, State};
 use super::turns::{Due, Extent};
@@ -148,23 +148,16 @@ impl ReaderCore {
                     continue;
                 }
                 match leaders.route(&partition.topic, key.1) {
-                    Route::NeedsMetadata => wants_metadata(),
-                    Route::To { node, .. } if busy.contains(&node) => {}
-                    Route::To {
-                        node,
-                        epoch,
-                        generation,
-                    } => {
-                        let (era, from) = (partition.era, partition.fetch_from);
-                        fetches.entry(node).or_default().push(Asked {
-                            key,
-                            era,
-                            from,
-                            epoch,
-                            generation,
-                            has_backlog: partition.has_backlog,
-                        });
-                    }
+                    None => wants_metadata(),
+                    Some(route) if busy.contains(&route.node) => {}
+                    Some(route) => fetches.entry(route.node).or_default().push(Asked {
+                        key,
+                        era: partition.era,
+                        from: partition.fetch_from,
+                        epoch: route.epoch,
+                        generation: route.generation,
+                        has_backlog: partition.has_backlog,
+                    }),
                 }
             }
         }
@@ -228,10 +221,8 @@ impl ReaderCore {
             isolation: options.isolation,
             topics: by_topic(&asked, options.fetch_bytes_max),
         };
-        let timeout = self
-            .client
-            .request_timeout
-            .saturating_add(options.fetch_wait);
+        let request_timeout = self.client.request_timeout;
+        let timeout = request_timeout.saturating_add(options.fetch_wait);
         let core = Arc::clone(self);
         let completion = move |answer| core.on_answer(node, &asked, extent, answer);
         if let Err(away) = connection.submit(&request, timeout, Box::new(completion)) {

@@ -14,14 +14,11 @@ use crate::error::{ReadError, RequestError};
 use crate::metadata::{LookupError, Metadata, Topic};
 
 /// The destination of a partition's fetch.
-pub(super) enum Route {
-    To {
-        node: NodeId,
-        epoch: LeaderEpoch,
-        /// Generation of the metadata that says so.
-        generation: u64,
-    },
-    NeedsMetadata,
+pub(super) struct Route {
+    pub(super) node: NodeId,
+    pub(super) epoch: LeaderEpoch,
+    /// Generation of the metadata that says so.
+    pub(super) generation: u64,
 }
 
 /// Looks up leaders in the metadata cache. Partitions are visited topic by topic, so the last topic is kept.
@@ -49,23 +46,19 @@ impl<'a> Leaders<'a> {
         self.topic(name).map(|topic| topic.generation)
     }
 
-    pub(super) fn route(&mut self, name: &TopicName, partition: PartitionId) -> Route {
-        match self.topic(name) {
-            Some(topic) => route(topic, partition),
-            None => Route::NeedsMetadata,
-        }
+    /// `None` if newer metadata is needed.
+    pub(super) fn route(&mut self, name: &TopicName, partition: PartitionId) -> Option<Route> {
+        route(self.topic(name)?, partition)
     }
 }
 
-fn route(topic: &Topic, partition: PartitionId) -> Route {
-    match topic.leader(partition) {
-        Some(leader) if leader.node.is_some() => Route::To {
-            node: leader.node.expect("checked"),
-            epoch: leader.epoch,
-            generation: topic.generation,
-        },
-        _ => Route::NeedsMetadata,
-    }
+fn route(topic: &Topic, partition: PartitionId) -> Option<Route> {
+    let leader = topic.leader(partition)?;
+    Some(Route {
+        node: leader.node?,
+        epoch: leader.epoch,
+        generation: topic.generation,
+    })
 }
 
 impl ReaderCore {
@@ -80,7 +73,7 @@ impl ReaderCore {
             let mut leaders = Leaders::new(&self.client.metadata);
             for (key, partition) in state.iter_mut() {
                 let route = leaders.route(&partition.topic, key.1);
-                if matches!(route, Route::To { node: n, .. } if n == node)
+                if route.is_some_and(|to| to.node == node)
                     && topics.last() != Some(&partition.topic)
                 {
                     topics.push(partition.topic.clone());
@@ -114,20 +107,15 @@ impl ReaderCore {
         // The leader may have changed. But if there is no other broker to ask, reconnect first.
         let others = self.client.brokers.has_live();
         for (key, partition) in state.iter_mut() {
-            let Route::To {
-                node: leader,
-                generation,
-                ..
-            } = leaders.route(&partition.topic, key.1)
-            else {
-                continue;
-            };
-            if leader == node && partition.may_fetch() {
+            if let Some(route) = leaders.route(&partition.topic, key.1)
+                && route.node == node
+                && partition.may_fetch()
+            {
                 let error = ReadError::Request {
                     topic: partition.topic.clone(),
                     source: error.clone(),
                 };
-                let newer = others.then_some(generation);
+                let newer = others.then_some(route.generation);
                 partition.on_failure(error, newer, &self.client.backoff, now);
             }
         }
@@ -140,9 +128,7 @@ impl ReaderCore {
         }
         let core = Arc::clone(self);
         self.client.runtime.spawn(async move {
-            let known = core.client.metadata.topic(topic.as_str());
-            let seen = known.map(|topic| topic.generation);
-            let result = core.client.refresh(&topic, seen).await;
+            let result = core.client.refresh_cached(&topic).await;
             {
                 let mut state = core.state.lock();
                 state.asking.remove(&topic);
@@ -167,7 +153,7 @@ impl ReaderCore {
             match result {
                 // Elections take a moment, so partitions without a leader wait.
                 Ok(topic) if topic.id == key.0 => {
-                    if matches!(route(topic, key.1), Route::NeedsMetadata) {
+                    if route(topic, key.1).is_none() {
                         let message = Some("it has no leader now".to_owned());
                         let error = refused(name, *key, ErrorCode::NotLeader, message);
                         partition.on_failure(error, Some(topic.generation), backoff, now);

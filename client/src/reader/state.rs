@@ -304,12 +304,11 @@ impl State {
                     last: Box::new(trouble.error.clone()),
                 });
             }
-            let due = trouble.retry_at.max(now).min(since + retry_timeout);
             // One that is due is being mended, which wakes the reader; the timeout still counts.
             let due = if trouble.retry_at <= now {
                 since + retry_timeout
             } else {
-                due
+                trouble.retry_at.min(since + retry_timeout)
             };
             wake = Some(wake.map_or(due, |wake| wake.min(due)));
         }
@@ -341,10 +340,7 @@ impl State {
             }
             let from = partition.position;
             partition.position = partition.until.map_or(next, |until| next.min(until));
-            if partition
-                .until
-                .is_some_and(|until| header.base_offset >= until)
-            {
+            if partition.until.is_some_and(|end| header.base_offset >= end) {
                 continue;
             }
             return Some(Frame {
@@ -364,15 +360,12 @@ impl State {
     }
 
     fn drop_chunks(&mut self, key: Key) {
-        let mut freed = 0;
         self.chunks.retain(|chunk| {
-            let keep = chunk.key != key;
-            if !keep {
-                freed += chunk.records.len();
+            if chunk.key == key {
+                self.buffered_bytes -= chunk.records.len();
             }
-            keep
+            chunk.key != key
         });
-        self.buffered_bytes -= freed;
     }
 
     /// Forgets what was fetched of a partition and starts over at an offset. `false` if it is not read.
@@ -390,10 +383,8 @@ impl State {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
-        if std::mem::replace(&mut partition.paused, paused) == paused {
-            return;
-        }
-        if paused {
+        let was_paused = std::mem::replace(&mut partition.paused, paused);
+        if paused && !was_paused {
             // Its part of the prefetched bytes would keep the others from being fetched.
             let at = partition.position;
             self.restart(key, at);
@@ -401,22 +392,20 @@ impl State {
     }
 
     pub(super) fn positions(&self) -> BTreeMap<Key, Offset> {
-        let partitions = self.partitions.iter();
-        partitions.map(|(key, p)| (*key, p.position)).collect()
+        self.offsets(|partition| Some(partition.position))
     }
 
     pub(super) fn high_watermarks(&self) -> BTreeMap<Key, Offset> {
-        let partitions = self.partitions.iter();
-        partitions
-            .filter_map(|(key, p)| Some((*key, p.high_watermark?)))
-            .collect()
+        self.offsets(|partition| partition.high_watermark)
     }
 
     pub(super) fn ends(&self) -> BTreeMap<Key, Offset> {
-        let partitions = self.partitions.iter();
-        partitions
-            .filter_map(|(key, p)| Some((*key, p.readable_end?)))
-            .collect()
+        self.offsets(|partition| partition.readable_end)
+    }
+
+    fn offsets(&self, of: fn(&Partition) -> Option<Offset>) -> BTreeMap<Key, Offset> {
+        let all = self.partitions.iter();
+        all.filter_map(|(key, p)| Some((*key, of(p)?))).collect()
     }
 
     /// Drops everything.

@@ -20,10 +20,8 @@ impl PartitionQueue {
         options: &QueueOptions,
     ) -> Vec<Finished> {
         // Gone already when the producer was closed meanwhile.
-        let Some(at) = self.in_flight.iter().position(|b| b.number == number) else {
-            return Vec::new();
-        };
-        let Some(mut batch) = self.in_flight.remove(at) else {
+        let at = self.in_flight.iter().position(|b| b.number == number);
+        let Some(mut batch) = at.and_then(|at| self.in_flight.remove(at)) else {
             return Vec::new();
         };
         let mut finished = Vec::new();
@@ -93,9 +91,8 @@ impl PartitionQueue {
             // Those before it are there too: trying again tells where.
             return;
         }
-        let (overtaken, waiting): (Vec<Batch>, Vec<Batch>) =
-            self.returned.drain(..).partition(|b| b.number < number);
-        self.returned = waiting;
+        let earlier = self.returned.extract_if(.., |b| b.number < number);
+        let overtaken: Vec<Batch> = earlier.collect();
         for batch in overtaken {
             self.overtaken(batch, finished);
         }
@@ -156,33 +153,21 @@ impl PartitionQueue {
     /// after it.
     fn drop_overtaken(&mut self, finished: &mut Vec<Finished>) {
         // One that surely was not appended must not land behind one that perhaps was.
-        let doubtful = self
-            .returned
-            .iter()
-            .rposition(|batch| batch.in_doubt)
-            .unwrap_or(0);
-        let behind = self.returned.split_off(doubtful);
-        let ahead = std::mem::replace(&mut self.returned, behind);
-        let (doubtful, overtaken): (Vec<Batch>, Vec<Batch>) =
-            ahead.into_iter().partition(|batch| batch.in_doubt);
-        self.returned.splice(..0, doubtful);
+        let doubtful = self.returned.iter().rposition(|batch| batch.in_doubt);
+        let ahead = ..doubtful.unwrap_or(0);
+        let overtaken: Vec<Batch> = self.returned.extract_if(ahead, |b| !b.in_doubt).collect();
         for batch in overtaken {
             self.overtaken(batch, finished);
         }
     }
 
     fn overtaken(&mut self, batch: Batch, finished: &mut Vec<Finished>) {
-        let cause = Box::new(self.cause(&batch));
-        let (topic, partition) = (self.topic.clone(), self.partition);
-        self.finish(
-            batch,
-            Err(SendError::Overtaken {
-                topic,
-                partition,
-                cause,
-            }),
-            finished,
-        );
+        let error = SendError::Overtaken {
+            topic: self.topic.clone(),
+            partition: self.partition,
+            cause: Box::new(self.cause(&batch)),
+        };
+        self.finish(batch, Err(error), finished);
     }
 
     /// What its last attempt met.
@@ -239,27 +224,18 @@ impl PartitionQueue {
         if let Some(error) = self.transaction_failure() {
             return self.fail_waiting(&error);
         }
-        if self
-            .next_deadline(options)
-            .is_none_or(|deadline| deadline > now)
-        {
+        let deadline = self.next_deadline(options);
+        if deadline.is_none_or(|deadline| deadline > now) {
             return Vec::new();
         }
         let late = |opened_at: Instant| opened_at + options.delivery_timeout <= now;
         if self.open.as_ref().is_some_and(|open| late(open.opened_at)) {
             self.close_open();
         }
-        let mut expired = Vec::new();
-        let (gone, left): (VecDeque<Batch>, _) = std::mem::take(&mut self.ready)
-            .into_iter()
-            .partition(|b| late(b.opened_at));
+        let (mut expired, left): (VecDeque<Batch>, _) =
+            self.ready.drain(..).partition(|b| late(b.opened_at));
         self.ready = left;
-        expired.extend(gone);
-        let (gone, left): (Vec<Batch>, _) = std::mem::take(&mut self.returned)
-            .into_iter()
-            .partition(|b| late(b.opened_at));
-        self.returned = left;
-        expired.extend(gone);
+        expired.extend(self.returned.extract_if(.., |b| late(b.opened_at)));
         let mut finished = Vec::new();
         for batch in expired {
             let error = self.timed_out(&batch, options);
@@ -287,10 +263,7 @@ impl PartitionQueue {
         self.close_open();
         let mut finished = Vec::new();
         let waiting = std::mem::take(&mut self.ready).into_iter();
-        for batch in waiting
-            .chain(std::mem::take(&mut self.returned))
-            .collect::<Vec<_>>()
-        {
+        for batch in waiting.chain(std::mem::take(&mut self.returned)) {
             self.finish(batch, Err(error.clone()), &mut finished);
         }
         self.release();

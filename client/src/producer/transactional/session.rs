@@ -323,11 +323,10 @@ impl Session {
     ) -> Stage {
         let request = || initialize(&self.subject, self.timeout, Some(present));
         match self.ask(request).await.0 {
-            Ok(answer) => idle(
-                identity(&answer.identity),
-                TransactionResult::Abort,
-                failure,
-            ),
+            Ok(answer) => {
+                let next = identity(&answer.identity);
+                idle(next, TransactionResult::Abort, failure)
+            }
             Err(source) if source.broker_code() == Some(ErrorCode::ProducerFenced) => {
                 self.fenced(false)
             }
