@@ -77,10 +77,7 @@ struct Attempts {
 impl Slot {
     fn live(&self) -> Option<Arc<Connection>> {
         let current = self.current.read();
-        current
-            .as_ref()
-            .filter(|connection| connection.is_live())
-            .cloned()
+        current.as_ref().filter(|there| there.is_live()).cloned()
     }
 }
 
@@ -149,7 +146,7 @@ impl Brokers {
     pub(crate) fn set_addresses(&self, brokers: impl Iterator<Item = (NodeId, Arc<str>)>) {
         let mut named = HashSet::new();
         for (node, address) in brokers {
-            *self.slot(node).address.lock() = Some(address);
+            self.set_address(node, address);
             named.insert(node);
         }
         if named.is_empty() {
@@ -223,17 +220,12 @@ impl Brokers {
 
     /// The seeds to which there is no connection yet, without `besides`.
     fn seeds_besides(&self, besides: Option<&Arc<str>>) -> Vec<Arc<str>> {
-        let taken: HashSet<Arc<str>> = {
-            let slots = self.slots.lock();
-            let live = slots.values().filter_map(|slot| slot.live());
-            live.map(|connection| Arc::clone(connection.address()))
-                .collect()
-        };
-        let seeds = self.seeds.iter();
-        seeds
-            .filter(|seed| Some(*seed) != besides && !taken.contains(*seed))
-            .cloned()
-            .collect()
+        let slots = self.slots.lock();
+        let live = slots.values().filter_map(|slot| slot.live());
+        let taken: HashSet<Arc<str>> = live.map(|live| Arc::clone(live.address())).collect();
+        drop(slots);
+        let is_other = |seed: &&Arc<str>| Some(*seed) != besides && !taken.contains(*seed);
+        self.seeds.iter().filter(is_other).cloned().collect()
     }
 
     /// Returns any connection: an open one, otherwise one to the first seed or known broker that
@@ -249,17 +241,14 @@ impl Brokers {
                 return Ok(self.prefer(connection));
             }
             let mut addresses = self.seeds_besides(None);
-            {
-                let slots = self.slots.lock();
-                for (node, slot) in slots.iter() {
-                    let address = slot.address.lock().clone();
-                    if let Some(address) = address
-                        && slot.live().is_none()
-                        && !avoid.contains(node)
-                        && !addresses.contains(&address)
-                    {
-                        addresses.push(address);
-                    }
+            for (node, slot) in &*self.slots.lock() {
+                let address = slot.address.lock().clone();
+                if let Some(address) = address
+                    && slot.live().is_none()
+                    && !avoid.contains(node)
+                    && !addresses.contains(&address)
+                {
+                    addresses.push(address);
                 }
             }
             self.open_or_stay(addresses).await

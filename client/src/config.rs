@@ -114,11 +114,8 @@ impl ClientSettings {
         while let Some((key, value)) = left.pop() {
             let text = match value.into_inner() {
                 DeValue::Table(inner) => {
-                    left.extend(
-                        inner
-                            .into_iter()
-                            .map(|(name, value)| (format!("{key}.{name}"), value)),
-                    );
+                    let inner = inner.into_iter();
+                    left.extend(inner.map(|(name, value)| (format!("{key}.{name}"), value)));
                     continue;
                 }
                 DeValue::String(file) if key.ends_with(".file") => {
@@ -133,10 +130,8 @@ impl ClientSettings {
                 }
                 _ => None,
             };
-            settings.set(
-                &key,
-                text.ok_or_else(|| invalid(&format!("{key} must be text")))?,
-            );
+            let text = text.ok_or_else(|| invalid(&format!("{key} must be text")))?;
+            settings.set(&key, text);
         }
         Ok(settings)
     }
@@ -264,11 +259,8 @@ mod tests {
     #[test]
     fn deeply_nested_keys_are_refused() {
         let key = ["a"; 80].join(".");
-        let text = format!(
-            "{key} = {}1{}",
-            format!("{{{key} = ").repeat(78),
-            "}".repeat(78)
-        );
+        let opening = format!("{{{key} = ").repeat(78);
+        let text = format!("{key} = {opening}1{}", "}".repeat(78));
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
         let error = ClientSettings::read(file.path()).unwrap_err().to_string();

@@ -67,10 +67,8 @@ pub fn now() -> Timestamp {
 
 /// `2026-01-31T12:00:00.000Z`; a plain number of milliseconds outside of the years 0 to 9999.
 pub fn format_timestamp(timestamp: Timestamp) -> String {
-    let (days, in_day) = (
-        timestamp.millis().div_euclid(DAY_MS),
-        timestamp.millis().rem_euclid(DAY_MS),
-    );
+    let days = timestamp.millis().div_euclid(DAY_MS);
+    let in_day = timestamp.millis().rem_euclid(DAY_MS);
     // 0000-01-01 ..= 9999-12-31
     if !(-719_528..=2_932_896).contains(&days) {
         return timestamp.millis().to_string();
@@ -112,10 +110,7 @@ fn parse_date(text: &str) -> Option<Timestamp> {
     let mut parts = clock.split(':');
     let hour = number(parts.next()?, 2)?;
     let minute = number(parts.next()?, 2)?;
-    let second = match parts.next() {
-        Some(second) => number(second, 2)?,
-        None => 0,
-    };
+    let second = number(parts.next().unwrap_or("00"), 2)?;
     if parts.next().is_some() || hour > 23 || minute > 59 || second > 59 {
         return None;
     }
@@ -167,11 +162,7 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let shifted_month = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
+    let month = (shifted_month + 2) % 12 + 1;
     let year = era * 400 + year_of_era + i64::from(month <= 2);
     (year, month, day)
 }
@@ -213,12 +204,8 @@ mod tests {
         assert_eq!(Moment::parse("1m3ms"), Ok(Moment::Relative(60_003)));
         let base = Timestamp::from_millis(10_000);
         assert_eq!(Moment::Relative(-3000).at(base).millis(), 7000);
-        assert_eq!(
-            Moment::Absolute(Timestamp::from_millis(1))
-                .at(base)
-                .millis(),
-            1
-        );
+        let fixed = Moment::Absolute(Timestamp::from_millis(1));
+        assert_eq!(fixed.at(base).millis(), 1);
     }
 
     #[test]
@@ -258,17 +245,9 @@ mod tests {
                 assert_eq!(absolute(&text), timestamp.millis(), "{text}");
             }
         }
-        assert_eq!(
-            format_timestamp(Timestamp::from_millis(0)),
-            "1970-01-01T00:00:00.000Z"
-        );
-        assert_eq!(
-            format_timestamp(Timestamp::from_millis(i64::MAX)),
-            i64::MAX.to_string()
-        );
-        assert_eq!(
-            format_timestamp(Timestamp::from_millis(i64::MIN)),
-            i64::MIN.to_string()
-        );
+        let printed = |millis| format_timestamp(Timestamp::from_millis(millis));
+        assert_eq!(printed(0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(printed(i64::MAX), i64::MAX.to_string());
+        assert_eq!(printed(i64::MIN), i64::MIN.to_string());
     }
 }

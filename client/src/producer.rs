@@ -193,13 +193,10 @@ impl Producer {
     /// while the metadata of a new topic is being requested; or the reason why the record cannot be
     /// sent.
     pub fn try_enqueue(&self, record: ProducerRecord) -> Result<PendingAck, Rejected> {
-        match self.try_enqueue_ref(&record) {
-            Ok(pending) => Ok(pending),
-            Err(error) => Err(Rejected {
-                record: Box::new(record),
-                error,
-            }),
-        }
+        self.try_enqueue_ref(&record).map_err(|error| Rejected {
+            record: Box::new(record),
+            error,
+        })
     }
 
     fn try_enqueue_ref(&self, record: &ProducerRecord) -> Result<PendingAck, SendError> {

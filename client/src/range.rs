@@ -89,10 +89,9 @@ impl OffsetRange {
         if from.is_empty() && until.is_empty() {
             return None;
         }
-        let from = if from.is_empty() {
-            Place::Start
-        } else {
-            parse_from(from)?
+        let from = match from {
+            "" => Place::Start,
+            from => parse_from(from)?,
         };
         let until = match until {
             "" => None,
@@ -136,13 +135,11 @@ impl OffsetRange {
 
     /// The times that must be looked up in every partition.
     pub fn times(&self) -> impl Iterator<Item = Timestamp> {
-        [Some(self.from), self.until]
-            .into_iter()
-            .flatten()
-            .filter_map(|place| match place {
-                Place::Time(time) => Some(time),
-                _ => None,
-            })
+        let places = std::iter::once(self.from).chain(self.until);
+        places.filter_map(|place| match place {
+            Place::Time(time) => Some(time),
+            _ => None,
+        })
     }
 }
 
@@ -166,11 +163,10 @@ impl Place {
             Self::Start => bounds.start,
             Self::End => bounds.end,
             Self::Exact(offset) => offset,
-            Self::AfterStart(records) => bounds
-                .start
-                .checked_add(records)
-                .unwrap_or(Offset::MAX)
-                .min(bounds.end),
+            Self::AfterStart(records) => {
+                let offset = bounds.start.checked_add(records);
+                offset.unwrap_or(Offset::MAX).min(bounds.end)
+            }
             Self::BeforeEnd(records) => {
                 Offset::new(bounds.end.get().saturating_sub(records)).max(bounds.start)
             }
@@ -193,11 +189,8 @@ fn parse_from(text: &str) -> Option<Place> {
 
 /// Digits only: the standard parser would take a second sign.
 fn parse_number(text: &str) -> Option<u64> {
-    if text.bytes().all(|b| b.is_ascii_digit()) {
-        text.parse().ok()
-    } else {
-        None
-    }
+    let is_plain = text.bytes().all(|b| b.is_ascii_digit());
+    text.parse().ok().filter(|_| is_plain)
 }
 
 fn offset(number: u64) -> Option<Offset> {
@@ -256,18 +249,13 @@ mod tests {
         // A length behind an absolute time counts from that time.
         assert_eq!(parse("@2026-01-01:1h"), (Place::Time(NOW), Some(ago(-1))));
         // Colons inside of both times.
-        assert_eq!(
-            parse("@2025-12-31T22:00:00Z:2025-12-31T23:00:00Z"),
-            (ago(2), Some(ago(1))),
-        );
-        assert_eq!(
-            parse("@2025-12-31T22:00:2025-12-31T23:00"),
-            (ago(2), Some(ago(1)))
-        );
-        assert_eq!(
-            parse("@2025-12-31T22:00:00Z:end"),
-            (ago(2), Some(Place::End))
-        );
+        for (text, until) in [
+            ("@2025-12-31T22:00:00Z:2025-12-31T23:00:00Z", ago(1)),
+            ("@2025-12-31T22:00:2025-12-31T23:00", ago(1)),
+            ("@2025-12-31T22:00:00Z:end", Place::End),
+        ] {
+            assert_eq!(parse(text), (ago(2), Some(until)), "{text}");
+        }
     }
 
     #[test]
@@ -302,12 +290,8 @@ mod tests {
             "@2026-01-01:-1h",
             "@2026-01-02:2026-01-01",
         ] {
-            let result = OffsetRange::parse(backwards, NOW);
-            assert_eq!(
-                result,
-                Err(RangeError::Backwards(backwards.to_owned())),
-                "{backwards}"
-            );
+            let error = RangeError::Backwards(backwards.to_owned());
+            assert_eq!(OffsetRange::parse(backwards, NOW), Err(error));
         }
     }
 

@@ -388,8 +388,8 @@ impl ProducerCore {
         None
     }
 
-    /// Sends the requests of the lane that received the response, and of those to which partitions
-    /// moved.
+    /// Ends a request and settles its batches. Then sends the requests of its lane, and of those to
+    /// which partitions moved.
     fn settle_all(
         self: &Arc<Self>,
         lane: &Arc<Lane>,

@@ -42,12 +42,10 @@ impl Span {
             // The only time of the range is its second place.
             _ => facts.until_time.or(facts.from_time),
         };
-        let until = range.until.map(|place| place.resolve(bounds, until_time));
-        let until = if exit_at_end {
-            Some(until.map_or(bounds.end, |until| until.min(bounds.end)))
-        } else {
-            until
-        };
+        let mut until = range.until.map(|place| place.resolve(bounds, until_time));
+        if exit_at_end {
+            until = Some(until.map_or(bounds.end, |until| until.min(bounds.end)));
+        }
         let gone = until.map_or(bounds.start, |until| until.min(bounds.start));
         Self {
             partition: facts.partition,
@@ -122,43 +120,29 @@ mod tests {
 
     #[test]
     fn both_times_of_a_range_are_looked_up() {
-        let facts = PartitionFacts {
-            from_time: Some(Offset::new(12)),
-            until_time: Some(Offset::new(17)),
-            ..facts()
-        };
         let range = OffsetRange::parse("@-2h:-1h", NOW).unwrap();
-        let span = Span::new(&range, false, &facts);
-        assert_eq!(
-            (span.from.get(), span.until.map(Offset::get)),
-            (12, Some(17))
-        );
-        // Nothing that new yet: the end of now.
-        let span = Span::new(
-            &range,
-            false,
-            &PartitionFacts {
-                until_time: None,
-                ..facts
-            },
-        );
-        assert_eq!(span.until.map(Offset::get), Some(20));
-        // Nothing in the range at all must not turn into everything.
-        let none = PartitionFacts {
-            from_time: None,
-            until_time: None,
-            ..facts
+        let span_with = |from: Option<u64>, until: Option<u64>| {
+            let facts = PartitionFacts {
+                from_time: from.map(Offset::new),
+                until_time: until.map(Offset::new),
+                ..facts()
+            };
+            Span::new(&range, false, &facts)
         };
-        assert!(Span::new(&range, false, &none).is_empty());
+        let span = span_with(Some(12), Some(17));
+        assert_eq!(span.from.get(), 12);
+        assert_eq!(span.until.map(Offset::get), Some(17));
+        // Nothing that new yet: the end of now.
+        assert_eq!(span_with(Some(12), None).until.map(Offset::get), Some(20));
+        // Nothing in the range at all must not turn into everything.
+        assert!(span_with(None, None).is_empty());
     }
 
     #[test]
     fn offsets_outside_of_the_partition_are_waited_for_or_reported() {
         let behind = span("50", false);
-        assert_eq!(
-            (behind.position.get(), behind.from.get(), behind.missing),
-            (20, 50, 0)
-        );
+        assert_eq!((behind.position.get(), behind.from.get()), (20, 50));
+        assert_eq!(behind.missing, 0);
         assert!(!behind.is_empty());
         assert!(!behind.contains(Offset::new(20)) && behind.contains(Offset::new(50)));
         assert!(span("50", true).is_empty());
@@ -174,12 +158,7 @@ mod tests {
         assert!(!span.is_empty() && !span.is_done_at(Offset::new(14)));
         assert!(span.is_done_at(Offset::new(15)));
         assert!(!span.contains(Offset::new(15)) && span.contains(Offset::new(14)));
-        assert!(
-            super::Span {
-                until: Some(Offset::new(12)),
-                ..span
-            }
-            .is_empty()
-        );
+        let until = Some(Offset::new(12));
+        assert!(Span { until, ..span }.is_empty());
     }
 }

@@ -1,5 +1,6 @@
 //! Several brokers: leaders change and brokers fail, but no records are lost, and their order stays the same.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use highwater_client::{
@@ -18,17 +19,17 @@ fn record(partition: u32, value: u32) -> ProducerRecord {
     ProducerRecord::new("t", value.to_string()).partition(PartitionId::new(partition))
 }
 
-async fn enqueue(
-    producer: &Producer,
-    partition: u32,
-    values: std::ops::Range<u32>,
-) -> Vec<PendingAck> {
+async fn enqueue(producer: &Producer, partition: u32, values: Range<u32>) -> Vec<PendingAck> {
     let mut acks = Vec::new();
     for value in values {
         let record = record(partition, value);
         acks.push(soon(producer.enqueue(record)).await.unwrap());
     }
     acks
+}
+
+async fn deliver(producer: &Producer, partition: u32, values: Range<u32>) {
+    all_good(enqueue(producer, partition, values).await).await;
 }
 
 fn reader_of(client: &Client, partition: u32) -> ReaderBuilder {
@@ -97,10 +98,10 @@ async fn records_flow_on_each_once_and_in_order_while_leaders_move_and_die() {
 #[tokio::test]
 async fn a_dead_broker_keeps_nobody_from_the_others() {
     let (mut brokers, client, producer) = cluster_with_producer(2).await;
-    all_good(enqueue(&producer, 0, 0..1).await).await;
+    deliver(&producer, 0, 0..1).await;
     brokers[0].stop().await;
     let waiting = enqueue(&producer, 0, 1..10).await;
-    all_good(enqueue(&producer, 1, 0..200).await).await;
+    deliver(&producer, 1, 0..200).await;
     assert_eq!(brokers[0].records("t", 0).len(), 1);
 
     let mut reader = build_reader(reader_of(&client, 1)).await;
@@ -117,7 +118,7 @@ async fn a_partition_without_a_leader_waits_for_one() {
     let mut reader = build_reader(client.reader("t").start(Start::Beginning)).await;
     brokers[0].lead("t", 0, None);
     let waiting = enqueue(&producer, 0, 0..5).await;
-    all_good(enqueue(&producer, 1, 0..5).await).await;
+    deliver(&producer, 1, 0..5).await;
     for _ in 0..5 {
         let record = next_record(&mut reader).await;
         assert_eq!(record.partition.get(), 1);
@@ -138,7 +139,7 @@ async fn a_reader_follows_the_leader_without_gaps_or_repetitions() {
     let mut reader = build_reader(reading).await;
     let mut next = 0;
     for round in 0..6_u32 {
-        all_good(enqueue(&producer, 0, round * 10..(round + 1) * 10).await).await;
+        deliver(&producer, 0, round * 10..(round + 1) * 10).await;
         let leader = (round + 1) % 3 + 1;
         if round % 2 == 0 {
             brokers[(round % 3) as usize].stop().await;
@@ -156,16 +157,16 @@ async fn a_reader_follows_the_leader_without_gaps_or_repetitions() {
 
 #[tokio::test]
 async fn producers_and_readers_leave_a_leader_that_is_busy_recovering() {
-    let (brokers, client, producer) = cluster_with_producer(2).await;
+    let (brokers, _client, producer) = cluster_with_producer(2).await;
     // With its own client, the reader does not learn the leader from the producer.
     let other = connect(&brokers[1]).await;
     let reading = reader_of(&other, 0).fetch_wait(Duration::from_millis(20));
     let mut reader = build_reader(reading).await;
-    all_good(enqueue(&producer, 0, 0..1).await).await;
+    deliver(&producer, 0, 0..1).await;
     next_record(&mut reader).await;
     brokers[0].recover();
     brokers[0].lead("t", 0, Some(2));
-    all_good(enqueue(&producer, 0, 1..2).await).await;
+    deliver(&producer, 0, 1..2).await;
     assert_eq!(next_offset(&mut reader).await, 1);
 }
 
@@ -173,7 +174,7 @@ async fn producers_and_readers_leave_a_leader_that_is_busy_recovering() {
 async fn a_lower_end_at_a_new_leader_is_no_truncation() {
     let (brokers, client) = cluster(2).await;
     let producer = client.producer().batch_records(1).build();
-    all_good(enqueue(&producer, 0, 0..10).await).await;
+    deliver(&producer, 0, 0..10).await;
     for code in [ErrorCode::OffsetOutOfRange, ErrorCode::OffsetNotAvailable] {
         let reading = reader_of(&client, 0)
             .on_out_of_range(OutOfRange::Beginning)
@@ -196,7 +197,7 @@ async fn a_lower_end_at_a_new_leader_is_no_truncation() {
         let end = reader.high_watermarks()[&name(0)];
         assert_eq!(end.get(), u64::from(records), "what was seen stays seen");
         brokers[0].limit_visible("t", 0, None);
-        all_good(enqueue(&producer, 0, records..records + 1).await).await;
+        deliver(&producer, 0, records..records + 1).await;
         assert_eq!(next_offset(&mut reader).await, u64::from(records));
         brokers[0].lead("t", 0, Some(1));
     }
@@ -206,7 +207,7 @@ async fn a_lower_end_at_a_new_leader_is_no_truncation() {
 async fn an_end_that_stays_lower_is_reported_in_the_end() {
     let (brokers, client) = cluster(1).await;
     let producer = client.producer().batch_records(1).build();
-    all_good(enqueue(&producer, 0, 0..10).await).await;
+    deliver(&producer, 0, 0..10).await;
     let reading = client
         .reader("t")
         .start(Start::Beginning)
@@ -237,16 +238,16 @@ async fn an_end_that_stays_lower_is_reported_in_the_end() {
 #[tokio::test]
 async fn metadata_of_a_broker_that_lags_behind_is_not_believed() {
     let (brokers, client, producer) = cluster_with_producer(2).await;
-    all_good(enqueue(&producer, 0, 0..1).await).await;
+    deliver(&producer, 0, 0..1).await;
     brokers[0].lead("t", 0, Some(2));
-    all_good(enqueue(&producer, 0, 1..2).await).await;
+    deliver(&producer, 0, 1..2).await;
     // From now on, both return the initial metadata.
     for broker in &brokers {
         broker.stale_metadata(Some((Some(1), 0)));
     }
     soon(client.admin().describe_topic("t")).await.unwrap();
     let calls = brokers[0].produce_calls();
-    all_good(enqueue(&producer, 0, 2..3).await).await;
+    deliver(&producer, 0, 2..3).await;
     let after = brokers[0].produce_calls();
     assert_eq!(after, calls + 1, "straight to the leader");
     assert_eq!(brokers[0].values(0), numbers(3));
@@ -255,8 +256,8 @@ async fn metadata_of_a_broker_that_lags_behind_is_not_believed() {
 #[tokio::test]
 async fn when_all_known_brokers_are_gone_the_seeds_are_tried_again() {
     let (mut brokers, _client, producer) = cluster_with_producer(2).await;
-    all_good(enqueue(&producer, 0, 0..1).await).await;
-    all_good(enqueue(&producer, 1, 0..1).await).await;
+    deliver(&producer, 0, 0..1).await;
+    deliver(&producer, 1, 0..1).await;
     for broker in &mut brokers {
         broker.stop().await;
     }
@@ -271,7 +272,7 @@ async fn when_all_known_brokers_are_gone_the_seeds_are_tried_again() {
 #[tokio::test]
 async fn a_broker_that_hangs_is_left_for_the_new_leader() {
     let (brokers, client, producer) = cluster_with_producer(2).await;
-    all_good(enqueue(&producer, 0, 0..1).await).await;
+    deliver(&producer, 0, 0..1).await;
     let mut reader = build_reader(reader_of(&client, 0)).await;
     next_record(&mut reader).await;
     brokers[0].freeze(true);
@@ -283,7 +284,7 @@ async fn a_broker_that_hangs_is_left_for_the_new_leader() {
     }
     brokers[0].freeze(false);
     // The requests that the broker had not read yet are stale.
-    all_good(enqueue(&producer, 0, 5..10).await).await;
+    deliver(&producer, 0, 5..10).await;
     assert_eq!(brokers[1].values(0), numbers(10));
 }
 
@@ -307,7 +308,7 @@ async fn a_topic_that_not_every_broker_has_heard_of_is_there() {
     assert_eq!(topic.partitions.len(), 2);
     let client = connect(&brokers[1]).await;
     let producer = client.producer().build();
-    all_good(enqueue(&producer, 0, 0..3).await).await;
+    deliver(&producer, 0, 0..3).await;
     let building = tokio::spawn({
         let client = client.clone();
         async move { client.reader("t").until(Until::End).build().await }
