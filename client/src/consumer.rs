@@ -20,6 +20,7 @@ mod member;
 mod member_tests;
 mod position;
 mod rebalance;
+mod returns;
 mod start;
 
 use std::collections::BTreeMap;
@@ -41,6 +42,7 @@ use self::commits::{Committing, Mark};
 use self::group::{Group, Progress};
 use self::member::Change;
 use self::rebalance::{OnRebalance, Told};
+use self::returns::Returns;
 use crate::error::{ConsumeError, ReadError};
 use crate::reader::{Intake, Key, ReadBatch, Step};
 
@@ -105,6 +107,7 @@ pub struct Consumer {
     /// A batch that is handed out when its commit is acknowledged, with [`Commit::BeforeHandling`]. `None` instead of the
     /// commit: it has to be sent again.
     committing: Option<(ReadBatch, Option<Committing>)>,
+    returns: Returns,
     /// The change that the application is hearing of.
     // In a mutex only because futures need not be `Sync`.
     changing: Mutex<Option<Told>>,
@@ -146,6 +149,7 @@ impl Consumer {
             commit,
             handed_out: None,
             committing: None,
+            returns: Returns::default(),
             changing: Mutex::new(None),
             on_rebalance,
             is_closing: false,
@@ -298,10 +302,12 @@ impl Consumer {
         match change {
             Change::Lost(keys) => {
                 self.forget(&keys);
+                self.returns.on_given_up(&keys, Instant::now());
                 self.tell(|| Rebalance::Lost(partitions))
             }
             Change::Revoked(keys, until) => {
                 self.forget(&keys);
+                self.returns.on_given_up(&keys, Instant::now());
                 let told = self.tell(|| {
                     Rebalance::Revoking(RevokedPartitions {
                         partitions,
@@ -322,6 +328,7 @@ impl Consumer {
                 })
             }
             Change::Assigned(keys) => {
+                self.returns.on_assigned(&keys);
                 let starts = Arc::new(Mutex::new(BTreeMap::new()));
                 let told = self.tell(|| {
                     Rebalance::Assigned(AssignedPartitions {
@@ -398,11 +405,15 @@ impl Consumer {
     pub(crate) async fn commit_in(
         &self,
         transaction: &CommitInTransaction,
+        begun: Instant,
         batch: &ReadBatch,
     ) -> Result<(), ConsumeError> {
         if self.commit != Commit::Manual {
             let group = self.group.id();
             return Err(ConsumeError::CommitsByItself { group });
+        }
+        if self.returns.has_returned_since(batch.key(), begun) {
+            return Err(self.lost(batch));
         }
         let mark = Mark::behind(batch);
         if self.group.commit_in(transaction, batch.key(), mark).await? {

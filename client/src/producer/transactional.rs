@@ -14,6 +14,7 @@ use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::CommitInTransaction;
 use highwater_protocol::transaction_record::TransactionResult;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use self::session::{Contents, Ended, Session};
 use super::Producer;
@@ -82,6 +83,7 @@ impl TransactionalProducer {
         Ok(Transaction {
             session: &self.session,
             identity,
+            begun: Instant::now(),
             contents: Mutex::default(),
             is_ended: false,
         })
@@ -111,6 +113,7 @@ impl TransactionalProducer {
 pub struct Transaction<'a> {
     session: &'a Arc<Session>,
     identity: Identity,
+    begun: Instant,
     contents: Mutex<Contents>,
     is_ended: bool,
 }
@@ -196,8 +199,12 @@ impl Transaction<'_> {
     /// transaction is committed. The consumer must not commit by itself, so it needs
     /// [`Commit::Manual`](crate::Commit::Manual).
     ///
+    /// The last batch of each partition is enough, unless the transaction has several that were read before it began: pass
+    /// each of those, because the partition may have changed hands between them.
+    ///
     /// # Errors
-    /// [`TransactionError::Offsets`], for example because the partition belongs to another member by now.
+    /// [`TransactionError::Offsets`], for example because the partition belongs to another member by now, or because the consumer
+    /// gave it up and got it back while the transaction was open.
     ///
     /// # Cancel safety
     /// If the future is dropped, the transaction can only be aborted.
@@ -206,7 +213,8 @@ impl Transaction<'_> {
         consumer: &Consumer,
         batch: &ReadBatch,
     ) -> Result<(), TransactionError> {
-        let committed = consumer.commit_in(&self.begin_offsets(), batch).await;
+        let transaction = self.begin_offsets();
+        let committed = consumer.commit_in(&transaction, self.begun, batch).await;
         self.end_offsets(committed.map_err(|source| TransactionError::Offsets {
             transactional_id: self.session.shared_id(),
             source: Box::new(source),

@@ -18,7 +18,7 @@ use crate::support::{
 };
 
 /// The shortest session that coordinators accept.
-const SESSION: Duration = Duration::from_secs(1);
+pub(crate) const SESSION: Duration = Duration::from_secs(1);
 const CLOSE: Duration = Duration::from_secs(10);
 
 /// Fills a partition with batches of ten records.
@@ -51,7 +51,7 @@ fn range(batch: &ReadBatch) -> (u32, std::ops::Range<u64>) {
     (batch.partition().get(), records)
 }
 
-async fn session_ends(consumer: &Consumer) {
+pub(crate) async fn session_ends(consumer: &Consumer) {
     let has_ended = || consumer.partitions().is_empty();
     eventually("the end of the session", has_ended).await;
 }

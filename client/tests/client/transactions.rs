@@ -8,7 +8,7 @@ use highwater_client::{
 };
 use highwater_protocol::api_key::ApiKey;
 
-use crate::consuming::{idle_for, on_commits};
+use crate::consuming::{SESSION, idle_for, on_commits, session_ends};
 use crate::support::{
     FakeBroker, GroupVerdict, Verdict, assert_matches, fails, next, quick, send, send_error,
     send_many_to, soon, sorted_values, start, succeeds, text,
@@ -377,6 +377,35 @@ async fn an_open_transaction_delays_only_its_own_partitions() {
     soon(transaction.commit()).await.unwrap();
     let read = next(&mut second).await;
     assert_eq!((read.partition().get(), read.base_offset().get()), (0, 1));
+}
+
+/// Otherwise the records that are read again would count twice.
+#[tokio::test]
+async fn a_partition_that_is_lost_and_assigned_again_aborts_the_open_transaction() {
+    let (broker, client) = start(1).await;
+    broker.topic("in", 1);
+    send(&client.producer().build(), ProducerRecord::new("in", "a")).await;
+    let builder = client.consumer("g").topics(["in"]).start(Start::Beginning);
+    let mut consumer = succeeds(builder.session_timeout(SESSION).build()).await;
+    let mut producer = producer(&client).await;
+    let first = next(&mut consumer).await;
+    let transaction = begin_with(&mut producer, "a").await;
+
+    broker.on_group_request(|_| GroupVerdict::Lose);
+    session_ends(&consumer).await;
+    broker.on_group_request(|_| GroupVerdict::Answer);
+    let again = next(&mut consumer).await;
+    assert_eq!(again.base_offset(), first.base_offset());
+    succeeds(transaction.send(record(0, "a"))).await;
+    let error = fails(transaction.commit_offsets(&consumer, &again)).await;
+    assert_eq!(error.code(), "PartitionLost");
+    assert!(error.is_retriable());
+    fails(transaction.commit()).await;
+
+    succeeds(consumer.rewind()).await;
+    let batch = next(&mut consumer).await;
+    succeeds(copy(&mut producer, &consumer, &batch)).await;
+    assert_eq!(committed(&client).await, ["a"]);
 }
 
 #[tokio::test]

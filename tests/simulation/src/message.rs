@@ -61,7 +61,7 @@ pub(crate) enum Message {
     Produce(Key, Acks, Bytes),
     Produced(Result<Option<Offset>, ErrorCode>),
     Read(Key, Offset, Isolation),
-    /// Records, and the high watermark.
+    /// Records, and the log start.
     Records(Result<(Bytes, Offset), ErrorCode>),
     /// A request to a coordinator.
     Count(CounterRequest),
