@@ -108,11 +108,9 @@ impl Resources {
             let names = names.iter().map(|name| pattern(name));
             named.extend(names.map(|(pattern, name)| (kind, pattern, name)));
         }
-        named.extend(self.cluster.then_some((
-            ResourceKind::Cluster,
-            AclPattern::Literal,
-            Acl::ANY,
-        )));
+        if self.cluster {
+            named.push((ResourceKind::Cluster, AclPattern::Literal, Acl::ANY));
+        }
         named
     }
 }
@@ -149,49 +147,39 @@ pub(crate) fn operation(text: &str) -> Result<AclOperation, String> {
 
 impl AddArgs {
     fn rules(&self, permission: AclPermission) -> Vec<Acl> {
-        let rules = self
-            .resources
-            .named()
-            .into_iter()
-            .flat_map(|(resource, pattern, name)| {
-                self.operations.iter().map(move |operation| Acl {
-                    permission,
-                    pattern,
-                    ..Acl::allow(&self.principal, *operation, resource, name)
-                })
-            });
-        rules.collect()
+        let mut rules = Vec::new();
+        for (resource, pattern, name) in self.resources.named() {
+            rules.extend(self.operations.iter().map(|operation| Acl {
+                permission,
+                pattern,
+                ..Acl::allow(&self.principal, *operation, resource, name)
+            }));
+        }
+        rules
     }
 }
 
 impl SelectArgs {
     fn filters(&self) -> Vec<AclFilter> {
+        let allow = self.allow.then_some(AclPermission::Allow);
         let common = AclFilter {
             principal: self.principal.clone(),
-            permission: self
-                .allow
-                .then_some(AclPermission::Allow)
-                .or(self.deny.then_some(AclPermission::Deny)),
+            permission: allow.or(self.deny.then_some(AclPermission::Deny)),
             operation: self.operation,
             covering: self.covering,
             ..AclFilter::ALL
         };
-        let named = self
-            .resources
-            .named()
-            .into_iter()
-            .map(|(resource, pattern, name)| AclFilter {
-                resource: Some(resource),
-                pattern: (!self.covering).then_some(pattern),
-                name: Some(name.to_owned()),
-                ..common.clone()
-            });
-        let named: Vec<_> = named.collect();
+        let named = self.resources.named();
         if named.is_empty() {
-            vec![common]
-        } else {
-            named
+            return vec![common];
         }
+        let filter = |(resource, pattern, name): (_, _, &str)| AclFilter {
+            resource: Some(resource),
+            pattern: (!self.covering).then_some(pattern),
+            name: Some(name.to_owned()),
+            ..common.clone()
+        };
+        named.into_iter().map(filter).collect()
     }
 
     async fn selected(&self, session: &Session) -> Result<Vec<Acl>, Failure> {
@@ -221,19 +209,14 @@ pub(crate) async fn run(args: &AclArgs) -> Outcome {
         AclVerb::Delete { select, yes } => {
             let selected = select.selected(&session).await?;
             if selected.is_empty() {
-                let failure = Failure::new(
-                    Exit::NotFound,
-                    "NoRule",
-                    "no rule agrees with the arguments",
-                );
+                let message = "no rule agrees with the arguments";
+                let failure = Failure::new(Exit::NotFound, "NoRule", message);
                 return Err(failure.hint("`highwater acl list` lists all rules"));
             }
             let rules = output::count(selected.len() as u64, "rule");
             connect::confirm(&format!("Delete {rules}?"), *yes)?;
-            print(
-                &session.admin().delete_acls(select.filters()).await?,
-                &session,
-            )
+            let deleted = session.admin().delete_acls(select.filters()).await?;
+            print(&deleted, &session)
         }
     }
 }
@@ -244,10 +227,8 @@ async fn add(acls: Vec<Acl>, session: &Session) -> Outcome {
         output::print_json(&json!({ "created": created, "acls": acls }))?;
         return Ok(Exit::Ok);
     }
-    output::note(format_args!(
-        "{} added",
-        output::count(created.into(), "new rule")
-    ));
+    let rules = output::count(created.into(), "new rule");
+    output::note(format_args!("{rules} added"));
     print(&acls, session)
 }
 
@@ -257,9 +238,8 @@ fn print(acls: &[Acl], session: &Session) -> Outcome {
     } else if acls.is_empty() {
         output::note("no rules");
     } else {
-        let mut rows = Rows::new(
-            &["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME"].map(Column::Text),
-        );
+        let columns = ["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME"];
+        let mut rows = Rows::new(&columns.map(Column::Text));
         for acl in acls {
             // Names are chosen by others, and must not steer the terminal.
             let name = acl.name.escape_debug();

@@ -80,26 +80,21 @@ pub(crate) struct ApplyArgs {
 
 /// Runs the command.
 pub(crate) async fn run(args: &ApplyArgs) -> Outcome {
-    match &args.file {
-        Some(path) => apply(args, path).await,
-        None => {
-            let admin = connect(&args.connect).await?.admin();
-            let state = cluster::everything(&admin).await?;
-            output::print(export::to_toml(&state))?;
-            match state.users {
-                Some(_) => Ok(Exit::Ok),
-                None => Ok(Exit::Findings),
-            }
-        }
+    if let Some(path) = &args.file {
+        return apply(args, path).await;
+    }
+    let admin = connect(&args.connect).await?.admin();
+    let state = cluster::everything(&admin).await?;
+    output::print(export::to_toml(&state))?;
+    match state.users {
+        Some(_) => Ok(Exit::Ok),
+        None => Ok(Exit::Findings),
     }
 }
 
 async fn apply(args: &ApplyArgs, path: &Path) -> Outcome {
     let json = args.output.json();
-    let declared = match file::read(path) {
-        Ok(declared) => declared,
-        Err(faults) => return Err(refuse(faults, json)),
-    };
+    let declared = file::read(path).map_err(|faults| refuse(faults, json))?;
     let admin = connect(&args.connect).await?.admin();
     let caller = Caller::of(&args.connect.settings()?);
     let present = cluster::compare(&admin, &args.connect, &declared).await?;
@@ -126,10 +121,8 @@ async fn apply(args: &ApplyArgs, path: &Path) -> Outcome {
             "changes": changes, "kept": plan.kept, "undeclared": plan.undeclared, "applied": applies,
         }))?;
     } else if plan.changes.is_empty() {
-        output::print(format_args!(
-            "no changes: the cluster matches {}\n",
-            path.display()
-        ))?;
+        let path = path.display();
+        output::print(format_args!("no changes: the cluster matches {path}\n"))?;
     } else if applies {
         output::print(format_args!("{changes} made\n"))?;
     } else {
@@ -171,18 +164,15 @@ fn confirm_deletions(plan: &Plan, is_confirmed: bool) -> Result<(), Failure> {
 
 /// Stops at the first failure, because later changes may rely on earlier ones.
 async fn execute(admin: &Admin, changes: &[Change], args: &ApplyArgs) -> Result<(), Failure> {
-    let mut made = 0;
-    while made < changes.len() {
-        made += complete_first(admin, &changes[made..], args)
-            .await
-            .map_err(|failure| {
-                let message = format!(
-                    "{}; {made} of {} changes were made, and the same command plans the rest",
-                    failure.message,
-                    changes.len()
-                );
-                Failure { message, ..failure }
-            })?;
+    let (mut made, all) = (0, changes.len());
+    while made < all {
+        let completed = complete_first(admin, &changes[made..], args).await;
+        made += completed.map_err(|failure| {
+            let message = format!(
+                "{failure}; {made} of {all} changes were made, and the same command plans the rest"
+            );
+            Failure { message, ..failure }
+        })?;
     }
     Ok(())
 }

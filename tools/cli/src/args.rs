@@ -161,19 +161,14 @@ impl Verb {
             Self::Support(args) => args.output.json(),
             Self::Security(args) => args.output.json(),
             Self::Doctor(args) => args.output.json(),
-            Self::Monitoring(_) => false,
             Self::Verify(args) => args.output.json(),
             Self::Conformance(args) => args.output.json(),
             Self::Log(args) => args.output.json(),
-            Self::Manual(_) => false,
             Self::Quorum(args) => args.output.json(),
             Self::Config(args) => args.output.json(),
             Self::Bench(args) => args.output.json(),
-            Self::Broker(_)
-            | Self::Console(_)
-            | Self::Health(_)
-            | Self::Demo(_)
-            | Self::Completion(_) => false,
+            Self::Broker(_) | Self::Console(_) | Self::Health(_) | Self::Demo(_) => false,
+            Self::Monitoring(_) | Self::Completion(_) | Self::Manual(_) => false,
         }
     }
 }
@@ -401,24 +396,16 @@ mod tests {
 
     #[test]
     fn options_of_a_noun_may_stand_anywhere_behind_it() {
+        let topic_args = |line: &str| match parse(line).map(|cli| cli.verb) {
+            Ok(Verb::Topic(args)) => args,
+            _ => panic!("{line}"),
+        };
         for line in ["topic -b h:1 -o json list", "topic list -b h:1 -o json"] {
-            let Ok(Cli {
-                verb: Verb::Topic(args),
-                ..
-            }) = parse(line)
-            else {
-                panic!("{line}")
-            };
+            let args = topic_args(line);
             assert_eq!(args.connect.bootstrap, ["h:1"], "{line}");
             assert!(args.output.json(), "{line}");
         }
-        let Ok(Cli {
-            verb: Verb::Topic(args),
-            ..
-        }) = parse("topic list -b a:1,b:2 -b c:3")
-        else {
-            panic!()
-        };
+        let args = topic_args("topic list -b a:1,b:2 -b c:3");
         assert_eq!(args.connect.bootstrap, ["a:1", "b:2", "c:3"]);
     }
 }

@@ -19,11 +19,7 @@ impl Caller {
         if settings.get("oidc.token.file").is_some() {
             return Self::Bearer;
         }
-        let mut names: Vec<_> = settings
-            .get("user")
-            .map(str::to_owned)
-            .into_iter()
-            .collect();
+        let mut names = Vec::from_iter(settings.get("user").map(str::to_owned));
         let certificate = settings.get("tls.certificate.file");
         if let Some(facts) = certificate.and_then(|file| Facts::read(Path::new(file)).ok()) {
             names.extend(facts.common_name.into_iter().chain(facts.uris));

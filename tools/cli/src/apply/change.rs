@@ -92,16 +92,13 @@ impl Change {
             }
             Self::CreateAcl(acl) => ("create", "acl", acl.to_string(), Vec::new()),
             Self::DeleteAcl(acl) => ("delete", "acl", acl.to_string(), Vec::new()),
-            Self::SetQuota { from: None, to } => {
-                ("create", "quota", quota_name(to), vec![quota_value(to)])
-            }
-            Self::SetQuota {
-                from: Some(from),
-                to,
-            } => {
-                let detail = format!("{} -> {}", quota_value(from), quota_value(to));
-                ("update", "quota", quota_name(to), vec![detail])
-            }
+            Self::SetQuota { from, to } => match from {
+                None => ("create", "quota", quota_name(to), vec![quota_value(to)]),
+                Some(from) => {
+                    let detail = format!("{} -> {}", quota_value(from), quota_value(to));
+                    ("update", "quota", quota_name(to), vec![detail])
+                }
+            },
             Self::DeleteQuota(quota) => ("delete", "quota", quota_name(quota), Vec::new()),
         };
         Description {

@@ -29,17 +29,9 @@ pub(super) async fn everything(admin: &Admin) -> Result<State, Failure> {
             ..State::default()
         });
     };
-    let users = users.into_iter().map(|user| {
-        let administrator = user.administrator;
-        let password = None;
-        (
-            user.name,
-            User {
-                administrator,
-                password,
-            },
-        )
-    });
+    let users = users
+        .into_iter()
+        .map(|one| (one.name, User::new(one.administrator, None)));
     Ok(State {
         topics,
         users: Some(users.collect()),
@@ -71,14 +63,7 @@ pub(super) async fn compare(
             {
                 password = Some(wanted.clone());
             }
-            let administrator = user.administrator;
-            users.insert(
-                user.name,
-                User {
-                    administrator,
-                    password,
-                },
-            );
+            users.insert(user.name, User::new(user.administrator, password));
         }
         present.users = Some(users);
     }

@@ -47,11 +47,9 @@ pub(super) fn to_toml(state: &State) -> String {
     }
     let mut quotas: BTreeMap<_, Vec<&Quota>> = BTreeMap::new();
     for quota in state.quotas.iter().flatten() {
-        let entity = (
-            ENTITY_KEYS[quota.entity as usize],
-            quota.name.as_deref().unwrap_or("*"),
-        );
-        quotas.entry(entity).or_default().push(quota);
+        let entity = ENTITY_KEYS[quota.entity as usize];
+        let name = quota.name.as_deref().unwrap_or("*");
+        quotas.entry((entity, name)).or_default().push(quota);
     }
     for ((entity, name), quotas) in quotas {
         lines.push(format!("\n[[quota]]\n{entity} = {}", quoted(name)));

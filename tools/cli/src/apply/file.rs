@@ -1,7 +1,7 @@
 //! Reads the declared state from a file, and checks everything that can be checked without a cluster.
 
 use std::collections::{BTreeMap, HashSet};
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _};
 use std::num::NonZero;
 use std::path::Path;
 
@@ -38,9 +38,7 @@ pub(super) fn read(path: &Path) -> Result<State, Vec<Failure>> {
     let (exit, problem) = match read {
         Ok(bytes) if bytes as u64 <= FILE_BYTES_MAX => return parse(path, &text),
         Ok(_) => (Exit::Error, "it is larger than 32 MiB".to_owned()),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            (Exit::NotFound, error.to_string())
-        }
+        Err(error) if error.kind() == ErrorKind::NotFound => (Exit::NotFound, error.to_string()),
         Err(error) => (Exit::Error, error.to_string()),
     };
     let message = format!("cannot read {}: {problem}", path.display());
@@ -76,9 +74,8 @@ fn by_name<T>(
 ) -> BTreeMap<String, T> {
     let mut entries = BTreeMap::new();
     for mut fields in tables {
-        let name = fields
-            .require("name")
-            .and_then(|name| name.parse(check_name));
+        let name = fields.require("name");
+        let name = name.and_then(|name| name.parse(check_name));
         let entry = read(&mut fields);
         if let Some(name) = name
             && entries.insert(name.clone(), entry).is_some()
@@ -141,10 +138,7 @@ fn user(fields: &mut Fields<'_>, dir: &Path) -> User {
     if let Some(field) = fields.take_unlisted("password") {
         field.report("a password does not belong in this file; name its file with `password.file`");
     }
-    User {
-        administrator: administrator.unwrap_or(false),
-        password,
-    }
+    User::new(administrator.unwrap_or(false), password)
 }
 
 fn acls(tables: Vec<Fields<'_>>) -> Vec<Acl> {
@@ -180,13 +174,10 @@ fn acls_of_entry(mut fields: Fields<'_>) -> Vec<Acl> {
         resources.push((ResourceKind::Cluster, (AclPattern::Literal, Acl::ANY)));
     }
     for (key, kind) in RESOURCE_KEYS {
-        let names = fields.take(key).map(|field| field.texts());
+        let mut names = fields.take(key).map_or_else(Vec::new, |one| one.texts());
         let mut seen = HashSet::new();
-        let names = names
-            .into_iter()
-            .flatten()
-            .filter(|name| seen.insert(*name));
-        resources.extend(names.map(|name| match is_literal {
+        names.retain(|name| seen.insert(*name));
+        resources.extend(names.into_iter().map(|name| match is_literal {
             true => (kind, (AclPattern::Literal, name)),
             false => (kind, acl::pattern(name)),
         }));

@@ -155,12 +155,10 @@ impl Plan {
         for (name, wanted) in declared {
             let found = present.get(name);
             let before = found.unwrap_or(&nobody);
+            let password = wanted.password.clone();
             let edit = UserEdit {
                 administrator: Some(wanted.administrator).filter(|is| *is != before.administrator),
-                password: wanted
-                    .password
-                    .clone()
-                    .filter(|_| before.password.is_none()),
+                password: password.filter(|_| before.password.is_none()),
             };
             if found.is_none() {
                 self.changes.push(Change::CreateUser(name.clone(), edit));
@@ -318,14 +316,11 @@ mod tests {
             ]";
         let only_root = "user = [{ name = 'root', administrator = true }]\nacl = []";
         let by_ops = plan(only_root, present, &ops);
-        assert_eq!(
-            (by_ops.kept.len(), by_ops.changes.len()),
-            (2, 1),
-            "{by_ops}"
-        );
+        let counts = |plan: &Plan| (plan.kept.len(), plan.changes.len());
+        assert_eq!(counts(&by_ops), (2, 1), "{by_ops}");
         // The groups of a token are not known, so the ACL of the group stays too.
         let by_token = plan("acl = []", present, &Caller::Bearer);
-        assert_eq!((by_token.kept.len(), by_token.changes.len()), (2, 0));
+        assert_eq!(counts(&by_token), (2, 0));
 
         let root = Caller::Named(vec!["root".to_owned()]);
         let denial = "acl = [{ principal = '*', deny = 'all', cluster = true }]";

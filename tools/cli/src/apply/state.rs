@@ -36,6 +36,15 @@ pub(super) struct User {
     pub(super) password: Option<Secret>,
 }
 
+impl User {
+    pub(super) fn new(administrator: bool, password: Option<Secret>) -> Self {
+        Self {
+            administrator,
+            password,
+        }
+    }
+}
+
 /// The value of a quota as a file has it.
 pub(super) fn quota_value(quota: &Quota) -> String {
     let value = quota.value.unwrap_or_default();

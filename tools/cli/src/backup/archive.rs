@@ -40,10 +40,8 @@ impl Archive {
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let files = Files::open(path)?;
         let Some(seal) = files.read(SEAL, 1024)? else {
-            let message = format!(
-                "{} is not a complete backup: it has no {SEAL}",
-                path.display()
-            );
+            let path = path.display();
+            let message = format!("{path} is not a complete backup: it has no {SEAL}");
             return Err(Failure::new(Exit::Error, VERDICTS[1], message)
                 .hint("its creation or its transfer was interrupted; use another backup"));
         };

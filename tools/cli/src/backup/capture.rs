@@ -77,11 +77,6 @@ impl Capture {
         offset.get() < self.target
     }
 
-    /// The committed transactions that were read in part, or at least without their markers.
-    pub(super) fn partial_transactions(&self) -> usize {
-        self.ledger.open_count()
-    }
-
     pub(super) fn next(&self) -> Next {
         let awaits_marker = || {
             self.ledger.is_open_below(self.committed_below)
@@ -109,9 +104,8 @@ impl Capture {
         // Batches beyond the end may belong to transactions that other partitions of the backup lack.
         while !rest.is_empty() && matches!(self.next(), Next::Fetch(_)) {
             let header = verify_batch(rest).map_err(|error| error.to_string())?;
-            let batch = rest
-                .split_off(..header.batch_bytes as usize)
-                .unwrap_or_default();
+            let batch;
+            (batch, rest) = rest.split_at(header.batch_bytes as usize);
             let is_aborted = aborted.contains(&header, batch);
             self.take_batch(&header, batch, is_aborted)?;
         }
@@ -306,10 +300,8 @@ mod tests {
     fn a_restart_keeps_the_target_unless_retention_has_passed_it() {
         let mut capture = up_to_offset(2);
         capture.restart(1);
-        assert_eq!(
-            feed(&mut capture, 3, &[record(1, 0), record(2, 0)]),
-            Next::Done
-        );
+        let batches = [record(1, 0), record(2, 0)];
+        assert_eq!(feed(&mut capture, 3, &batches), Next::Done);
         assert_eq!((capture.summary().start, capture.summary().end), (1, 2));
         capture.restart(5);
         assert_eq!(capture.next(), Next::Extend);
@@ -322,10 +314,8 @@ mod tests {
         // Compaction has replaced offsets 0 to 2 by records beyond the target.
         assert_eq!(feed(&mut capture, 5, &[gap(0, 3)]), Next::Extend);
         capture.extend(5, 5);
-        assert_eq!(
-            feed(&mut capture, 6, &[gap(0, 4), record(4, 0)]),
-            Next::Extend
-        );
+        let batches = [gap(0, 4), record(4, 0)];
+        assert_eq!(feed(&mut capture, 6, &batches), Next::Extend);
         capture.extend(6, 6);
         assert_eq!(feed(&mut capture, 9, &[record(5, 0)]), Next::Done);
         let expected = [

@@ -231,10 +231,8 @@ impl Readers<'_> {
                 return Err(Failure::usage(format!("{name} is an internal topic"))
                     .hint("the offsets of groups are backed up with the topics that they read"));
             }
-            topics.insert(
-                name.to_string(),
-                self.admin.describe_topic(name.as_str()).await?,
-            );
+            let topic = self.admin.describe_topic(name.as_str()).await?;
+            topics.insert(name.to_string(), topic);
         }
         if names.is_empty() {
             let all = self.admin.list_topics().await?.into_iter();
@@ -257,28 +255,21 @@ impl Readers<'_> {
     async fn source(&self, description: TopicDescription) -> Result<Option<Source>, Failure> {
         let name = description.name.clone();
         let settings = self.admin.describe_configs(&name, None).await?;
-        let value = |key| {
-            settings
-                .iter()
-                .find(|one| one.key == key)
-                .map(|one| &one.value)
-        };
-        if value(RESTORE_ID).is_some() {
+        let find = |key| settings.iter().find(|one| one.key == key);
+        if find(RESTORE_ID).is_some() {
             self.warn(format!("topic {name} is left out: it is being restored"));
             self.left_out.borrow_mut().insert(name);
             return Ok(None);
         }
         let tombstone_retention =
-            value("delete.retention.ms").and_then(|text| parse_duration(text).ok());
-        let settings = settings
-            .iter()
+            find("delete.retention.ms").and_then(|one| parse_duration(&one.value).ok());
+        let changed = settings
+            .into_iter()
             .filter(|one| one.source != ConfigSource::Default);
         let entry = manifest::Topic {
             name,
             replicas: description.replication_factor(),
-            settings: settings
-                .map(|one| (one.key.clone(), one.value.clone()))
-                .collect(),
+            settings: changed.map(|one| (one.key, one.value)).collect(),
             groups: BTreeMap::new(),
             partitions: Vec::new(),
         };
@@ -297,12 +288,7 @@ impl Readers<'_> {
         part: &mut Part,
     ) -> Result<(), Failure> {
         let partition = topic.partitions[place.1].partition;
-        let Part {
-            name,
-            capture,
-            files,
-            ..
-        } = part;
+        let (name, capture, files) = (&part.name, &mut part.capture, &mut part.files);
         let (began, mut advanced, mut restarts) = (Instant::now(), Instant::now(), 0);
         while let Next::Fetch(offset) = capture.next() {
             let fetched = match self.admin.read_batches(topic, partition, offset).await {
@@ -351,7 +337,8 @@ impl Readers<'_> {
             if bytes > 0 {
                 advanced = Instant::now();
             } else if waiting.elapsed() > self.transaction_wait {
-                let rest = match capture.partial_transactions() as u64 {
+                // The committed transactions that were read in part, or at least without their markers.
+                let rest = match capture.ledger.open_count() as u64 {
                     0 => String::new(),
                     count => {
                         let count = output::count(count, "committed transaction");
@@ -392,9 +379,8 @@ impl Readers<'_> {
         files: &mut Vec<manifest::File>,
     ) -> Result<(), Failure> {
         for (base, bytes) in ready {
-            self.sink
-                .borrow_mut()
-                .add(&file_name(place, base), &bytes)?;
+            let name = file_name(place, base);
+            self.sink.borrow_mut().add(&name, &bytes)?;
             files.push(manifest::File {
                 base,
                 bytes: bytes.len() as u64,

@@ -66,10 +66,8 @@ impl Committed {
                 marker.millis().saturating_sub(previous.millis()) > MARKER_SPREAD_MS
             })
         };
-        self.epoch == open.epoch
-            && self
-                .shared_until
-                .is_none_or(|marker| open.newest <= marker && is_later(marker))
+        let is_its_marker = |marker: Timestamp| open.newest <= marker && is_later(marker);
+        self.epoch == open.epoch && self.shared_until.is_none_or(is_its_marker)
     }
 }
 
@@ -82,24 +80,17 @@ pub(super) fn torn(partitions: &[(String, &Ledger, u64)]) -> Vec<String> {
             committed.entry(*producer).or_default().push((name, one));
         }
     }
-    let warnings = partitions
-        .iter()
-        .filter_map(|(name, ledger, committed_below)| {
-            let mut dropped = ledger
-                .open
-                .iter()
-                .filter(|(_, open)| open.first >= *committed_below);
-            let (other, _) = dropped.find_map(|(producer, open)| {
-                let mut others = committed.get(producer)?.iter();
-                others.find(|(other, one)| {
-                    *other != name && one.may_be(open, ledger.committed.get(producer))
-                })
-            })?;
-            Some(format!(
-                "{name} may lack its part of a transaction that {other} has"
-            ))
+    let mut warnings = Vec::new();
+    for (name, ledger, committed_below) in partitions {
+        let found = ledger.dropped(*committed_below).find_map(|(id, open)| {
+            let mut others = committed.get(id)?.iter();
+            others.find(|(other, one)| *other != name && one.may_be(open, ledger.committed.get(id)))
         });
-    warnings.collect()
+        warnings.extend(found.map(|(other, _)| {
+            format!("{name} may lack its part of a transaction that {other} has")
+        }));
+    }
+    warnings
 }
 
 impl Ledger {
@@ -112,13 +103,11 @@ impl Ledger {
                 && let Some(Open { epoch, .. }) = self.open.remove(&producer.id)
             {
                 let shared_until = (producer.epoch == epoch).then_some(header.max_timestamp);
-                self.committed.insert(
-                    producer.id,
-                    Committed {
-                        epoch,
-                        shared_until,
-                    },
-                );
+                let committed = Committed {
+                    epoch,
+                    shared_until,
+                };
+                self.committed.insert(producer.id, committed);
             }
             return;
         }
@@ -146,11 +135,13 @@ impl Ledger {
 
     /// The records that count if the partition ends here: open transactions do only if they began below `committed_below`.
     pub(super) fn records(&self, committed_below: u64) -> u64 {
-        let dropped = self
-            .open
-            .values()
-            .filter(|one| one.first >= committed_below);
-        self.records - dropped.map(|open| open.records).sum::<u64>()
+        let dropped = self.dropped(committed_below);
+        self.records - dropped.map(|(_, open)| open.records).sum::<u64>()
+    }
+
+    fn dropped(&self, committed_below: u64) -> impl Iterator<Item = (&ProducerId, &Open)> {
+        let all = self.open.iter();
+        all.filter(move |(_, open)| open.first >= committed_below)
     }
 
     /// Whether the records of a batch count if the partition ends here, by the same rule.
@@ -176,21 +167,15 @@ mod tests {
             epoch,
             newest: time(newest),
         };
-        let shared = Committed {
+        let committed = |marker: Option<i64>| Committed {
             epoch,
-            shared_until: Some(time(5)),
+            shared_until: marker.map(time),
         };
+        let (shared, own) = (committed(Some(5)), committed(None));
         assert!(shared.may_be(&open(epoch, 5), None) && !shared.may_be(&open(epoch, 6), None));
-        let previous = |at| Committed {
-            epoch,
-            shared_until: Some(time(at)),
-        };
+        let previous = |at| committed(Some(at));
         assert!(shared.may_be(&open(epoch, 5), Some(&previous(0))));
         assert!(!shared.may_be(&open(epoch, 5), Some(&previous(4))));
-        let own = Committed {
-            epoch,
-            shared_until: None,
-        };
         assert!(own.may_be(&open(epoch, 6), None));
         assert!(!own.may_be(&open(ProducerEpoch::new(1), 5), None));
     }

@@ -76,15 +76,10 @@ pub(super) fn expect_same(
     if before.topic_id == now.topic_id {
         return Ok(());
     }
-    let message = format!(
-        "topic {} was deleted and created again during the backup",
-        now.name
-    );
-    Err(Failure::new(
-        Exit::NotFound,
-        "UnknownTopicOrPartition",
-        message,
-    ))
+    let name = &now.name;
+    let message = format!("topic {name} was deleted and created again during the backup");
+    let failure = Failure::new(Exit::NotFound, "UnknownTopicOrPartition", message);
+    Err(failure)
 }
 
 /// Describes the topics again, for [`expect_same`].

@@ -26,18 +26,14 @@ pub(super) async fn pending(
     topics: &[TopicDescription],
     patience: Duration,
 ) -> Result<Vec<(String, Vec<PartitionName>)>, Failure> {
-    let names = patiently(patience, async || list(admin).await).await;
-    let asked = stream::iter(names.map_err(without)?).map(async |name| {
-        let mut partitions = admin.pending_group_offsets(&name).await?;
+    let mut groups = ask_each(admin, patience, async |name| {
+        admin.pending_group_offsets(name).await
+    })
+    .await?;
+    groups.retain_mut(|(_, partitions)| {
         partitions.retain(|at| topics.iter().any(|topic| topic.name == at.topic));
-        Ok::<_, AdminError>((name, partitions))
+        !partitions.is_empty()
     });
-    let mut groups: Vec<_> = asked
-        .buffered(AT_ONCE)
-        .try_collect()
-        .await
-        .map_err(without)?;
-    groups.retain(|(_, partitions)| !partitions.is_empty());
     Ok(groups)
 }
 
@@ -66,34 +62,40 @@ pub(super) async fn back_up(
     topics: impl Iterator<Item = &mut manifest::Topic>,
     patience: Duration,
 ) -> Result<(), Failure> {
-    let names = patiently(patience, async || list(admin).await).await;
-    let offsets = stream::iter(names.map_err(without)?).map(async |name| {
-        let offsets = admin.group_offsets(&name).await?;
-        Ok((name, offsets))
-    });
-    let groups: Vec<_> = offsets
-        .buffered(AT_ONCE)
-        .try_collect()
-        .await
-        .map_err(without)?;
+    let groups = ask_each(admin, patience, async |name| {
+        admin.group_offsets(name).await
+    })
+    .await?;
     let mut topics: HashMap<_, _> = topics.map(|topic| (topic.name.clone(), topic)).collect();
     topics.values_mut().for_each(|topic| topic.groups.clear());
     for (group, offsets) in groups {
         for (at, committed) in offsets {
             if let Some(topic) = topics.get_mut(&at.topic) {
-                topic
-                    .groups
-                    .entry(group.clone())
-                    .or_default()
-                    .push(Position {
-                        partition: at.partition.get(),
-                        offset: committed.offset.get(),
-                        metadata: committed.metadata,
-                    });
+                let positions = topic.groups.entry(group.clone()).or_default();
+                positions.push(Position {
+                    partition: at.partition.get(),
+                    offset: committed.offset.get(),
+                    metadata: committed.metadata,
+                });
             }
         }
     }
     Ok(())
+}
+
+/// The response to `ask` for each group, with its name.
+async fn ask_each<T>(
+    admin: &Admin,
+    patience: Duration,
+    ask: impl AsyncFn(&str) -> Result<T, AdminError>,
+) -> Result<Vec<(String, T)>, Failure> {
+    let names = patiently(patience, async || list(admin).await).await;
+    let responses = stream::iter(names.map_err(without)?).map(async |name: String| {
+        let response = ask(&name).await?;
+        Ok::<_, AdminError>((name, response))
+    });
+    let responses = responses.buffered(AT_ONCE);
+    responses.try_collect().await.map_err(without)
 }
 
 /// The names of the groups. Fails if a coordinator is missing, because its groups would be left out in silence.
@@ -117,15 +119,12 @@ pub(super) fn collect(
     ends: &[u64],
 ) {
     for (group, positions) in &topic.groups {
-        all.entry(group.clone())
-            .or_default()
-            .extend(positions.iter().map(|one| {
-                let offset = Offset::new(one.offset.min(ends[one.partition as usize]));
-                (
-                    PartitionName::new(name, PartitionId::new(one.partition)),
-                    (offset, one.metadata.clone()),
-                )
-            }));
+        let offsets = all.entry(group.clone()).or_default();
+        for one in positions {
+            let at = PartitionName::new(name, PartitionId::new(one.partition));
+            let offset = Offset::new(one.offset.min(ends[one.partition as usize]));
+            offsets.insert(at, (offset, one.metadata.clone()));
+        }
     }
 }
 
@@ -149,11 +148,8 @@ pub(super) async fn missing(
         }
         Ok((!offsets.is_empty()).then_some((group, offsets)))
     };
-    let checked: Vec<_> = stream::iter(all)
-        .map(check)
-        .buffered(AT_ONCE)
-        .try_collect()
-        .await?;
+    let checks = stream::iter(all).map(check).buffered(AT_ONCE);
+    let checked: Vec<_> = checks.try_collect().await?;
     Ok(checked.into_iter().flatten().collect())
 }
 

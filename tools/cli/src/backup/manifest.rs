@@ -3,7 +3,6 @@
 //! No path comes from a manifest: the names of data files consist of numbers alone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 
 use highwater_client::TopicName;
 use highwater_config::RESTORE_ID;
@@ -91,12 +90,8 @@ pub(super) fn file_name((topic, partition): Place, base: u64) -> String {
 
 /// SHA-256 in hexadecimal digits.
 pub(super) fn sha256(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for byte in digest(&SHA256, bytes).as_ref() {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    let hash = digest(&SHA256, bytes);
+    hash.as_ref().iter().map(|b| format!("{b:02x}")).collect()
 }
 
 /// The content of [`SEAL`] for a manifest with this checksum.

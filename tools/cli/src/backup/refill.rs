@@ -94,9 +94,8 @@ impl<'a> Refill<'a> {
         self.flush().await?;
         if start > 0 {
             let before = [(self.partition, Some(Offset::new(start)))];
-            self.admin
-                .delete_records(&self.to.topic.name, &before)
-                .await?;
+            let topic = &self.to.topic.name;
+            self.admin.delete_records(topic, &before).await?;
         }
         self.read_back().await
     }
@@ -139,11 +138,7 @@ impl<'a> Refill<'a> {
                 self.log_end = self.ask(rest.clone(), None).await?.end.get();
             }
             if first.next_offset().get() > self.log_end {
-                let problem = format!(
-                    "its log ends at {}, not at {}",
-                    self.log_end, first.base_offset
-                );
-                return Err(self.differs(&problem));
+                return Err(self.ends_elsewhere(self.log_end, first.base_offset.get()));
             }
         }
         Ok(())
@@ -155,8 +150,7 @@ impl<'a> Refill<'a> {
         loop {
             let read = self.ask(Bytes::new(), Some(Offset::new(position))).await?;
             if read.end.get() != self.scanned.end {
-                let problem = format!("its log ends at {}, not at {}", read.end, self.scanned.end);
-                return Err(self.differs(&problem));
+                return Err(self.ends_elsewhere(read.end.get(), self.scanned.end));
             }
             for batch in &read.stored {
                 add(&mut digest, batch.end.get(), batch.crc);
@@ -177,24 +171,21 @@ impl<'a> Refill<'a> {
         records: Bytes,
         read_back: Option<Offset>,
     ) -> Result<RestoreBatchesResponse, Failure> {
-        let Destination {
-            topic, restore_id, ..
-        } = self.to;
+        let (admin, to) = (self.admin, self.to);
         let response =
-            self.admin
-                .restore_batches(topic, self.partition, *restore_id, records, read_back);
+            admin.restore_batches(&to.topic, self.partition, to.restore_id, records, read_back);
         Ok(response.await?)
     }
 
+    fn ends_elsewhere(&self, end: u64, expected: u64) -> Failure {
+        self.differs(&format!("its log ends at {end}, not at {expected}"))
+    }
+
     fn differs(&self, problem: &str) -> Failure {
-        let topic = &self.to.topic.name;
-        let message = format!(
-            "{topic}/{} differs from the backup: {problem}",
-            self.partition
-        );
-        Failure::new(Exit::Error, "RestoreDiffers", message).hint(format!(
-            "`highwater topic delete {topic}`, and restore it again"
-        ))
+        let (topic, partition) = (&self.to.topic.name, self.partition);
+        let message = format!("{topic}/{partition} differs from the backup: {problem}");
+        let hint = format!("`highwater topic delete {topic}`, and restore it again");
+        Failure::new(Exit::Error, "RestoreDiffers", message).hint(hint)
     }
 }
 

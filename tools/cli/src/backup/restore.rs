@@ -95,16 +95,14 @@ pub(super) async fn run(args: &RestoreArgs, connect_args: &ConnectArgs, json: bo
         TopicOverrides::parse(args.configs.clone()).map_err(|e| Failure::usage(e.to_string()))?;
     let archive = Archive::open(&args.backup)?;
     let is_in_time = until.is_some() || archive.manifest.until_ms.is_some();
+    let overrides = overrides.iter().map(|(key, value)| (key.to_owned(), value));
     let restore = Restore {
         args,
         admin: connect(connect_args).await?.admin(),
         patience: connect_args.timeout,
         archive: &archive,
         until,
-        overrides: overrides
-            .iter()
-            .map(|(key, value)| (key.to_owned(), value))
-            .collect(),
+        overrides: overrides.collect(),
         // A group has processed records before the point in time after it, and the results are not restored.
         has_groups: args.with_groups || !args.no_groups && !is_in_time,
     };
@@ -152,43 +150,30 @@ impl<'a> Restore<'a> {
         let is_missing = |name: &&TopicName| topics.iter().all(|one| one.name != name.as_str());
         if let Some(name) = wanted.iter().find(is_missing) {
             let message = format!("the backup has no topic {name}");
-            return Err(
-                Failure::new(Exit::NotFound, "UnknownTopicOrPartition", message)
-                    .hint("`highwater backup show` lists its topics"),
-            );
+            let failure = Failure::new(Exit::NotFound, "UnknownTopicOrPartition", message);
+            return Err(failure.hint("`highwater backup show` lists its topics"));
         }
         let is_wanted =
             |name: &str| wanted.is_empty() || wanted.iter().any(|one| one.as_str() == name);
-        let selected = topics
-            .iter()
-            .enumerate()
-            .filter(|(_, one)| is_wanted(&one.name));
+        let until = self.until.map_or_else(String::new, |at| at.to_string());
+        let renamed = self.args.name.as_ref();
+        let all = topics.iter().enumerate();
+        let selected = all.filter(|(_, one)| is_wanted(&one.name));
         let targets = selected.map(|(index, entry)| {
-            let until = self
-                .until
-                .map(|until| until.to_string())
-                .unwrap_or_default();
             let identity = format!("{} {index} {until}", self.archive.checksum);
             let hash = digest(&SHA256, identity.as_bytes());
+            let first_bytes = hash.as_ref().first_chunk::<8>().copied();
             Target {
                 index,
                 entry,
-                name: self
-                    .args
-                    .name
-                    .as_ref()
-                    .map_or_else(|| entry.name.clone(), ToString::to_string),
-                restore_id: hash
-                    .as_ref()
-                    .first_chunk()
-                    .copied()
-                    .map_or(0, u64::from_be_bytes),
+                name: renamed.map_or_else(|| entry.name.clone(), ToString::to_string),
+                restore_id: first_bytes.map_or(0, u64::from_be_bytes),
                 partitions: Vec::new(),
                 exists: false,
             }
         });
         let targets: Vec<_> = targets.collect();
-        if self.args.name.is_some() && targets.len() != 1 {
+        if renamed.is_some() && targets.len() != 1 {
             return Err(Failure::usage("--as needs a single topic").hint("choose one with --topic"));
         }
         Ok(targets)
@@ -202,11 +187,8 @@ impl<'a> Restore<'a> {
     ) -> Result<Vec<Target<'a>>, Failure> {
         let (mut open, mut live) = (Vec::new(), Vec::new());
         for mut target in targets {
-            match self
-                .admin
-                .describe_configs(&target.name, Some(&[RESTORE_ID]))
-                .await
-            {
+            let name = &target.name;
+            match self.admin.describe_configs(name, Some(&[RESTORE_ID])).await {
                 Err(error) if error.broker_code() == Some(ErrorCode::UnknownTopicOrPartition) => {
                     self.create(&target, self.new_topic(&target).validate_only())
                         .await?;
@@ -214,7 +196,6 @@ impl<'a> Restore<'a> {
                 found => match found?.first() {
                     Some(id) if id.value == target.restore_id.to_string() => target.exists = true,
                     Some(_) => {
-                        let name = &target.name;
                         let message = format!(
                             "topic {name} is being restored from another backup, or to another time"
                         );
@@ -230,18 +211,17 @@ impl<'a> Restore<'a> {
             open.push(target);
         }
         // A run that was interrupted while it unlocked its topics has created all of them.
-        if let Some(name) = live
-            .first()
-            .filter(|_| open.is_empty() || open.iter().any(|one| !one.exists))
-        {
+        let continues = !open.is_empty() && open.iter().all(|one| one.exists);
+        if let Some(name) = live.first().filter(|_| !continues) {
             let message = format!("topic {name} exists, and a restore never changes a live topic");
             return Err(Failure::new(Exit::Error, "TopicAlreadyExists", message)
                 .hint("choose other topics with --topic or another name with --as, or delete the topic first"));
         }
-        warnings.extend(
-            live.iter()
-                .map(|name| format!("topic {name} is live already, and was left as it is")),
-        );
+        for name in live {
+            warnings.push(format!(
+                "topic {name} is live already, and was left as it is"
+            ));
+        }
         Ok(open)
     }
 
@@ -282,12 +262,8 @@ impl<'a> Restore<'a> {
         progress.say("verifying the backup".to_owned());
         for target in &mut *targets {
             for partition in 0..target.entry.partitions.len() {
-                let scanned = scan(
-                    self.archive,
-                    (target.index, partition),
-                    self.until,
-                    &progress,
-                )?;
+                let place = (target.index, partition);
+                let scanned = scan(self.archive, place, self.until, &progress)?;
                 let name = format!("{}/{partition}", target.name);
                 if scanned.is_cut && scanned.has_gaps && target.entry.is_compacted() {
                     warnings.push(format!("{name} {}", show::COMPACTED_BEFORE_CUT));
@@ -319,11 +295,8 @@ impl<'a> Restore<'a> {
             let ledgers = targets.iter().flat_map(|target| {
                 let partitions = target.partitions.iter().enumerate();
                 partitions.map(move |(at, one)| {
-                    (
-                        format!("{}/{at}", target.name),
-                        &one.ledger,
-                        one.committed_below,
-                    )
+                    let name = format!("{}/{at}", target.name);
+                    (name, &one.ledger, one.committed_below)
                 })
             });
             warnings.extend(cut::torn(&ledgers.collect::<Vec<_>>()));
@@ -349,36 +322,21 @@ impl<'a> Restore<'a> {
 
         let progress = Progress::bytes(Some(targets.iter().map(|one| one.entry.bytes()).sum()));
         progress.say("restoring".to_owned());
-        let partitions = targets.iter().zip(&destinations).flat_map(|(target, to)| {
-            let partitions = target
-                .partitions
-                .iter()
-                .zip(&to.topic.partitions)
-                .enumerate();
-            partitions.map(move |(at, (scanned, partition))| {
-                let refill = Refill::new(&self.admin, to, partition.partition, scanned);
-                (refill, (target.index, at))
+        let (admin, archive, progress) = (&self.admin, self.archive, &progress);
+        let refills = targets.iter().zip(&destinations).flat_map(|(target, to)| {
+            let partitions = target.partitions.iter().zip(&to.topic.partitions);
+            partitions.enumerate().map(move |(at, (scanned, one))| {
+                let refill = Refill::new(admin, to, one.partition, scanned);
+                refill.run(archive, (target.index, at), self.until, progress)
             })
         });
-        let refills = stream::iter(partitions)
-            .map(|(refill, place)| refill.run(self.archive, place, self.until, &progress));
-        refills
-            .buffer_unordered(AT_ONCE)
-            .try_collect::<()>()
-            .await?;
+        let refills = stream::iter(refills).buffer_unordered(AT_ONCE);
+        refills.try_collect::<()>().await?;
 
-        for Destination {
-            topic, restore_id, ..
-        } in &destinations
-        {
+        for to in &destinations {
             // Settings are changed by name, and hours may have passed.
-            self.check_locked(topic, *restore_id).await?;
-            let name = &topic.name;
-            let unlock = async || {
-                self.admin
-                    .alter_configs(name, [(RESTORE_ID, None::<&str>)])
-                    .await
-            };
+            self.check_locked(&to.topic, to.restore_id).await?;
+            let unlock = || admin.alter_configs(&to.topic.name, [(RESTORE_ID, None::<&str>)]);
             patiently(self.patience, unlock).await?;
         }
         Ok(())
@@ -392,18 +350,11 @@ impl<'a> Restore<'a> {
         }
         // Also without changes: the right to unlock the topic is needed at the end.
         let changes = || self.overrides.iter().map(|(key, value)| (key, Some(value)));
-        patiently(self.patience, async || {
-            self.admin.alter_configs(name, changes()).await
-        })
-        .await?;
-        let topic = patiently(self.patience, async || {
-            self.admin.describe_topic(name).await
-        })
-        .await?;
+        patiently(self.patience, || self.admin.alter_configs(name, changes())).await?;
+        let topic = patiently(self.patience, || self.admin.describe_topic(name)).await?;
         if topic.partitions.len() < target.partitions.len() {
-            return Err(Failure::error(format!(
-                "topic {name} has too few partitions"
-            )));
+            let message = format!("topic {name} has too few partitions");
+            return Err(Failure::error(message));
         }
         self.check_locked(&topic, target.restore_id).await?;
         Ok(topic)
@@ -424,16 +375,9 @@ impl<'a> Restore<'a> {
         topic: TopicDescription,
     ) -> Result<Destination, Failure> {
         let name = &target.name;
-        let settings = patiently(self.patience, async || {
-            self.admin.describe_configs(name, None).await
-        })
-        .await?;
-        let value = |key| {
-            settings
-                .iter()
-                .find(|one| one.key == key)
-                .map_or("", |one| &one.value)
-        };
+        let settings = patiently(self.patience, || self.admin.describe_configs(name, None)).await?;
+        let find = |key| settings.iter().find(|one| one.key == key);
+        let value = |key| find(key).map_or("", |one| &one.value);
         if let Ok(retention) = parse_duration(value(RETENTION))
             && value("cleanup.policy").contains("delete")
             && !self.overrides.contains_key(RETENTION)
@@ -442,15 +386,10 @@ impl<'a> Restore<'a> {
         }
         let is_inherited =
             |key| !target.entry.settings.contains_key(key) && !self.overrides.contains_key(key);
-        let mut sizes = target
-            .entry
-            .partitions
-            .iter()
-            .map(manifest::Partition::bytes);
         if let Ok(limit) = parse_size(value("retention.bytes"))
             && value("cleanup.policy").contains("delete")
             && is_inherited("retention.bytes")
-            && sizes.any(|bytes| bytes > limit)
+            && target.entry.partitions.iter().any(|p| p.bytes() > limit)
         {
             let limit = output::bytes(limit);
             let message = format!(
@@ -471,11 +410,7 @@ impl<'a> Restore<'a> {
     fn check_retention(&self, target: &Target<'_>, retention: Duration) -> Result<(), Failure> {
         let millis = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let limit = Timestamp::from_millis(moment::now().millis().saturating_sub(millis));
-        let expired_ends: Vec<_> = target
-            .partitions
-            .iter()
-            .map(|one| one.older_than(limit))
-            .collect();
+        let expired_ends = Vec::from_iter(target.partitions.iter().map(|p| p.older_than(limit)));
         let ranges = || target.partitions.iter().zip(&expired_ends);
         let expired: u64 = ranges().map(|(one, end)| end - one.start).sum();
         let all: u64 = ranges().map(|(one, _)| one.end - one.start).sum();
@@ -483,16 +418,14 @@ impl<'a> Restore<'a> {
             let at = position.partition as usize;
             self.has_groups && position.offset.max(target.partitions[at].start) < expired_ends[at]
         });
-        let message = format!(
-            "{expired} of the {all} offsets of topic {} are older than its retention of {}{}",
+        let mut message = format!(
+            "{expired} of the {all} offsets of topic {} are older than its retention of {}",
             target.name,
-            output::short_duration(retention),
-            if is_unread {
-                ", and a group has not read all of them"
-            } else {
-                ""
-            }
+            output::short_duration(retention)
         );
+        if is_unread {
+            message.push_str(", and a group has not read all of them");
+        }
         if is_unread || expired > all / 2 {
             return Err(Failure::new(Exit::Error, "RecordsExpired", message)
                 .hint("add -c retention.ms=unlimited to keep them, or any other value to accept their deletion"));
@@ -529,12 +462,9 @@ impl<'a> Restore<'a> {
     ) -> Result<(), Failure> {
         let records =
             |target: &Target<'_>| target.partitions.iter().map(Scanned::records).sum::<u64>();
-        let groups = |target: &Target<'_>| {
-            if self.has_groups {
-                target.entry.groups.len()
-            } else {
-                0
-            }
+        let groups = |target: &Target<'_>| match self.has_groups {
+            true => target.entry.groups.len(),
+            false => 0,
         };
         if json {
             let topics = targets.iter().map(|target| {

@@ -122,10 +122,8 @@ pub(super) fn scan(
         committed_below: partition.committed_below,
         ..Scanned::default()
     };
-    let mut next = partition
-        .files
-        .first()
-        .map_or(partition.start, |file| file.base.min(partition.start));
+    let first = partition.files.first();
+    let mut next = first.map_or(partition.start, |file| file.base.min(partition.start));
     let mut plain = Vec::new();
     for file in &partition.files {
         let bytes = archive.read(place, file)?;
@@ -135,15 +133,11 @@ pub(super) fn scan(
                 archive.damaged(place, format_args!("at offset {next}: {problem}"))
             };
             let header = verify_batch(rest).map_err(|error| damaged(error.to_string()))?;
-            let batch = rest
-                .split_off(..header.batch_bytes as usize)
-                .unwrap_or_default();
+            let batch;
+            (batch, rest) = rest.split_at(header.batch_bytes as usize);
             if header.base_offset.get() != next || header.next_offset().get() > partition.end {
-                return Err(damaged(format!(
-                    "the batch has offsets {} to {}",
-                    header.base_offset,
-                    header.last_offset()
-                )));
+                let (first, last) = (header.base_offset, header.last_offset());
+                return Err(damaged(format!("the batch has offsets {first} to {last}")));
             }
             if !header.is_control {
                 // The check that the leader will make, so that a verified backup can be restored.
@@ -158,10 +152,8 @@ pub(super) fn scan(
         progress.add_bytes(file.bytes);
     }
     if next != partition.end || !scanned.is_cut && scanned.records() != partition.records {
-        return Err(archive.damaged(
-            place,
-            "the files do not have the records that the manifest lists",
-        ));
+        let problem = "the files do not have the records that the manifest lists";
+        return Err(archive.damaged(place, problem));
     }
     Ok(scanned)
 }

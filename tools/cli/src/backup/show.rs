@@ -38,9 +38,8 @@ pub(super) fn verify(path: &Path, json: bool) -> Outcome {
     let places = topics.iter().enumerate();
     let places =
         places.flat_map(|(at, topic)| (0..topic.partitions.len()).map(move |one| (at, one)));
-    let damage: Vec<_> = places
-        .filter_map(|place| scan(&archive, place, None, &progress).err())
-        .collect();
+    let damage = places.filter_map(|place| scan(&archive, place, None, &progress).err());
+    let damage: Vec<_> = damage.collect();
     progress.finish();
     let mut failures = Failures::new(json);
     damage.into_iter().for_each(|one| failures.add(judge(one)));
@@ -72,10 +71,8 @@ pub(super) fn note(manifest: &Manifest, checksum: &str, json: bool) {
 
 /// One line for each warning.
 pub(super) fn warnings(warnings: &[String]) -> String {
-    let lines = warnings
-        .iter()
-        .map(|one| format!("warning: {}\n", printable(one)));
-    lines.collect()
+    let line = |one: &String| format!("warning: {}\n", printable(one));
+    warnings.iter().map(line).collect()
 }
 
 fn records(topic: &Topic) -> u64 {

@@ -168,8 +168,6 @@ fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {
-    Failure::error(format!(
-        "cannot write the backup to {}: {error}",
-        path.display()
-    ))
+    let path = path.display();
+    Failure::error(format!("cannot write the backup to {path}: {error}"))
 }

@@ -61,20 +61,17 @@ impl Readers<'_> {
             if round < ROUNDS_MAX && (!overtaken.is_empty() || have_ended && !torn.is_empty()) {
                 continue;
             }
-            let grown = grown.iter().map(|topic| {
-                format!(
-                    "new partitions of {} are missing, with their parts of transactions",
-                    topic.name
-                )
-            });
-            let overtaken = overtaken.iter().map(|name| {
-                format!(
+            for TopicDescription { name, .. } in grown {
+                self.warn(format!(
+                    "new partitions of {name} are missing, with their parts of transactions"
+                ));
+            }
+            for name in overtaken {
+                self.warn(format!(
                     "{name} may lack keys or records: they are removed faster than they are read"
-                )
-            });
-            self.warnings
-                .borrow_mut()
-                .extend(grown.chain(overtaken).chain(torn));
+                ));
+            }
+            self.warnings.borrow_mut().extend(torn);
             break;
         }
         Ok(parts)
@@ -136,10 +133,8 @@ impl Readers<'_> {
                 }
             }
         }
-        let mut unread: Vec<_> = parts
-            .iter_mut()
-            .filter(|(_, part)| !part.is_stuck)
-            .collect();
+        let mut unread: Vec<_> = parts.iter_mut().collect();
+        unread.retain(|(_, part)| !part.is_stuck);
         // The sooner these are read, the less likely another round is.
         unread.sort_by_key(|(place, _)| !sources[place.0].entry.is_compacted());
         let reads = stream::iter(unread)
@@ -169,11 +164,8 @@ impl Readers<'_> {
 /// Warnings for the transactions that the ends divide.
 fn divided(parts: &Parts) -> Vec<String> {
     let ledgers = parts.values().map(|Part { name, capture, .. }| {
-        (
-            name.clone(),
-            &capture.ledger,
-            capture.summary().committed_below,
-        )
+        let committed_below = capture.summary().committed_below;
+        (name.clone(), &capture.ledger, committed_below)
     });
     torn(&ledgers.collect::<Vec<_>>())
 }
