@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use highwater_client::{AdminError, BalanceStatus, MoveProgress, MoveReason, PlannedMove};
+use highwater_client::{BalanceStatus, MoveProgress, MoveReason, PlannedMove};
+use highwater_config::units::format_duration;
 use tokio::time::sleep;
 
 use crate::connect::Session;
@@ -98,11 +99,9 @@ fn expect_balanced(plan: &BalanceStatus) -> Result<(), Failure> {
     }
     let moves = output::count(left, "move");
     let message = format!("the balancing has ended with {moves} left to make");
-    let hint = plan
-        .paused
-        .as_deref()
-        .unwrap_or("`highwater balance plan` shows them; the same command makes them");
-    Err(Failure::new(Exit::Error, "NotBalanced", message).hint(hint.to_owned()))
+    let repeat = "`highwater balance plan` shows them; the same command makes them";
+    let hint = plan.paused.as_deref().unwrap_or(repeat);
+    Err(Failure::new(Exit::Error, "NotBalanced", message).hint(hint))
 }
 
 /// A move cannot be cancelled if the partition depends on its new replicas.
@@ -112,11 +111,8 @@ async fn cancel(session: &Session) -> Outcome {
     begun.retain(|one| one.reason == MoveReason::Balance);
     let status = admin.cancel_balance().await?;
     print(&status, UNDER_WAY, session.json)?;
-    let goes_on = |now: &&PlannedMove| {
-        begun
-            .iter()
-            .any(|one| one.name() == now.name() && one.to == now.to)
-    };
+    let is_same = |a: &PlannedMove, b: &PlannedMove| a.name() == b.name() && a.to == b.to;
+    let goes_on = |now: &&PlannedMove| begun.iter().any(|one| is_same(one, now));
     match status.moves.iter().filter(goes_on).count() {
         0 => Ok(Exit::Ok),
         left => {
@@ -135,7 +131,8 @@ async fn watch(session: &Session, is_wanted: fn(&BalanceStatus) -> bool) -> Resu
     loop {
         let status = match session.admin().balance_status().await {
             Ok(status) => status,
-            Err(error) if may_pass(&error) && before.is_some() => {
+            // The controller may change while this runs.
+            Err(error) if error.is_retriable() && before.is_some() => {
                 sleep(PERIOD).await;
                 continue;
             }
@@ -170,11 +167,6 @@ fn is_healed(status: &BalanceStatus) -> bool {
     is_finished(status) && !absent.any(|node| node.replicas > 0 && node.heals_in_ms > Some(0))
 }
 
-/// The controller may change while this runs.
-fn may_pass(error: &AdminError) -> bool {
-    error.is_retriable()
-}
-
 fn print(status: &BalanceStatus, what: &str, json: bool) -> Result<(), Failure> {
     if json {
         output::print_json(status)
@@ -184,8 +176,8 @@ fn print(status: &BalanceStatus, what: &str, json: bool) -> Result<(), Failure> 
 }
 
 fn to_text(status: &BalanceStatus, what: &str) -> String {
-    let moves = u64::try_from(status.moves.len()).unwrap_or(u64::MAX);
-    let mut text = format!("{} {what}", output::count(moves, "move"));
+    let moves = output::count(status.moves.len() as u64, "move");
+    let mut text = format!("{moves} {what}");
     if status.waiting > 0 {
         text.push_str(&format!(", {} waiting", status.waiting));
     }
@@ -195,20 +187,11 @@ fn to_text(status: &BalanceStatus, what: &str) -> String {
     }
     for node in &status.absent {
         let replicas = output::count(node.replicas.into(), "replica");
-        let then = node.heals_in_ms.map_or_else(
-            || "are not rebuilt".to_owned(),
-            |left| {
-                let left = Duration::from_secs(left / 1000);
-                format!(
-                    "will be rebuilt in {}",
-                    highwater_config::units::format_duration(left)
-                )
-            },
-        );
-        text.push_str(&format!(
-            "node {} is gone: {replicas} {then}\n",
-            node.node_id
-        ));
+        let then = match node.heals_in_ms.map(|ms| Duration::from_secs(ms / 1000)) {
+            Some(left) => format!("will be rebuilt in {}", format_duration(left)),
+            None => "are not rebuilt".to_owned(),
+        };
+        text += &format!("node {} is gone: {replicas} {then}\n", node.node_id);
     }
     if !status.moves.is_empty() {
         text.push_str(&format!("\n{}", table(&status.moves)));
@@ -246,16 +229,13 @@ pub(crate) fn table(moves: &[PlannedMove]) -> Rows {
 }
 
 fn progress(progress: &MoveProgress) -> [String; 4] {
-    let percent = progress
-        .done_bytes
-        .saturating_mul(100)
-        .checked_div(progress.total_bytes);
-    let left = progress
-        .left_ms
-        .map(|ms| Duration::from_secs(ms.div_ceil(1000)));
+    let (done, total) = (progress.done_bytes, progress.total_bytes);
+    let percent = done.saturating_mul(100).checked_div(total);
+    let whole_seconds = |ms: u64| Duration::from_secs(ms.div_ceil(1000));
+    let left = progress.left_ms.map(whole_seconds);
     [
         format!("{}%", percent.unwrap_or(100)),
-        output::bytes(progress.total_bytes),
+        output::bytes(total),
         format!("{}/s", output::bytes(progress.bytes_per_second)),
         left.map_or_else(|| "-".to_owned(), output::short_duration),
     ]
@@ -263,13 +243,17 @@ fn progress(progress: &MoveProgress) -> [String; 4] {
 
 #[cfg(test)]
 mod tests {
-    use highwater_client::MoveReason;
     use highwater_protocol::ids::{NodeId, PartitionId};
     use highwater_protocol::messages::{AbsentNode, BalanceResponse};
 
     use super::*;
 
     fn sample() -> BalanceStatus {
+        let absent = |node, replicas, heals_in_ms| AbsentNode {
+            node_id: NodeId::new(node),
+            replicas,
+            heals_in_ms,
+        };
         BalanceResponse {
             moves: vec![PlannedMove {
                 topic: "orders".to_owned(),
@@ -286,18 +270,7 @@ mod tests {
             }],
             waiting: 5,
             paused: Some("too many brokers are gone".to_owned()),
-            absent: vec![
-                AbsentNode {
-                    node_id: NodeId::new(3),
-                    replicas: 1,
-                    heals_in_ms: Some(90_400),
-                },
-                AbsentNode {
-                    node_id: NodeId::new(5),
-                    replicas: 2,
-                    heals_in_ms: None,
-                },
-            ],
+            absent: vec![absent(3, 1, Some(90_400)), absent(5, 2, None)],
         }
         .into()
     }

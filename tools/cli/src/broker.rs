@@ -19,7 +19,7 @@ use crate::security::{Secured, check_stays_closed, secure};
 use crate::systemd::Systemd;
 
 /// Arguments of `highwater broker`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = "\
 Settings come from the file, then HIGHWATER_… variables, then --set, then the flags above; what
 comes later wins. `highwater config explain` lists them all.
@@ -66,24 +66,16 @@ pub(crate) struct BrokerArgs {
 
 impl BrokerArgs {
     fn load_options(&self) -> Result<LoadOptions, Failure> {
-        let data_dir = match &self.data_dir {
-            None => None,
-            Some(dir) => Some(
-                dir.to_str()
-                    .ok_or_else(|| Failure::usage("--data-dir must be valid UTF-8"))?
-                    .to_owned(),
-            ),
-        };
+        let not_text = || Failure::usage("--data-dir must be valid UTF-8");
+        let as_text = |dir: &PathBuf| dir.to_str().map(str::to_owned).ok_or_else(not_text);
+        let data_dir = self.data_dir.as_ref().map(as_text).transpose()?;
+        let node_id = self.node_id.map(|id| id.to_string());
         let mut options = LoadOptions::from_process(self.config.clone())
             .flag("--data-dir", "data.dir", data_dir)
             .flag("--listen", "listen", self.listen.clone())
             .flag("--admin", "admin.listen", self.admin.clone())
             .flag("--console", "console.listen", self.console.clone())
-            .flag(
-                "--node-id",
-                "node.id",
-                self.node_id.map(|id| id.to_string()),
-            );
+            .flag("--node-id", "node.id", node_id);
         options.sets.clone_from(&self.set);
         if !self.seed.is_empty() {
             let values = self.seed.clone();
@@ -132,12 +124,9 @@ fn checked(options: &LoadOptions) -> Result<Loaded, Failure> {
             output::note(format_args!("fault: {fault}"));
         }
         let number = output::count(faults.len() as u64, "fault");
-        Failure::new(
-            Exit::Error,
-            "invalid_config",
-            format!("the configuration has {number}"),
-        )
-        .hint("`highwater config explain KEY` describes a setting")
+        let message = format!("the configuration has {number}");
+        Failure::new(Exit::Error, "invalid_config", message)
+            .hint("`highwater config explain KEY` describes a setting")
     })
 }
 
@@ -221,18 +210,13 @@ async fn serve(loaded: Loaded, secured: Option<Secured>) -> Outcome {
             std::process::exit(130);
         }
     };
-    match shutdown {
-        Ok(()) => {
-            tracing::info!("stopped");
-            Ok(Exit::Ok)
-        }
-        Err(error) => Err(Failure::new(
-            Exit::Error,
-            "shutdown_failed",
-            format!("the shutdown was not clean: {}", chain(&error)),
-        )
-        .hint("the next start will recover the logs")),
-    }
+    shutdown.map_err(|error| {
+        let message = format!("the shutdown was not clean: {}", chain(&error));
+        Failure::new(Exit::Error, "shutdown_failed", message)
+            .hint("the next start will recover the logs")
+    })?;
+    tracing::info!("stopped");
+    Ok(Exit::Ok)
 }
 
 fn listen(kind: SignalKind) -> Result<Signal, Failure> {
@@ -337,14 +321,7 @@ mod tests {
         }
         let args = BrokerArgs {
             config: Some(PathBuf::from("/there/is/none")),
-            data_dir: None,
-            listen: None,
-            admin: None,
-            console: None,
-            node_id: None,
-            seed: Vec::new(),
-            secure: false,
-            set: Vec::new(),
+            ..BrokerArgs::default()
         };
         assert!(run(&args).is_err());
         // Without the hook, nobody would notice.

@@ -81,9 +81,9 @@ fn run_check(args: &CheckArgs, json: bool) -> Outcome {
         },
         Err(errors) => (fault_lines(&errors), Vec::new()),
     };
+    let is_valid = faults.is_empty();
     if json {
-        let ok = faults.is_empty();
-        output::print_json(&json!({ "ok": ok, "faults": faults, "warnings": warnings }))?;
+        output::print_json(&json!({ "ok": is_valid, "faults": faults, "warnings": warnings }))?;
     } else {
         let mut text = String::new();
         for fault in &faults {
@@ -98,11 +98,7 @@ fn run_check(args: &CheckArgs, json: bool) -> Outcome {
         }
         output::print(text)?;
     }
-    Ok(if faults.is_empty() {
-        Exit::Ok
-    } else {
-        Exit::Findings
-    })
+    Ok(if is_valid { Exit::Ok } else { Exit::Findings })
 }
 
 fn run_explain(args: &ExplainArgs, json: bool) -> Outcome {
@@ -110,46 +106,29 @@ fn run_explain(args: &ExplainArgs, json: bool) -> Outcome {
         load(&LoadOptions::from_process(args.config.clone())).map_err(|errors| failure(&errors))?;
     match &args.key {
         None => list(&loaded, json)?,
-        Some(key) => one(
-            &explain(key).map_err(|errors| unknown(&errors))?,
-            &loaded,
-            json,
-        )?,
+        Some(key) => one(&explain(key).map_err(|e| unknown(&e))?, &loaded, json)?,
     }
     Ok(Exit::Ok)
 }
 
 fn list(loaded: &Loaded, json: bool) -> Result<(), Failure> {
     if json {
-        let settings: Vec<_> = loaded
-            .values()
-            .into_iter()
-            .map(|(setting, value, origin)| {
-                json!({
-                    "key": setting.key,
-                    "value": value,
-                    "origin": origin.to_string(),
-                    "default": setting.default,
-                    "topic": setting.is_topic(),
-                    "doc": setting.doc,
-                })
+        let settings = loaded.values().into_iter().map(|(setting, value, origin)| {
+            json!({
+                "key": setting.key,
+                "value": value,
+                "origin": origin.to_string(),
+                "default": setting.default,
+                "topic": setting.is_topic(),
+                "doc": setting.doc,
             })
-            .collect();
-        return output::print_json(&settings);
+        });
+        return output::print_json(&settings.collect::<Vec<_>>());
     }
-    let mut rows = Rows::new(&[
-        Column::Text("KEY"),
-        Column::Text("VALUE"),
-        Column::Text("FROM"),
-        Column::Text("MEANING"),
-    ]);
+    let mut rows = Rows::new(&["KEY", "VALUE", "FROM", "MEANING"].map(Column::Text));
     for (setting, value, origin) in loaded.values() {
-        rows.push([
-            setting.key.to_owned(),
-            value,
-            origin.to_string(),
-            first_sentence(setting.doc).to_owned(),
-        ]);
+        let meaning = first_sentence(setting.doc).to_owned();
+        rows.push([setting.key.to_owned(), value, origin.to_string(), meaning]);
     }
     output::print(rows)
 }
@@ -185,10 +164,8 @@ fn one(explanation: &Explanation, loaded: &Loaded, json: bool) -> Result<(), Fai
         lines.push("  per topic     yes: highwater topic config TOPIC set KEY=VALUE".to_owned());
     }
     if !explanation.aliases.is_empty() {
-        lines.push(format!(
-            "  also called   {}",
-            explanation.aliases.join(", ")
-        ));
+        let aliases = explanation.aliases.join(", ");
+        lines.push(format!("  also called   {aliases}"));
     }
     output::print(lines.join("\n") + "\n")
 }
@@ -217,12 +194,9 @@ pub(crate) fn fault_lines(errors: &ConfigErrors) -> Vec<String> {
 
 /// An invalid configuration, with all errors in one line.
 pub(crate) fn failure(errors: &ConfigErrors) -> Failure {
-    Failure::new(
-        Exit::Error,
-        "invalid_config",
-        fault_lines(errors).join("; "),
-    )
-    .hint("`highwater config check FILE` lists every error on its own line")
+    let message = fault_lines(errors).join("; ");
+    Failure::new(Exit::Error, "invalid_config", message)
+        .hint("`highwater config check FILE` lists every error on its own line")
 }
 
 fn unknown(errors: &ConfigErrors) -> Failure {
@@ -246,10 +220,6 @@ mod tests {
     fn a_setting_that_does_not_exist_is_not_found() {
         let failure = unknown(&explain("retention.sm").unwrap_err());
         assert_eq!(failure.exit, Exit::NotFound);
-        assert!(
-            failure.message.contains("retention.ms"),
-            "{}",
-            failure.message
-        );
+        assert!(failure.message.contains("retention.ms"), "{failure}");
     }
 }

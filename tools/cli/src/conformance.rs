@@ -84,11 +84,7 @@ fn list(json: bool) -> Outcome {
         output::print_json(&json!({"tasks": tasks, "scenarios": scenarios}))?;
         return Ok(Exit::Ok);
     }
-    let mut rows = Rows::new(&[
-        Column::Text("SCENARIO"),
-        Column::Text("TASK"),
-        Column::Text("WHAT HAPPENS"),
-    ]);
+    let mut rows = Rows::new(&["SCENARIO", "TASK", "WHAT HAPPENS"].map(Column::Text));
     for scenario in SCENARIOS {
         let cells = [scenario.name, scenario.task.name(), scenario.happens];
         rows.push(cells.map(str::to_owned));
@@ -140,19 +136,12 @@ async fn play(scenario: &Scenario, args: &RunArgs) -> Result<Verdict, Failure> {
         output::note(format_args!("  expected behaviour: {}", scenario.expected));
         output::note(format_args!("  rule: docs/PROTOCOL.md, {}", scenario.rule));
         if args.command.is_empty() {
-            output::note(format_args!(
-                "  your program: {}",
-                scenario.task.instructions()
-            ));
+            let instructions = scenario.task.instructions();
+            output::note(format_args!("  your program: {instructions}"));
         }
     };
-    let playing = highwater_conformance::play(
-        scenario,
-        args.listen,
-        &args.command,
-        args.timeout,
-        &announce,
-    );
+    let (listen, timeout) = (args.listen, args.timeout);
+    let playing = highwater_conformance::play(scenario, listen, &args.command, timeout, &announce);
     playing.await.map_err(|error| match error {
         RunError::NoPorts => Failure::usage(error.to_string()),
         RunError::Failed(message) => Failure::error(message),

@@ -173,11 +173,8 @@ pub(crate) fn own_cluster(
     let is_closed = config.security_mode() == SecurityMode::On;
     let mut client = ClientConfig::default();
     client.bootstrap.push(address.to_string());
-    let trust = config
-        .console
-        .trust
-        .as_ref()
-        .or(config.tls.node_trust.as_ref());
+    let of_nodes = config.tls.node_trust.as_ref();
+    let trust = config.console.trust.as_ref().or(of_nodes);
     if let Some((trust, (certificate, _))) = trust.zip(key_files(config)).filter(|_| is_closed) {
         client.tls = Some(ClientTls::inside_broker(trust.clone(), certificate).map_err(unusable)?);
     }
@@ -216,10 +213,9 @@ fn own_hosts<'a>(
 ) -> Vec<String> {
     let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let mut hosts = configured.to_vec();
-    let of_addresses = addresses
-        .into_iter()
-        .filter_map(|address| address.rsplit_once(':'));
-    hosts.extend(of_addresses.map(|(host, _)| host.to_owned()));
+    for address in addresses {
+        hosts.extend(address.rsplit_once(':').map(|(host, _)| host.to_owned()));
+    }
     hosts.extend(machine.split_whitespace().map(str::to_owned));
     hosts
 }
@@ -240,11 +236,8 @@ fn is_taken(error: &StartError) -> bool {
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 fn not_started(error: StartError) -> Failure {
-    let failure = Failure::new(
-        Exit::Error,
-        "start_failed",
-        format!("the console did not start: {error}"),
-    );
+    let message = format!("the console did not start: {error}");
+    let failure = Failure::new(Exit::Error, "start_failed", message);
     match error {
         StartError::NotEncrypted(_) => failure.hint("add --certificate and --key, or --plain-text"),
         _ => failure,
@@ -253,11 +246,8 @@ fn not_started(error: StartError) -> Failure {
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 fn unusable(error: TlsFileError) -> Failure {
-    Failure::new(
-        Exit::Error,
-        "start_failed",
-        format!("a certificate cannot be used: {error}"),
-    )
+    let message = format!("a certificate cannot be used: {error}");
+    Failure::new(Exit::Error, "start_failed", message)
 }
 
 #[cfg(test)]

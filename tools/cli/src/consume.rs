@@ -117,12 +117,12 @@ impl ConsumeArgs {
         self.output == Some(OutputFormat::Json)
     }
 
-    /// The status after a signal: success only if the command has no end of its own.
-    const fn interrupted(&self) -> Exit {
-        if self.exit_at_end || self.limit.is_some() || self.range.until.is_some() {
-            Exit::Interrupted
-        } else {
-            Exit::Ok
+    /// The exit status. After a signal that cuts the command short, it is success only if the command has no end of its own.
+    const fn status(&self, is_cut_short: bool) -> Exit {
+        let has_end = self.exit_at_end || self.limit.is_some() || self.range.until.is_some();
+        match is_cut_short && has_end {
+            true => Exit::Interrupted,
+            false => Exit::Ok,
         }
     }
 

@@ -122,10 +122,8 @@ fn list(json: bool) -> Result<(), Failure> {
 
 fn to_text(report: &Report) -> String {
     let verdict = &report.verdict;
-    let mut text = wrap(
-        "",
-        &format!("{}: {}", verdict.state.name(), verdict.sentence),
-    );
+    let headline = format!("{}: {}", verdict.state.name(), verdict.sentence);
+    let mut text = wrap("", &headline);
     for finding in &report.findings {
         let _ = write!(text, "\n{}", describe(finding));
     }
@@ -145,15 +143,11 @@ fn to_text(report: &Report) -> String {
 /// A finding in a few lines.
 pub(crate) fn describe(finding: &Finding) -> String {
     let (severity, check) = (finding.severity.name(), finding.check);
-    let since = finding
-        .since
-        .map(|since| format!(", for {}", short_duration(since)));
-    let mut text = format!(
-        "{severity} {}: {}{}\n",
-        check.code,
-        check.title,
-        since.unwrap_or_default()
-    );
+    let mut text = format!("{severity} {}: {}", check.code, check.title);
+    if let Some(since) = finding.since {
+        let _ = write!(text, ", for {}", short_duration(since));
+    }
+    text.push('\n');
     text += &wrap("  ", &finding.evidence);
     text += &wrap("  ", &finding.remedy);
     if let Some(command) = &finding.command {

@@ -23,13 +23,8 @@ pub(crate) fn take_escape(chars: &mut std::str::Chars<'_>) -> Result<u8, EscapeE
         '0' => Ok(0),
         '\\' => Ok(b'\\'),
         'x' => {
-            let mut digit = || {
-                chars
-                    .next()
-                    .and_then(|c| c.to_digit(16))
-                    .ok_or(EscapeError::Hex)
-            };
-            let (high, low) = (digit()?, digit()?);
+            let mut digit = || chars.next()?.to_digit(16);
+            let (high, low) = digit().zip(digit()).ok_or(EscapeError::Hex)?;
             Ok((high * 16 + low) as u8)
         }
         other => Err(EscapeError::Unknown(other)),

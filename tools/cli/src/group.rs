@@ -9,7 +9,7 @@ mod reset;
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand, ValueEnum};
-use highwater_client::{GroupEngine, GroupState, PartitionName};
+use highwater_client::{AdminError, ErrorCode, GroupEngine, GroupState, PartitionName};
 use highwater_protocol::ids::PartitionId;
 
 use crate::connect::Session;
@@ -93,6 +93,10 @@ const fn engine_name(engine: GroupEngine) -> &'static str {
         GroupEngine::Consumer => "consumer",
         GroupEngine::Classic => "classic",
     }
+}
+
+fn is_unknown(error: &AdminError) -> bool {
+    error.broker_code() == Some(ErrorCode::GroupNotFound)
 }
 
 /// Why offsets cannot be changed from outside of the group.

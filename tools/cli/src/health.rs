@@ -72,9 +72,8 @@ impl Target {
     /// Parses `http://HOST[:PORT][/PATH]`.
     fn parse(url: &str) -> Result<Self, Failure> {
         let wrong = || {
-            Failure::usage(format!(
-                "{url:?}: write a URL such as http://127.0.0.1:7180/readyz"
-            ))
+            let example = "http://127.0.0.1:7180/readyz";
+            Failure::usage(format!("{url:?}: write a URL such as {example}"))
         };
         let rest = url.strip_prefix("http://").ok_or_else(wrong)?;
         let (authority, path) = match rest.find('/') {
@@ -86,15 +85,10 @@ impl Target {
         if authority.is_empty() || !printable(authority) || !printable(path) {
             return Err(wrong());
         }
-        let has_port = authority
-            .rsplit_once(':')
-            .is_some_and(|(_, port)| !port.is_empty() && port.parse::<u16>().is_ok());
-        let address = if has_port {
-            authority.to_owned()
-        } else {
-            format!("{authority}:80")
-        };
-        let path = path.to_owned();
+        let port = authority.rsplit_once(':').map(|(_, port)| port);
+        let has_port = port.is_some_and(|port| port.parse::<u16>().is_ok());
+        let default_port = if has_port { "" } else { ":80" };
+        let (address, path) = (format!("{authority}{default_port}"), path.to_owned());
         Ok(Self { address, path })
     }
 

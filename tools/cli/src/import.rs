@@ -6,17 +6,17 @@ mod security;
 mod source;
 mod stall;
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use highwater_client::Client;
+use highwater_client::{Client, OffsetSpec, PartitionId, PartitionName};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, TopicName};
 use serde_json::json;
 
-use self::partition::{Copied, PartitionCopy, partition_of};
+use self::partition::{Copied, PartitionCopy};
 use self::security::SourceSecurityArgs;
 use self::source::Source;
 use crate::client_failure::if_allowed;
@@ -95,7 +95,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
 
     let interrupt = Interrupt::listen()?;
     let progress = Progress::bytes(None);
-    let total = Cell::new(Copied {
+    let total = RefCell::new(Copied {
         behind: partitions,
         ..Copied::default()
     });
@@ -108,7 +108,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
         let copy = PartitionCopy {
             client: &client,
             source: &source,
-            to: partition_of(&to, number),
+            to: PartitionName::new(to.as_str(), PartitionId::new(number.unsigned_abs())),
             group: &group,
             follows: args.follow,
             transaction_wait: args.transaction_wait,
@@ -136,7 +136,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
     }
     progress.finish();
 
-    let total = total.get();
+    let total = *total.borrow();
     let Copied { records, bytes, .. } = total;
     let is_whole = total.held == 0 && total.missed == 0;
     if args.output.json() {
@@ -165,11 +165,9 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
             "the copy is not complete: open transactions of the source hold back records in {}",
             output::count(total.held, "partition")
         );
-        return Err(
-            Failure::new(Exit::Timeout, "OpenTransaction", message).hint(
-                "the same command continues when they have ended; --transaction-wait waits longer",
-            ),
-        );
+        let hint =
+            "the same command continues when they have ended; --transaction-wait waits longer";
+        return Err(Failure::new(Exit::Timeout, "OpenTransaction", message).hint(hint));
     }
     Ok(if is_whole { Exit::Ok } else { Exit::Findings })
 }
@@ -194,37 +192,31 @@ async fn check_target(
             "topic {topic} has {}, and the one of the Kafka cluster {partitions}",
             output::count(described.partitions.len() as u64, "partition")
         );
-        return Err(
-            Failure::new(Exit::Error, "TooFewPartitions", message).hint(format!(
-                "`highwater topic add-partitions {topic} --to {partitions}` adds the others"
-            )),
-        );
+        let hint =
+            format!("`highwater topic add-partitions {topic} --to {partitions}` adds the others");
+        return Err(Failure::new(Exit::Error, "TooFewPartitions", message).hint(hint));
     }
-    if admin.group_positions(group).await?.is_empty() {
-        let ends = admin
-            .list_offsets(topic, highwater_protocol::messages::OffsetSpec::Latest)
-            .await?;
-        if ends.iter().any(|end| end.offset > Some(Offset::ZERO)) {
-            let message =
-                format!("topic {topic} has records that were not copied from this source");
-            return Err(Failure::new(Exit::Error, "TopicNotEmpty", message)
-                .hint("--as names another topic for the copy"));
-        }
-        let settings = admin.describe_configs(topic, Some(&["cleanup.policy", "retention.ms"]));
-        if let Some(settings) = if_allowed(settings.await)? {
-            let settings = settings
-                .iter()
-                .map(|setting| format!("{}={}", setting.key, setting.value));
-            output::note(format_args!(
-                "settings are not copied: topic {topic} has {}",
-                settings.collect::<Vec<_>>().join(" and ")
-            ));
-        }
-        if described.partitions.len() > partitions.unsigned_abs() as usize {
-            output::note(
-                "it has more partitions than its source, so new records of a key may go to another partition",
-            );
-        }
+    if !admin.group_positions(group).await?.is_empty() {
+        return Ok(());
+    }
+    let ends = admin.list_offsets(topic, OffsetSpec::Latest).await?;
+    if ends.iter().any(|end| end.offset > Some(Offset::ZERO)) {
+        let message = format!("topic {topic} has records that were not copied from this source");
+        return Err(Failure::new(Exit::Error, "TopicNotEmpty", message)
+            .hint("--as names another topic for the copy"));
+    }
+    let settings = admin.describe_configs(topic, Some(&["cleanup.policy", "retention.ms"]));
+    if let Some(settings) = if_allowed(settings.await)? {
+        let pairs = settings.iter().map(|s| format!("{}={}", s.key, s.value));
+        let settings = pairs.collect::<Vec<_>>().join(" and ");
+        output::note(format_args!(
+            "settings are not copied: topic {topic} has {settings}"
+        ));
+    }
+    if described.partitions.len() > partitions.unsigned_abs() as usize {
+        output::note(
+            "it has more partitions than its source, so new records of a key may go to another partition",
+        );
     }
     Ok(())
 }

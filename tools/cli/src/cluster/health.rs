@@ -108,13 +108,8 @@ moving            {}
 /// Does it.
 pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &OutputArgs) -> Outcome {
     let Some(wanted) = args.wait else {
-        let mut health = look(&Session::open(connect, output).await?, connect.timeout).await?;
-        print(&mut health, connect, output.json())?;
-        return Ok(if health.is(Wanted::Healthy) {
-            Exit::Ok
-        } else {
-            Exit::Findings
-        });
+        let health = look(&Session::open(connect, output).await?, connect.timeout).await?;
+        return report(health, Wanted::Healthy, Exit::Findings, connect, output);
     };
     let deadline = Instant::now() + connect.timeout;
     loop {
@@ -124,14 +119,7 @@ pub(super) async fn run(args: &HealthArgs, connect: &ConnectArgs, output: &Outpu
             Err(failure) => Err(failure),
         };
         match last {
-            Ok(mut health) => {
-                print(&mut health, connect, output.json())?;
-                return Ok(if health.is(wanted) {
-                    Exit::Ok
-                } else {
-                    Exit::Timeout
-                });
-            }
+            Ok(health) => return report(health, wanted, Exit::Timeout, connect, output),
             Err(failure) if Instant::now() + PERIOD >= deadline => return Err(failure),
             Err(_) => sleep(PERIOD).await,
         }
@@ -184,11 +172,19 @@ fn failure(gap: &Gap) -> Failure {
     }
 }
 
-fn print(health: &mut Health, connect: &ConnectArgs, json: bool) -> Result<(), Failure> {
+/// Prints the health. The status is `otherwise` unless it is as wanted.
+fn report(
+    mut health: Health,
+    wanted: Wanted,
+    otherwise: Exit,
+    connect: &ConnectArgs,
+    format: &OutputArgs,
+) -> Outcome {
     doctor::add_address(&mut health.findings, connect);
-    if json {
-        output::print_json(&health.to_json())
-    } else {
-        output::print(health.to_text())
+    match format.json() {
+        true => output::print_json(&health.to_json())?,
+        false => output::print(health.to_text())?,
     }
+    let is_wanted = health.is(wanted);
+    Ok(if is_wanted { Exit::Ok } else { otherwise })
 }

@@ -34,10 +34,8 @@ pub(super) async fn run(session: &Session) -> Outcome {
             output::bytes(broker.log_bytes),
         ]);
     }
-    let (now, possible) = (
-        cluster.metadata_version,
-        cluster.metadata_version_possible(),
-    );
+    let now = cluster.metadata_version;
+    let possible = cluster.metadata_version_possible();
     let hint = if possible > now {
         format!(" ({possible} is possible: highwater cluster upgrade)")
     } else {

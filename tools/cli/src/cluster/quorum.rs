@@ -42,9 +42,8 @@ fn to_text(quorum: &QuorumDescription) -> String {
             number(behind),
         ]);
     }
-    let snapshot = quorum
-        .snapshot_index
-        .map_or_else(|| "none".to_owned(), |index| index.to_string());
+    let snapshot = quorum.snapshot_index;
+    let snapshot = snapshot.map_or_else(|| "none".to_owned(), |index| index.to_string());
     format!(
         "leader     {}\nterm       {}\nlast       {}\ncommitted  {}\nsnapshot   {snapshot}\n\n{rows}",
         quorum.leader_id, quorum.term, quorum.last_index, quorum.commit_index,

@@ -50,11 +50,8 @@ pub(super) async fn run(args: &SettingsArgs, session: &Session, timeout: Duratio
         return Err(error.into());
     }
     // Aliases and environment variables are understood, as far as this build knows them.
-    let keys = args
-        .keys
-        .iter()
-        .map(|key| highwater_config::explain(key).map_or(key.as_str(), |setting| setting.key));
-    let keys: Vec<&str> = keys.collect();
+    let canonical = |key| highwater_config::explain(key).map_or(key, |setting| setting.key);
+    let keys = Vec::from_iter(args.keys.iter().map(String::as_str).map(canonical));
     let is_known = |key: &&str| all.settings.iter().any(|setting| selects(key, setting));
     if let Some(key) = keys.iter().find(|key| !is_known(key)) {
         let message = format!("no broker has a setting {key}");
@@ -74,11 +71,8 @@ pub(super) async fn run(args: &SettingsArgs, session: &Session, timeout: Duratio
         }
     }
     let differ = all.settings.iter().any(|setting| setting.differs);
-    Ok(if !all.failed.is_empty() || args.check && differ {
-        Exit::Findings
-    } else {
-        Exit::Ok
-    })
+    let is_clean = all.failed.is_empty() && !(args.check && differ);
+    Ok(if is_clean { Exit::Ok } else { Exit::Findings })
 }
 
 fn selects(key: &str, setting: &ComparedSetting) -> bool {
@@ -116,10 +110,8 @@ fn to_text(settings: &[ComparedSetting], with_meaning: bool) -> String {
         ),
     };
     for setting in settings.iter().filter(|_| with_meaning) {
-        let meaning = format!(
-            "{} (default: {}): {}",
-            setting.key, setting.default, setting.doc
-        );
+        let (key, default, doc) = (&setting.key, &setting.default, &setting.doc);
+        let meaning = format!("{key} (default: {default}): {doc}");
         text.push_str(&format!("\n{}\n", output::printable(&meaning)));
     }
     text

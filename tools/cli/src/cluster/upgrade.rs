@@ -32,9 +32,7 @@ pub(super) async fn run(args: &UpgradeArgs, session: &Session) -> Outcome {
     let admin = session.admin();
     let cluster = admin.describe_cluster().await?;
     let now = cluster.metadata_version;
-    let wanted = args
-        .to
-        .unwrap_or_else(|| cluster.metadata_version_possible());
+    let wanted = args.to.unwrap_or(cluster.metadata_version_possible());
     if wanted != now {
         let question = format!(
             "Raise metadata.version from {now} to {wanted}? Older builds can then no longer start in this cluster."
@@ -42,25 +40,22 @@ pub(super) async fn run(args: &UpgradeArgs, session: &Session) -> Outcome {
         connect::confirm(&question, args.yes)?;
     }
     let raised = admin.raise_metadata_version(Some(wanted)).await?;
+    let (before, after) = (raised.before, raised.now);
     if session.json {
-        output::print_json(&json!({ "before": raised.before.get(), "now": raised.now.get() }))?;
-    } else if raised.before == raised.now {
-        output::print(format_args!(
-            "metadata.version {} is in force: nothing to raise\n",
-            raised.now
+        output::print_json(&json!({ "before": before.get(), "now": after.get() }))?;
+    } else if before == after {
+        output::print(format!(
+            "metadata.version {after} is in force: nothing to raise\n"
         ))?;
     } else {
-        output::print(format_args!(
-            "metadata.version raised from {} to {}\n",
-            raised.before, raised.now
+        output::print(format!(
+            "metadata.version raised from {before} to {after}\n"
         ))?;
     }
-    let known = cluster
-        .brokers
-        .iter()
-        .map(|broker| (broker.node_id, broker.metadata_versions.highest));
+    let brokers = cluster.brokers.iter();
+    let known = brokers.map(|broker| (broker.node_id, broker.metadata_versions.highest));
     let newest = known.clone().map(|(_, highest)| highest).max();
-    if let Some(newest) = newest.filter(|newest| args.to.is_none() && *newest > raised.now) {
+    if let Some(newest) = newest.filter(|newest| args.to.is_none() && *newest > after) {
         let older = known.filter(|(_, highest)| *highest < newest);
         let older: Vec<_> = older.map(|(node, _)| node).collect();
         output::note(format_args!(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use futures_util::future::poll_immediate;
 use highwater_client::{
     Admin, Client, Commit, ConsumeError, Consumer, GroupState, PartitionName, ReadBatch, ReadError,
     Start,
@@ -12,9 +13,9 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
 use tokio::time::sleep;
 
-use super::run::{Consumption, Trouble, note_open_transactions, poll_once};
+use super::run::{Consumption, Trouble, note_open_transactions};
 use super::{CommitWhen, ConsumeArgs, Place};
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::output;
 
@@ -40,11 +41,9 @@ pub(super) async fn run(
     let ends = client.admin().list_offsets(topic, args.end()).await?;
     let partitions: Vec<_> = ends.iter().map(|end| end.partition).collect();
     note_open_transactions(args, &client.admin(), &partitions).await?;
+    let named = |partition| PartitionName::new(topic, partition);
     let ends = ends.into_iter();
-    let ends = ends.filter_map(|end| {
-        let partition = PartitionName::new(topic, end.partition);
-        Some((partition, end.offset?))
-    });
+    let ends = ends.filter_map(|end| Some((named(end.partition), end.offset?)));
     let builder = client.consumer(group).topics([topic]).start(start);
     let builder = builder
         .commit(commit)
@@ -65,23 +64,16 @@ pub(super) async fn run(
     member.consumption.progress.finish();
     let flushed = member.flush().await;
     let closed = member.consumer.close(CLOSE_WITHIN).await;
-    printed
-        .and(flushed)
-        .map_or_else(Trouble::outcome, |()| Ok(Exit::Ok))?;
+    printed.and(flushed).or_else(Trouble::into_result)?;
     closed?;
-    Ok(if is_cut_short {
-        args.interrupted()
-    } else {
-        Exit::Ok
-    })
+    Ok(args.status(is_cut_short))
 }
 
 /// The position in partitions without a committed offset.
 fn start(args: &ConsumeArgs) -> Result<Start, Failure> {
     if args.range.until.is_some() {
-        return Err(Failure::usage(
-            "a group has no last record: write only one position after -o",
-        ));
+        let message = "a group has no last record: write only one position after -o";
+        return Err(Failure::usage(message));
     }
     Ok(match args.range.from {
         Place::Start => Start::Beginning,
@@ -89,9 +81,7 @@ fn start(args: &ConsumeArgs) -> Result<Start, Failure> {
         Place::Exact(offset) => Start::Offset(offset),
         Place::BeforeEnd(records) => Start::FromEnd(records),
         Place::Time(time) => Start::Time(time),
-        Place::AfterStart(_) => {
-            return Err(Failure::usage("-o +N cannot be used with --group"));
-        }
+        Place::AfterStart(_) => return Err(Failure::usage("-o +N cannot be used with --group")),
     })
 }
 
@@ -111,7 +101,7 @@ impl<W: Write> Member<W> {
         while self.consumption.left > 0 && !interrupt.is_set() && !self.is_at_end().await? {
             let batch = {
                 let mut next = std::pin::pin!(self.consumer.next_batch());
-                match poll_once(next.as_mut()).await {
+                match poll_immediate(next.as_mut()).await {
                     Some(batch) => Some(batch),
                     None if !self.unflushed.is_empty() => None,
                     None => tokio::select! {
@@ -130,7 +120,7 @@ impl<W: Write> Member<W> {
                 Some(Ok(None)) => return Ok(()),
                 Some(Err(ConsumeError::Read(
                     error @ (ReadError::CorruptBatch { .. } | ReadError::UnreadableBatch { .. }),
-                ))) if self.consumption.skips_damaged() => {
+                ))) if self.consumption.skip_damaged => {
                     output::note(format_args!("skipped: {error}"));
                 }
                 Some(Err(error)) => return Err(Trouble::Failed(error.into())),
@@ -186,9 +176,7 @@ impl<W: Write> Member<W> {
         let positions = self.consumer.positions();
         let is_read = |partition: &PartitionName| {
             let end = ends.get(partition).copied().unwrap_or_default();
-            positions
-                .get(partition)
-                .is_some_and(|position| *position >= end)
+            positions.get(partition).is_some_and(|next| *next >= end)
         };
         Ok(owned.iter().all(is_read))
     }

@@ -34,7 +34,7 @@ impl Style {
 /// Prints records.
 #[derive(Debug)]
 pub(crate) struct Printer<W> {
-    style: Style,
+    pub(crate) style: Style,
     buffer: Vec<u8>,
     output: W,
     /// A write has failed, and its records are gone. No later flush may pass for theirs, which a group would then commit.
@@ -52,11 +52,6 @@ impl<W: Write> Printer<W> {
         }
     }
 
-    /// The format of the output.
-    pub(crate) fn style(&self) -> &Style {
-        &self.style
-    }
-
     /// Appends a record; writes when the buffer is full.
     pub(crate) fn print(&mut self, record: &RecordView<'_>) -> io::Result<()> {
         match &self.style {
@@ -72,10 +67,9 @@ impl<W: Write> Printer<W> {
             }
         }
         if self.buffer.len() >= BUFFER_BYTES {
-            self.flush()
-        } else {
-            Ok(())
+            self.flush()?;
         }
+        Ok(())
     }
 
     /// Writes the buffer.
@@ -83,10 +77,8 @@ impl<W: Write> Printer<W> {
         if let Some(kind) = self.failed {
             return Err(kind.into());
         }
-        let result = self
-            .output
-            .write_all(&self.buffer)
-            .and_then(|()| self.output.flush());
+        let written = self.output.write_all(&self.buffer);
+        let result = written.and_then(|()| self.output.flush());
         self.failed = result.as_ref().err().map(io::Error::kind);
         // Also after an error, so that nothing is written twice.
         self.buffer.clear();
@@ -121,10 +113,8 @@ mod tests {
     fn each_style_ends_its_records() {
         assert_eq!(print(Style::Value, Some(b"x")), b"x\n");
         assert_eq!(print(Style::Value, None), b"\n");
-        assert_eq!(
-            print(Style::Format(Format::parse("%o;").unwrap()), Some(b"x")),
-            b"7;"
-        );
+        let offset = Style::Format(Format::parse("%o;").unwrap());
+        assert_eq!(print(offset, Some(b"x")), b"7;");
         assert!(print(Style::Json, Some(b"x")).ends_with(b"}\n"));
     }
 

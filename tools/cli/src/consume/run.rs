@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write};
 use std::time::Duration;
 
+use futures_util::future::poll_immediate;
 use highwater_client::range::{PartitionFacts, Span};
 use highwater_client::{
     Admin, Client, PartitionName, ReadBatch, ReadError, Reader, RecordView, Start,
@@ -21,8 +22,7 @@ use crate::options::OutputFormat;
 use crate::output;
 use crate::progress::Progress;
 use crate::topic::bounds::{bounds_to, offsets};
-use crate::topic::meant_topic;
-use crate::topic::partitions_of;
+use crate::topic::{meant_topic, partitions_of};
 
 /// Time between two looks whether the end is reached, while no records come.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -61,13 +61,12 @@ async fn print_records(args: &ConsumeArgs, client: &Client, interrupt: &mut Inte
         return Ok(Exit::Ok);
     }
     let mut reader = open_reader(args, client, &consumption.spans).await?;
-    let exit = consumption.run(&mut reader, interrupt).await?;
-    let is_cut_short = interrupt.is_set() && !consumption.is_done();
-    Ok(if is_cut_short {
-        args.interrupted()
-    } else {
-        exit
-    })
+    let printed = consumption.print_all(&mut reader, interrupt).await;
+    consumption.progress.finish();
+    // Also after an error: the records before it are valid.
+    let flushed = consumption.printer.flush().map_err(Trouble::from);
+    printed.and(flushed).or_else(Trouble::into_result)?;
+    Ok(args.status(interrupt.is_set() && !consumption.is_done()))
 }
 
 fn style(args: &ConsumeArgs) -> Style {
@@ -86,16 +85,11 @@ async fn plan(args: &ConsumeArgs, client: &Client) -> Result<BTreeMap<PartitionI
     let partitions = partitions_of(topic, there, &args.partitions)?;
     let bounds = bounds_to(&admin, topic, &partitions, args.end()).await?;
     note_open_transactions(args, &admin, &partitions).await?;
-    let mut times = Vec::new();
+    let mut times = Vec::<BTreeMap<_, _>>::new();
     for time in args.range.times() {
         times.push(offsets(&admin, topic, &partitions, OffsetSpec::At(time)).await?);
     }
-    let at = |number: usize, partition: &PartitionId| {
-        times
-            .get(number)
-            .and_then(|offsets: &BTreeMap<_, _>| offsets.get(partition))
-            .copied()
-    };
+    let at = |number: usize, partition: &PartitionId| times.get(number)?.get(partition).copied();
     let spans = bounds.iter().map(|(partition, bounds)| {
         let facts = PartitionFacts {
             partition: *partition,
@@ -105,11 +99,7 @@ async fn plan(args: &ConsumeArgs, client: &Client) -> Result<BTreeMap<PartitionI
         };
         (*partition, Span::new(&args.range, args.exit_at_end, &facts))
     });
-    let spans: BTreeMap<_, _> = spans.collect();
-    Ok(spans
-        .into_iter()
-        .filter(|(_, span)| !span.is_empty())
-        .collect())
+    Ok(spans.filter(|(_, span)| !span.is_empty()).collect())
 }
 
 /// Says so if the command ends at an open transaction, and not at the high watermark.
@@ -126,10 +116,7 @@ pub(super) async fn note_open_transactions(
     let ends = offsets(admin, topic, partitions, OffsetSpec::Latest).await?;
     // Asked again: records that were appended between two look-ups are no sign of a transaction.
     let stable = offsets(admin, topic, partitions, OffsetSpec::LastStable).await?;
-    if stable
-        .iter()
-        .any(|(partition, stable)| ends.get(partition) > Some(stable))
-    {
+    if stable.iter().any(|(at, end)| ends.get(at) > Some(end)) {
         output::note("an open transaction holds back later records: `highwater txn list` shows it");
     }
     Ok(())
@@ -163,7 +150,7 @@ pub(super) struct Consumption<W> {
     printed: u64,
     /// The offset behind the last printed record.
     pub(super) reached: Offset,
-    skip_damaged: bool,
+    pub(super) skip_damaged: bool,
 }
 
 /// Reason why the command stops.
@@ -175,10 +162,10 @@ pub(super) enum Trouble {
 }
 
 impl Trouble {
-    /// The outcome of the command.
-    pub(super) fn outcome(self) -> Outcome {
+    /// A closed pipe is no failure of the command.
+    pub(super) fn into_result(self) -> Result<(), Failure> {
         match self {
-            Self::PipeClosed => Ok(Exit::Ok),
+            Self::PipeClosed => Ok(()),
             Self::Failed(failure) => Err(failure),
         }
     }
@@ -223,20 +210,6 @@ impl<W: Write> Consumption<W> {
         self.spans.entry(partition).or_insert(everything);
     }
 
-    pub(super) const fn skips_damaged(&self) -> bool {
-        self.skip_damaged
-    }
-
-    async fn run(&mut self, reader: &mut Reader, interrupt: &mut Interrupt) -> Outcome {
-        let result = self.print_all(reader, interrupt).await;
-        self.progress.finish();
-        // Also after an error: the records before it are valid.
-        let flushed = self.printer.flush().map_err(Trouble::from);
-        result
-            .and(flushed)
-            .map_or_else(Trouble::outcome, |()| Ok(Exit::Ok))
-    }
-
     async fn print_all(
         &mut self,
         reader: &mut Reader,
@@ -245,7 +218,7 @@ impl<W: Write> Consumption<W> {
         while !self.is_done() && !interrupt.is_set() {
             let batch = {
                 let mut next = std::pin::pin!(reader.next_batch());
-                match poll_once(next.as_mut()).await {
+                match poll_immediate(next.as_mut()).await {
                     Some(batch) => Some(batch),
                     None => {
                         // No record is available: print the buffer before waiting for more.
@@ -315,13 +288,11 @@ impl<W: Write> Consumption<W> {
         let span = self.spans.get(partition);
         let partition = PartitionName::new(topic.as_str(), *partition);
         let next = reader.positions().get(&partition).copied();
-        match next.filter(|next| self.skip_damaged && next > offset) {
-            Some(next) => {
-                output::note(format_args!("skipped up to offset {next}: {error}"));
-                Ok((partition, span.is_some_and(|span| span.is_done_at(next))))
-            }
-            None => Err(Trouble::Failed(error.into())),
-        }
+        let Some(next) = next.filter(|next| self.skip_damaged && next > offset) else {
+            return Err(Trouble::Failed(error.into()));
+        };
+        output::note(format_args!("skipped up to offset {next}: {error}"));
+        Ok((partition, span.is_some_and(|span| span.is_done_at(next))))
     }
 
     /// Prints the requested records of a batch; returns whether its partition is done.
@@ -331,7 +302,7 @@ impl<W: Write> Consumption<W> {
             return Ok(false);
         };
         let topic = batch.topic().as_str();
-        let wants_headers = self.printer.style().wants_headers();
+        let wants_headers = self.printer.style.wants_headers();
         let mut headers = Vec::new();
         for record in batch.records() {
             let record = record.map_err(|error| Trouble::Failed(error.into()))?;
@@ -366,15 +337,4 @@ impl<W: Write> Consumption<W> {
     fn is_done(&self) -> bool {
         self.left == 0 || self.spans.is_empty()
     }
-}
-
-/// The result of a future if it is ready.
-pub(super) async fn poll_once<F: Future>(mut future: std::pin::Pin<&mut F>) -> Option<F::Output> {
-    std::future::poll_fn(|cx| {
-        std::task::Poll::Ready(match future.as_mut().poll(cx) {
-            std::task::Poll::Ready(output) => Some(output),
-            std::task::Poll::Pending => None,
-        })
-    })
-    .await
 }

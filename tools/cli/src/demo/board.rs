@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, Instant};
 
-use highwater_client::{
-    ClusterDescription, NodeId, PartitionDescription, QuorumDescription, TopicDescription,
-};
+use highwater_client::{ClusterDescription, NodeId, QuorumDescription, TopicDescription};
 use highwater_verify::MemberState;
 use parking_lot::Mutex;
 
@@ -21,8 +19,10 @@ const EVENTS_SHOWN: usize = 5;
 /// The state of the demo's cluster.
 #[derive(Debug)]
 pub(crate) struct Board {
-    start: Instant,
-    partitions: u32,
+    /// Start of the demo.
+    pub(crate) start: Instant,
+    /// Number of partitions.
+    pub(crate) partitions: u32,
     /// Without a terminal, events are printed immediately.
     prints_events: bool,
     state: Mutex<State>,
@@ -65,20 +65,6 @@ struct Partition {
     ends: Option<(u64, u64)>,
 }
 
-impl Partition {
-    fn new(described: &PartitionDescription) -> Partition {
-        let mut in_sync = described.isr.clone();
-        in_sync.sort_unstable();
-        Partition {
-            leader: described.leader,
-            epoch: described.leader_epoch.get(),
-            replicas: described.replicas.clone(),
-            in_sync,
-            ends: None,
-        }
-    }
-}
-
 impl Board {
     /// A board without any state.
     pub(crate) fn new(start: Instant, partitions: u32) -> Board {
@@ -88,16 +74,6 @@ impl Board {
             prints_events: !stderr().is_terminal(),
             state: Mutex::default(),
         }
-    }
-
-    /// Start of the demo.
-    pub(crate) fn start(&self) -> Instant {
-        self.start
-    }
-
-    /// Number of partitions.
-    pub(crate) fn partitions(&self) -> u32 {
-        self.partitions
     }
 
     /// Adds an event.
@@ -121,17 +97,13 @@ impl Board {
     pub(crate) fn killed(&self, victim: NodeId, led: &[u32]) {
         let mut state = self.state.lock();
         state.down = Some(victim);
-        let is_controller = state.controller == Some(victim);
-        let role = if is_controller {
-            ", the controller,"
-        } else {
-            ""
+        let role = match state.controller == Some(victim) {
+            true => ", the controller,",
+            false => "",
         };
         let led = names(led.iter().copied());
-        self.add_event(
-            &mut state,
-            &format!("broker {victim}{role} is killed; it leads {led}"),
-        );
+        let event = format!("broker {victim}{role} is killed; it leads {led}");
+        self.add_event(&mut state, &event);
     }
 
     /// The producers and consumers are about to stop.
@@ -189,8 +161,16 @@ impl Board {
         let mut shifts: BTreeMap<Vec<NodeId>, Vec<u32>> = BTreeMap::new();
         for described in &described.partitions {
             let number = described.partition.get();
-            let mut new = Partition::new(described);
-            let Some(old) = state.partitions.get(&number) else {
+            let old = state.partitions.get(&number);
+            let mut new = Partition {
+                leader: described.leader,
+                epoch: described.leader_epoch.get(),
+                replicas: described.replicas.clone(),
+                in_sync: described.isr.clone(),
+                ends: old.and_then(|old| old.ends),
+            };
+            new.in_sync.sort_unstable();
+            let Some(old) = old else {
                 state.partitions.insert(number, new);
                 state.changed = true;
                 continue;
@@ -199,7 +179,6 @@ impl Board {
                 // The response of a broker with outdated metadata.
                 continue;
             }
-            new.ends = old.ends;
             if new.leader != old.leader {
                 let event = format!(
                     "{}: leader {} -> {}, epoch {} -> {}, in sync {}",
@@ -228,15 +207,11 @@ impl Board {
         if quorum.term < state.term {
             return;
         }
-        let before = state.controller.replace(quorum.leader_id);
-        state.term = quorum.term;
-        if let Some(before) = before
-            && before != quorum.leader_id
-        {
-            let event = format!(
-                "controller: broker {before} -> {}, term {}",
-                quorum.leader_id, quorum.term
-            );
+        let (leader, term) = (quorum.leader_id, quorum.term);
+        let before = state.controller.replace(leader);
+        state.term = term;
+        if let Some(before) = before.filter(|before| *before != leader) {
+            let event = format!("controller: broker {before} -> {leader}, term {term}");
             self.add_event(&mut state, &event);
         }
     }
@@ -247,12 +222,11 @@ impl Board {
         for broker in &cluster.brokers {
             let before = state.brokers.insert(broker.node_id, broker.fenced);
             if before.is_some_and(|fenced| fenced != broker.fenced) {
-                let event = if broker.fenced {
-                    format!("broker {}: fenced by the controller", broker.node_id)
-                } else {
-                    format!("broker {}: serves again", broker.node_id)
+                let change = match broker.fenced {
+                    true => "fenced by the controller",
+                    false => "serves again",
                 };
-                self.add_event(&mut state, &event);
+                self.add_event(&mut state, &format!("broker {}: {change}", broker.node_id));
             }
         }
     }
@@ -288,10 +262,8 @@ impl Board {
     /// The partitions that a broker leads.
     pub(crate) fn led_by(&self, node: NodeId) -> Vec<u32> {
         let state = self.state.lock();
-        let led = state
-            .partitions
-            .iter()
-            .filter(|(_, partition)| partition.leader == Some(node));
+        let all = state.partitions.iter();
+        let led = all.filter(|(_, partition)| partition.leader == Some(node));
         led.map(|(number, _)| *number).collect()
     }
 
@@ -402,14 +374,9 @@ fn name_of(node: Option<NodeId>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use highwater_client::{ErrorCode, LeaderEpoch, PartitionDescription, PartitionId, TopicId};
 
-    use highwater_client::{
-        ErrorCode, LeaderEpoch, NodeId, PartitionDescription, PartitionId, QuorumDescription,
-        TopicDescription, TopicId,
-    };
-
-    use super::{Acks, Board};
+    use super::*;
 
     fn nodes(ids: &[u32]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId::new).collect()

@@ -39,7 +39,7 @@ pub(crate) async fn watch(
     tasks.spawn(watch_acks(Arc::clone(board), load));
     tasks.spawn(watch_placement(Arc::clone(board), client.admin()));
     tasks.spawn(watch_brokers(Arc::clone(board), client.admin()));
-    for partition in 0..board.partitions() {
+    for partition in 0..board.partitions {
         // Separately, because a partition without a leader gives no response for a while.
         tasks.spawn(watch_offsets(Arc::clone(board), client.admin(), partition));
     }
@@ -50,7 +50,7 @@ async fn watch_acks(board: Arc<Board>, load: Monitor) {
     let mut tick = every(PLACEMENT_EVERY);
     loop {
         tick.tick().await;
-        for partition in 0..board.partitions() {
+        for partition in 0..board.partitions {
             let acks = Acks {
                 records: load.acked_in(partition),
                 silent_for: load.silent_for(partition),
@@ -87,21 +87,21 @@ async fn watch_brokers(board: Arc<Board>, admin: Admin) {
 
 async fn watch_offsets(board: Arc<Board>, admin: Admin, partition: u32) {
     let mut tick = every(OFFSETS_EVERY);
-    let number = PartitionId::new(partition);
     loop {
         tick.tick().await;
         // In this order, so that the lag is not underestimated.
-        let wanted = [(number, OffsetSpec::Latest)];
-        let latest = timeout(PATIENCE, admin.list_partition_offsets(TOPIC, &wanted)).await;
-        let wanted = [(number, OffsetSpec::LogEnd)];
-        let end = timeout(PATIENCE, admin.list_partition_offsets(TOPIC, &wanted)).await;
-        if let (Ok(Ok(latest)), Ok(Ok(end))) = (latest, end)
-            && let Some(high_watermark) = latest.first().and_then(|found| found.offset)
-            && let Some(end) = end.first().and_then(|found| found.offset)
-        {
-            board.take_ends(partition, high_watermark.get(), end.get());
+        let latest = offset(&admin, partition, OffsetSpec::Latest).await;
+        let end = offset(&admin, partition, OffsetSpec::LogEnd).await;
+        if let Some((high_watermark, end)) = latest.zip(end) {
+            board.take_ends(partition, high_watermark, end);
         }
     }
+}
+
+async fn offset(admin: &Admin, partition: u32, spec: OffsetSpec) -> Option<u64> {
+    let wanted = [(PartitionId::new(partition), spec)];
+    let found = timeout(PATIENCE, admin.list_partition_offsets(TOPIC, &wanted)).await;
+    Some(found.ok()?.ok()?.first()?.offset?.get())
 }
 
 fn every(time: Duration) -> tokio::time::Interval {

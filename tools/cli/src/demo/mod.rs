@@ -50,20 +50,19 @@ pub(crate) async fn run(args: DemoArgs) -> Result<ExitCode> {
         }
     };
     print(&verdict)?;
-    Ok(if verdict.passed() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    match verdict.passed() {
+        true => Ok(ExitCode::SUCCESS),
+        false => Ok(ExitCode::FAILURE),
+    }
 }
 
 fn check(args: &DemoArgs) -> Result<(), Failure> {
     let nodes = args.nodes;
     if nodes == 0 || nodes > NODES_MAX || nodes.is_multiple_of(2) {
-        return Err(Failure::usage(format!(
-            "--nodes {nodes}: the demo runs on 1, 3, 5, 7 or 9 brokers"
-        ))
-        .hint("an even number of brokers survives no more failures than one broker less: try 3"));
+        let message = format!("--nodes {nodes}: the demo runs on 1, 3, 5, 7 or 9 brokers");
+        let hint =
+            "an even number of brokers survives no more failures than one broker less: try 3";
+        return Err(Failure::usage(message).hint(hint));
     }
     if args.duration < DURATION_MIN {
         return Err(Failure::usage("--duration must be at least 2s"));

@@ -1,12 +1,12 @@
 //! The display of the running demo: a redrawn screen on a terminal, otherwise a line at intervals.
 
-use std::borrow::Cow;
 use std::io::{IsTerminal as _, stderr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use highwater_verify::{Monitor, Progress};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 
 use crate::demo::board::Board;
 use crate::output::{Column, Rows, note};
@@ -17,24 +17,17 @@ const LINE_EVERY: Duration = Duration::from_secs(2);
 
 /// The current phase of the demo, for the first line of the screen.
 #[derive(Debug, Clone)]
-pub(crate) struct Phase(Arc<Mutex<Cow<'static, str>>>);
+pub(crate) struct Phase(Arc<Mutex<String>>);
 
 impl Phase {
     /// Starts with this phase.
     pub(crate) fn new(name: &'static str) -> Phase {
-        Phase(Arc::new(Mutex::new(Cow::Borrowed(name))))
+        Phase(Arc::new(Mutex::new(name.to_owned())))
     }
 
     /// Changes the phase.
-    pub(crate) fn set(&self, name: impl Into<Cow<'static, str>>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = name.into();
-    }
-
-    fn get(&self) -> Cow<'static, str> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+    pub(crate) fn set(&self, name: impl Into<String>) {
+        *self.0.lock() = name.into();
     }
 }
 
@@ -51,7 +44,7 @@ pub(crate) struct Screen {
 }
 
 /// The redrawn lines of a terminal.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Lines {
     progress: MultiProgress,
     bars: Vec<ProgressBar>,
@@ -65,17 +58,13 @@ impl Screen {
         phase: Phase,
         duration: Duration,
     ) -> Screen {
-        let lines = stderr().is_terminal().then(|| Lines {
-            progress: MultiProgress::new(),
-            bars: Vec::new(),
-        });
         Screen {
             seen: load.state(),
             load,
             phase,
             board,
             duration,
-            lines,
+            lines: stderr().is_terminal().then(Lines::default),
         }
     }
 
@@ -83,11 +72,7 @@ impl Screen {
     ///
     /// Cancel safety: if this is dropped, the last screen stays.
     pub(crate) async fn run(mut self) {
-        let every = if self.lines.is_some() {
-            REFRESH
-        } else {
-            LINE_EVERY
-        };
+        let every = self.lines.as_ref().map_or(LINE_EVERY, |_| REFRESH);
         let mut tick = tokio::time::interval(every);
         tick.tick().await;
         let mut last = Instant::now();
@@ -101,9 +86,7 @@ impl Screen {
                     lines.draw(&text);
                 }
                 None => {
-                    if let Some(table) = self.board.changed() {
-                        text.push_str(&table);
-                    }
+                    text.extend(self.board.changed());
                     note(text.trim_end());
                 }
             }
@@ -136,7 +119,7 @@ impl Screen {
             now.copied.to_string(),
         ]);
         self.seen = now;
-        let elapsed = self.board.start().elapsed();
+        let elapsed = self.board.start.elapsed();
         let planned = match self.board.has_stream_ended() || elapsed > self.duration {
             true => String::new(),
             false => format!(" of {:.0} s", self.duration.as_secs_f64()),
@@ -144,7 +127,7 @@ impl Screen {
         format!(
             "{:.1} s{planned}: {}\n{rows}",
             elapsed.as_secs_f64(),
-            self.phase.get()
+            self.phase.0.lock()
         )
     }
 }
@@ -156,15 +139,11 @@ impl Lines {
                 // The constant template is valid; the default would show a bar.
                 let style = ProgressStyle::with_template("{wide_msg}")
                     .unwrap_or_else(|_| ProgressStyle::default_bar());
-                let bar = self
-                    .progress
-                    .add(ProgressBar::new_spinner().with_style(style));
-                self.bars.push(bar);
+                let bar = ProgressBar::new_spinner().with_style(style);
+                self.bars.push(self.progress.add(bar));
             }
-            if let Some(bar) = self.bars.get(number) {
-                bar.set_message(line.to_owned());
-                bar.tick();
-            }
+            self.bars[number].set_message(line.to_owned());
+            self.bars[number].tick();
         }
     }
 }

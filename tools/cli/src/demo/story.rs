@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::demo::TOPIC;
 use crate::demo::args::DemoArgs;
-use crate::demo::board::{Board, names};
+use crate::demo::board::Board;
 use crate::demo::cluster_watch;
 use crate::demo::pause;
 use crate::demo::screen::{Phase, Screen};
@@ -85,12 +85,8 @@ pub(super) async fn tell(
     // Aborted when this function ends.
     let mut watching = JoinSet::new();
     cluster_watch::watch(&board, &seeds, load.monitor(), &mut watching).await?;
-    let screen = Screen::new(
-        load.monitor(),
-        Arc::clone(&board),
-        phase.clone(),
-        args.duration,
-    );
+    let monitor = load.monitor();
+    let screen = Screen::new(monitor, Arc::clone(&board), phase.clone(), args.duration);
     watching.spawn(screen.run());
 
     reach("the cluster is whole", || board.is_whole()).await?;
@@ -101,10 +97,8 @@ pub(super) async fn tell(
     load.kill_member(VICTIM - 1);
     sleep(args.duration / 4).await;
     let mut kill = kill_and_restart(args, &mut brokers, &load, &board, &phase).await?;
-    reach("others read its partitions", || {
-        board.is_consumer_replaced()
-    })
-    .await?;
+    let is_replaced = || board.is_consumer_replaced();
+    reach("others read its partitions", is_replaced).await?;
     phase.set("streaming on, after a kill and a recovery");
     load.restart_member(VICTIM - 1);
     board.note(format!("consumer {VICTIM} is started again"));
@@ -141,36 +135,29 @@ async fn start_load(
     let replicas = args.nodes.min(REPLICAS_MAX);
     // Before that, the death of the first broker would leave no quorum.
     observer.voters(replicas.into()).await?;
-    let topic = NewTopic::new(TOPIC).partitions(PARTITIONS);
-    client
-        .admin()
-        .create_topic(topic.replicas(replicas))
-        .await?;
+    let topic = |name: &str, count| NewTopic::new(name).partitions(count).replicas(replicas);
+    let admin = client.admin();
+    admin.create_topic(topic(TOPIC, PARTITIONS)).await?;
     observer.whole(TOPIC, replicas.into()).await?;
     for name in [ORDERS, INVOICES] {
-        let topic = NewTopic::new(name).partitions(ORDER_PARTITIONS);
-        let topic = topic.replicas(replicas);
-        client.admin().create_topic(topic).await?;
+        admin.create_topic(topic(name, ORDER_PARTITIONS)).await?;
     }
     let mut plan = Plan::new(TOPIC, PARTITIONS);
     plan.rate = Some(RECORDS_PER_SECOND);
     plan.in_flight = RECORDS_IN_FLIGHT;
     plan.texts = files.map_or_else(super::text::generated, FileSet::lines);
-    plan.group = Some(GroupPlan {
-        name: GROUP.to_owned(),
-        members: CONSUMERS,
+    let group = |name: &str, members| GroupPlan {
+        name: name.to_owned(),
+        members,
         turnover: false,
-    });
+    };
+    plan.group = Some(group(GROUP, CONSUMERS));
     plan.copy = Some(CopyPlan {
         source: ORDERS.to_owned(),
         copy: INVOICES.to_owned(),
         partitions: ORDER_PARTITIONS,
         rate: ORDERS_PER_SECOND,
-        group: GroupPlan {
-            name: BILLING.to_owned(),
-            members: ORDER_PARTITIONS,
-            turnover: false,
-        },
+        group: group(BILLING, ORDER_PARTITIONS),
     });
     plan.rules.stale_ms_max = HANDOVER_MS_MAX;
     Ok(Workload::start_plan(seeds, plan).await?)
@@ -183,9 +170,8 @@ async fn kill_and_restart(
     board: &Board,
     phase: &Phase,
 ) -> Result<Kill> {
-    let (victim, busiest) = board
-        .busiest_leader()
-        .context("no partition has a leader")?;
+    let leader = board.busiest_leader();
+    let (victim, busiest) = leader.context("no partition has a leader")?;
     let led = board.led_by(victim);
     let controller = board.controller();
     let target = format!("broker {victim}");
@@ -221,7 +207,6 @@ async fn kill_and_restart(
         killed,
         at: Duration::ZERO,
         victim,
-        led_names: names(led.iter().copied()),
         led,
         controllers: (controller, board.controller()),
         elected,
@@ -250,11 +235,8 @@ fn keep(mut brokers: Brokers) -> Result<()> {
         brokers.stop(at)?;
     }
     for at in 0..brokers.count() {
-        let dir = brokers.data_dir(at).display().to_string();
-        note(format_args!(
-            "The data of broker {} is kept in {dir}",
-            at + 1
-        ));
+        let (number, dir) = (at + 1, brokers.data_dir(at).display().to_string());
+        note(format_args!("The data of broker {number} is kept in {dir}"));
     }
     brokers.keep();
     note("Look at it: highwater log verify DIRECTORY");

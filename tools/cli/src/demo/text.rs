@@ -20,7 +20,7 @@ const LINE_BYTES_MAX: usize = 4 << 10;
 const PUBLIC_TREES: [&str; 2] = ["/usr/include", "/usr/share/doc"];
 
 /// The files whose text is sent.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct FileSet {
     root: PathBuf,
     files: Vec<PathBuf>,
@@ -44,8 +44,7 @@ impl FileSet {
     fn below(root: &Path) -> Result<FileSet> {
         let mut set = FileSet {
             root: root.to_owned(),
-            files: Vec::new(),
-            bytes: 0,
+            ..FileSet::default()
         };
         let mut directories = VecDeque::from([root.to_owned()]);
         while let Some(directory) = directories.pop_front() {

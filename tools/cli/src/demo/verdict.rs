@@ -20,7 +20,6 @@ pub(crate) struct Kill {
     pub(crate) victim: NodeId,
     /// Partitions that the broker led.
     pub(crate) led: Vec<u32>,
-    pub(crate) led_names: String,
     /// The active controller before and after the kill.
     pub(crate) controllers: (Option<NodeId>, Option<NodeId>),
     /// From the kill until every partition had a new leader; `None` without other brokers.
@@ -56,11 +55,8 @@ impl Verdict {
         let windows = self.judged.fault_windows.iter();
         let silences = windows.flat_map(|window| (0..PARTITIONS).zip(&window.by_partition_ms));
         for (partition, ms) in silences {
-            let longest: &mut f64 = if self.kill.led.contains(&partition) {
-                &mut led
-            } else {
-                &mut others
-            };
+            let is_led = self.kill.led.contains(&partition);
+            let longest: &mut f64 = if is_led { &mut led } else { &mut others };
             *longest = longest.max(*ms);
         }
         (led, others)
@@ -87,16 +83,11 @@ impl Verdict {
 
     fn write_consumers(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let consumer = &self.consumer;
-        let partitions = consumer.partitions.iter().copied();
+        let partitions = names(consumer.partitions.iter().copied());
         writeln!(f, "Killed consumer {} of 3. It read", consumer.number)?;
-        match consumer.replaced {
-            Some(after) => writeln!(
-                f,
-                "{}; the others took over after {:.1} s.",
-                names(partitions),
-                after.as_secs_f64()
-            ),
-            None => writeln!(f, "{}.", names(partitions)),
+        match consumer.replaced.map(|after| after.as_secs_f64()) {
+            Some(after) => writeln!(f, "{partitions}; the others took over after {after:.1} s."),
+            None => writeln!(f, "{partitions}."),
         }
     }
 
@@ -107,18 +98,16 @@ impl Verdict {
             f,
             "Killed broker {victim} after {:.1} s. It led\n{}.",
             kill.at.as_secs_f64(),
-            kill.led_names
+            names(kill.led.iter().copied())
         )?;
         let name = |node: Option<NodeId>| {
             node.map_or_else(|| "unknown".to_owned(), |node| format!("broker {node}"))
         };
-        match kill.controllers {
-            (before, after) if before == after => {
-                writeln!(f, "Controller: {} throughout.", name(before))?;
-            }
-            (before, after) => {
-                writeln!(f, "Controller: {}, then {}.", name(before), name(after))?;
-            }
+        let (before, after) = kill.controllers;
+        if before == after {
+            writeln!(f, "Controller: {} throughout.", name(before))?;
+        } else {
+            writeln!(f, "Controller: {}, then {}.", name(before), name(after))?;
         }
         let (led, others) = self.silences();
         writeln!(
@@ -181,9 +170,6 @@ impl fmt::Display for Verdict {
 /// Formats milliseconds.
 pub(crate) fn millis(duration: Duration) -> String {
     let millis = duration.as_secs_f64() * 1e3;
-    if millis < 100.0 {
-        format!("{millis:.1} ms")
-    } else {
-        format!("{millis:.0} ms")
-    }
+    let decimals = usize::from(millis < 100.0);
+    format!("{millis:.decimals$} ms")
 }

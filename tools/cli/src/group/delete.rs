@@ -1,11 +1,9 @@
 //! `highwater group delete`
 
 use clap::Args;
-use highwater_client::AdminError;
-use highwater_protocol::error_code::ErrorCode;
 use serde_json::json;
 
-use super::has_members;
+use super::{has_members, is_unknown};
 use crate::connect::{Session, confirm};
 use crate::exit::{Exit, Outcome};
 use crate::output;
@@ -71,8 +69,4 @@ pub(super) async fn run(args: &DeleteArgs, session: &Session) -> Outcome {
         output::print_json(&results)?;
     }
     Ok(failures.exit().unwrap_or(Exit::Ok))
-}
-
-fn is_unknown(error: &AdminError) -> bool {
-    error.broker_code() == Some(ErrorCode::GroupNotFound)
 }

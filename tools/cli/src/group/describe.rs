@@ -92,11 +92,8 @@ async fn add_other_partitions(admin: &Admin, positions: &mut Vec<GroupPosition>)
             continue;
         };
         let all = topic.partitions.iter().map(|one| one.partition);
-        let missing = all.filter(|id| {
-            known
-                .binary_search_by_key(id, |p| p.partition.partition)
-                .is_err()
-        });
+        let find = |id: &_| known.binary_search_by_key(id, |p| p.partition.partition);
+        let missing = all.filter(|id| find(id).is_err());
         let wanted: Vec<_> = missing.map(|id| (id, OffsetSpec::Latest)).collect();
         if wanted.is_empty() {
             continue;
@@ -162,17 +159,10 @@ lag          {}
         let all = self.positions.len();
         let lag = Lag::of(&self.positions, all);
         let at_least = if lag.is_complete { "" } else { "≥ " };
-        let (records, time) = (
-            output::count(lag.records, "record"),
-            short_duration(lag.time),
-        );
-        let text = format!("{at_least}{records}, {time}");
-        match self
-            .positions
-            .iter()
-            .filter(|p| p.committed.is_none())
-            .count()
-        {
+        let records = output::count(lag.records, "record");
+        let text = format!("{at_least}{records}, {}", short_duration(lag.time));
+        let uncommitted = self.positions.iter().filter(|p| p.committed.is_none());
+        match uncommitted.count() {
             uncommitted if uncommitted == all => "-".to_owned(),
             0 => text,
             uncommitted => format!(
@@ -240,13 +230,8 @@ fn by_topic<'a>(partitions: impl Iterator<Item = &'a PartitionName>) -> String {
         numbers.push(at.partition.to_string());
     }
     let topics = topics.into_iter();
-    let topics: Vec<_> = topics
-        .map(|(topic, numbers)| format!("{topic}/{}", numbers.join(",")))
-        .collect();
-    match topics.is_empty() {
-        true => "-".to_owned(),
-        false => topics.join(" "),
-    }
+    let topics = topics.map(|(topic, numbers)| format!("{topic}/{}", numbers.join(",")));
+    or_dash(topics.reduce(|all, one| format!("{all} {one}")))
 }
 
 fn or_dash(value: Option<impl std::fmt::Display>) -> String {

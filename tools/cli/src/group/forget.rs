@@ -34,9 +34,9 @@ pub(super) struct ForgetArgs {
 }
 
 pub(super) async fn run(args: &ForgetArgs, session: &Session) -> Outcome {
-    let admin = session.admin();
+    let (admin, name) = (session.admin(), &args.name);
     let selected = args.selected.find(session).await?;
-    let positions = admin.group_positions(&args.name).await?;
+    let positions = admin.group_positions(name).await?;
     let committed = positions.iter().filter(|p| p.committed.is_some());
     let committed = committed.map(|position| &position.partition);
     let gone: BTreeSet<PartitionName> = committed
@@ -45,16 +45,13 @@ pub(super) async fn run(args: &ForgetArgs, session: &Session) -> Outcome {
         .collect();
     let offsets = output::count(gone.len() as u64, "offset");
     if gone.is_empty() {
-        output::note(format_args!(
-            "group {} has committed nothing there",
-            args.name
-        ));
+        output::note(format_args!("group {name} has committed nothing there"));
     }
     let does = !args.dry_run && !gone.is_empty();
     if does {
-        let question = format!("Delete {offsets} of group {} permanently?", args.name);
+        let question = format!("Delete {offsets} of group {name} permanently?");
         confirm(&question, args.yes)?;
-        admin.delete_group_offsets(&args.name, &gone).await?;
+        admin.delete_group_offsets(name, &gone).await?;
     }
     if session.json {
         let list = gone.iter().map(
@@ -63,7 +60,7 @@ pub(super) async fn run(args: &ForgetArgs, session: &Session) -> Outcome {
         output::print_json(&list.collect::<Vec<_>>())?;
     } else if !gone.is_empty() {
         let what = if does { "deleted" } else { "would be deleted" };
-        output::print(format_args!("{offsets} of group {} {what}\n", args.name))?;
+        output::print(format_args!("{offsets} of group {name} {what}\n"))?;
     }
     Ok(Exit::Ok)
 }

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use clap::Args;
 use highwater_client::range::Reset;
 use highwater_diagnosis::text::maybe_skipped;
-use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::OffsetSpec;
 use highwater_protocol::views::ResetOffset;
 use serde_json::{Value, json};
 
-use super::{SelectedPartitions, has_members};
+use super::{SelectedPartitions, has_members, is_unknown};
 use crate::connect::{Session, confirm};
 use crate::consume::{OffsetRange, Place};
 use crate::exit::{Exit, Failure, Outcome};
@@ -101,15 +100,13 @@ pub(super) async fn run(args: &ResetArgs, session: &Session) -> Outcome {
 
 /// The coordinator refuses this, too. But people should not read and confirm a plan that cannot be carried out.
 async fn check_members(args: &ResetArgs, session: &Session) -> Result<(), Failure> {
-    match session.admin().describe_group(&args.name).await {
+    let name = &args.name;
+    match session.admin().describe_group(name).await {
         Ok(group) if group.members.is_empty() => Ok(()),
-        Ok(group) => Err(has_members(&args.name, group.members.len())),
-        Err(error) if error.broker_code() == Some(ErrorCode::GroupNotFound) => {
+        Ok(group) => Err(has_members(name, group.members.len())),
+        Err(error) if is_unknown(&error) => {
             if !session.json {
-                output::note(format_args!(
-                    "there is no group {} yet: this creates it",
-                    args.name
-                ));
+                output::note(format!("there is no group {name} yet: this creates it"));
             }
             Ok(())
         }

@@ -57,10 +57,9 @@ impl Connection {
             match of_tls {
                 Some(refused @ rustls::Error::InvalidCertificate(_)) => {
                     let message = format!("cannot connect to {address}: {}", explain(refused));
+                    let hint = "--from-trust names the authorities of the Kafka cluster";
                     let failure = Failure::new(Exit::Denied, "SourceNotTrusted", message);
-                    Problem::Final(
-                        failure.hint("--from-trust names the authorities of the Kafka cluster"),
-                    )
+                    Problem::Final(failure.hint(hint))
                 }
                 _ => Problem::Passing(format!("cannot connect to {address}: {error}")),
             }
@@ -94,8 +93,7 @@ impl Connection {
         let length = frame_length(self.stream.read_u32().await?)?;
         // Grows with what arrives, not with what is announced.
         let mut answer = Vec::new();
-        let read = (&mut self.stream).take(length as u64);
-        let mut read = std::pin::pin!(read);
+        let mut read = (&mut self.stream).take(length as u64);
         read.read_to_end(&mut answer).await?;
         if answer.len() < length {
             return Err(io::ErrorKind::UnexpectedEof.into());

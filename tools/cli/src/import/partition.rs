@@ -1,18 +1,18 @@
 //! Copies one partition. Each response of the source becomes a transaction, which also stores how far the copy got. So a
 //! copy that was interrupted continues where it stopped, and no record is missing or there twice.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_client::{
-    Client, PartitionName, TransactionError, TransactionResult, TransactionalProducer,
+    Client, PartitionName, RecordSlices, TransactionError, TransactionResult, TransactionalProducer,
 };
 use highwater_kafka::messages::fetch::PartitionData;
 use highwater_protocol::aborted::Aborted;
 use highwater_protocol::batch_builder::HeaderPair;
-use highwater_protocol::ids::{Offset, PartitionId, ProducerId};
+use highwater_protocol::ids::{Offset, ProducerId};
 use highwater_protocol::messages::AbortedBatches;
 use highwater_protocol::record::{BatchRecords, RecordLimits, RecordRef};
 use highwater_protocol::record_batch::{Batches, verify_batch};
@@ -56,7 +56,7 @@ pub(super) struct PartitionCopy<'a> {
     pub(super) transaction_wait: Duration,
     pub(super) progress: &'a Progress,
     /// The sums over all partitions.
-    pub(super) total: &'a Cell<Copied>,
+    pub(super) total: &'a RefCell<Copied>,
     pub(super) interrupt: Interrupt,
 }
 
@@ -67,11 +67,8 @@ impl PartitionCopy<'_> {
         // An earlier copy may still run. Its position is final only when it is fenced.
         let id = format!("import.{}", self.to);
         let mut producer = self.client.transactional(id).build().await?;
-        let from = self
-            .client
-            .admin()
-            .stable_group_offset(self.group, &self.to)
-            .await?;
+        let admin = self.client.admin();
+        let from = admin.stable_group_offset(self.group, &self.to).await?;
         let mut reader = self.source.partition(partition);
         let first = reader.end(End::First).await?;
         let last = reader.end(End::Last).await?;
@@ -138,7 +135,7 @@ impl PartitionCopy<'_> {
                 }
                 Some(Obstacle::OpenTransaction) => {
                     // One transaction can hold many partitions, which need not all wait for it in turn.
-                    let is_late = waited >= self.transaction_wait || self.total.get().held > 0;
+                    let is_late = waited >= self.transaction_wait || self.total.borrow().held > 0;
                     if is_late && !self.follows {
                         self.on_held(ends.stable, last);
                         break;
@@ -169,44 +166,31 @@ impl PartitionCopy<'_> {
             committed(fetched, position).map_err(|reason| self.unreadable(position, &reason))?;
         if next > position {
             let written = self.write(producer, &batches, position, next).await?;
-            self.total.update(|total| Copied {
-                records: total.records + written.records,
-                bytes: total.bytes + written.bytes,
-                ..total
-            });
-            self.progress
-                .advance(written.bytes, self.total.get().records);
+            let mut total = self.total.borrow_mut();
+            total.records += written.records;
+            total.bytes += written.bytes;
+            self.progress.advance(written.bytes, total.records);
         }
         Ok(next)
     }
 
     fn on_caught_up(&self) {
-        self.total.update(|total| Copied {
-            behind: total.behind - 1,
-            ..total
-        });
-        if self.total.get().behind == 0 {
+        self.total.borrow_mut().behind -= 1;
+        if self.total.borrow().behind == 0 {
             self.progress
                 .note("caught up: new records are copied until Ctrl-C");
         }
     }
 
     fn on_throttled(&self) {
-        if !self.total.get().is_throttled {
+        if !std::mem::replace(&mut self.total.borrow_mut().is_throttled, true) {
             self.progress
                 .note("a quota of the Kafka cluster slows the copy down");
         }
-        self.total.update(|total| Copied {
-            is_throttled: true,
-            ..total
-        });
     }
 
     fn on_held(&self, stable: i64, last: i64) {
-        self.total.update(|total| Copied {
-            held: total.held + 1,
-            ..total
-        });
+        self.total.borrow_mut().held += 1;
         self.progress.note(&format!(
             "{}: the offsets from {stable} to {last} are not copied, because a transaction is still open there",
             self.to
@@ -234,10 +218,8 @@ impl PartitionCopy<'_> {
                 "{}: the source has deleted the records from offset {from} to {first} before they were copied",
                 self.to
             ));
-            self.total.update(|total| Copied {
-                missed: total.missed.saturating_add(first.abs_diff(from)),
-                ..total
-            });
+            let missed = self.total.borrow().missed;
+            self.total.borrow_mut().missed = missed.saturating_add(first.abs_diff(from));
             // So that only this run reports them.
             self.write(producer, &[], first, first).await?;
         }
@@ -299,24 +281,17 @@ impl PartitionCopy<'_> {
         let mut written = Copied::default();
         let transaction = producer.begin().await?;
         for batch in batches {
-            let records: Vec<RecordRef<'_>> = batch
-                .iter()
-                .collect::<Result<_, _>>()
-                .map_err(|error| Stopped::Unreadable(error.to_string()))?;
-            let is_wanted =
-                |record: &&RecordRef<'_>| record.offset.get() >= position.unsigned_abs();
-            let records: Vec<_> = records.iter().filter(is_wanted).collect();
-            let headers: Vec<Vec<HeaderPair<'_>>> = records
-                .iter()
-                .map(|record| record.headers.iter().collect())
-                .collect();
-            let slices = records.iter().zip(&headers).map(|(record, headers)| {
-                highwater_client::RecordSlices {
-                    key: record.key,
-                    value: record.value,
-                    headers,
-                    timestamp: Some(record.timestamp),
-                }
+            let records: Result<Vec<RecordRef<'_>>, _> = batch.iter().collect();
+            let mut records = records.map_err(|error| Stopped::Unreadable(error.to_string()))?;
+            records.retain(|record| record.offset.get() >= position.unsigned_abs());
+            let headers = records.iter().map(|record| record.headers.iter().collect());
+            let headers: Vec<Vec<HeaderPair<'_>>> = headers.collect();
+            let pairs = records.iter().zip(&headers);
+            let slices = pairs.map(|(record, headers)| RecordSlices {
+                key: record.key,
+                value: record.value,
+                headers,
+                timestamp: Some(record.timestamp),
             });
             // The end of the transaction waits for the records.
             let _pending = transaction
@@ -347,14 +322,11 @@ impl From<TransactionError> for Stopped {
 fn committed(fetched: PartitionData, position: i64) -> Result<(Vec<BatchRecords>, i64), String> {
     let records: Bytes = fetched.records.unwrap_or_default();
     let aborted = fetched.aborted_transactions.unwrap_or_default().into_iter();
-    let mut aborted = Aborted::new(
-        aborted
-            .map(|one| AbortedBatches {
-                producer_id: ProducerId::new(one.producer_id.unsigned_abs()),
-                first_offset: Offset::new(one.first_offset.unsigned_abs()),
-            })
-            .collect(),
-    );
+    let aborted = aborted.map(|one| AbortedBatches {
+        producer_id: ProducerId::new(one.producer_id.unsigned_abs()),
+        first_offset: Offset::new(one.first_offset.unsigned_abs()),
+    });
+    let mut aborted = Aborted::new(aborted.collect());
     let mut batches = Vec::new();
     let mut next = position;
     let mut walk = Batches::new(&records);
@@ -377,9 +349,4 @@ fn committed(fetched: PartitionData, position: i64) -> Result<(Vec<BatchRecords>
         }
     }
     Ok((batches, next))
-}
-
-/// The partition with this number of a topic.
-pub(super) fn partition_of(topic: &str, number: i32) -> PartitionName {
-    PartitionName::new(topic, PartitionId::new(number.unsigned_abs()))
 }

@@ -75,7 +75,7 @@ enum MechanismArg {
 /// The credentials for the Kafka cluster.
 #[derive(Debug)]
 pub(super) struct Security {
-    tls: Option<ClientTls>,
+    pub(super) tls: Option<ClientTls>,
     login: Option<Login>,
 }
 
@@ -104,8 +104,7 @@ impl SourceSecurityArgs {
         let mechanism = match self.from_mechanism {
             MechanismArg::Plain if tls.is_none() => {
                 let message = "the mechanism plain sends the password itself, and needs TLS";
-                return Err(Failure::new(Exit::Usage, "usage", message)
-                    .hint("add --from-tls or --from-trust"));
+                return Err(Failure::usage(message).hint("add --from-tls or --from-trust"));
             }
             MechanismArg::Plain => Mechanism::Plain,
             MechanismArg::ScramSha256 => Mechanism::Scram(ScramHash::Sha256),
@@ -126,13 +125,10 @@ impl SourceSecurityArgs {
         if !self.from_tls && self.from_trust.is_none() && own.is_none() {
             return Ok(None);
         }
-        let of_system = || {
-            SYSTEM_TRUST
-                .map(PathBuf::from)
-                .into_iter()
-                .find(|file| file.exists())
-        };
-        let trust = self.from_trust.clone().or_else(of_system).ok_or_else(|| {
+        let mut of_system = SYSTEM_TRUST.into_iter().map(PathBuf::from);
+        let trust = self.from_trust.clone();
+        let trust = trust.or_else(|| of_system.find(|file| file.exists()));
+        let trust = trust.ok_or_else(|| {
             Failure::error("this machine has no file of public authorities")
                 .hint("--from-trust names one")
         })?;
@@ -143,26 +139,19 @@ impl SourceSecurityArgs {
 }
 
 impl Security {
-    pub(super) fn tls(&self) -> Option<&ClientTls> {
-        self.tls.as_ref()
-    }
-
     /// Logs a new connection in, if there is a user. A broker that limits sessions closes the connection later, and the reader
     /// opens another.
     pub(super) async fn log_in(&self, connection: &mut Connection) -> Result<(), Problem> {
         let Some(login) = &self.login else {
             return Ok(());
         };
-        let mechanism = login.mechanism.name().to_owned();
-        let offer = connection
-            .ask(&SaslHandshakeRequest { mechanism }, SASL_VERSION)
-            .await?;
+        let name = login.mechanism.name();
+        let mechanism = name.to_owned();
+        let request = SaslHandshakeRequest { mechanism };
+        let offer = connection.ask(&request, SASL_VERSION).await?;
         if offer.error_code != codes::NONE {
             let offered = offer.mechanisms.join(", ");
-            let reason = format!(
-                "it does not offer {} (--from-mechanism), but [{offered}]",
-                login.mechanism.name()
-            );
+            let reason = format!("it does not offer {name} (--from-mechanism), but [{offered}]");
             return Err(login.refused(connection, reason));
         }
         let Mechanism::Scram(hash) = login.mechanism else {
@@ -190,27 +179,20 @@ impl Security {
 impl Login {
     async fn step(&self, connection: &mut Connection, message: &Masked) -> Result<Bytes, Problem> {
         let auth_bytes = Bytes::copy_from_slice(message.expose());
-        let response = connection
-            .ask(&SaslAuthenticateRequest { auth_bytes }, SASL_VERSION)
-            .await?;
-        match response.error_code {
-            codes::NONE => Ok(response.auth_bytes),
-            code => {
-                let reason = response
-                    .error_message
-                    .unwrap_or_else(|| format!("Kafka's error code {code}"));
-                Err(self.refused(connection, reason))
-            }
+        let request = SaslAuthenticateRequest { auth_bytes };
+        let response = connection.ask(&request, SASL_VERSION).await?;
+        match (response.error_code, response.error_message) {
+            (codes::NONE, _) => Ok(response.auth_bytes),
+            (_, Some(reason)) => Err(self.refused(connection, reason)),
+            (code, None) => Err(self.refused(connection, format!("Kafka's error code {code}"))),
         }
     }
 
     fn refused(&self, connection: &Connection, reason: impl fmt::Display) -> Problem {
         // The broker chooses the text, which must not steer the terminal.
         let reason = reason.to_string().replace(char::is_control, " ");
-        let message = format!(
-            "cannot log in at {} as {}: {reason}",
-            connection.address, self.user
-        );
+        let (address, user) = (&connection.address, &self.user);
+        let message = format!("cannot log in at {address} as {user}: {reason}");
         Problem::Final(Failure::new(Exit::Denied, "AuthenticationFailed", message))
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! The versions of the requests are those of Kafka 2.4, which later brokers support as well.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -51,13 +50,13 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(2);
 /// At the start, an unknown topic is more likely a wrong name than a broker with old metadata.
 const UNKNOWN_AT_START: Duration = Duration::from_secs(3);
 
-/// Which end of a partition is asked for.
+/// Which end of a partition is asked for, with the timestamp that stands for it in `ListOffsets`.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum End {
     /// The first offset.
-    First,
+    First = -2,
     /// The high watermark. The last stable offset would hide the committed records after an open transaction.
-    Last,
+    Last = -1,
 }
 
 /// A topic of a Kafka cluster.
@@ -100,12 +99,8 @@ impl Source {
         let (cluster, topic) = described.await?;
         let partitions = i32::try_from(topic.partitions.len())
             .map_err(|_| Failure::error("the topic has too many partitions"))?;
-        let identity = format!(
-            "{}/{}/{}",
-            cluster.cluster_id.unwrap_or_default(),
-            self.topic,
-            topic.topic_id
-        );
+        let cluster_id = cluster.cluster_id.unwrap_or_default();
+        let identity = format!("{cluster_id}/{}/{}", self.topic, topic.topic_id);
         Ok(SourceTopic {
             partitions,
             fingerprint: murmur2(identity.as_bytes()),
@@ -125,10 +120,8 @@ impl Source {
         } else {
             return Ok(());
         };
-        let message = format!(
-            "topic {} of the Kafka cluster {change} during the copy",
-            self.topic
-        );
+        let topic = &self.topic;
+        let message = format!("topic {topic} of the Kafka cluster {change} during the copy");
         Err(Failure::new(Exit::Error, "SourceChanged", message).hint(remedy))
     }
 
@@ -164,7 +157,8 @@ impl Source {
     }
 
     async fn connect(&self, address: &str) -> Result<Connection, Problem> {
-        let mut connection = Connection::open(address, self.security.tls(), self.patience).await?;
+        let tls = self.security.tls.as_ref();
+        let mut connection = Connection::open(address, tls, self.patience).await?;
         self.security.log_in(&mut connection).await?;
         Ok(connection)
     }
@@ -183,17 +177,12 @@ impl Source {
         for broker in &self.brokers {
             let answer = async {
                 let mut connection = self.connect(broker).await?;
-                let offered = connection
-                    .ask(&ApiVersionsRequest::default(), 0)
-                    .await?
-                    .api_keys;
-                let metadata = offered
-                    .iter()
-                    .find(|api| api.api_key == ApiKey::Metadata.number());
+                let offered = connection.ask(&ApiVersionsRequest::default(), 0).await?;
+                let mut apis = offered.api_keys.iter();
+                let metadata = apis.find(|api| api.api_key == ApiKey::Metadata.number());
                 let newest = metadata.map_or(0, |api| api.max_version);
-                connection
-                    .ask(&request, newest.clamp(METADATA_VERSION, METADATA_WITH_IDS))
-                    .await
+                let version = newest.clamp(METADATA_VERSION, METADATA_WITH_IDS);
+                connection.ask(&request, version).await
             };
             let mut cluster = match answer.await {
                 Ok(cluster) => cluster,
@@ -235,11 +224,8 @@ impl Source {
 
 fn refused(code: i16) -> Problem {
     if code == codes::TOPIC_AUTHORIZATION_FAILED {
-        let failure = Failure::new(
-            Exit::Denied,
-            "NotAuthorized",
-            "the Kafka cluster does not allow this user to read the topic",
-        );
+        let message = "the Kafka cluster does not allow this user to read the topic";
+        let failure = Failure::new(Exit::Denied, "NotAuthorized", message);
         return Problem::Final(failure.hint("the user needs Read on the topic there"));
     }
     Problem::Passing(format!("a broker answers with Kafka's error code {code}"))
@@ -271,26 +257,21 @@ pub(super) struct PartitionReader<'a> {
 impl PartitionReader<'_> {
     /// The connection to the leader.
     async fn leader(&mut self) -> Result<&mut Connection, Problem> {
-        if self.leader.is_none() {
-            let (cluster, topic) = self.source.describe().await?;
-            let mut partitions = topic.partitions.iter();
-            let found = partitions.find(|one| one.partition_index == self.partition);
-            let leader = found.map(|partition| partition.leader_id);
-            let brokers: HashMap<i32, _> = cluster
-                .brokers
-                .iter()
-                .map(|broker| (broker.node_id, broker))
-                .collect();
-            let Some(broker) = leader.and_then(|leader| brokers.get(&leader)) else {
-                let reason = format!("partition {} has no leader", self.partition);
-                return Err(Problem::Passing(reason));
-            };
-            let address = format!("{}:{}", broker.host, broker.port);
-            self.leader = Some(self.source.connect(&address).await?);
+        if let Some(open) = self.leader.take() {
+            return Ok(self.leader.insert(open));
         }
-        self.leader
-            .as_mut()
-            .ok_or_else(|| Problem::Passing("no leader".to_owned()))
+        let (cluster, topic) = self.source.describe().await?;
+        let mut partitions = topic.partitions.iter();
+        let found = partitions.find(|one| one.partition_index == self.partition);
+        let leader = found.map(|partition| partition.leader_id);
+        let mut brokers = cluster.brokers.iter();
+        let Some(broker) = brokers.rfind(|broker| Some(broker.node_id) == leader) else {
+            let reason = format!("partition {} has no leader", self.partition);
+            return Err(Problem::Passing(reason));
+        };
+        let address = format!("{}:{}", broker.host, broker.port);
+        let connection = self.source.connect(&address).await?;
+        Ok(self.leader.insert(connection))
     }
 
     async fn ask<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, Problem> {
@@ -349,10 +330,7 @@ impl PartitionReader<'_> {
                 partitions: vec![ListOffsetsPartition {
                     partition_index: self.partition,
                     current_leader_epoch: -1,
-                    timestamp: match end {
-                        End::First => -2,
-                        End::Last => -1,
-                    },
+                    timestamp: end as i64,
                     ..ListOffsetsPartition::default()
                 }],
             }],
@@ -410,11 +388,8 @@ impl PartitionReader<'_> {
         if answer.error_code != codes::NONE {
             return Err(self.lost_leader(answer.error_code));
         }
-        let partition = answer
-            .responses
-            .pop()
-            .and_then(|mut one| one.partitions.pop());
-        match partition {
+        let topic = answer.responses.pop();
+        match topic.and_then(|mut one| one.partitions.pop()) {
             Some(found) if found.error_code == codes::NONE => {
                 let is_empty = found.records.as_ref().is_none_or(Bytes::is_empty);
                 if is_empty && answer.throttle_time_ms > 0 {
