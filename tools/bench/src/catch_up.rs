@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
-use highwater_client::{NodeId, Producer, ProducerRecord};
+use highwater_client::{Producer, ProducerRecord};
 use highwater_rig::Cleanup;
 use serde::Serialize;
 
 use crate::args::parse_bytes;
 use crate::cluster::{Cluster, ClusterArgs};
-use crate::median::median;
+use crate::median::median_by;
 use crate::payload::Payload;
 use crate::pipelines::{self, rate};
 use crate::warm::warm_memory;
@@ -73,14 +73,10 @@ struct Run {
 
 /// Measures the limit and a catching-up broker in turn.
 pub(crate) fn measure_catch_up(args: &CatchUpArgs, cleanup: &Cleanup) -> Result<CatchUpReport> {
-    let mut settings = args.cluster.clone();
-    let throttle = args
-        .throttle
-        .map_or("unlimited".to_owned(), |rate| rate.to_string());
-    settings
-        .settings
-        .push(format!("replication.catchup.rate={throttle}"));
-    let mut cluster = Cluster::start(&settings, cleanup)?;
+    let rate = args.throttle.map(|rate| rate.to_string());
+    let rate = rate.as_deref().unwrap_or("unlimited");
+    let throttle = format!("replication.catchup.rate={rate}");
+    let mut cluster = Cluster::start(&args.cluster.with(&[&throttle]), cleanup)?;
     let mut runs = Vec::new();
     warm_memory();
     for _ in 0..args.repeat {
@@ -88,18 +84,16 @@ pub(crate) fn measure_catch_up(args: &CatchUpArgs, cleanup: &Cleanup) -> Result<
         runs.push(run(&mut cluster, args, limit)?);
     }
     cluster.close()?;
-    let middle =
-        |figure: fn(&Run) -> f64| median(runs.iter().map(figure)).context("no run gave a figure");
-    let (bytes_per_s, limit_bytes_per_s) =
-        (middle(|run| run.bytes_per_s)?, middle(|run| run.limit)?);
+    let bytes_per_s = median_by(&runs, |run| run.bytes_per_s)?;
+    let limit_bytes_per_s = median_by(&runs, |run| run.limit)?;
     Ok(CatchUpReport {
         bytes: args.size,
         partitions: args.partitions,
         throttle: args.throttle,
         settings: args.cluster.settings.clone(),
         runs: args.repeat,
-        served_s: middle(|run| run.served.as_secs_f64())?,
-        whole_s: middle(|run| run.whole.as_secs_f64())?,
+        served_s: median_by(&runs, |run| run.served.as_secs_f64())?,
+        whole_s: median_by(&runs, |run| run.whole.as_secs_f64())?,
         bytes_per_s,
         limit_bytes_per_s,
         ratio: bytes_per_s / limit_bytes_per_s,
@@ -109,12 +103,8 @@ pub(crate) fn measure_catch_up(args: &CatchUpArgs, cleanup: &Cleanup) -> Result<
 }
 
 fn run(cluster: &mut Cluster, args: &CatchUpArgs, limit: f64) -> Result<Run> {
-    cluster.create(TOPIC, args.partitions, &[])?;
-    let controller = cluster.controller()?;
-    let away = cluster
-        .nodes()
-        .find(|node| *node != controller)
-        .context("there are brokers besides the controller")?;
+    cluster.create(TOPIC, args.partitions)?;
+    let away = cluster.node(false)?;
     cluster.stop_one(away)?;
     let written = write(cluster, &cluster.producer(), args)?;
     let began = Instant::now();
@@ -122,7 +112,12 @@ fn run(cluster: &mut Cluster, args: &CatchUpArgs, limit: f64) -> Result<Run> {
     let served = began.elapsed();
     cluster.until_whole(TOPIC)?;
     let whole = began.elapsed();
-    check(cluster, away)?;
+    let described = cluster
+        .runtime()
+        .block_on(cluster.admin().describe_topic(TOPIC))?;
+    let mut partitions = described.partitions.iter();
+    let is_in_sync = partitions.all(|partition| partition.isr.contains(&away));
+    ensure!(is_in_sync, "the broker fell out of sync again");
     let deletion = cluster.admin().delete_topic(TOPIC);
     cluster.runtime().block_on(deletion)?;
     Ok(Run {
@@ -147,17 +142,4 @@ fn write(cluster: &Cluster, producer: &Producer, args: &CatchUpArgs) -> Result<u
         written += (sent.len() * RECORD_BYTES) as u64;
     }
     Ok(written)
-}
-
-/// Checks that the broker is in sync and has as many records as the others.
-fn check(cluster: &Cluster, node: NodeId) -> Result<()> {
-    let described = cluster
-        .runtime()
-        .block_on(cluster.admin().describe_topic(TOPIC))?;
-    let mut partitions = described.partitions.iter();
-    ensure!(
-        partitions.all(|partition| partition.isr.contains(&node)),
-        "the broker fell out of sync again"
-    );
-    Ok(())
 }

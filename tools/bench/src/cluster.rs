@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use highwater_client::{Admin, Client, NewTopic, NodeId, Producer, TopicDescription};
 use highwater_rig::{BrokerProcess, Cleanup, Observer, number_of};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 
+use crate::clients::{background_runtime, connect, records_in};
 use crate::own_brokers;
 use crate::scratch::Scratch;
 
@@ -32,6 +33,16 @@ pub(crate) struct ClusterArgs {
     pub(crate) settings: Vec<String>,
 }
 
+impl ClusterArgs {
+    /// These options with further settings.
+    pub(crate) fn with(&self, settings: &[&str]) -> Self {
+        let mut args = self.clone();
+        args.settings
+            .extend(settings.iter().copied().map(str::to_owned));
+        args
+    }
+}
+
 /// Three brokers and a client for observation.
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -48,16 +59,8 @@ impl Cluster {
     pub(crate) fn start(args: &ClusterArgs, cleanup: &Cleanup) -> Result<Cluster> {
         let scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
         let brokers = own_brokers::start(BROKERS, &args.settings, &scratch, cleanup)?;
-        let runtime = Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build()?;
-        let client = runtime.block_on(
-            Client::builder()
-                .seeds(brokers.seeds())
-                .client_name("highwater-bench")
-                .connect(),
-        )?;
+        let runtime = background_runtime()?;
+        let client = runtime.block_on(connect(brokers.seeds()))?;
         let observer = Observer::new(client.admin(), PATIENCE);
         runtime.block_on(observer.voters(BROKERS.into()))?;
         Ok(Cluster {
@@ -104,20 +107,11 @@ impl Cluster {
 
     /// Creates a topic with a replica of each partition on every broker. Returns the time until it
     /// was created, and until all replicas were in sync.
-    pub(crate) fn create(
-        &self,
-        topic: &str,
-        partitions: u32,
-        configs: &[(&str, &str)],
-    ) -> Result<(Duration, Duration)> {
-        let mut new = NewTopic::new(topic)
-            .partitions(partitions)
-            .replicas(BROKERS);
-        for (key, value) in configs {
-            new = new.config(*key, *value);
-        }
+    pub(crate) fn create(&self, topic: &str, partitions: u32) -> Result<(Duration, Duration)> {
+        let new = NewTopic::new(topic).partitions(partitions);
         let began = Instant::now();
-        self.runtime.block_on(self.admin.create_topic(new))?;
+        self.runtime
+            .block_on(self.admin.create_topic(new.replicas(BROKERS)))?;
         let created = began.elapsed();
         self.until_whole(topic)?;
         Ok((created, began.elapsed()))
@@ -165,6 +159,20 @@ impl Cluster {
     /// The active controller.
     pub(crate) fn controller(&self) -> Result<NodeId> {
         Ok(self.runtime.block_on(self.observer.controller())?)
+    }
+
+    /// The active controller, or the first of the other brokers.
+    pub(crate) fn node(&self, is_controller: bool) -> Result<NodeId> {
+        let controller = self.controller()?;
+        let is_wanted = |node: &NodeId| (*node == controller) == is_controller;
+        self.nodes()
+            .find(is_wanted)
+            .context("there are brokers besides the controller")
+    }
+
+    /// The number of records that were written to a topic.
+    pub(crate) fn records(&self, topic: &str) -> Result<u64> {
+        self.runtime.block_on(records_in(&self.admin, topic))
     }
 
     /// Kills a broker's process.

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use highwater_client::{Client, Isolation, NewTopic, PartitionId, Start, Until};
 use highwater_rig::Cluster;
-use highwater_terminal::output::{Column, Rows, count, print};
+use highwater_terminal::output::count;
 use serde::Serialize;
-use tokio::runtime::Builder;
 use tokio::time::timeout;
 
-use crate::median::median;
-use crate::one_at_a_time::connect;
+use crate::clients::{connect, local_runtime};
+use crate::median::median_by;
 use crate::payload::Payload;
+use crate::table::Table;
 
 const RECORD_BYTES: usize = 1024;
 /// Records of each transaction.
@@ -39,22 +39,18 @@ pub(crate) fn measure_reads(
     records: u64,
     runs: u32,
 ) -> Result<Vec<CommittedReads>> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    local_runtime()?.block_on(async {
         let client = connect(broker.seeds()).await?;
         fill_plain(&client, "plain", records).await?;
         fill_with_transactions(&client, "transactions", records).await?;
         let aborted = records / OF_TRANSACTION / ABORTED_EVERY * OF_TRANSACTION;
         let mut reports = Vec::new();
+        let with_aborts = "transactions of 100 records, 1% aborted";
         for (topic, name, left_out) in [
             ("plain", "no transactions", 0),
-            (
-                "transactions",
-                "transactions of 100 records, 1% aborted",
-                aborted,
-            ),
+            ("transactions", with_aborts, aborted),
         ] {
-            let (mut committed, mut all, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+            let mut rates = Vec::new();
             for _ in 0..runs {
                 let rate = async |isolation, expected| {
                     let taken = read(&client, topic, isolation, expected).await?;
@@ -62,16 +58,14 @@ pub(crate) fn measure_reads(
                 };
                 let only = rate(Isolation::ReadCommitted, records - left_out).await?;
                 let everything = rate(Isolation::ReadUncommitted, records).await?;
-                committed.push(only);
-                all.push(everything);
-                ratios.push(only / everything);
+                rates.push((only, everything));
             }
             reports.push(CommittedReads {
                 topic: name,
                 records,
-                committed_per_s: median(committed.into_iter()).context("no run gave a figure")?,
-                all_per_s: median(all.into_iter()).context("no run gave a figure")?,
-                ratio: median(ratios.into_iter()).context("no run gave a figure")?,
+                committed_per_s: median_by(&rates, |(only, _)| *only)?,
+                all_per_s: median_by(&rates, |(_, all)| *all)?,
+                ratio: median_by(&rates, |(only, all)| only / all)?,
             });
         }
         Ok(reports)
@@ -146,26 +140,14 @@ async fn read(
     Ok(began.elapsed())
 }
 
-/// Prints the results.
-pub(crate) fn print_reads(reads: &[CommittedReads], runs: u32) -> Result<()> {
-    let mut rows = Rows::new(&[
-        Column::Text("TOPIC"),
-        Column::Number("COMMITTED RECORDS/s"),
-        Column::Text("LIMIT"),
-        Column::Number("RECORDS/s"),
-        Column::Number("RATIO"),
-    ]);
-    for read in reads {
-        rows.push([
-            read.topic.to_owned(),
-            format!("{:.0}", read.committed_per_s),
-            "all records".to_owned(),
-            format!("{:.0}", read.all_per_s),
-            format!("{:.2}", read.ratio),
-        ]);
-    }
+/// The results.
+pub(crate) fn reads_text(reads: &[CommittedReads], runs: u32) -> String {
+    let rows = Table::of(reads)
+        .text("TOPIC", |read| read.topic.to_owned())
+        .figure("COMMITTED RECORDS/s", 0, |read| read.committed_per_s)
+        .text("LIMIT", |_| "all records".to_owned())
+        .figure("RECORDS/s", 0, |read| read.all_per_s)
+        .figure("RATIO", 2, |read| read.ratio);
     let runs = count(runs.into(), "run");
-    Ok(print(format_args!(
-        "{rows}\nRecords of {RECORD_BYTES} B, aborted ones included. Median of {runs}.\n"
-    ))?)
+    format!("{rows}\nRecords of {RECORD_BYTES} B, aborted ones included. Median of {runs}.\n")
 }

@@ -19,15 +19,16 @@ use highwater_storage::{
     Background, CompactionInput, CompactionOptions, CompactionStep, Engine, EngineOptions, Log,
     LogOptions, PartitionMeta,
 };
-use highwater_terminal::output::{Column, Rows, bytes, count, print, print_json};
+use highwater_terminal::output::{bytes, count};
 use serde::Serialize;
 
 use crate::args::parse_bytes;
 use crate::cpu::own_cpu_time;
-use crate::median::median;
+use crate::median::median_by;
 use crate::payload::Payload;
 use crate::pipelines::rate;
 use crate::scratch::Scratch;
+use crate::table::Table;
 
 /// Bytes of values in a batch, as a producer under load sends it.
 const BATCH_BYTES: u64 = 1 << 20;
@@ -101,11 +102,9 @@ pub(crate) fn measure_compaction(
     for record_bytes in &args.record {
         let runs = (0..args.repeat).map(|_| run(&scratch, args.size, *record_bytes));
         let runs = runs.collect::<Result<Vec<_>>>()?;
-        let middle = |figure: fn(&Run) -> f64| {
-            median(runs.iter().map(figure)).context("no run gave a figure")
-        };
-        let bytes_per_s = middle(|run| rate(run.bytes, run.took))?;
-        let limit_bytes_per_s = middle(|run| run.limit)?;
+
+        let bytes_per_s = median_by(&runs, |run| rate(run.bytes, run.took))?;
+        let limit_bytes_per_s = median_by(&runs, |run| run.limit)?;
         logs.push(CompactedLog {
             record_bytes: *record_bytes,
             bytes: runs[0].bytes,
@@ -113,7 +112,9 @@ pub(crate) fn measure_compaction(
             bytes_per_s,
             limit_bytes_per_s,
             ratio: bytes_per_s / limit_bytes_per_s,
-            cpu_s_per_gb: middle(|run| run.cpu.as_secs_f64() / (run.bytes as f64 / 1e9))?,
+            cpu_s_per_gb: median_by(&runs, |run| {
+                run.cpu.as_secs_f64() / (run.bytes as f64 / 1e9)
+            })?,
         });
     }
     Ok(CompactionReport {
@@ -253,35 +254,17 @@ fn copy_synced(scratch: &Scratch, log: &Path) -> Result<f64> {
     Ok(rate(copied, took))
 }
 
-/// Prints how fast logs were compacted.
-pub(crate) fn print_compaction(report: &CompactionReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
-    let mut rows = Rows::new(&[
-        Column::Number("RECORD"),
-        Column::Number("LOG"),
-        Column::Number("LEFT %"),
-        Column::Number("MB/s"),
-        Column::Text("LIMIT"),
-        Column::Number("LIMIT MB/s"),
-        Column::Number("RATIO"),
-        Column::Number("CPU s/GB"),
-    ]);
-    for log in &report.logs {
-        rows.push([
-            bytes(log.record_bytes),
-            bytes(log.bytes),
-            format!("{:.0}", log.left * 100.0),
-            format!("{:.0}", log.bytes_per_s / 1e6),
-            "copy + fdatasync".to_owned(),
-            format!("{:.0}", log.limit_bytes_per_s / 1e6),
-            format!("{:.2}", log.ratio),
-            format!("{:.2}", log.cpu_s_per_gb),
-        ]);
-    }
+/// How fast logs were compacted.
+pub(crate) fn compaction_text(report: &CompactionReport) -> String {
+    let rows = Table::of(&report.logs)
+        .number("RECORD", |log| bytes(log.record_bytes))
+        .number("LOG", |log| bytes(log.bytes))
+        .figure("LEFT %", 0, |log| log.left * 100.0)
+        .figure("MB/s", 0, |log| log.bytes_per_s / 1e6)
+        .text("LIMIT", |_| "copy + fdatasync".to_owned())
+        .figure("LIMIT MB/s", 0, |log| log.limit_bytes_per_s / 1e6)
+        .figure("RATIO", 2, |log| log.ratio)
+        .figure("CPU s/GB", 2, |log| log.cpu_s_per_gb);
     let runs = count(report.runs.into(), "run");
-    Ok(print(format_args!(
-        "{rows}\nWithout compaction.rate, on an idle log. Median of {runs}.\n"
-    ))?)
+    format!("{rows}\nWithout compaction.rate, on an idle log. Median of {runs}.\n")
 }

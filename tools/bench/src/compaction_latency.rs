@@ -7,17 +7,17 @@ use anyhow::{Context, Result, ensure};
 use highwater_client::{Client, NewTopic, ProducerRecord};
 use highwater_rig::Cleanup;
 use highwater_terminal::http;
-use highwater_terminal::output::{Column, Rows, count, print, print_json};
+use highwater_terminal::output::count;
 use serde::Serialize;
-use tokio::runtime::Builder;
 
+use crate::clients::{connect, local_runtime};
 use crate::compaction::{CompactionArgs, keys};
 use crate::latency::{Latencies, Percentiles};
-use crate::median::median;
-use crate::one_at_a_time::connect;
+use crate::median::median_by;
 use crate::own_brokers;
 use crate::payload::Payload;
 use crate::scratch::Scratch;
+use crate::table::Table;
 
 const TABLE: &str = "highwater-bench-table";
 const EVENTS: &str = "highwater-bench";
@@ -49,24 +49,18 @@ pub(crate) fn measure_latency(args: &CompactionArgs, cleanup: &Cleanup) -> Resul
     );
     let scratch = Scratch::create(args.data_dir.as_deref(), cleanup)?;
     let mut broker = own_brokers::start(1, &[], &scratch, cleanup)?;
-    let metrics = broker
-        .process(0)
-        .context("the broker runs")?
-        .admin_address();
+    let metrics = own_brokers::process(&broker)?.admin_address();
     let (mut during, mut after) = (Vec::new(), Vec::new());
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    local_runtime()?.block_on(async {
         let client = connect(broker.seeds()).await?;
         let admin = client.admin();
-        admin
-            .create_topic(NewTopic::new(EVENTS).partitions(1))
-            .await?;
+        let events = NewTopic::new(EVENTS).partitions(1);
+        admin.create_topic(events).await?;
         for _ in 0..args.repeat {
             fill(&client, args.size).await?;
             let before = passes(metrics).await?;
-            admin
-                .alter_configs(TABLE, [("cleanup.policy", Some("compact"))])
-                .await?;
+            let compact = [("cleanup.policy", Some("compact"))];
+            admin.alter_configs(TABLE, compact).await?;
             let began = Instant::now();
             during.push(produce_until(&client, metrics, |passes| passes > before).await?);
             let until = Instant::now() + began.elapsed();
@@ -76,15 +70,12 @@ pub(crate) fn measure_latency(args: &CompactionArgs, cleanup: &Cleanup) -> Resul
         anyhow::Ok(())
     })?;
     broker.stop_all()?;
-    let ratios = during
-        .iter()
-        .zip(&after)
-        .map(|(during, after)| during.p99 / after.p99);
+    let pairs: Vec<_> = during.iter().zip(&after).collect();
     Ok(LatencyReport {
         runs: args.repeat,
         latency_us: Percentiles::median_of(&during).context("no run gave a figure")?,
         limit_latency_us: Percentiles::median_of(&after).context("no run gave a figure")?,
-        p99_ratio: median(ratios).context("no run gave a figure")?,
+        p99_ratio: median_by(&pairs, |(during, after)| during.p99 / after.p99)?,
     })
 }
 
@@ -120,9 +111,8 @@ async fn produce_until(
         let looked = Instant::now();
         while looked.elapsed() < LOOK_INTERVAL {
             let sent = Instant::now();
-            producer
-                .send(ProducerRecord::new(EVENTS, payload.next()))
-                .await?;
+            let record = ProducerRecord::new(EVENTS, payload.next());
+            producer.send(record).await?;
             latencies.record(sent.elapsed());
         }
         if is_done(passes(metrics).await?) {
@@ -139,35 +129,21 @@ async fn passes(metrics: SocketAddr) -> Result<u64> {
     let (_, text) = http::get(&metrics.to_string(), "/metrics", usize::MAX).await?;
     let mut lines = text.lines();
     let passes = lines.find_map(|line| line.strip_prefix("highwater_compaction_passes_total "));
-    Ok(passes
-        .context("the broker does not count passes")?
-        .parse()?)
+    let passes = passes.context("the broker does not count passes")?;
+    Ok(passes.parse()?)
 }
 
-/// Prints the latencies.
-pub(crate) fn print_latency(report: &LatencyReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
-    let mut rows = Rows::new(&[
-        Column::Text("PRODUCER"),
-        Column::Number("p50 µs"),
-        Column::Number("p99 µs"),
-        Column::Number("p99.9 µs"),
-    ]);
-    for (name, latency) in [
+/// The latencies.
+pub(crate) fn latency_text(report: &LatencyReport) -> String {
+    let producers = [
         ("during a pass", report.latency_us),
         ("without one", report.limit_latency_us),
-    ] {
-        rows.push([
-            name.to_owned(),
-            format!("{:.0}", latency.p50),
-            format!("{:.0}", latency.p99),
-            format!("{:.0}", latency.p999),
-        ]);
-    }
+    ];
+    let rows = Table::of(&producers)
+        .text("PRODUCER", |(name, _)| (*name).to_owned())
+        .figure("p50 µs", 0, |(_, latency)| latency.p50)
+        .figure("p99 µs", 0, |(_, latency)| latency.p99)
+        .figure("p99.9 µs", 0, |(_, latency)| latency.p999);
     let (ratio, runs) = (report.p99_ratio, count(report.runs.into(), "run"));
-    Ok(print(format_args!(
-        "{rows}\nOne synced record at a time. Ratio of p99: {ratio:.2}. Median of {runs}.\n"
-    ))?)
+    format!("{rows}\nOne synced record at a time. Ratio of p99: {ratio:.2}. Median of {runs}.\n")
 }

@@ -8,11 +8,12 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use highwater_terminal::output::{Column, Rows, count, note, print, print_json};
+use highwater_terminal::output::{count, note};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::median::median;
+use crate::table::Table;
 use crate::warm::warm_memory;
 
 /// The name of each figure, its place in the JSON of a workload, its unit there, and the digits that are shown.
@@ -143,32 +144,17 @@ fn figures(pairs: &[(Value, Value)]) -> Vec<Figure> {
     FIGURES.into_iter().filter_map(figure).collect()
 }
 
-/// Prints the result.
-pub(crate) fn print_comparison(comparison: &Comparison, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(comparison)?);
-    }
-    let mut rows = Rows::new(&[
-        Column::Text("FIGURE"),
-        Column::Number("OLD"),
-        Column::Number("NEW"),
-        Column::Number("NEW/OLD"),
-        Column::Number("LOWEST"),
-        Column::Number("HIGHEST"),
-    ]);
-    for figure in &comparison.figures {
-        let digits = figure.digits;
-        rows.push([
-            figure.name.to_owned(),
-            format!("{:.digits$}", figure.old),
-            format!("{:.digits$}", figure.new),
-            format!("{:.2}", figure.ratio),
-            format!("{:.2}", figure.ratio_lowest),
-            format!("{:.2}", figure.ratio_highest),
-        ]);
-    }
+/// The result.
+pub(crate) fn comparison_text(comparison: &Comparison) -> String {
+    let rows = Table::of(&comparison.figures)
+        .text("FIGURE", |figure| figure.name.to_owned())
+        .number("OLD", |figure| format!("{:.*}", figure.digits, figure.old))
+        .number("NEW", |figure| format!("{:.*}", figure.digits, figure.new))
+        .figure("NEW/OLD", 2, |figure| figure.ratio)
+        .figure("LOWEST", 2, |figure| figure.ratio_lowest)
+        .figure("HIGHEST", 2, |figure| figure.ratio_highest);
     let pairs = count(comparison.pairs.into(), "pair");
-    Ok(print(format_args!("{rows}\nMedians of {pairs}.\n"))?)
+    format!("{rows}\nMedians of {pairs}.\n")
 }
 
 #[cfg(test)]

@@ -5,13 +5,13 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use highwater_client::{Client, Start};
+use highwater_client::Start;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_rig::Cleanup;
-use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use crate::args::WorkloadArgs;
+use crate::clients::{connect, local_runtime};
 use crate::latency::Latencies;
 use crate::limit::Limit;
 use crate::load::LoadOutcome;
@@ -47,18 +47,10 @@ pub(crate) fn measure_consume(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<
 
 /// Reads `expected` records from the start and checks them.
 fn read_all(args: &WorkloadArgs, target: &Target, expected: u64) -> Result<LoadOutcome> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let client = Client::builder()
-            .seeds(target.seeds().iter().cloned())
-            .client_name("highwater-bench")
-            .connect()
-            .await?;
-        let mut reader = client
-            .reader(args.topic.as_str())
-            .start(Start::Beginning)
-            .build()
-            .await?;
+    local_runtime()?.block_on(async {
+        let client = connect(target.seeds()).await?;
+        let reader = client.reader(args.topic.as_str());
+        let mut reader = reader.start(Start::Beginning).build().await?;
         let mut check = Check::new(args.size);
         let mut latencies = Latencies::new();
         let mut meter = Meter::start(&target.processes())?;
@@ -99,7 +91,7 @@ fn read_all(args: &WorkloadArgs, target: &Target, expected: u64) -> Result<LoadO
 }
 
 /// Counts records and checks their offsets and sizes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Check {
     record_bytes: u64,
     records: u64,
@@ -110,8 +102,7 @@ impl Check {
     fn new(record_bytes: u64) -> Check {
         Check {
             record_bytes,
-            records: 0,
-            next: HashMap::new(),
+            ..Check::default()
         }
     }
 
@@ -150,10 +141,7 @@ mod tests {
         assert!(check.take(partition, Offset::new(10), value).is_err());
         assert!(check.take(partition, Offset::new(8), value).is_err());
         assert!(check.take(partition, Offset::new(9), Some(b"abc")).is_err());
-        assert!(
-            check
-                .take(PartitionId::new(1), Offset::new(0), None)
-                .is_err()
-        );
+        let other = PartitionId::new(1);
+        assert!(check.take(other, Offset::new(0), None).is_err());
     }
 }

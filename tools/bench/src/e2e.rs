@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use highwater_client::{Acks, Producer, Reader, RecordSlices, Start};
 use highwater_rig::Cleanup;
-use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use crate::args::WorkloadArgs;
+use crate::clients::local_runtime;
 use crate::latency::Latencies;
 use crate::limit::Limit;
 use crate::load::{LoadOutcome, LoadPlan, connect, send_first_records};
@@ -43,11 +43,7 @@ pub(crate) fn measure_e2e(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<Work
     );
     let args = &WorkloadArgs {
         rate: Some(args.rate.unwrap_or(RATE)),
-        duration: args.duration.or(if args.records.is_some() {
-            None
-        } else {
-            Some(DURATION)
-        }),
+        duration: args.duration.or(args.records.is_none().then_some(DURATION)),
         ..args.clone()
     };
     let scratch = Scratch::of(args, cleanup)?;
@@ -56,7 +52,7 @@ pub(crate) fn measure_e2e(args: &WorkloadArgs, cleanup: &Cleanup) -> Result<Work
     for _ in 0..args.repeat {
         let measured = Limit::Echo.measure(&scratch, args, cleanup)?;
         let topic = target.open_topic(args)?;
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let runtime = local_runtime()?;
         let outcome = runtime.block_on(send_and_receive(&plan_of(args, &target, &topic)))?;
         topic.check_records(outcome.records + outcome.uncounted)?;
         drop(runtime);
@@ -72,11 +68,8 @@ async fn send_and_receive(plan: &LoadPlan) -> Result<LoadOutcome> {
     // With acks=all, so that the reader starts after them.
     let committed = client.producer().acks(Acks::All).build();
     send_first_records(&committed, plan, Payload::new(plan.record_bytes), 0).await?;
-    let reader = client
-        .reader(plan.topic.as_str())
-        .start(Start::End)
-        .build()
-        .await?;
+    let reader = client.reader(plan.topic.as_str());
+    let reader = reader.start(Start::End).build().await?;
     let per_second = plan.rate.context("e2e has a rate")?;
     let uncounted = per_second * UNCOUNTED.as_millis() as u64 / 1000;
     let counted = match plan.duration_max {
@@ -90,9 +83,7 @@ async fn send_and_receive(plan: &LoadPlan) -> Result<LoadOutcome> {
     let receiving = tokio::spawn(receive(reader, schedule, uncounted, total));
     send(producer, plan, schedule, total).await?;
     let latencies = receiving.await.context("the reader panicked")??;
-    let elapsed = schedule
-        .due(total)
-        .saturating_duration_since(schedule.due(uncounted));
+    let elapsed = schedule.due(total) - schedule.due(uncounted);
     let usage = meter.stop()?;
     Ok(LoadOutcome {
         records: latencies.count(),
@@ -113,12 +104,9 @@ async fn send(producer: Producer, plan: &LoadPlan, schedule: Schedule, total: u6
         value.copy_from_slice(&payload.next());
         value[..STAMP_BYTES].copy_from_slice(&record.to_be_bytes());
         let sent = std::iter::once(RecordSlices::from(&value[..]));
+        let pending = producer.enqueue_many(plan.topic.as_str(), None, sent);
         // The reader notices whatever does not arrive.
-        drop(
-            producer
-                .enqueue_many(plan.topic.as_str(), None, sent)
-                .await?,
-        );
+        drop(pending.await?);
     }
     producer.flush().await;
     Ok(())

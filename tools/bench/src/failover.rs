@@ -14,9 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use highwater_client::{
-    Election, NodeId, Offset, OffsetSpec, PartitionId, PartitionName, ProducerRecord,
-};
+use highwater_client::{Election, NodeId, Offset, PartitionId, PartitionName, ProducerRecord};
 use highwater_protocol::messages::CoordinatorKind;
 use highwater_rig::Cleanup;
 use serde::Serialize;
@@ -88,11 +86,10 @@ pub(crate) struct FailoverReport {
 
 /// Causes every kind of fault and measures its effect.
 pub(crate) fn measure_failover(args: &FailoverArgs, cleanup: &Cleanup) -> Result<FailoverReport> {
-    let mut settings = args.cluster.clone();
     // With one coordinator, its leader can be chosen.
-    settings.settings.push("groups.partitions=1".to_owned());
+    let settings = args.cluster.with(&["groups.partitions=1"]);
     let mut cluster = Cluster::start(&settings, cleanup)?;
-    cluster.create(TOPIC, args.partitions, &[])?;
+    cluster.create(TOPIC, args.partitions)?;
     let probes = Probes::start(&cluster);
     let mut faults = Vec::new();
     for fault in [Fault::Kill, Fault::Restart, Fault::Stop] {
@@ -208,10 +205,7 @@ impl Probes {
     fn stop(self, cluster: &Cluster) -> Result<u64> {
         self.commits.stop(cluster.runtime())?;
         let records = self.records.stop(cluster.runtime())?;
-        let ends = cluster.admin().list_offsets(TOPIC, OffsetSpec::Latest);
-        let ends = cluster.runtime().block_on(ends)?;
-        let ends = ends.iter().filter_map(|end| end.offset);
-        let found: u64 = ends.map(Offset::get).sum();
+        let found = cluster.records(TOPIC)?;
         let (least, most) = (records.done, records.done + records.in_doubt);
         ensure!(
             (least..=most).contains(&found),
@@ -225,11 +219,7 @@ impl Probes {
 /// Moves the leadership of the partition and of the coordinator to the active controller, or to another broker. Returns the
 /// leader.
 fn lead_from(cluster: &Cluster, is_controller: bool) -> Result<NodeId> {
-    let controller = cluster.controller()?;
-    let wanted = cluster
-        .nodes()
-        .find(|node| (*node == controller) == is_controller);
-    let wanted = wanted.context("there are brokers besides the controller")?;
+    let wanted = cluster.node(is_controller)?;
     for topic in [TOPIC, OFFSETS_TOPIC] {
         let leads = |topic: &highwater_client::TopicDescription| topic.partitions[0].leader;
         let now = cluster.until(topic, "the partition has a leader", |topic| {
@@ -239,9 +229,8 @@ fn lead_from(cluster: &Cluster, is_controller: bool) -> Result<NodeId> {
             continue;
         }
         let partition = [PartitionName::new(topic, PARTITION)];
-        let election = cluster
-            .admin()
-            .elect_leaders(Election::Node(wanted), Some(&partition));
+        let admin = cluster.admin();
+        let election = admin.elect_leaders(Election::Node(wanted), Some(&partition));
         cluster.runtime().block_on(election)?;
         cluster.until(topic, "the wanted broker leads", |topic| {
             leads(topic) == Some(wanted)

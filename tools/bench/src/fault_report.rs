@@ -1,155 +1,113 @@
-//! Reports of benchmarks with faults: tables, or one JSON object.
+//! Reports of benchmarks with faults, as tables.
 
-use anyhow::Result;
-use highwater_terminal::output::{Column, Rows, bytes, count, print, print_json};
+use highwater_terminal::output::{Column, Rows, bytes, count};
 
 use crate::catch_up::CatchUpReport;
 use crate::failover::{FailoverReport, Fault};
 use crate::partitions::PartitionsReport;
+use crate::table::Table;
 
-/// Prints how long each fault interrupted a producer and a consumer group.
-pub(crate) fn print_failover(report: &FailoverReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
-    let mut rows = Rows::new(&[
-        Column::Text("LEADER IS"),
-        Column::Text("CONTROLLER TOO"),
-        Column::Number("TIMES"),
-        Column::Number("NO RECORDS ms p50"),
-        Column::Number("max"),
-        Column::Number("NO COMMITS ms p50"),
-        Column::Number("max"),
-        Column::Number("ERRORS"),
-    ]);
-    for fault in &report.faults {
-        let name = match fault.fault {
-            Fault::Kill => "killed",
-            Fault::Restart => "killed, started at once",
-            Fault::Stop => "stopped",
-        };
-        rows.push([
-            name.to_owned(),
-            if fault.is_controller { "yes" } else { "no" }.to_owned(),
-            fault.unavailable_ms.len().to_string(),
-            format!("{:.0}", fault.unavailable_ms_p50),
-            format!("{:.0}", fault.unavailable_ms_max),
-            format!("{:.0}", fault.commits_unavailable_ms_p50),
-            format!("{:.0}", fault.commits_unavailable_ms_max),
-            fault.errors.to_string(),
-        ]);
-    }
+/// How long each fault interrupted a producer and a consumer group.
+pub(crate) fn failover_text(report: &FailoverReport) -> String {
+    let rows = Table::of(&report.faults)
+        .text("LEADER IS", |fault| fault_name(fault.fault).to_owned())
+        .text("CONTROLLER TOO", |fault| yes_or_no(fault.is_controller))
+        .number("TIMES", |fault| fault.unavailable_ms.len().to_string())
+        .figure("NO RECORDS ms p50", 0, |fault| fault.unavailable_ms_p50)
+        .figure("max", 0, |fault| fault.unavailable_ms_max)
+        .figure("NO COMMITS ms p50", 0, |fault| {
+            fault.commits_unavailable_ms_p50
+        })
+        .figure("max", 0, |fault| fault.commits_unavailable_ms_max)
+        .number("ERRORS", |fault| fault.errors.to_string());
     let acknowledged = count(report.acknowledged, "record");
-    Ok(print(format_args!(
+    format!(
         "{rows}\n{}{acknowledged} acknowledged, none lost.\n",
         with_settings(&report.settings)
-    ))?)
+    )
 }
 
-/// Prints how fast a broker caught up.
-pub(crate) fn print_catch_up(report: &CatchUpReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
-    let mut rows = Rows::new(&[
-        Column::Text("WORKLOAD"),
-        Column::Number("MB/s"),
-        Column::Text("LIMIT"),
-        Column::Number("LIMIT MB/s"),
-        Column::Number("RATIO"),
-        Column::Number("SERVES AFTER s"),
-        Column::Number("IN SYNC AFTER s"),
-    ]);
-    rows.push([
-        "catch-up".to_owned(),
-        format!("{:.0}", report.bytes_per_s / 1e6),
-        "sink".to_owned(),
-        format!("{:.0}", report.limit_bytes_per_s / 1e6),
-        format!("{:.2}", report.ratio),
-        format!("{:.2}", report.served_s),
-        format!("{:.2}", report.whole_s),
-    ]);
+/// How fast a broker caught up.
+pub(crate) fn catch_up_text(report: &CatchUpReport) -> String {
+    let rows = Table::of(std::slice::from_ref(report))
+        .text("WORKLOAD", |_| "catch-up".to_owned())
+        .figure("MB/s", 0, |report| report.bytes_per_s / 1e6)
+        .text("LIMIT", |_| "sink".to_owned())
+        .figure("LIMIT MB/s", 0, |report| report.limit_bytes_per_s / 1e6)
+        .figure("RATIO", 2, |report| report.ratio)
+        .figure("SERVES AFTER s", 2, |report| report.served_s)
+        .figure("IN SYNC AFTER s", 2, |report| report.whole_s);
     let throttle = report.throttle.map_or("no throttle".to_owned(), |rate| {
         format!("throttle {}/s", bytes(rate))
     });
-    Ok(print(format_args!(
+    format!(
         "{rows}\n{}{}, {}, {throttle}; counted from the start of the process.\nMedian of {}.\n",
         with_settings(&report.settings),
         bytes(report.bytes),
         count(report.partitions.into(), "partition"),
         count(report.runs.into(), "run"),
-    ))?)
+    )
 }
 
-/// Prints the results of a cluster with many partitions.
-pub(crate) fn print_partitions(report: &PartitionsReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
+/// The results of a cluster with many partitions.
+pub(crate) fn partitions_text(report: &PartitionsReport) -> String {
     let mut times = Rows::new(&[Column::Text("STEP"), Column::Number("SECONDS")]);
-    let mut time = |step: String, seconds: f64| times.push([step, format!("{seconds:.2}")]);
-    time("topic created".to_owned(), report.created_s);
-    time("all replicas in sync".to_owned(), report.whole_s);
-    time("first record in each partition".to_owned(), report.filled_s);
+    let mut time =
+        |step: &str, seconds: f64| times.push([step.to_owned(), format!("{seconds:.2}")]);
+    time("topic created", report.created_s);
+    time("all replicas in sync", report.whole_s);
+    time("first record in each partition", report.filled_s);
     for loss in &report.losses {
         let who = if loss.was_controller {
             "controller"
         } else {
             "leader"
         };
-        time(
-            format!("{who} killed: new leaders for all partitions"),
-            loss.led_s,
-        );
-        time(
-            format!("{who} killed: all partitions writable"),
-            loss.writable_s,
-        );
-        time(format!("{who} restarted: ready"), loss.served_s);
-        time(format!("{who} restarted: all in sync"), loss.whole_s);
+        for (step, seconds) in [
+            ("killed: new leaders for all partitions", loss.led_s),
+            ("killed: all partitions writable", loss.writable_s),
+            ("restarted: ready", loss.served_s),
+            ("restarted: all in sync", loss.whole_s),
+        ] {
+            time(&format!("{who} {step}"), seconds);
+        }
     }
-    for (step, seconds) in [
-        ("killed and restarted at once: ready", report.revived_s),
-        (
-            "killed and restarted at once: all partitions written",
-            report.rewritten_s,
-        ),
-        ("stopped in order", report.stopped_s),
-        ("started again: ready", report.opened_s),
-        ("topic deleted", report.deleted_s),
-        ("topic deleted: all files removed", report.removed_s),
-    ] {
-        time(step.to_owned(), seconds);
-    }
+    time("killed and restarted at once: ready", report.revived_s);
+    let rewritten = "killed and restarted at once: all partitions written";
+    time(rewritten, report.rewritten_s);
+    time("stopped in order", report.stopped_s);
+    time("started again: ready", report.opened_s);
+    time("topic deleted", report.deleted_s);
+    time("topic deleted: all files removed", report.removed_s);
     if report.topics > 0 {
         let topics = count(report.topics.into(), "topic");
-        time(
-            format!("{topics} of one partition created"),
-            report.topics_s,
-        );
+        let step = format!("{topics} of one partition created");
+        time(&step, report.topics_s);
     }
-    let mut idle = Rows::new(&[
-        Column::Number("IDLE BROKER"),
-        Column::Text("CONTROLLER"),
-        Column::Number("CPU s"),
-        Column::Number("CPU %"),
-        Column::Number("MEMORY"),
-    ]);
-    for broker in &report.idle {
-        idle.push([
-            broker.node_id.to_string(),
-            if broker.is_controller { "yes" } else { "no" }.to_owned(),
-            format!("{:.2}", broker.cpu_s),
-            format!("{:.2}", broker.cpu_s / report.idle_s * 100.0),
-            bytes(broker.memory_bytes),
-        ]);
-    }
-    Ok(print(format_args!(
+    let idle = Table::of(&report.idle)
+        .number("IDLE BROKER", |broker| broker.node_id.to_string())
+        .text("CONTROLLER", |broker| yes_or_no(broker.is_controller))
+        .figure("CPU s", 2, |broker| broker.cpu_s)
+        .figure("CPU %", 2, |broker| broker.cpu_s / report.idle_s * 100.0)
+        .number("MEMORY", |broker| bytes(broker.memory_bytes));
+    format!(
         "{times}\n{idle}\n{}{} with three replicas each; idle for {} s.\n",
         with_settings(&report.settings),
         count(report.partitions.into(), "partition"),
         report.idle_s
-    ))?)
+    )
+}
+
+fn fault_name(fault: Fault) -> &'static str {
+    match fault {
+        Fault::Kill => "killed",
+        Fault::Restart => "killed, started at once",
+        Fault::Stop => "stopped",
+    }
+}
+
+fn yes_or_no(is_so: bool) -> String {
+    if is_so { "yes" } else { "no" }.to_owned()
 }
 
 fn with_settings(settings: &[String]) -> String {

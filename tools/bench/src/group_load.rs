@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use highwater_client::{NewTopic, Offset, PartitionId, PartitionName};
 use highwater_rig::Cluster;
 use highwater_terminal::http;
 use serde::Serialize;
-use tokio::runtime::Builder;
 
-use crate::one_at_a_time::connect;
+use crate::clients::{connect, local_runtime};
+use crate::own_brokers::process;
 
 const TOPIC: &str = "highwater-bench";
 /// The committed offsets of each group.
@@ -32,9 +32,9 @@ pub(crate) struct LoadReport {
 /// Commits offsets, starts the broker again, and reads from its metrics how long the load took. The cluster has one
 /// coordinator.
 pub(crate) fn measure_load(broker: &mut Cluster, offsets: u32) -> Result<LoadReport> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let runtime = local_runtime()?;
     let seeds = broker.seeds().to_vec();
-    let before = memory(broker)?;
+    let before = process(broker)?.anonymous_bytes()?;
     let offsets = runtime.block_on(async {
         let client = connect(&seeds).await?;
         let admin = client.admin();
@@ -52,11 +52,10 @@ pub(crate) fn measure_load(broker: &mut Cluster, offsets: u32) -> Result<LoadRep
         }
         anyhow::Ok(groups * OF_GROUP)
     })?;
-    let used = memory(broker)?.saturating_sub(before);
+    let used = process(broker)?.anonymous_bytes()?.saturating_sub(before);
     broker.stop(0)?;
     broker.restart(0)?;
-    let admin = broker.process(0).context("the broker runs")?;
-    let admin = admin.admin_address().to_string();
+    let admin = process(broker)?.admin_address().to_string();
     let began = Instant::now();
     loop {
         let (_, metrics) = runtime.block_on(http::get(&admin, "/metrics", usize::MAX))?;
@@ -79,11 +78,4 @@ pub(crate) fn measure_load(broker: &mut Cluster, offsets: u32) -> Result<LoadRep
         );
         std::thread::sleep(LOOK_INTERVAL);
     }
-}
-
-fn memory(broker: &Cluster) -> Result<u64> {
-    Ok(broker
-        .process(0)
-        .context("the broker runs")?
-        .anonymous_bytes()?)
 }

@@ -10,15 +10,15 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use highwater_client::{Consumer, NewTopic, PartitionId, ProducerRecord, ReadBatch, Start};
 use highwater_rig::Cleanup;
-use highwater_terminal::output::{Column, Rows, count, print, print_json};
+use highwater_terminal::output::{Column, Rows, count};
 use serde::Serialize;
-use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::clients::{connect, local_runtime};
 use crate::group_load::{LoadReport, measure_load};
 use crate::latency::Latencies;
-use crate::one_at_a_time::{Comparison, ComparisonArgs, Load, connect, print_comparisons};
+use crate::one_at_a_time::{Comparison, ComparisonArgs, Load, comparisons_text};
 use crate::rebalances::{RebalanceReport, measure_rebalances};
 
 /// Time limit for all consumers to have their partition.
@@ -65,8 +65,7 @@ pub(crate) fn measure_groups(args: &GroupsArgs, cleanup: &Cleanup) -> Result<Gro
         let mut comparison = comparison.clone();
         // All offsets belong to one coordinator.
         let one = ["groups.partitions=1", "transactions.partitions=1"];
-        let settings = &mut comparison.brokers.settings;
-        settings.extend(one.map(str::to_owned));
+        comparison.brokers = comparison.brokers.with(&one);
         return comparison.with_broker(cleanup, |broker| {
             Ok(GroupsReport::Load(measure_load(broker, offsets)?))
         });
@@ -94,13 +93,10 @@ pub(crate) fn measure_groups(args: &GroupsArgs, cleanup: &Cleanup) -> Result<Gro
 
 /// Creates the topic of the consumers, with a record in each partition.
 fn prepare(seeds: &[String], topic: &str, partitions: u32) -> Result<()> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    local_runtime()?.block_on(async {
         let client = connect(seeds).await?;
-        let admin = client.admin();
-        admin
-            .create_topic(NewTopic::new(topic).partitions(partitions))
-            .await?;
+        let new = NewTopic::new(topic).partitions(partitions);
+        client.admin().create_topic(new).await?;
         let records = (0..partitions).map(PartitionId::new);
         let records = records.map(|partition| ProducerRecord::new(topic, "x").partition(partition));
         let producer = client.producer().build();
@@ -113,8 +109,7 @@ fn prepare(seeds: &[String], topic: &str, partitions: u32) -> Result<()> {
 
 /// Consumers that do nothing but commit.
 fn commit(seeds: &[String], name: &str, consumers: u32, duration: Duration) -> Result<Load> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    local_runtime()?.block_on(async {
         let ready = Arc::new(AtomicU32::new(0));
         let mut joining = JoinSet::new();
         for _ in 0..consumers {
@@ -189,19 +184,16 @@ async fn join(
     }
 }
 
-/// Prints the results.
-pub(crate) fn print_groups(report: &GroupsReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
+/// The results.
+pub(crate) fn groups_text(report: &GroupsReport) -> String {
     match report {
-        GroupsReport::Commits { runs, loads } => print_comparisons("COMMITS/s", loads, *runs),
-        GroupsReport::Load(report) => Ok(print(format_args!(
+        GroupsReport::Commits { runs, loads } => comparisons_text("COMMITS/s", loads, *runs),
+        GroupsReport::Load(report) => format!(
             "{} loaded in {:.3} s; {:.0} bytes of memory each\n",
             count(report.offsets.into(), "offset"),
             report.seconds,
             report.bytes_per_offset,
-        ))?),
+        ),
         GroupsReport::Rebalances(report) => {
             let mut rows = Rows::new(&[Column::Text("STEP"), Column::Number("SECONDS")]);
             for (step, seconds) in [
@@ -210,12 +202,12 @@ pub(crate) fn print_groups(report: &GroupsReport, json: bool) -> Result<()> {
             ] {
                 rows.push([step.to_owned(), format!("{seconds:.3}")]);
             }
-            Ok(print(format_args!(
+            format!(
                 "{rows}\n{}, {}. Median of {}.\n",
                 count(report.members.into(), "member"),
                 count(report.partitions.into(), "partition"),
                 count(report.runs.into(), "run"),
-            ))?)
+            )
         }
     }
 }

@@ -16,18 +16,20 @@ use highwater_protocol::ids::{Offset, TopicId};
 use highwater_protocol::messages::Acks;
 use highwater_protocol::record_batch::Batches;
 use highwater_rig::Cleanup;
-use highwater_terminal::output::{Column, Rows, bytes, count, print, print_json};
+use highwater_terminal::output::{bytes, count};
 use highwater_transport::free_loopback_addresses;
 use serde::Serialize;
-use tokio::runtime::Builder;
 
 use self::client::{Connection, Kafka, Own, Protocol};
 use crate::args::parse_bytes;
+use crate::clients::{connect, local_runtime};
 use crate::latency::Latencies;
-use crate::median::median;
+use crate::median::median_by;
 use crate::one_at_a_time::{ComparisonArgs, connect};
+use crate::own_brokers::process;
 use crate::payload::Payload;
 use crate::pipelines::rate;
+use crate::table::Table;
 use crate::warm::warm_memory;
 
 const TOPIC: &str = "highwater-bench";
@@ -89,10 +91,10 @@ pub(crate) fn measure_kafka(args: &KafkaArgs, cleanup: &Cleanup) -> Result<Kafka
     if args.warm {
         warm_memory();
     }
-    let mut runs = Vec::new();
+    let mut runs: Vec<(Vec<Figure>, Vec<Figure>)> = Vec::new();
     comparison.with_broker(cleanup, |broker| {
-        let own = broker.process(0).context("the broker runs")?.address();
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let own = process(broker)?.address();
+        let runtime = local_runtime()?;
         let client = runtime.block_on(connect(broker.seeds()))?;
         let run_with = |is_kafka| {
             let topic_id = runtime.block_on(new_topic(&client))?;
@@ -116,9 +118,9 @@ pub(crate) fn measure_kafka(args: &KafkaArgs, cleanup: &Cleanup) -> Result<Kafka
     })?;
     let loads = runs[0].0.iter().enumerate().map(|(at, figure)| {
         let middle = |of_pair: fn(f64, f64) -> f64| {
-            let pairs = runs.iter();
-            median(pairs.map(|(kafka, own)| of_pair(kafka[at].value, own[at].value)))
-                .context("no run gave a figure")
+            median_by(&runs, |(kafka, own)| {
+                of_pair(kafka[at].value, own[at].value)
+            })
         };
         Ok(Compared {
             load: figure.load,
@@ -178,15 +180,11 @@ fn run(
         })?;
         add(load, "MB/s", per_s * records.len() as f64 / 1e6);
     }
-    add(
-        "fetch, 1 MiB responses",
-        "MB/s",
-        consume(protocol, connection, args.size)? / 1e6,
-    );
+    let fetched = consume(protocol, connection, args.size)?;
+    add("fetch, 1 MiB responses", "MB/s", fetched / 1e6);
 
-    let lone = protocol
-        .produce(&batch(LONE_RECORD_BYTES, 1)?, Acks::Leader)
-        .concat();
+    let lone = batch(LONE_RECORD_BYTES, 1)?;
+    let lone = protocol.produce(&lone, Acks::Leader).concat();
     let until = Instant::now() + args.comparison.duration;
     let per_s = produce(protocol, connection, &lone, RECORDS_IN_FLIGHT, |_| {
         Instant::now() < until
@@ -244,30 +242,17 @@ fn consume(protocol: &impl Protocol, connection: &mut Connection, size: u64) -> 
     Ok(rate(read, began.elapsed()))
 }
 
-/// Prints the comparison.
-pub(crate) fn print_kafka(report: &KafkaReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
-    let mut rows = Rows::new(&[
-        Column::Text("LOAD"),
-        Column::Text(""),
-        Column::Number("KAFKA"),
-        Column::Number("OWN"),
-        Column::Number("RATIO"),
-    ]);
-    for load in &report.loads {
-        rows.push([
-            load.load.to_owned(),
-            load.unit.to_owned(),
-            format!("{:.0}", load.kafka),
-            format!("{:.0}", load.own),
-            format!("{:.2}", load.ratio),
-        ]);
-    }
-    Ok(print(format_args!(
+/// The comparison.
+pub(crate) fn kafka_text(report: &KafkaReport) -> String {
+    let rows = Table::of(&report.loads)
+        .text("LOAD", |load| load.load.to_owned())
+        .text("", |load| load.unit.to_owned())
+        .figure("KAFKA", 0, |load| load.kafka)
+        .figure("OWN", 0, |load| load.own)
+        .figure("RATIO", 2, |load| load.ratio);
+    format!(
         "{rows}\nBatches have records of {}, lone records {LONE_RECORD_BYTES} B. One connection. Median of {}.\n",
         bytes(report.record_bytes),
         count(report.runs.into(), "run"),
-    ))?)
+    )
 }

@@ -11,6 +11,7 @@
 mod args;
 mod catch_up;
 mod cleanup;
+mod clients;
 mod cluster;
 mod committed_reads;
 mod compaction;
@@ -48,6 +49,7 @@ mod report;
 mod restricted;
 mod result;
 mod scratch;
+mod table;
 mod target;
 mod tls;
 mod transactions;
@@ -56,7 +58,8 @@ mod warm;
 use anyhow::Result;
 use highwater_rig::Cleanup;
 use highwater_terminal::exit::{Exit, Outcome};
-use highwater_terminal::output::note;
+use highwater_terminal::output::{note, print, print_json};
+use serde::Serialize;
 
 pub use crate::args::BenchArgs;
 use crate::args::BenchCommand;
@@ -85,53 +88,66 @@ pub async fn run(args: BenchArgs) -> Outcome {
 fn measure(args: BenchArgs, cleanup: &Cleanup) -> Result<()> {
     let json = args.output.json();
     match args.command {
-        BenchCommand::Limits(workload) => {
-            report::print_limits(&limits::measure_limits(&workload, cleanup)?, json)?;
+        BenchCommand::Peer(peer) => peer::run_peer(&peer),
+        BenchCommand::Limits(args) => {
+            let measured = limits::measure_limits(&args, cleanup)?;
+            show(&measured, report::limits_text, json)
         }
-        BenchCommand::Compare(compare) => {
-            compare::print_comparison(&compare::measure_comparison(&compare)?, json)?;
+        BenchCommand::Compare(args) => {
+            let measured = compare::measure_comparison(&args)?;
+            show(&measured, compare::comparison_text, json)
         }
-        BenchCommand::Peer(peer) => peer::run_peer(&peer)?,
-        BenchCommand::Produce(workload) => {
-            report::print_workload(&produce::measure_produce(&workload, cleanup)?, json)?;
+        BenchCommand::Produce(args) => {
+            let measured = produce::measure_produce(&args, cleanup)?;
+            show(&measured, report::workload_text, json)
         }
-        BenchCommand::Consume(workload) => {
-            report::print_workload(&consume::measure_consume(&workload, cleanup)?, json)?;
+        BenchCommand::Consume(args) => {
+            let measured = consume::measure_consume(&args, cleanup)?;
+            show(&measured, report::workload_text, json)
         }
-        BenchCommand::E2e(workload) => {
-            report::print_workload(&e2e::measure_e2e(&workload, cleanup)?, json)?;
+        BenchCommand::E2e(args) => {
+            let measured = e2e::measure_e2e(&args, cleanup)?;
+            show(&measured, report::workload_text, json)
         }
-        BenchCommand::Failover(failover) => {
-            let measured = failover::measure_failover(&failover, cleanup)?;
-            fault_report::print_failover(&measured, json)?;
+        BenchCommand::Failover(args) => {
+            let measured = failover::measure_failover(&args, cleanup)?;
+            show(&measured, fault_report::failover_text, json)
         }
-        BenchCommand::CatchUp(catch_up) => {
-            let measured = catch_up::measure_catch_up(&catch_up, cleanup)?;
-            fault_report::print_catch_up(&measured, json)?;
+        BenchCommand::CatchUp(args) => {
+            let measured = catch_up::measure_catch_up(&args, cleanup)?;
+            show(&measured, fault_report::catch_up_text, json)
         }
-        BenchCommand::Partitions(partitions) => {
-            let measured = partitions::measure_partitions(&partitions, cleanup)?;
-            fault_report::print_partitions(&measured, json)?;
+        BenchCommand::Partitions(args) => {
+            let measured = partitions::measure_partitions(&args, cleanup)?;
+            show(&measured, fault_report::partitions_text, json)
         }
-        BenchCommand::Compaction(compaction) if compaction.latency => {
-            let measured = compaction_latency::measure_latency(&compaction, cleanup)?;
-            compaction_latency::print_latency(&measured, json)?;
+        BenchCommand::Compaction(args) if args.latency => {
+            let measured = compaction_latency::measure_latency(&args, cleanup)?;
+            show(&measured, compaction_latency::latency_text, json)
         }
-        BenchCommand::Compaction(compaction) => {
-            let measured = compaction::measure_compaction(&compaction, cleanup)?;
-            compaction::print_compaction(&measured, json)?;
+        BenchCommand::Compaction(args) => {
+            let measured = compaction::measure_compaction(&args, cleanup)?;
+            show(&measured, compaction::compaction_text, json)
         }
-        BenchCommand::Groups(groups) => {
-            let measured = groups::measure_groups(&groups, cleanup)?;
-            groups::print_groups(&measured, json)?;
+        BenchCommand::Groups(args) => {
+            let measured = groups::measure_groups(&args, cleanup)?;
+            show(&measured, groups::groups_text, json)
         }
-        BenchCommand::Kafka(kafka) => {
-            kafka::print_kafka(&kafka::measure_kafka(&kafka, cleanup)?, json)?;
+        BenchCommand::Kafka(args) => {
+            let measured = kafka::measure_kafka(&args, cleanup)?;
+            show(&measured, kafka::kafka_text, json)
         }
-        BenchCommand::Transactions(transactions) => {
-            let measured = transactions::measure_transactions(&transactions, cleanup)?;
-            transactions::print_transactions(&measured, json)?;
+        BenchCommand::Transactions(args) => {
+            let measured = transactions::measure_transactions(&args, cleanup)?;
+            show(&measured, transactions::transactions_text, json)
         }
     }
-    Ok(())
+}
+
+/// Prints a report as one JSON object, or as text.
+fn show<R: Serialize>(report: &R, text: fn(&R) -> String, json: bool) -> Result<()> {
+    match json {
+        true => Ok(print_json(report)?),
+        false => Ok(print(text(report))?),
+    }
 }

@@ -82,11 +82,10 @@ impl Limit {
         let (bytes_per_s, latency) = match self {
             Limit::Sink => pipeline(pipelines::sink(scratch, bytes)?),
             Limit::Source => pipeline(pipelines::source(scratch, bytes)?),
-            Limit::SeqWriteSync => throughput(disk::sequential_write_synced(
-                scratch,
-                PIPELINE_BYTES,
-                DURATION,
-            )?),
+            Limit::SeqWriteSync => {
+                let synced = disk::sequential_write_synced(scratch, PIPELINE_BYTES, DURATION)?;
+                throughput(synced)
+            }
             Limit::Echo => {
                 let bytes = usize::try_from(bytes_in_flight(args))?;
                 one_at_a_time(&echo::echo(scratch, bytes, DURATION)?, bytes)
@@ -114,10 +113,8 @@ fn bytes_in_flight(args: &WorkloadArgs) -> u64 {
 
 /// Bytes that a pipeline moves: as many as the workload, within bounds.
 pub(super) fn comparable_bytes(args: &WorkloadArgs) -> u64 {
-    let workload = args
-        .records
-        .map(|records| records.saturating_mul(args.size));
-    workload.map_or(PIPELINE_BYTES, |bytes| {
+    args.records.map_or(PIPELINE_BYTES, |records| {
+        let bytes = records.saturating_mul(args.size);
         bytes.clamp(PIPELINE_BYTES_MIN, PIPELINE_BYTES)
     })
 }

@@ -9,9 +9,10 @@ use anyhow::{Context, Result, anyhow, ensure};
 use highwater_client::{Acks, Client, PartitionId, Producer, ProducerRecord};
 use highwater_protocol::compression::Compression;
 use parking_lot::Mutex;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
+use crate::clients::local_runtime;
 use crate::latency::Latencies;
 use crate::limits::PIPELINE_BYTES;
 use crate::meter::{Meter, Usage};
@@ -77,10 +78,8 @@ pub(crate) type Recorder = Arc<Mutex<Latencies>>;
 pub(crate) fn run_load(plan: &LoadPlan) -> Result<LoadOutcome> {
     let threads = plan.threads.clamp(1, plan.producers);
     // All are connected and have sent a record before the clock starts.
-    let (ready, go) = (
-        Barrier::new(threads as usize + 1),
-        Barrier::new(threads as usize + 1),
-    );
+    let ready = Barrier::new(threads as usize + 1);
+    let go = Barrier::new(threads as usize + 1);
     let failed = AtomicBool::new(false);
     let recorders = (0..threads).map(|_| Arc::new(Mutex::new(Latencies::new())));
     let recorders: Vec<Recorder> = recorders.collect();
@@ -96,20 +95,16 @@ pub(crate) fn run_load(plan: &LoadPlan) -> Result<LoadOutcome> {
         let mut meter = Meter::start(&plan.brokers);
         let start = Instant::now();
         go.wait();
-        while let (Ok(meter), false) = (
-            &mut meter,
-            workers.iter().all(ScopedJoinHandle::is_finished),
-        ) {
+        while let Ok(meter) = &mut meter
+            && !workers.iter().all(ScopedJoinHandle::is_finished)
+        {
             meter.sample();
             thread::sleep(SAMPLE_INTERVAL);
         }
         let mut sent = Vec::new();
         for worker in workers {
-            sent.extend(
-                worker
-                    .join()
-                    .map_err(|_| anyhow!("a producer thread panicked"))??,
-            );
+            let joined = worker.join();
+            sent.extend(joined.map_err(|_| anyhow!("a producer thread panicked"))??);
         }
         let usage = meter?.stop()?;
         let mut latencies = Latencies::new();
@@ -171,24 +166,18 @@ fn prepare_thread(
     number: u32,
     threads: u32,
 ) -> Result<(Runtime, Vec<(u32, Producer)>)> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let runtime = local_runtime()?;
     let mut producers = Vec::new();
     for index in (number..plan.producers).step_by(threads as usize) {
-        producers.push((
-            index,
-            runtime.block_on(prepare_producer(plan, payload.clone(), index))?,
-        ));
+        let producer = runtime.block_on(prepare_producer(plan, payload.clone(), index))?;
+        producers.push((index, producer));
     }
     Ok((runtime, producers))
 }
 
 /// Connects a client with a producer, as the plan says.
 pub(crate) async fn connect(plan: &LoadPlan) -> Result<(Client, Producer)> {
-    let client = Client::builder()
-        .seeds(plan.seeds.iter().cloned())
-        .client_name("highwater-bench")
-        .connect()
-        .await?;
+    let client = crate::clients::connect(&plan.seeds).await?;
     let producer = client
         .producer()
         .acks(plan.acks)

@@ -1,5 +1,12 @@
 //! The median: what of several runs is reported.
 
+use anyhow::{Context, Result};
+
+/// The median of one figure of the runs.
+pub(crate) fn median_by<T>(runs: &[T], figure: impl Fn(&T) -> f64) -> Result<f64> {
+    median(runs.iter().map(figure)).context("no run gave a figure")
+}
+
 /// The middle value; of an even number of values the mean of the two in the middle.
 pub(crate) fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.filter(|value| value.is_finite()).collect();

@@ -4,19 +4,20 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use highwater_client::{Acks, Client, NewTopic};
+use highwater_client::{Acks, NewTopic};
 use highwater_protocol::compression::Compression;
 use highwater_rig::{BrokerProcess, Cleanup, Cluster};
-use highwater_terminal::output::{Column, Rows, count, print};
+use highwater_terminal::output::count;
 use serde::Serialize;
-use tokio::runtime::Builder;
 
+use crate::clients::{connect, local_runtime};
 use crate::cluster::ClusterArgs;
 use crate::latency::{Latencies, Percentiles};
 use crate::load::{LoadPlan, run_load};
-use crate::median::median;
+use crate::median::median_by;
 use crate::own_brokers;
 use crate::scratch::Scratch;
+use crate::table::Table;
 
 /// The topic of the producers.
 const TOPIC: &str = "highwater-bench";
@@ -95,12 +96,6 @@ impl Load {
     }
 }
 
-/// Connects a client of its own, like those of the producers.
-pub(super) async fn connect(seeds: &[String]) -> Result<Client> {
-    let client = Client::builder().seeds(seeds.iter().cloned());
-    Ok(client.client_name("highwater-bench").connect().await?)
-}
-
 /// Runs producers and `measure` in turn, which gets the number of the run.
 fn compare(
     brokers: &Cluster,
@@ -108,7 +103,7 @@ fn compare(
     args: &ComparisonArgs,
     measure: impl Fn(u32) -> Result<Load>,
 ) -> Result<Comparison> {
-    create_topic(brokers.seeds())?;
+    local_runtime()?.block_on(create_synced_topic(brokers.seeds(), TOPIC))?;
     let plan = LoadPlan {
         seeds: brokers.seeds().to_vec(),
         topic: TOPIC.to_owned(),
@@ -132,9 +127,7 @@ fn compare(
         limits.push(Load::of(&sent.latencies, sent.elapsed));
         loads.push(measure(number)?);
     }
-    let per_s = |loads: &[Load]| {
-        median(loads.iter().map(|load| load.per_s)).context("no run gave a figure")
-    };
+    let per_s = |loads: &[Load]| median_by(loads, |load| load.per_s);
     let latency = |loads: &[Load]| {
         let all: Vec<_> = loads.iter().map(|load| load.latency).collect();
         Percentiles::median_of(&all).context("no run gave a figure")
@@ -150,44 +143,26 @@ fn compare(
     })
 }
 
-fn create_topic(seeds: &[String]) -> Result<()> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let topic = NewTopic::new(TOPIC).partitions(1).if_not_exists();
-        let topic = topic.config("durability", "synced");
-        connect(seeds).await?.admin().create_topic(topic).await?;
-        Ok(())
-    })
+/// Creates a topic with one partition whose records are synced, unless it exists.
+pub(super) async fn create_synced_topic(seeds: &[String], name: &str) -> Result<()> {
+    let topic = NewTopic::new(name).partitions(1).if_not_exists();
+    let topic = topic.config("durability", "synced");
+    connect(seeds).await?.admin().create_topic(topic).await?;
+    Ok(())
 }
 
-/// Prints comparisons; `what` says what the clients did.
-pub(super) fn print_comparisons(what: &'static str, loads: &[Comparison], runs: u32) -> Result<()> {
-    let mut rows = Rows::new(&[
-        Column::Number("CLIENTS"),
-        Column::Number(what),
-        Column::Number("p50 µs"),
-        Column::Number("p99 µs"),
-        Column::Text("LIMIT"),
-        Column::Number("RECORDS/s"),
-        Column::Number("p50 µs"),
-        Column::Number("p99 µs"),
-        Column::Number("RATIO"),
-    ]);
-    for load in loads {
-        rows.push([
-            load.clients.to_string(),
-            format!("{:.0}", load.per_s),
-            format!("{:.0}", load.latency_us.p50),
-            format!("{:.0}", load.latency_us.p99),
-            "synced producers".to_owned(),
-            format!("{:.0}", load.limit_records_per_s),
-            format!("{:.0}", load.limit_latency_us.p50),
-            format!("{:.0}", load.limit_latency_us.p99),
-            format!("{:.2}", load.ratio),
-        ]);
-    }
+/// Comparisons; `what` says what the clients did.
+pub(super) fn comparisons_text(what: &'static str, loads: &[Comparison], runs: u32) -> String {
+    let rows = Table::of(loads)
+        .number("CLIENTS", |load| load.clients.to_string())
+        .figure(what, 0, |load| load.per_s)
+        .figure("p50 µs", 0, |load| load.latency_us.p50)
+        .figure("p99 µs", 0, |load| load.latency_us.p99)
+        .text("LIMIT", |_| "synced producers".to_owned())
+        .figure("RECORDS/s", 0, |load| load.limit_records_per_s)
+        .figure("p50 µs", 0, |load| load.limit_latency_us.p50)
+        .figure("p99 µs", 0, |load| load.limit_latency_us.p99)
+        .figure("RATIO", 2, |load| load.ratio);
     let runs = count(runs.into(), "run");
-    Ok(print(format_args!(
-        "{rows}\nEach client does one thing at a time. Median of {runs}.\n"
-    ))?)
+    format!("{rows}\nEach client does one thing at a time. Median of {runs}.\n")
 }

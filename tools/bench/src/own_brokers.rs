@@ -1,10 +1,15 @@
 //! The broker processes that a benchmark starts for itself.
 
 use anyhow::{Context, Result};
-use highwater_rig::{Cleanup, Cluster, ClusterPlan};
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan};
 use highwater_transport::free_loopback_addresses;
 
 use crate::scratch::Scratch;
+
+/// The process of a single broker.
+pub(crate) fn process(broker: &Cluster) -> Result<&BrokerProcess> {
+    broker.process(0).context("the broker runs")
+}
 
 /// Starts `count` brokers of this very binary, which form one cluster, and waits until all serve. Their
 /// files lie in a new directory inside the scratch directory.

@@ -27,14 +27,10 @@ impl Pace {
         reason = "the replacement is unsafe to call; an owned descriptor is valid while it lives"
     )]
     pub(crate) fn new() -> Result<Pace> {
-        let timer = timerfd_create(
-            TimerfdClockId::Monotonic,
-            TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
-        )
-        .context("creating a timer")?;
-        Ok(Pace {
-            timer: AsyncFd::new(timer)?,
-        })
+        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
+        let timer = timerfd_create(TimerfdClockId::Monotonic, flags).context("creating a timer")?;
+        let timer = AsyncFd::new(timer)?;
+        Ok(Pace { timer })
     }
 
     /// Waits until `due`; returns at once if that has passed.
@@ -45,11 +41,8 @@ impl Pace {
         if wait.is_zero() {
             return Ok(());
         }
-        timerfd_settime(
-            self.timer.get_ref(),
-            TimerfdTimerFlags::empty(),
-            &once_after(wait)?,
-        )?;
+        let once = once_after(wait)?;
+        timerfd_settime(self.timer.get_ref(), TimerfdTimerFlags::empty(), &once)?;
         let mut expirations = [0; 8];
         loop {
             let mut ready = self.timer.readable().await?;

@@ -5,9 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use highwater_client::{
-    NewTopic, NodeId, Offset, OffsetSpec, PartitionId, Producer, ProducerRecord,
-};
+use highwater_client::{NewTopic, NodeId, PartitionId, Producer, ProducerRecord};
 use highwater_rig::Cleanup;
 use serde::Serialize;
 
@@ -96,7 +94,7 @@ pub(crate) fn measure_partitions(
     cleanup: &Cleanup,
 ) -> Result<PartitionsReport> {
     let mut cluster = Cluster::start(&args.cluster, cleanup)?;
-    let (created, whole) = cluster.create(TOPIC, args.partitions, &[])?;
+    let (created, whole) = cluster.create(TOPIC, args.partitions)?;
     let producer = cluster.producer();
     // Replicas of an empty log are in sync without replication.
     let began = Instant::now();
@@ -106,23 +104,13 @@ pub(crate) fn measure_partitions(
     let idle = watch_idle(&cluster, args.idle)?;
     let mut losses = Vec::new();
     for is_controller in [false, true] {
-        losses.push(lose(
-            &mut cluster,
-            &producer,
-            args.partitions,
-            is_controller,
-        )?);
+        let loss = lose(&mut cluster, &producer, args.partitions, is_controller)?;
+        losses.push(loss);
     }
     let (revived, rewritten) = kill_and_restart(&mut cluster, &producer, args.partitions)?;
     let (stopped, opened) = stop_and_restart(&mut cluster)?;
     let sent = u64::from(args.partitions) * (2 + losses.len() as u64);
-    let ends = cluster.admin().list_offsets(TOPIC, OffsetSpec::Latest);
-    let ends = cluster.runtime().block_on(ends)?;
-    let found: u64 = ends
-        .iter()
-        .filter_map(|end| end.offset)
-        .map(Offset::get)
-        .sum();
+    let found = cluster.records(TOPIC)?;
     ensure!(
         found == sent,
         "{sent} records were acknowledged, and the topic has {found}"
@@ -156,10 +144,8 @@ fn send_to_all(cluster: &Cluster, producer: &Producer, partitions: u32) -> Resul
     let records = (0..partitions)
         .map(|partition| ProducerRecord::new(TOPIC, "x").partition(PartitionId::new(partition)));
     let sent = cluster.runtime().block_on(producer.send_all(records));
-    sent.into_iter()
-        .collect::<Result<Vec<_>, _>>()
-        .context("sending to every partition")?;
-    Ok(())
+    let outcome = sent.into_iter().try_for_each(|sent| sent.map(drop));
+    outcome.context("sending to every partition")
 }
 
 fn watch_idle(cluster: &Cluster, time: Duration) -> Result<Vec<IdleBroker>> {
@@ -190,11 +176,7 @@ fn lose(
     partitions: u32,
     is_controller: bool,
 ) -> Result<LossReport> {
-    let controller = cluster.controller()?;
-    let victim = cluster
-        .nodes()
-        .find(|node| (*node == controller) == is_controller)
-        .context("there are brokers besides the controller")?;
+    let victim = cluster.node(is_controller)?;
     let began = Instant::now();
     cluster.kill(victim)?;
     cluster.until(TOPIC, "others lead", |topic| {

@@ -108,7 +108,8 @@ fn parent_is_done(kind: ErrorKind) -> bool {
     )
 }
 
-fn send(stream: &mut dyn Stream, bytes: u64) -> io::Result<()> {
+/// Writes `bytes` patterned bytes, the same chunk over and over.
+pub(crate) fn send(stream: &mut dyn Write, bytes: u64) -> io::Result<()> {
     let buffer = patterned_bytes(CHUNK_BYTES);
     let mut left = bytes;
     while left > 0 {

@@ -10,7 +10,6 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,7 +18,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use serde::Serialize;
 
-use crate::peer::{CHUNK_BYTES, Peer, Role, patterned_bytes};
+use crate::peer::{CHUNK_BYTES, Peer, Role, send};
 use crate::scratch::Scratch;
 
 /// How a pipeline moves its bytes.
@@ -176,10 +175,8 @@ fn receive(
     peer.go()?;
     let mut position = 0;
     while position < bytes {
-        let length = peer
-            .stream()
-            .read(&mut buffer)
-            .context("receiving from the peer")?;
+        let read = peer.stream().read(&mut buffer);
+        let length = read.context("receiving from the peer")?;
         ensure!(
             length > 0,
             "the peer process ended after {position} of {bytes} bytes"
@@ -191,16 +188,8 @@ fn receive(
 }
 
 /// Writes `bytes` patterned bytes from the start of the file.
-pub(crate) fn fill(file: &File, bytes: u64) -> Result<()> {
-    let pattern = patterned_bytes(CHUNK_BYTES);
-    let mut file = file;
-    let mut left = bytes;
-    while left > 0 {
-        let chunk = usize::try_from(left).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
-        file.write_all(&pattern[..chunk])?;
-        left -= chunk as u64;
-    }
-    Ok(())
+pub(crate) fn fill(mut file: &File, bytes: u64) -> Result<()> {
+    Ok(send(&mut file, bytes)?)
 }
 
 /// Bytes per second.

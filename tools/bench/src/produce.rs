@@ -63,12 +63,7 @@ fn records_default(args: &WorkloadArgs) -> u64 {
 /// The load of the producers.
 pub(crate) fn plan_of(args: &WorkloadArgs, target: &Target, topic: &Topic<'_>) -> LoadPlan {
     let bounded = args.records.is_some() || args.duration.is_some();
-    let records_default = if bounded {
-        u64::MAX
-    } else {
-        records_default(args)
-    };
-    let duration_default = if bounded { None } else { Some(DURATION) };
+
     let latency_matters = args.rate.is_some() || args.in_flight.is_some();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads_default = if latency_matters {
@@ -89,8 +84,11 @@ pub(crate) fn plan_of(args: &WorkloadArgs, target: &Target, topic: &Topic<'_>) -
         compression: args.compression,
         rate: args.rate,
         in_flight: args.in_flight,
-        records_max: args.records.unwrap_or(records_default),
-        duration_max: args.duration.or(duration_default),
+        records_max: match args.records {
+            None if !bounded => records_default(args),
+            records => records.unwrap_or(u64::MAX),
+        },
+        duration_max: args.duration.or((!bounded).then_some(DURATION)),
         brokers: target.processes(),
     }
 }

@@ -40,11 +40,10 @@ pub(crate) async fn drive(
         (Some(in_flight), _) => {
             keep_in_flight(producer, &plan, &payload, &share, in_flight, &recorder).await
         }
-        (None, Some(rate)) => {
-            let schedule = Schedule::new(start, rate);
-            at_rate(producer, &plan, payload, &share, schedule, recorder).await
+        (None, rate) => {
+            let schedule = rate.map(|rate| Schedule::new(start, rate));
+            stream(producer, &plan, payload, &share, schedule, recorder).await
         }
-        (None, None) => saturate(producer, &plan, payload, &share, recorder).await,
     }
 }
 
@@ -86,57 +85,39 @@ enum Due {
     },
 }
 
-async fn saturate(
+/// Sends each record when it is due; without a schedule, as fast as possible.
+async fn stream(
     producer: Producer,
     plan: &LoadPlan,
     mut payload: Payload,
     share: &Share,
+    schedule: Option<Schedule>,
     recorder: Recorder,
 ) -> Result<Sent> {
     let chunk = (CHUNK_BYTES / plan.record_bytes).max(1) as u64;
+    let pace = schedule.map(|_| Pace::new()).transpose()?;
     let (pending, collector) = collect_acks(recorder);
     let mut sent = 0;
     while !share.is_over(sent) {
-        let count = chunk.min(share.records - sent);
-        let due = Due::At(Instant::now());
-        let records = payload.next_many(usize::try_from(count)?);
-        let batch = producer
-            .enqueue_many(plan.topic.as_str(), None, records)
-            .await?;
-        if pending.send((due, batch)).await.is_err() {
-            break; // the collector met an error and returns it below
-        }
-        sent += count;
-    }
-    finish(producer, pending, collector).await
-}
-
-async fn at_rate(
-    producer: Producer,
-    plan: &LoadPlan,
-    mut payload: Payload,
-    share: &Share,
-    schedule: Schedule,
-    recorder: Recorder,
-) -> Result<Sent> {
-    let chunk = (CHUNK_BYTES / plan.record_bytes).max(1) as u64;
-    let pace = Pace::new()?;
-    let (pending, collector) = collect_acks(recorder);
-    let mut sent = 0;
-    while !share.is_over(sent) {
-        pace.wait_until(schedule.due(share.global(sent))).await?;
-        let due_by_now = share
-            .ours_of(schedule.due_by(Instant::now()))
-            .min(share.records);
-        let count = due_by_now.saturating_sub(sent).min(chunk);
+        let (due_by_now, due) = match schedule.zip(pace.as_ref()) {
+            None => (share.records, Due::At(Instant::now())),
+            Some((schedule, pace)) => {
+                pace.wait_until(schedule.due(share.global(sent))).await?;
+                let due = Due::Scheduled {
+                    schedule,
+                    share: *share,
+                    first: sent,
+                };
+                (share.ours_of(schedule.due_by(Instant::now())), due)
+            }
+        };
+        let count = due_by_now
+            .min(share.records)
+            .saturating_sub(sent)
+            .min(chunk);
         if count == 0 {
             continue;
         }
-        let due = Due::Scheduled {
-            schedule,
-            share: *share,
-            first: sent,
-        };
         let records = payload.next_many(usize::try_from(count)?);
         let batch = producer
             .enqueue_many(plan.topic.as_str(), None, records)
@@ -146,7 +127,9 @@ async fn at_rate(
         }
         sent += count;
     }
-    finish(producer, pending, collector).await
+    drop(pending);
+    let sent = collector.await;
+    sent.context("the task that collects acknowledgements panicked")?
 }
 
 async fn keep_in_flight(
@@ -218,19 +201,6 @@ fn collect_acks(recorder: Recorder) -> (mpsc::Sender<(Due, PendingBatch)>, Colle
         Ok(sent)
     });
     (sender, collector)
-}
-
-async fn finish(
-    producer: Producer,
-    pending: mpsc::Sender<(Due, PendingBatch)>,
-    collector: Collector,
-) -> Result<Sent> {
-    drop(pending);
-    let sent = collector
-        .await
-        .context("the task that collects acknowledgements panicked")??;
-    drop(producer);
-    Ok(sent)
 }
 
 #[cfg(test)]

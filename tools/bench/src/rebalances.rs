@@ -9,13 +9,12 @@ use anyhow::{Context, Result, bail};
 use highwater_client::{Client, NewTopic, Rebalance, Start};
 use parking_lot::Mutex;
 use serde::Serialize;
-use tokio::runtime::Builder;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::median::median;
-use crate::one_at_a_time::connect;
+use crate::clients::{background_runtime, connect};
+use crate::median::median_by;
 
 const TOPIC: &str = "highwater-bench";
 /// Members that share a connection. Each could be a process of its own, but this one may only have so many files open.
@@ -83,11 +82,8 @@ pub(super) fn measure_rebalances(
     partitions: u32,
     repeat: u32,
 ) -> Result<RebalanceReport> {
-    let runtime = Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()?;
-    let mut times = Vec::new();
+    let runtime = background_runtime()?;
+    let mut times: Vec<(Duration, Duration)> = Vec::new();
     runtime.block_on(async {
         let mut clients = Vec::new();
         for _ in 0..members.div_ceil(MEMBERS_OF_CLIENT) {
@@ -101,16 +97,13 @@ pub(super) fn measure_rebalances(
         }
         anyhow::Ok(())
     })?;
-    let middle = |time: fn(&(Duration, Duration)) -> Duration| {
-        let seconds = times.iter().map(|times| time(times).as_secs_f64());
-        median(seconds).context("no run gave a figure")
-    };
+
     Ok(RebalanceReport {
         runs: repeat,
         members,
         partitions,
-        joined_s: middle(|(joined, _)| *joined)?,
-        left_s: middle(|(_, left)| *left)?,
+        joined_s: median_by(&times, |(joined, _)| joined.as_secs_f64())?,
+        left_s: median_by(&times, |(_, left)| left.as_secs_f64())?,
     })
 }
 
@@ -131,13 +124,8 @@ async fn run(
         } else {
             Arc::default()
         };
-        running.spawn(member(
-            client,
-            group.to_owned(),
-            number,
-            Arc::clone(&shares),
-            leave,
-        ));
+        let (group, shares) = (group.to_owned(), Arc::clone(&shares));
+        running.spawn(member(client, group, number, shares, leave));
     }
     until_even(&mut running, &shares, members, partitions).await?;
     let joined = began.elapsed();
@@ -158,10 +146,8 @@ async fn member(
     shares: Arc<Shares>,
     leave: Arc<Notify>,
 ) -> Result<()> {
-    let consumer = client
-        .consumer(&group)
-        .topics([TOPIC])
-        .start(Start::Beginning);
+    let consumer = client.consumer(&group).topics([TOPIC]);
+    let consumer = consumer.start(Start::Beginning);
     let consumer = consumer.on_rebalance(move |change| {
         shares.on_rebalance(number, &change);
         std::future::ready(())

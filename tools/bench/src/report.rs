@@ -1,18 +1,15 @@
-//! Reports: tables, or one JSON object per workload.
+//! Reports of limits and workloads, as tables.
 
-use anyhow::Result;
-use highwater_terminal::output::{Column, Rows, bytes, count, print, print_json};
+use highwater_terminal::output::{Column, Rows, bytes, count};
 
 use crate::latency::Percentiles;
 use crate::limit::Limit;
 use crate::limits::LimitsReport;
-use crate::result::WorkloadReport;
+use crate::result::{LatencyRatio, WorkloadReport};
+use crate::table::Table;
 
-/// Prints the limits of the machine.
-pub(crate) fn print_limits(report: &LimitsReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
+/// The limits of the machine.
+pub(crate) fn limits_text(report: &LimitsReport) -> String {
     let mut rates = Rows::new(&[Column::Text("LIMIT"), Column::Number("GB/s")]);
     let sink = format!("sink: loopback to a fresh file ({})", report.sink_method);
     let source = format!("source: cached file to loopback ({})", report.source_method);
@@ -33,45 +30,33 @@ pub(crate) fn print_limits(report: &LimitsReport, json: bool) -> Result<()> {
         rates.push([name.to_owned(), gigabytes(rate)]);
     }
     let bytes = report.record_bytes;
-    let mut latencies = latency_rows();
-    push_latency(
-        &mut latencies,
-        &format!("TCP echo of {bytes} B"),
-        &report.echo_us,
-    );
-    push_latency(
-        &mut latencies,
-        &format!("append of {bytes} B and fdatasync"),
-        &report.fdatasync_us,
-    );
-    Ok(print(format_args!(
+    let latencies = latency_table(&[
+        (format!("TCP echo of {bytes} B"), report.echo_us),
+        (
+            format!("append of {bytes} B and fdatasync"),
+            report.fdatasync_us,
+        ),
+    ]);
+    format!(
         "{rates}\n{latencies}\nMedian of {}.\n",
         count(report.runs.into(), "run")
-    ))?)
+    )
 }
 
-fn latency_rows() -> Rows {
-    Rows::new(&[
-        Column::Text("LATENCY µs"),
-        Column::Number("p50"),
-        Column::Number("p90"),
-        Column::Number("p99"),
-        Column::Number("p99.9"),
-        Column::Number("max"),
-    ])
+fn latency_table(latencies: &[(String, Percentiles)]) -> String {
+    Table::of(latencies)
+        .text("LATENCY µs", |(name, _)| name.clone())
+        .figure("p50", 1, |(_, latency)| latency.p50)
+        .figure("p90", 1, |(_, latency)| latency.p90)
+        .figure("p99", 1, |(_, latency)| latency.p99)
+        .figure("p99.9", 1, |(_, latency)| latency.p999)
+        .figure("max", 1, |(_, latency)| latency.max)
+        .to_string()
 }
 
-fn push_latency(rows: &mut Rows, name: &str, percentiles: &Percentiles) {
-    let Percentiles {
-        p50,
-        p90,
-        p99,
-        p999,
-        max,
-        ..
-    } = *percentiles;
-    let figures = [p50, p90, p99, p999, max].map(|micros| format!("{micros:.1}"));
-    rows.push(std::iter::once(name.to_owned()).chain(figures));
+/// A figure that is only known of brokers that the benchmark has started.
+fn if_known(figure: Option<f64>, digits: usize) -> String {
+    figure.map_or_else(|| "?".to_owned(), |figure| format!("{figure:.digits$}"))
 }
 
 /// Gigabytes (10^9) with the digits that a benchmark can stand behind.
@@ -79,45 +64,29 @@ fn gigabytes(bytes: f64) -> String {
     format!("{:.2}", bytes / 1e9)
 }
 
-/// Prints the results of a workload.
-pub(crate) fn print_workload(report: &WorkloadReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
-    let mut rates = Rows::new(&[
-        Column::Text("WORKLOAD"),
-        Column::Number("RECORDS/s"),
-        Column::Number("MB/s"),
-        Column::Text("LIMIT"),
-        Column::Number("LIMIT MB/s"),
-        Column::Number("RATIO"),
-        Column::Number("BROKERS CPU s/GB"),
-        Column::Number("FAULTS/MB"),
-        Column::Number("CLIENT CPU s/GB"),
-    ]);
-    rates.push([
-        report.workload.to_owned(),
-        format!("{:.0}", report.records_per_s),
-        megabytes(report.bytes_per_s),
-        match report.limit_method {
+/// The results of a workload.
+pub(crate) fn workload_text(report: &WorkloadReport) -> String {
+    let rates = Table::of(std::slice::from_ref(report))
+        .text("WORKLOAD", |report| report.workload.to_owned())
+        .figure("RECORDS/s", 0, |report| report.records_per_s)
+        .number("MB/s", |report| megabytes(report.bytes_per_s))
+        .text("LIMIT", |report| match report.limit_method {
             Some(method) => format!("{} ({method})", limit_name(report.limit)),
             None => limit_name(report.limit).to_owned(),
-        },
-        megabytes(report.limit_bytes_per_s),
-        format!("{:.2}", report.ratio),
-        report
-            .broker_cpu_s_per_gb
-            .map_or_else(|| "?".to_owned(), |cpu| format!("{cpu:.2}")),
-        report
-            .broker_faults_per_mb
-            .map_or_else(|| "?".to_owned(), |faults| format!("{faults:.1}")),
-        format!("{:.2}", report.client_cpu_s_per_gb),
-    ]);
-    let mut latencies = latency_rows();
-    push_latency(&mut latencies, report.workload, &report.latency_us);
-    if let Some(limit) = &report.limit_latency_us {
-        push_latency(&mut latencies, limit_name(report.limit), limit);
-    }
+        })
+        .number("LIMIT MB/s", |report| megabytes(report.limit_bytes_per_s))
+        .figure("RATIO", 2, |report| report.ratio)
+        .number("BROKERS CPU s/GB", |report| {
+            if_known(report.broker_cpu_s_per_gb, 2)
+        })
+        .number("FAULTS/MB", |report| {
+            if_known(report.broker_faults_per_mb, 1)
+        })
+        .figure("CLIENT CPU s/GB", 2, |report| report.client_cpu_s_per_gb);
+    let limit = limit_name(report.limit);
+    let mut latencies = vec![(report.workload.to_owned(), report.latency_us)];
+    latencies.extend(report.limit_latency_us.map(|us| (limit.to_owned(), us)));
+    let latencies = latency_table(&latencies);
     let mut notes = format!(
         "{} of {} B, {}, {}, {}, acks {}, {}, compression {}.\n",
         count(report.records, "record"),
@@ -136,28 +105,16 @@ pub(crate) fn print_workload(report: &WorkloadReport, json: bool) -> Result<()> 
         let acls = count(acls.into(), "ACL");
         notes.push_str(&format!("The user has {acls} and quotas.\n"));
     }
-    notes.push_str(&format!(
-        "Before the runs, a plain file was written at {} GB/s.\n",
-        gigabytes(report.plain_write_bytes_per_s)
-    ));
-    if let Some(ratio) = report.latency_ratio {
-        notes.push_str(&format!(
-            "Latency against {}: p50 {:.2}x, p99 {:.2}x.\n",
-            limit_name(report.limit),
-            ratio.p50,
-            ratio.p99
-        ));
+    let plain = gigabytes(report.plain_write_bytes_per_s);
+    notes += &format!("Before the runs, a plain file was written at {plain} GB/s.\n");
+    if let Some(LatencyRatio { p50, p99 }) = report.latency_ratio {
+        notes += &format!("Latency against {limit}: p50 {p50:.2}x, p99 {p99:.2}x.\n");
     }
-    if let Some(memory) = report.broker_memory_bytes {
-        notes.push_str(&format!(
-            "Memory of a broker besides mapped files: at most {}.\n",
-            bytes(memory)
-        ));
+    if let Some(memory) = report.broker_memory_bytes.map(bytes) {
+        notes += &format!("Memory of a broker besides mapped files: at most {memory}.\n");
     }
     let runs = count(report.runs as u64, "run");
-    Ok(print(format_args!(
-        "{rates}\n{latencies}\n{notes}Median of {runs}.\n"
-    ))?)
+    format!("{rates}\n{latencies}\n{notes}Median of {runs}.\n")
 }
 
 fn limit_name(limit: Limit) -> &'static str {

@@ -7,7 +7,7 @@ use crate::args::WorkloadArgs;
 use crate::latency::Percentiles;
 use crate::limit::{Limit, MeasuredLimit};
 use crate::load::LoadOutcome;
-use crate::median::median;
+use crate::median::{median, median_by};
 use crate::pipelines::{Method, rate};
 
 /// One run and the limit that was measured right before it.
@@ -112,16 +112,13 @@ impl WorkloadReport {
         args: &WorkloadArgs,
         runs: &[Run],
     ) -> Result<WorkloadReport> {
-        let middle = |figure: fn(&Run) -> f64| {
-            median(runs.iter().map(figure)).context("no run gave a figure")
-        };
         let latencies: Vec<_> = runs.iter().map(|run| run.latency).collect();
         let limit_latencies: Vec<_> = runs.iter().filter_map(|run| run.limit.latency).collect();
         let methods: Vec<_> = runs.iter().filter_map(|run| run.limit.method).collect();
         let latency_us = Percentiles::median_of(&latencies).context("no latency was measured")?;
         let limit_latency_us = Percentiles::median_of(&limit_latencies);
-        let bytes_per_s = middle(|run| run.bytes_per_s)?;
-        let limit_bytes_per_s = middle(|run| run.limit.bytes_per_s)?;
+        let bytes_per_s = median_by(runs, |run| run.bytes_per_s)?;
+        let limit_bytes_per_s = median_by(runs, |run| run.limit.bytes_per_s)?;
         Ok(WorkloadReport {
             workload,
             record_bytes: args.size,
@@ -137,14 +134,14 @@ impl WorkloadReport {
             in_flight: args.in_flight,
             runs: runs.len(),
             records: runs.iter().map(|run| run.records).sum(),
-            seconds: middle(|run| run.seconds)?,
-            records_per_s: middle(|run| run.records_per_s)?,
+            seconds: median_by(runs, |run| run.seconds)?,
+            records_per_s: median_by(runs, |run| run.records_per_s)?,
             bytes_per_s,
             limit,
             limit_method: Method::most_frequent(&methods),
             limit_bytes_per_s,
             ratio: bytes_per_s / limit_bytes_per_s,
-            plain_write_bytes_per_s: middle(|run| run.limit.plain_write_bytes_per_s)?,
+            plain_write_bytes_per_s: median_by(runs, |run| run.limit.plain_write_bytes_per_s)?,
             latency_us,
             limit_latency_us,
             latency_ratio: limit_latency_us.map(|limit| LatencyRatio {
@@ -153,7 +150,7 @@ impl WorkloadReport {
             }),
             broker_cpu_s_per_gb: median(runs.iter().filter_map(|run| run.broker_cpu_s_per_gb)),
             broker_faults_per_mb: median(runs.iter().filter_map(|run| run.broker_faults_per_mb)),
-            client_cpu_s_per_gb: middle(|run| run.client_cpu_s_per_gb)?,
+            client_cpu_s_per_gb: median_by(runs, |run| run.client_cpu_s_per_gb)?,
             broker_memory_bytes: runs.iter().filter_map(|run| run.broker_memory).max(),
             bytes_per_s_of_runs: runs.iter().map(|run| run.bytes_per_s).collect(),
             limit_bytes_per_s_of_runs: runs.iter().map(|run| run.limit.bytes_per_s).collect(),

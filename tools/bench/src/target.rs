@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use highwater_client::{Admin, Client, NewTopic, Offset, OffsetSpec};
+use highwater_client::{Admin, NewTopic};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_rig::{BrokerProcess, Cleanup, Cluster, Observer};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 
 use crate::args::WorkloadArgs;
+use crate::clients::{connect, local_runtime, records_in};
 use crate::own_brokers;
 use crate::restricted::restrict;
 use crate::scratch::Scratch;
@@ -31,30 +32,17 @@ pub(crate) struct Target {
 impl Target {
     /// Starts as many brokers as there are replicas, or connects to the given ones.
     pub(crate) fn open(args: &WorkloadArgs, scratch: &Scratch, cleanup: &Cleanup) -> Result<Self> {
-        let own = if args.bootstrap.is_empty() {
-            Some(own_brokers::start(
-                args.replicas,
-                &args.settings,
-                scratch,
-                cleanup,
-            )?)
-        } else {
-            None
-        };
+        let start = || own_brokers::start(args.replicas, &args.settings, scratch, cleanup);
+        let own = args.bootstrap.is_empty().then(start).transpose()?;
         let seeds = match &own {
             Some(brokers) => brokers.seeds().to_vec(),
             None => args.bootstrap.clone(),
         };
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let runtime = local_runtime()?;
         if let Some((acls, certificates)) = args.acls.zip(scratch.tls()) {
             runtime.block_on(restrict(&seeds, certificates, &args.topic, acls))?;
         }
-        let client = runtime.block_on(
-            Client::builder()
-                .seeds(seeds.iter().cloned())
-                .client_name("highwater-bench")
-                .connect(),
-        )?;
+        let client = runtime.block_on(connect(&seeds))?;
         Ok(Target {
             own,
             seeds,
@@ -127,15 +115,9 @@ pub(crate) struct Topic<'a> {
 }
 
 impl Topic<'_> {
-    /// Records that were written to all partitions, counted by their offsets. Retention may have
-    /// deleted some of them since.
     fn records(&self) -> Result<u64> {
-        let ends = self
-            .target
-            .admin
-            .list_offsets(&self.name, OffsetSpec::Latest);
-        let ends = self.target.runtime.block_on(ends)?;
-        Ok(ends.iter().filter_map(|p| p.offset).map(Offset::get).sum())
+        let records = records_in(&self.target.admin, &self.name);
+        self.target.runtime.block_on(records)
     }
 
     /// Waits until all records that were sent without acknowledgements can be read.
@@ -165,9 +147,8 @@ impl Topic<'_> {
     /// Deletes the topic if the benchmark created it, and with it its pages in the page cache.
     pub(crate) fn close(self) -> Result<()> {
         if self.created {
-            self.target
-                .runtime
-                .block_on(self.target.admin.delete_topic(&self.name))?;
+            let deletion = self.target.admin.delete_topic(&self.name);
+            self.target.runtime.block_on(deletion)?;
         }
         Ok(())
     }

@@ -31,12 +31,9 @@ pub(crate) fn admin() -> Holder {
 /// Makes certificates, and lets all clients of this process use them.
 pub(crate) fn set_up(dir: &Path) -> Result<()> {
     let pki = Pki::create(dir, None)?;
+    let hosts = [Ipv4Addr::LOCALHOST.to_string()];
     for holder in [Holder::Node(BARE), admin()] {
-        pki.issue(
-            &holder,
-            &[Ipv4Addr::LOCALHOST.to_string()],
-            end_of(&holder, YEAR),
-        )?;
+        pki.issue(&holder, &hosts, end_of(&holder, YEAR))?;
     }
     random_password().write(&dir.join("password"))?;
     act_as(&pki, &admin())

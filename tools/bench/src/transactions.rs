@@ -5,16 +5,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use highwater_client::{NewTopic, ProducerRecord};
+use highwater_client::ProducerRecord;
 use highwater_rig::Cleanup;
-use highwater_terminal::output::print_json;
 use serde::Serialize;
-use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 
-use crate::committed_reads::{CommittedReads, measure_reads, print_reads};
+use crate::clients::{connect, local_runtime};
+use crate::committed_reads::{CommittedReads, measure_reads, reads_text};
 use crate::latency::Latencies;
-use crate::one_at_a_time::{Comparison, ComparisonArgs, Load, connect, print_comparisons};
+use crate::one_at_a_time::{
+    Comparison, ComparisonArgs, Load, comparisons_text, create_synced_topic,
+};
 use crate::payload::Payload;
 
 const TOPIC: &str = "highwater-bench-transactions";
@@ -70,11 +71,8 @@ pub(crate) fn measure_transactions(
 }
 
 fn commit(seeds: &[String], producers: u32, duration: Duration) -> Result<Load> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let topic = NewTopic::new(TOPIC).partitions(1).if_not_exists();
-        let topic = topic.config("durability", "synced");
-        connect(seeds).await?.admin().create_topic(topic).await?;
+    local_runtime()?.block_on(async {
+        create_synced_topic(seeds, TOPIC).await?;
         let mut ready = Vec::new();
         for number in 0..producers {
             let client = connect(seeds).await?;
@@ -107,15 +105,12 @@ fn commit(seeds: &[String], producers: u32, duration: Duration) -> Result<Load> 
     })
 }
 
-/// Prints the results.
-pub(crate) fn print_transactions(report: &TransactionsReport, json: bool) -> Result<()> {
-    if json {
-        return Ok(print_json(report)?);
-    }
+/// The results.
+pub(crate) fn transactions_text(report: &TransactionsReport) -> String {
     match report {
         TransactionsReport::Commits { runs, loads } => {
-            print_comparisons("TRANSACTIONS/s", loads, *runs)
+            comparisons_text("TRANSACTIONS/s", loads, *runs)
         }
-        TransactionsReport::Reads { runs, reads } => print_reads(reads, *runs),
+        TransactionsReport::Reads { runs, reads } => reads_text(reads, *runs),
     }
 }

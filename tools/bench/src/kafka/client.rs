@@ -47,11 +47,8 @@ fn ask<R: Request>(request: &R) -> Vec<Bytes> {
 fn answer<R: Request>(response: Bytes) -> Result<R::Response> {
     let mut response = Decoder::new(response);
     let header = decode_response_header(&mut response)?;
-    ensure!(
-        header.error == ErrorCode::None,
-        "the broker answers {:?}",
-        header.error
-    );
+    let error = header.error;
+    ensure!(error == ErrorCode::None, "the broker answers {error:?}");
     Ok(decode_body(response, R::API.versions().1)?)
 }
 
@@ -107,10 +104,8 @@ impl Protocol for Own {
 
     fn records(&self, response: Bytes) -> Result<Bytes> {
         let response = answer::<m::FetchRequest>(response)?;
-        let mut partitions = response
-            .topics
-            .into_iter()
-            .flat_map(|topic| topic.partitions);
+        let topics = response.topics.into_iter();
+        let mut partitions = topics.flat_map(|topic| topic.partitions);
         let partition = partitions.next().context("the response has no partition")?;
         ensure!(partition.error == ErrorCode::None, "{partition:?}");
         Ok(partition.records)
@@ -176,11 +171,8 @@ impl Protocol for Kafka {
         let topics = response.responses.into_iter();
         let mut partitions = topics.flat_map(|topic| topic.partitions);
         let partition = partitions.next().context("the response has no partition")?;
-        ensure!(
-            partition.error_code == 0,
-            "Kafka's error code {}",
-            partition.error_code
-        );
+        let code = partition.error_code;
+        ensure!(code == 0, "Kafka's error code {code}");
         Ok(partition.records.unwrap_or_default())
     }
 }
