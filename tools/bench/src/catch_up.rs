@@ -80,7 +80,7 @@ pub(crate) fn measure_catch_up(args: &CatchUpArgs, cleanup: &Cleanup) -> Result<
     let mut runs = Vec::new();
     warm_memory();
     for _ in 0..args.repeat {
-        let limit = pipelines::sink(cluster.scratch(), args.size)?.bytes_per_s;
+        let limit = pipelines::sink(&cluster.scratch, args.size)?.bytes_per_s;
         runs.push(run(&mut cluster, args, limit)?);
     }
     cluster.close()?;
@@ -112,14 +112,13 @@ fn run(cluster: &mut Cluster, args: &CatchUpArgs, limit: f64) -> Result<Run> {
     let served = began.elapsed();
     cluster.until_whole(TOPIC)?;
     let whole = began.elapsed();
-    let described = cluster
-        .runtime()
-        .block_on(cluster.admin().describe_topic(TOPIC))?;
+    let described = cluster.admin.describe_topic(TOPIC);
+    let described = cluster.runtime.block_on(described)?;
     let mut partitions = described.partitions.iter();
     let is_in_sync = partitions.all(|partition| partition.isr.contains(&away));
     ensure!(is_in_sync, "the broker fell out of sync again");
-    let deletion = cluster.admin().delete_topic(TOPIC);
-    cluster.runtime().block_on(deletion)?;
+    let deletion = cluster.admin.delete_topic(TOPIC);
+    cluster.runtime.block_on(deletion)?;
     Ok(Run {
         served,
         whole,
@@ -137,7 +136,7 @@ fn write(cluster: &Cluster, producer: &Producer, args: &CatchUpArgs) -> Result<u
         let partition = highwater_client::PartitionId::new(partitions.next().unwrap_or_default());
         let records = (0..RECORDS_AT_ONCE)
             .map(|_| ProducerRecord::new(TOPIC, payload.next()).partition(partition));
-        let sent = cluster.runtime().block_on(producer.send_all(records));
+        let sent = cluster.runtime.block_on(producer.send_all(records));
         let sent = sent.into_iter().collect::<Result<Vec<_>, _>>()?;
         written += (sent.len() * RECORD_BYTES) as u64;
     }

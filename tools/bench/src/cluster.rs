@@ -47,11 +47,12 @@ impl ClusterArgs {
 #[derive(Debug)]
 pub(crate) struct Cluster {
     brokers: highwater_rig::Cluster,
-    runtime: Runtime,
+    /// The runtime of its clients.
+    pub(crate) runtime: Runtime,
     client: Client,
-    admin: Admin,
+    pub(crate) admin: Admin,
     observer: Observer,
-    scratch: Scratch,
+    pub(crate) scratch: Scratch,
 }
 
 impl Cluster {
@@ -73,21 +74,6 @@ impl Cluster {
         })
     }
 
-    /// The runtime of its clients.
-    pub(crate) fn runtime(&self) -> &Runtime {
-        &self.runtime
-    }
-
-    /// The administration client.
-    pub(crate) fn admin(&self) -> &Admin {
-        &self.admin
-    }
-
-    /// The benchmark's directory.
-    pub(crate) fn scratch(&self) -> &Scratch {
-        &self.scratch
-    }
-
     /// A producer with the settings that applications use: idempotent, acks=all.
     pub(crate) fn producer(&self) -> Producer {
         let _inside = self.runtime.enter();
@@ -105,24 +91,24 @@ impl Cluster {
         (1..=u32::from(BROKERS)).map(NodeId::new)
     }
 
-    /// Creates a topic with a replica of each partition on every broker. Returns the time until it
+    /// Creates a topic with a replica of each partition on every broker. Returns the seconds until it
     /// was created, and until all replicas were in sync.
-    pub(crate) fn create(&self, topic: &str, partitions: u32) -> Result<(Duration, Duration)> {
-        let new = NewTopic::new(topic).partitions(partitions);
+    pub(crate) fn create(&self, topic: &str, partitions: u32) -> Result<(f64, f64)> {
+        let new = NewTopic::new(topic).replicas(BROKERS);
+        let new = new.partitions(partitions);
         let began = Instant::now();
-        self.runtime
-            .block_on(self.admin.create_topic(new.replicas(BROKERS)))?;
-        let created = began.elapsed();
+        self.runtime.block_on(self.admin.create_topic(new))?;
+        let created = began.elapsed().as_secs_f64();
         self.until_whole(topic)?;
-        Ok((created, began.elapsed()))
+        Ok((created, began.elapsed().as_secs_f64()))
     }
 
-    /// Deletes a topic. Returns the time until it was deleted, and until no broker had its files.
-    pub(crate) fn delete(&self, topic: &str) -> Result<(Duration, Duration)> {
+    /// Deletes a topic. Returns the seconds until it was deleted, and until no broker had its files.
+    pub(crate) fn delete(&self, topic: &str) -> Result<(f64, f64)> {
         let id = self.until_whole(topic)?.topic_id.to_string();
         let began = Instant::now();
         self.runtime.block_on(self.admin.delete_topic(topic))?;
-        let deleted = began.elapsed();
+        let deleted = began.elapsed().as_secs_f64();
         for node in self.nodes() {
             let data_dir = self.brokers.launch(number_of(node)).data_dir();
             while std::fs::read_dir(data_dir)?
@@ -136,7 +122,7 @@ impl Cluster {
                 std::thread::sleep(REMOVAL_PAUSE);
             }
         }
-        Ok((deleted, began.elapsed()))
+        Ok((deleted, began.elapsed().as_secs_f64()))
     }
 
     /// Waits until all replicas are in sync.

@@ -102,7 +102,6 @@ pub(crate) fn measure_compaction(
     for record_bytes in &args.record {
         let runs = (0..args.repeat).map(|_| run(&scratch, args.size, *record_bytes));
         let runs = runs.collect::<Result<Vec<_>>>()?;
-
         let bytes_per_s = median_by(&runs, |run| rate(run.bytes, run.took))?;
         let limit_bytes_per_s = median_by(&runs, |run| run.limit)?;
         logs.push(CompactedLog {

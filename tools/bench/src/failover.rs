@@ -134,7 +134,7 @@ struct Probes {
 impl Probes {
     fn start(cluster: &Cluster) -> Self {
         let producer = Arc::new(cluster.producer());
-        let records = Probe::start(cluster.runtime(), move || {
+        let records = Probe::start(&cluster.runtime, move || {
             let producer = Arc::clone(&producer);
             async move {
                 let record = ProducerRecord::new(TOPIC, "x").partition(PARTITION);
@@ -144,8 +144,8 @@ impl Probes {
                 })
             }
         });
-        let admin = cluster.admin().clone();
-        let commits = Probe::start(cluster.runtime(), move || {
+        let admin = cluster.admin.clone();
+        let commits = Probe::start(&cluster.runtime, move || {
             let admin = admin.clone();
             async move {
                 let start = (PartitionName::new(TOPIC, PARTITION), Offset::ZERO);
@@ -203,8 +203,8 @@ impl Probes {
 
     /// Stops sending and counts the records in the topic. Returns the number of acknowledged records.
     fn stop(self, cluster: &Cluster) -> Result<u64> {
-        self.commits.stop(cluster.runtime())?;
-        let records = self.records.stop(cluster.runtime())?;
+        self.commits.stop(&cluster.runtime)?;
+        let records = self.records.stop(&cluster.runtime)?;
         let found = cluster.records(TOPIC)?;
         let (least, most) = (records.done, records.done + records.in_doubt);
         ensure!(
@@ -229,9 +229,9 @@ fn lead_from(cluster: &Cluster, is_controller: bool) -> Result<NodeId> {
             continue;
         }
         let partition = [PartitionName::new(topic, PARTITION)];
-        let admin = cluster.admin();
+        let admin = &cluster.admin;
         let election = admin.elect_leaders(Election::Node(wanted), Some(&partition));
-        cluster.runtime().block_on(election)?;
+        cluster.runtime.block_on(election)?;
         cluster.until(topic, "the wanted broker leads", |topic| {
             leads(topic) == Some(wanted)
         })?;

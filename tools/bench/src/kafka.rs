@@ -25,7 +25,7 @@ use crate::args::parse_bytes;
 use crate::clients::{connect, local_runtime};
 use crate::latency::Latencies;
 use crate::median::median_by;
-use crate::one_at_a_time::{ComparisonArgs, connect};
+use crate::one_at_a_time::ComparisonArgs;
 use crate::own_brokers::process;
 use crate::payload::Payload;
 use crate::pipelines::rate;

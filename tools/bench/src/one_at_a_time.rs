@@ -61,10 +61,8 @@ impl ComparisonArgs {
     ) -> Result<Vec<Comparison>> {
         let mut counts = vec![1, clients];
         counts.dedup();
-        let compared = counts
-            .into_iter()
-            .map(|clients| compare(broker, clients, self, |number| measure(clients, number)));
-        compared.collect()
+        let of = |clients| compare(broker, clients, self, |number| measure(clients, number));
+        counts.into_iter().map(of).collect()
     }
 }
 

@@ -60,7 +60,7 @@ pub(crate) struct LossReport {
 }
 
 /// One JSON object of `bench partitions`.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(crate) struct PartitionsReport {
     pub(crate) partitions: u32,
     pub(crate) settings: Vec<String>,
@@ -93,57 +93,46 @@ pub(crate) fn measure_partitions(
     args: &PartitionsArgs,
     cleanup: &Cleanup,
 ) -> Result<PartitionsReport> {
+    let mut report = PartitionsReport {
+        partitions: args.partitions,
+        settings: args.cluster.settings.clone(),
+        idle_s: args.idle.as_secs_f64(),
+        topics: args.topics,
+        ..PartitionsReport::default()
+    };
     let mut cluster = Cluster::start(&args.cluster, cleanup)?;
-    let (created, whole) = cluster.create(TOPIC, args.partitions)?;
+    (report.created_s, report.whole_s) = cluster.create(TOPIC, args.partitions)?;
     let producer = cluster.producer();
     // Replicas of an empty log are in sync without replication.
     let began = Instant::now();
     send_to_all(&cluster, &producer, args.partitions)?;
-    let filled = began.elapsed();
+    report.filled_s = began.elapsed().as_secs_f64();
     thread::sleep(SETTLE + SETTLE_PER_PARTITION * args.partitions);
-    let idle = watch_idle(&cluster, args.idle)?;
-    let mut losses = Vec::new();
+    report.idle = watch_idle(&cluster, args.idle)?;
     for is_controller in [false, true] {
         let loss = lose(&mut cluster, &producer, args.partitions, is_controller)?;
-        losses.push(loss);
+        report.losses.push(loss);
     }
-    let (revived, rewritten) = kill_and_restart(&mut cluster, &producer, args.partitions)?;
-    let (stopped, opened) = stop_and_restart(&mut cluster)?;
-    let sent = u64::from(args.partitions) * (2 + losses.len() as u64);
+    kill_and_restart(&mut cluster, &producer, &mut report)?;
+    stop_and_restart(&mut cluster, &mut report)?;
+    let sent = u64::from(args.partitions) * (2 + report.losses.len() as u64);
     let found = cluster.records(TOPIC)?;
     ensure!(
         found == sent,
         "{sent} records were acknowledged, and the topic has {found}"
     );
     drop(producer);
-    let (deleted, removed) = cluster.delete(TOPIC)?;
-    let topics = create_topics(&cluster, args.topics)?;
+    (report.deleted_s, report.removed_s) = cluster.delete(TOPIC)?;
+    report.topics_s = create_topics(&cluster, args.topics)?.as_secs_f64();
     cluster.close()?;
-    Ok(PartitionsReport {
-        partitions: args.partitions,
-        settings: args.cluster.settings.clone(),
-        created_s: created.as_secs_f64(),
-        whole_s: whole.as_secs_f64(),
-        filled_s: filled.as_secs_f64(),
-        idle_s: args.idle.as_secs_f64(),
-        idle,
-        losses,
-        revived_s: revived.as_secs_f64(),
-        rewritten_s: rewritten.as_secs_f64(),
-        stopped_s: stopped.as_secs_f64(),
-        opened_s: opened.as_secs_f64(),
-        deleted_s: deleted.as_secs_f64(),
-        removed_s: removed.as_secs_f64(),
-        topics: args.topics,
-        topics_s: topics.as_secs_f64(),
-    })
+    Ok(report)
 }
 
 /// Sends a record to every partition and waits until all are acknowledged.
 fn send_to_all(cluster: &Cluster, producer: &Producer, partitions: u32) -> Result<()> {
     let records = (0..partitions)
         .map(|partition| ProducerRecord::new(TOPIC, "x").partition(PartitionId::new(partition)));
-    let sent = cluster.runtime().block_on(producer.send_all(records));
+    let sent = cluster.runtime.block_on(producer.send_all(records));
     let outcome = sent.into_iter().try_for_each(|sent| sent.map(drop));
     outcome.context("sending to every partition")
 }
@@ -213,41 +202,42 @@ fn busiest(cluster: &Cluster) -> Result<NodeId> {
         .context("there are brokers besides the controller")
 }
 
-/// Does what a supervisor does when a broker dies. Returns the times until the broker was ready,
+/// Does what a supervisor does when a broker dies. Notes the times until the broker was ready,
 /// and until every partition had then acknowledged a record.
 fn kill_and_restart(
     cluster: &mut Cluster,
     producer: &Producer,
-    partitions: u32,
-) -> Result<(Duration, Duration)> {
+    report: &mut PartitionsReport,
+) -> Result<()> {
     let victim = busiest(cluster)?;
     let began = Instant::now();
     cluster.kill(victim)?;
     cluster.restart(victim)?;
-    let revived = began.elapsed();
-    send_to_all(cluster, producer, partitions)?;
-    Ok((revived, began.elapsed()))
+    report.revived_s = began.elapsed().as_secs_f64();
+    send_to_all(cluster, producer, report.partitions)?;
+    report.rewritten_s = began.elapsed().as_secs_f64();
+    Ok(())
 }
 
-/// Returns the times that a broker took to shut down, and to be ready again.
-fn stop_and_restart(cluster: &mut Cluster) -> Result<(Duration, Duration)> {
+/// Notes the times that a broker took to shut down, and to be ready again.
+fn stop_and_restart(cluster: &mut Cluster, report: &mut PartitionsReport) -> Result<()> {
     let node = busiest(cluster)?;
     let began = Instant::now();
     cluster.stop_one(node)?;
-    let stopped = began.elapsed();
+    report.stopped_s = began.elapsed().as_secs_f64();
     let began = Instant::now();
     cluster.restart(node)?;
-    let opened = began.elapsed();
+    report.opened_s = began.elapsed().as_secs_f64();
     cluster.until_whole(TOPIC)?;
-    Ok((stopped, opened))
+    Ok(())
 }
 
 fn create_topics(cluster: &Cluster, count: u32) -> Result<Duration> {
     let began = Instant::now();
     for number in 0..count {
         let topic = NewTopic::new(format!("{TOPIC}-{number}")).partitions(1);
-        let created = cluster.admin().create_topic(topic.replicas(3));
-        cluster.runtime().block_on(created)?;
+        let created = cluster.admin.create_topic(topic.replicas(3));
+        cluster.runtime.block_on(created)?;
     }
     Ok(began.elapsed())
 }

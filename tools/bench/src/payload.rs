@@ -36,7 +36,8 @@ impl Payload {
 
     /// The next value.
     pub(crate) fn next(&mut self) -> Bytes {
-        let at = self.advance();
+        let at = self.next;
+        self.next = (at + self.length) % (self.pool.len() - self.length + 1);
         self.pool.slice(at..at + self.length)
     }
 
@@ -49,12 +50,6 @@ impl Payload {
             let at = (first + index * length) % ends;
             &pool[at..at + length]
         })
-    }
-
-    fn advance(&mut self) -> usize {
-        let at = self.next;
-        self.next = (at + self.length) % (self.pool.len() - self.length + 1);
-        at
     }
 }
 

@@ -170,8 +170,9 @@ pub(crate) fn patterned_bytes(length: usize) -> Vec<u8> {
 
 /// The child and the connection to it. The child is killed when this is dropped.
 pub(crate) struct Peer {
-    child: Child,
-    socket: TcpStream,
+    child: Process,
+    /// The socket of the connection, below TLS if there is any.
+    pub(crate) socket: TcpStream,
     stream: Box<dyn Stream>,
 }
 
@@ -196,30 +197,18 @@ impl Peer {
         if let Some(certificates) = scratch.tls() {
             command.arg("--tls").arg(certificates);
         }
-        let mut child = command
-            .stdin(Stdio::null())
-            .spawn()
-            .context("starting the peer process")?;
-        let accepted = accept_from(&listener, &mut child).and_then(|socket| {
-            let stream = match scratch.tls() {
-                Some(certificates) => tls::accept(certificates, socket.try_clone()?)?,
-                None => Box::new(socket.try_clone()?),
-            };
-            Ok((socket, stream))
-        });
-        match accepted {
-            Ok((socket, stream)) => Ok(Peer {
-                child,
-                socket,
-                stream,
-            }),
-            Err(error) => {
-                // The child is useless without a connection; it may have ended already.
-                let _ = child.kill();
-                let _ = child.wait();
-                Err(error)
-            }
-        }
+        let child = command.stdin(Stdio::null()).spawn();
+        let mut child = Process(child.context("starting the peer process")?);
+        let socket = accept_from(&listener, &mut child.0)?;
+        let stream = match scratch.tls() {
+            Some(certificates) => tls::accept(certificates, socket.try_clone()?)?,
+            None => Box::new(socket.try_clone()?),
+        };
+        Ok(Peer {
+            child,
+            socket,
+            stream,
+        })
     }
 
     /// Starts the transfer.
@@ -229,12 +218,7 @@ impl Peer {
 
     /// The process id of the child.
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// The socket of the connection, below TLS if there is any.
-    pub(crate) fn socket(&self) -> &TcpStream {
-        &self.socket
+        self.child.0.id()
     }
 
     /// The connection to the child.
@@ -243,11 +227,14 @@ impl Peer {
     }
 }
 
-impl Drop for Peer {
+/// A child that is killed when this is dropped.
+struct Process(Child);
+
+impl Drop for Process {
     fn drop(&mut self) {
         // Either may fail only because the child has ended.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 

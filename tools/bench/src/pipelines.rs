@@ -62,6 +62,13 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
+    fn new(method: Method, bytes_per_s: f64) -> Pipeline {
+        Pipeline {
+            bytes_per_s,
+            method,
+        }
+    }
+
     fn faster(self, other: Pipeline) -> Pipeline {
         if other.bytes_per_s > self.bytes_per_s {
             other
@@ -100,12 +107,9 @@ pub(crate) fn sink(scratch: &Scratch, bytes: u64) -> Result<Pipeline> {
         let mut peer = Peer::start(scratch, Role::Send, bytes, None)?;
         let start = Instant::now();
         fill(&mut peer, &file, bytes)?;
-        let bytes_per_s = rate(bytes, start.elapsed());
+        let pipeline = Pipeline::new(method, rate(bytes, start.elapsed()));
         scratch.remove_file("sink")?;
-        anyhow::Ok(Pipeline {
-            bytes_per_s,
-            method,
-        })
+        anyhow::Ok(pipeline)
     };
     let written = measure(Method::Write, receive_and_write)?;
     if scratch.tls().is_some() {
@@ -122,11 +126,7 @@ pub(crate) fn source(scratch: &Scratch, bytes: u64) -> Result<Pipeline> {
         let mut peer = Peer::start(scratch, role, bytes, Some(&scratch.path("source")))?;
         let start = Instant::now();
         receive(&mut peer, bytes, |_, _| Ok(()))?;
-        let bytes_per_s = rate(bytes, start.elapsed());
-        anyhow::Ok(Pipeline {
-            bytes_per_s,
-            method,
-        })
+        anyhow::Ok(Pipeline::new(method, rate(bytes, start.elapsed())))
     };
     let mut best = measure(Method::Map, Role::SendMap)?;
     if scratch.tls().is_none() {
@@ -151,7 +151,7 @@ fn splice_to_file(peer: &mut Peer, file: &File, bytes: u64) -> Result<()> {
     peer.go()?;
     let mut position = 0;
     while position < bytes {
-        let mut in_pipe = splice(peer.socket(), None, &into_pipe, None, CHUNK_BYTES, flags)
+        let mut in_pipe = splice(&peer.socket, None, &into_pipe, None, CHUNK_BYTES, flags)
             .context("receiving from the peer")?;
         ensure!(
             in_pipe > 0,
@@ -205,10 +205,7 @@ mod tests {
 
     #[test]
     fn the_faster_method_is_the_limit_and_the_usual_winner_is_named() {
-        let [slow, fast] = [(1.0, Write), (2.0, Splice)].map(|(bytes_per_s, method)| Pipeline {
-            bytes_per_s,
-            method,
-        });
+        let (slow, fast) = (Pipeline::new(Write, 1.0), Pipeline::new(Splice, 2.0));
         assert_eq!((slow.faster(fast), fast.faster(slow)), (fast, fast));
         assert_eq!(
             Method::most_frequent(&[Write, Splice, Splice, Splice, Write]),

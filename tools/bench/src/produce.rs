@@ -63,7 +63,6 @@ fn records_default(args: &WorkloadArgs) -> u64 {
 /// The load of the producers.
 pub(crate) fn plan_of(args: &WorkloadArgs, target: &Target, topic: &Topic<'_>) -> LoadPlan {
     let bounded = args.records.is_some() || args.duration.is_some();
-
     let latency_matters = args.rate.is_some() || args.in_flight.is_some();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads_default = if latency_matters {

@@ -97,7 +97,6 @@ pub(super) fn measure_rebalances(
         }
         anyhow::Ok(())
     })?;
-
     Ok(RebalanceReport {
         runs: repeat,
         members,
