@@ -40,6 +40,7 @@ mod progress;
 mod quorum;
 mod quota;
 mod replicas;
+mod reply;
 mod security;
 mod support;
 mod systemd;

@@ -62,15 +62,12 @@ pub(crate) async fn run(args: &NodeArgs) -> Outcome {
 async fn find(admin: &Admin, node: NodeId) -> Result<(ClusterDescription, usize), Failure> {
     let cluster = admin.describe_cluster().await?;
     let place = cluster.brokers.iter().position(|b| b.node_id == node);
-    match place {
-        Some(place) => Ok((cluster, place)),
-        None => Err(Failure::new(
-            Exit::NotFound,
-            "UnknownNode",
-            format!("the cluster has no node {node}"),
-        )
-        .hint("`highwater node list` lists all nodes")),
-    }
+    let place = place.ok_or_else(|| {
+        let message = format!("the cluster has no node {node}");
+        Failure::new(Exit::NotFound, "UnknownNode", message)
+            .hint("`highwater node list` lists all nodes")
+    })?;
+    Ok((cluster, place))
 }
 
 /// The state of a broker in one word.
@@ -83,6 +80,15 @@ pub(crate) fn state(broker: &BrokerDescription) -> &'static str {
         "draining"
     } else {
         "online"
+    }
+}
+
+/// The role of a broker in the metadata quorum.
+fn role(broker: &BrokerDescription, is_controller: bool) -> &'static str {
+    match (is_controller, broker.voter) {
+        (true, _) => "controller",
+        (false, true) => "voter",
+        (false, false) => "learner",
     }
 }
 

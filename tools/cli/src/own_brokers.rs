@@ -46,11 +46,7 @@ impl Brokers {
         let listen = free_loopback_addresses(count.into());
         let listen = listen.map_err(|error| failed("no free port", error))?;
         let listen: Vec<String> = listen.iter().map(ToString::to_string).collect();
-        let settings: Vec<String> = SETTINGS
-            .into_iter()
-            .map(str::to_owned)
-            .chain(settings.iter().cloned())
-            .collect();
+        let settings = [&SETTINGS.map(str::to_owned)[..], settings].concat();
         // After Ctrl-C the run ends cleanly, which needs the brokers.
         let plan = ClusterPlan {
             program: &program,

@@ -26,27 +26,22 @@ impl Progress {
 
     /// Bytes, of a total if it is known.
     pub(crate) fn bytes(total: Option<u64>) -> Self {
-        if !std::io::stderr().is_terminal() {
-            return Self::hidden();
+        match total {
+            Some(total) => Self::shown(ProgressBar::new(total), OF_A_TOTAL),
+            None => Self::shown(ProgressBar::new_spinner(), WITHOUT_END),
         }
-        let (bar, template) = match total {
-            Some(total) => (ProgressBar::new(total), OF_A_TOTAL),
-            None => (ProgressBar::new_spinner(), WITHOUT_END),
-        };
-        let style = ProgressStyle::with_template(template)
-            .expect("the template is a constant that a test has parsed");
-        bar.set_style(style);
-        bar.enable_steady_tick(Duration::from_millis(200));
-        Self { bar }
     }
 
     /// A message that changes.
     pub(crate) fn message() -> Self {
+        Self::shown(ProgressBar::new_spinner(), MESSAGE)
+    }
+
+    fn shown(bar: ProgressBar, template: &str) -> Self {
         if !std::io::stderr().is_terminal() {
             return Self::hidden();
         }
-        let bar = ProgressBar::new_spinner();
-        let style = ProgressStyle::with_template(MESSAGE)
+        let style = ProgressStyle::with_template(template)
             .expect("the template is a constant that a test has parsed");
         bar.set_style(style);
         bar.enable_steady_tick(Duration::from_millis(200));

@@ -50,13 +50,8 @@ struct RecoverArgs {
 }
 
 /// Runs the command.
-pub(crate) async fn run(args: &QuorumArgs) -> Outcome {
-    match &args.verb {
-        QuorumVerb::Recover(recover) => run_recover(recover, args.output.json()).await,
-    }
-}
-
-async fn run_recover(args: &RecoverArgs, json: bool) -> Outcome {
+pub(crate) async fn run(quorum: &QuorumArgs) -> Outcome {
+    let QuorumVerb::Recover(args) = &quorum.verb;
     let lost = LostQuorum::read(&args.data_dir).map_err(|error| failure(&error))?;
     let (term, index) = lost.last_entry();
     let (topics, partitions) = lost.topics_and_partitions();
@@ -74,7 +69,7 @@ async fn run_recover(args: &RecoverArgs, json: bool) -> Outcome {
     } else {
         None
     };
-    if json {
+    if quorum.output.json() {
         output::print_json(&json!({
             "recovered": generation.is_some(),
             "cluster_id": cluster.to_string(),

@@ -9,6 +9,7 @@ use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::output::{self, Column, Rows};
+use crate::reply::reply;
 
 /// The name of each limit, whether it is a size, and its period; in the order of [`QuotaLimit::ALL`].
 pub(crate) const LIMITS: [(&str, bool, &str); QuotaLimit::ALL.len()] = [
@@ -155,14 +156,8 @@ pub(crate) async fn run(args: &QuotaArgs) -> Outcome {
         let failure = Failure::new(Exit::NotFound, "NoQuota", "there is no such quota");
         return Err(failure.hint("`highwater quota list` lists all quotas"));
     }
-    match session.json {
-        true => output::print_json(&json!({ "changed": changed }))?,
-        false => output::print(format_args!(
-            "{} changed\n",
-            output::count(changed.into(), "quota")
-        ))?,
-    }
-    Ok(Exit::Ok)
+    let text = format!("{} changed\n", output::count(changed.into(), "quota"));
+    reply(&session, &json!({ "changed": changed }), &text)
 }
 
 async fn list(session: &Session) -> Outcome {

@@ -5,6 +5,8 @@ pub(crate) use highwater_diagnosis::is_offline;
 use highwater_protocol::ids::NodeId;
 use serde_json::{Value, json};
 
+use crate::reply::or_dash;
+
 /// `1,2,3`.
 pub(crate) fn join(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
@@ -13,11 +15,7 @@ pub(crate) fn join(nodes: &[NodeId]) -> String {
 
 /// As [`join`]; `-` for none.
 pub(crate) fn join_or_dash(nodes: &[NodeId]) -> String {
-    if nodes.is_empty() {
-        "-".to_owned()
-    } else {
-        join(nodes)
-    }
+    or_dash((!nodes.is_empty()).then(|| join(nodes)))
 }
 
 /// The leader, or `none`.
@@ -34,11 +32,7 @@ pub(crate) fn moving(partition: &PartitionDescription) -> String {
     let added = added.map(|node| format!("+{node}"));
     let removed = partition.removing.iter().map(|node| format!("-{node}"));
     let changes: Vec<String> = added.chain(removed).collect();
-    if changes.is_empty() {
-        "-".to_owned()
-    } else {
-        changes.join(" ")
-    }
+    or_dash((!changes.is_empty()).then(|| changes.join(" ")))
 }
 
 /// The fields that all commands print of a partition.

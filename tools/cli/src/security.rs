@@ -157,13 +157,8 @@ pub(crate) async fn run(args: &SecurityArgs) -> Outcome {
             return reload::run(&Session::open(&args.connect, &args.output).await?).await;
         }
         SecurityVerb::Init(init) => {
-            let dir = &init.dir.dir;
-            let pki = directory::init(
-                dir,
-                init.domain.as_deref(),
-                &init.node,
-                init.lifetime.lifetime,
-            )?;
+            let (dir, lifetime) = (&init.dir.dir, init.lifetime.lifetime);
+            let pki = directory::init(dir, init.domain.as_deref(), &init.node, lifetime)?;
             let advice = format!(
                 "Copy each node's directory to its machine, and start there:\n  highwater broker --config {}/highwater.toml\n\
                  Then, as the administrator:\n  export HIGHWATER_CLIENT_CONFIG={}/client.toml\n\

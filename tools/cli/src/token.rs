@@ -11,6 +11,7 @@ use crate::exit::{Exit, Outcome};
 use crate::moment::now;
 use crate::options::{ConnectArgs, OutputArgs, parse_duration};
 use crate::output::{self, Column, Rows, short_duration};
+use crate::reply::{reply, reply_list};
 
 /// Arguments of `highwater token`.
 #[derive(Debug, Args)]
@@ -84,35 +85,21 @@ pub(crate) async fn run(args: &TokenArgs) -> Outcome {
                     "the token is lost: `highwater token revoke {name}`, and create it again"
                 ))
             })?;
+            Ok(Exit::Ok)
         }
         TokenVerb::List => {
             let tokens = admin.list_tokens().await?;
-            if session.json {
-                output::print_json(&tokens)?;
-            } else if tokens.is_empty() {
-                output::note("no tokens yet");
-            } else {
-                output::print(to_rows(&tokens))?;
-            }
+            reply_list(&session, &tokens, &to_rows(&tokens), "no tokens yet")
         }
         TokenVerb::Revoke { name } => {
             let token = admin.revoke_token(name).await?;
-            if session.json {
-                output::print_json(&token)?;
-            } else {
-                output::print(format_args!("token {name} is revoked\n"))?;
-            }
+            reply(&session, &token, &format!("token {name} is revoked\n"))
         }
     }
-    Ok(Exit::Ok)
 }
 
 fn to_rows(tokens: &[TokenDescription]) -> Rows {
-    let mut rows = Rows::new(&[
-        Column::Text("TOKEN"),
-        Column::Text("USER"),
-        Column::Text("EXPIRES"),
-    ]);
+    let mut rows = Rows::new(&["TOKEN", "USER", "EXPIRES"].map(Column::Text));
     for token in tokens {
         let left = |end: Timestamp| u64::try_from(end.millis().saturating_sub(now().millis()));
         let expires = match token.expires.map(left) {

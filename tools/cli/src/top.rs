@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::frame::{Frame, Order};
 use self::terminal::Terminal;
-use self::view::{Page, View};
+use self::view::View;
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{self, ConnectArgs, OutputArgs, parse_duration};
@@ -101,17 +101,12 @@ async fn look(surveyor: &Surveyor, deadline: Duration) -> Frame {
 /// Updates the screen until a key or a signal ends it. Keys work while brokers are slow to respond.
 async fn live(args: &TopArgs, surveyor: &Surveyor, mut frame: Frame) -> io::Result<Exit> {
     let mut resized = signal(SignalKind::window_change())?;
-    let (mut interrupt, mut terminate, mut hangup, mut quit) = (
-        signal(SignalKind::interrupt())?,
-        signal(SignalKind::terminate())?,
-        signal(SignalKind::hangup())?,
-        signal(SignalKind::quit())?,
-    );
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    let mut quit = signal(SignalKind::quit())?;
     let mut terminal = Terminal::enter(options::may_color())?;
-    let mut view = View {
-        page: Page::Overview,
-        order: args.sort,
-    };
+    let mut view = View::overview(args.sort);
     let next = || async {
         tokio::time::sleep(args.interval).await;
         look(surveyor, Scope::OVERVIEW.deadline).await

@@ -8,9 +8,10 @@ use serde_json::json;
 
 use self::password::PasswordArgs;
 use crate::connect::{Session, confirm};
-use crate::exit::{Exit, Outcome};
+use crate::exit::Outcome;
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::output::{self, Column, Rows};
+use crate::reply::{or_dash, reply, reply_list};
 
 /// Arguments of `highwater user`.
 #[derive(Debug, Args)]
@@ -103,45 +104,24 @@ pub(crate) async fn run(args: &UserArgs) -> Outcome {
             let change = UserChange::new(name).administrator(false);
             (admin.alter_user(change).await?, "is no administrator")
         }
-        UserVerb::List => return list(&session).await,
+        UserVerb::List => {
+            let users = admin.list_users().await?;
+            return reply_list(&session, &users, &to_rows(&users), "no users yet");
+        }
         UserVerb::Delete { name, yes } => return delete(&session, name, *yes).await,
     };
-    if session.json {
-        output::print_json(&user)?;
-    } else {
-        output::print(format_args!("user {} {done}\n", user.name))?;
-    }
-    Ok(Exit::Ok)
-}
-
-async fn list(session: &Session) -> Outcome {
-    let users = session.admin().list_users().await?;
-    if session.json {
-        output::print_json(&users)?;
-    } else if users.is_empty() {
-        output::note("no users yet");
-    } else {
-        output::print(to_rows(&users))?;
-    }
-    Ok(Exit::Ok)
+    reply(&session, &user, &format!("user {} {done}\n", user.name))
 }
 
 fn to_rows(users: &[UserDescription]) -> Rows {
-    let mut rows = Rows::new(&[
-        Column::Text("USER"),
-        Column::Text("ADMINISTRATOR"),
-        Column::Text("PASSWORD"),
-    ]);
+    let mut rows = Rows::new(&["USER", "ADMINISTRATOR", "PASSWORD"].map(Column::Text));
     for user in users {
         let passwords = user.passwords.iter();
         let mechanisms: Vec<_> = passwords.map(|one| one.hash.mechanism()).collect();
         rows.push([
             user.name.clone(),
             if user.administrator { "yes" } else { "no" }.to_owned(),
-            match mechanisms.is_empty() {
-                true => "-".to_owned(),
-                false => mechanisms.join(", "),
-            },
+            or_dash((!mechanisms.is_empty()).then(|| mechanisms.join(", "))),
         ]);
     }
     rows
@@ -150,11 +130,8 @@ fn to_rows(users: &[UserDescription]) -> Rows {
 async fn delete(session: &Session, name: &str, yes: bool) -> Outcome {
     confirm(&format!("Delete user {name} with its tokens?"), yes)?;
     let tokens = session.admin().delete_user(name).await?;
-    if session.json {
-        output::print_json(&json!({ "name": name, "tokens": tokens }))?;
-    } else {
-        let tokens = output::count(tokens.into(), "token");
-        output::print(format_args!("user {name} is deleted, with {tokens}\n"))?;
-    }
-    Ok(Exit::Ok)
+    let result = json!({ "name": name, "tokens": tokens });
+    let tokens = output::count(tokens.into(), "token");
+    let text = format!("user {name} is deleted, with {tokens}\n");
+    reply(session, &result, &text)
 }

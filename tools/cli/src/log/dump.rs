@@ -16,6 +16,7 @@ use super::segment_reader::{Found, FoundBatch, SegmentReader};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::moment::format_timestamp;
 use crate::output;
+use crate::reply::or_dash;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -74,8 +75,8 @@ impl From<io::Error> for Trouble {
     }
 }
 
-struct Dump<W: Write> {
-    out: W,
+struct Dump {
+    out: io::BufWriter<io::StdoutLock<'static>>,
     json: bool,
     records: bool,
     decode: Option<WrittenBy>,
@@ -86,7 +87,7 @@ struct Dump<W: Write> {
     damaged: bool,
 }
 
-impl<W: Write> Dump<W> {
+impl Dump {
     fn files(&mut self, files: &[PathBuf]) -> Result<(), Trouble> {
         for file in files {
             self.file(file)?;
@@ -114,7 +115,6 @@ impl<W: Write> Dump<W> {
                     self.batch(path, &batch)?;
                 }
                 Some(Found::Garbage { position, problem }) => {
-                    self.damaged = true;
                     self.garbage(path, position, &problem)?;
                 }
             }
@@ -148,9 +148,7 @@ impl<W: Write> Dump<W> {
             writeln!(self.out, "{line}")?;
             return Ok(());
         }
-        let epoch = header
-            .leader_epoch
-            .map_or_else(|| "-".to_owned(), |epoch| epoch.to_string());
+        let epoch = or_dash(header.leader_epoch);
         let damage = match &batch.damage {
             Some(damage) => format!("  DAMAGED: {damage}"),
             None => String::new(),
@@ -175,21 +173,14 @@ impl<W: Write> Dump<W> {
         if let Some(damage) = &batch.damage {
             return self.garbage(path, batch.position, &damage.to_string());
         }
-        let limits = RecordLimits::default();
-        let records = match BatchRecords::open(batch.bytes.clone(), limits) {
+        let records = match BatchRecords::open(batch.bytes.clone(), RecordLimits::default()) {
             Ok(records) => records,
-            Err(error) => {
-                self.damaged = true;
-                return self.garbage(path, batch.position, &error.to_string());
-            }
+            Err(error) => return self.garbage(path, batch.position, &error.to_string()),
         };
         for record in &records {
             let record = match record {
                 Ok(record) => record,
-                Err(error) => {
-                    self.damaged = true;
-                    return self.garbage(path, batch.position, &error.to_string());
-                }
+                Err(error) => return self.garbage(path, batch.position, &error.to_string()),
             };
             let decoded = match self.is_metadata {
                 true => Some(metadata_entry::describe(record.value.unwrap_or_default())),
@@ -211,6 +202,7 @@ impl<W: Write> Dump<W> {
     }
 
     fn garbage(&mut self, path: &Path, position: u64, problem: &str) -> Result<(), Trouble> {
+        self.damaged = true;
         if self.json {
             let file = path.display().to_string();
             let line = json!({ "file": file, "position": position, "damage": problem });

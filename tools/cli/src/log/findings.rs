@@ -112,10 +112,9 @@ impl Verifier {
         if let (Some(expected), Some(base)) = (expected, base)
             && expected.offset != base
         {
-            let problem = format!(
-                "the segment begins at offset {base}, the one before it ends at {}",
-                expected.offset
-            );
+            let end = expected.offset;
+            let problem =
+                format!("the segment begins at offset {base}, the one before it ends at {end}");
             self.find(segment.path, None, "offset_gap", problem);
         }
     }
@@ -143,12 +142,8 @@ impl Verifier {
                             "; if the broker was killed, its next start cuts this off",
                         ),
                     };
-                    self.find(
-                        segment.path,
-                        Some(position),
-                        kind,
-                        format!("{problem}{more}"),
-                    );
+                    let problem = format!("{problem}{more}");
+                    self.find(segment.path, Some(position), kind, problem);
                 }
             }
         }
@@ -172,21 +167,15 @@ impl Verifier {
         if let Some(expected) = expected
             && expected.offset != header.base_offset
         {
-            let problem = format!(
-                "base offset {} where {} follows",
-                header.base_offset, expected.offset
-            );
+            let (base, next) = (header.base_offset, expected.offset);
+            let problem = format!("base offset {base} where {next} follows");
             self.find(segment.path, at, "offset_gap", problem);
         }
         let previous = expected.and_then(|expected| expected.epoch);
         match (header.leader_epoch, previous) {
             (None, _) => {
-                self.find(
-                    segment.path,
-                    at,
-                    "epoch_missing",
-                    "no leader epoch".to_owned(),
-                );
+                let problem = "no leader epoch".to_owned();
+                self.find(segment.path, at, "epoch_missing", problem);
             }
             (Some(found), Some(previous)) if found < previous => {
                 let problem = format!("leader epoch {found} after {previous}");
@@ -206,18 +195,26 @@ impl Verifier {
             return;
         };
         let path = segment_path(dir, name, SegmentFileKind::Seal);
-        match std::fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => self.find(&path, None, "unreadable", error.to_string()),
-            Ok(bytes) => match Seal::decode(&bytes) {
-                Err(error) => self.find(&path, None, "seal", error.to_string()),
-                Ok(seal) => {
-                    self.totals.sealed += 1;
-                    segment.checksum = Some(seal.log_checksum.begin());
-                    segment.seal = Some(seal);
-                }
-            },
+        match self.read(&path).map(|bytes| Seal::decode(&bytes)) {
+            None => {}
+            Some(Err(error)) => self.find(&path, None, "seal", error.to_string()),
+            Some(Ok(seal)) => {
+                self.totals.sealed += 1;
+                segment.checksum = Some(seal.log_checksum.begin());
+                segment.seal = Some(seal);
+            }
         }
+    }
+
+    /// The content of a file that may be missing. One that is unreadable is a finding.
+    fn read(&mut self, path: &Path) -> Option<Vec<u8>> {
+        let content = std::fs::read(path);
+        if let Err(error) = &content
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            self.find(path, None, "unreadable", error.to_string());
+        }
+        content.ok()
     }
 
     /// The seal contains the durable state at the time when the segment was finished.
@@ -229,67 +226,46 @@ impl Verifier {
         };
         let end = segment.next.map_or(name.base, |next| next.offset);
         let found = checksum.finish();
-        let mut problems = Vec::new();
+        let mut fault = |problem| self.find(segment.path, None, "seal", problem);
         if seal.name() != name {
-            problems.push(format!(
+            fault(format!(
                 "sealed as the segment from offset {}, generation {}",
                 seal.base_offset, seal.generation
             ));
         }
         if seal.log_bytes != log_bytes {
-            problems.push(format!(
-                "{log_bytes} bytes of batches, {} were sealed",
-                seal.log_bytes
+            let sealed = seal.log_bytes;
+            fault(format!(
+                "{log_bytes} bytes of batches, {sealed} were sealed"
             ));
         } else if seal.log_checksum != found {
-            problems.push(format!(
-                "checksum {:08x}, {:08x} was sealed",
-                found.value(),
-                seal.log_checksum.value()
-            ));
+            let (found, sealed) = (found.value(), seal.log_checksum.value());
+            fault(format!("checksum {found:08x}, {sealed:08x} was sealed"));
         }
         if seal.end_offset != end {
-            problems.push(format!(
-                "ends at offset {end}, sealed was {}",
-                seal.end_offset
-            ));
-        }
-        for problem in problems {
-            self.find(segment.path, None, "seal", problem);
+            let sealed = seal.end_offset;
+            fault(format!("ends at offset {end}, sealed was {sealed}"));
         }
         let Some(dir) = segment.path.parent() else {
             return;
         };
-        self.check_index(
-            &segment_path(dir, name, SegmentFileKind::Index),
-            (seal.index_bytes, seal.index_crc),
-        );
-        self.check_index(
-            &segment_path(dir, name, SegmentFileKind::TimeIndex),
-            (seal.time_index_bytes, seal.time_index_crc),
-        );
+        let index = segment_path(dir, name, SegmentFileKind::Index);
+        self.check_index(&index, seal.index_bytes, seal.index_crc);
+        let index = segment_path(dir, name, SegmentFileKind::TimeIndex);
+        self.check_index(&index, seal.time_index_bytes, seal.time_index_crc);
     }
 
     /// A missing index is no fault: the broker rebuilds it.
-    fn check_index(&mut self, path: &Path, (bytes, crc): (u32, u32)) {
-        let content = match std::fs::read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return,
-            Err(error) => return self.find(path, None, "unreadable", error.to_string()),
-            Ok(content) => content,
+    fn check_index(&mut self, path: &Path, bytes: u32, crc: u32) {
+        let Some(content) = self.read(path) else {
+            return;
         };
-        match content.get(..bytes as usize) {
-            None => {
-                let problem = format!("{} bytes, {bytes} were sealed", content.len());
-                self.find(path, None, "index", problem);
-            }
-            Some(sealed) => {
-                let found = crc32fast::hash(sealed);
-                if found != crc {
-                    let problem = format!("checksum {found:08x}, {crc:08x} was sealed");
-                    self.find(path, None, "index", problem);
-                }
-            }
-        }
+        let problem = match content.get(..bytes as usize).map(crc32fast::hash) {
+            None => format!("{} bytes, {bytes} were sealed", content.len()),
+            Some(found) if found != crc => format!("checksum {found:08x}, {crc:08x} was sealed"),
+            Some(_) => return,
+        };
+        self.find(path, None, "index", problem);
     }
 }
 
@@ -320,14 +296,8 @@ mod tests {
             std::fs::write(&path, bytes).unwrap();
             verifier.segment(&path, |_| {});
         }
-        (
-            verifier
-                .findings
-                .iter()
-                .map(|finding| finding.kind)
-                .collect(),
-            verifier.totals,
-        )
+        let kinds = verifier.findings.iter().map(|finding| finding.kind);
+        (kinds.collect(), verifier.totals)
     }
 
     #[test]
@@ -346,10 +316,8 @@ mod tests {
         let gap = [batch(0, 1, 3), batch(4, 1, 1)].concat();
         assert_eq!(verify(&[(0, gap)]).0, ["offset_gap"]);
         assert_eq!(verify(&[(1, batch(0, 1, 1))]).0, ["offset_gap"]);
-        assert_eq!(
-            verify(&[(0, batch(0, 1, 3)), (4, batch(4, 1, 1))]).0,
-            ["offset_gap"]
-        );
+        let apart = [(0, batch(0, 1, 3)), (4, batch(4, 1, 1))];
+        assert_eq!(verify(&apart).0, ["offset_gap"]);
         let back = [batch(0, 2, 3), batch(3, 1, 1)].concat();
         assert_eq!(verify(&[(0, back)]).0, ["epoch_went_back"]);
         let torn = [&batch(0, 1, 3)[..], &batch(3, 1, 3)[..70]].concat();

@@ -44,10 +44,8 @@ fn collect(dir: &Path, depth: u32, found: &mut Vec<PathBuf>) -> Result<(), (Path
             Err(error) => return Err((path, error)),
         };
         if kind.is_dir() && depth == DEPTH_MAX {
-            return Err((
-                path,
-                io::Error::other("the directories are nested too deeply"),
-            ));
+            let error = io::Error::other("the directories are nested too deeply");
+            return Err((path, error));
         } else if kind.is_dir() {
             collect(&path, depth + 1, found)?;
         } else if kind.is_file() && is_segment(&path) {
@@ -92,29 +90,18 @@ mod tests {
         let partition = dir.path().join("some-partition");
         std::fs::create_dir(&partition).unwrap();
         let segment = |base: u64| partition.join(format!("{base:020}.log"));
-        for path in [
-            segment(100),
-            segment(7),
-            partition.join("checkpoint"),
-            dir.path().join("x.log"),
-        ] {
+        let odd = dir.path().join("x.log");
+        let checkpoint = partition.join("checkpoint");
+        for path in [&segment(100), &segment(7), &checkpoint, &odd] {
             std::fs::write(path, "").unwrap();
         }
-        assert_eq!(
-            find(&[dir.path().to_owned()]).unwrap(),
-            [segment(7), segment(100)]
-        );
+        let find_in = |path: &Path| find(&[path.to_owned()]);
+        assert_eq!(find_in(dir.path()).unwrap(), [segment(7), segment(100)]);
         // A file that is named explicitly is read, whatever its name.
-        let odd = dir.path().join("x.log");
-        assert_eq!(find(std::slice::from_ref(&odd)).unwrap(), [odd]);
+        assert_eq!(find_in(&odd).unwrap(), [odd]);
         let empty = tempfile::tempdir().unwrap();
-        assert_eq!(
-            find(&[empty.path().to_owned()]).unwrap_err().exit,
-            Exit::NotFound
-        );
-        assert_eq!(
-            find(&[dir.path().join("no")]).unwrap_err().exit,
-            Exit::NotFound
-        );
+        for path in [empty.path(), &dir.path().join("no")] {
+            assert_eq!(find_in(path).unwrap_err().exit, Exit::NotFound);
+        }
     }
 }

@@ -73,10 +73,8 @@ impl SegmentReader {
         }
         let position = self.position;
         let mut head = Vec::with_capacity(BATCH_HEADER_BYTES);
-        self.input
-            .by_ref()
-            .take(BATCH_HEADER_BYTES as u64)
-            .read_to_end(&mut head)?;
+        let mut input = self.input.by_ref().take(BATCH_HEADER_BYTES as u64);
+        input.read_to_end(&mut head)?;
         if head.iter().all(|byte| *byte == 0) {
             self.done = true;
             return Ok(None);
@@ -95,9 +93,8 @@ impl SegmentReader {
         let rest = whole - BATCH_HEADER_BYTES as u64;
         self.input.by_ref().take(rest).read_to_end(&mut bytes)?;
         if (bytes.len() as u64) < whole {
-            return Ok(Some(
-                self.garbage(position, "the file became shorter".to_owned()),
-            ));
+            let problem = "the file became shorter".to_owned();
+            return Ok(Some(self.garbage(position, problem)));
         }
         self.position += whole;
         let damage = verify_batch(&bytes).err();
@@ -173,12 +170,8 @@ mod tests {
     #[test]
     fn whatever_is_no_batch_ends_the_reading() {
         let one = batch(b"one");
-        for tail in [
-            &b"garbage"[..],
-            &[0xff; 100],
-            &one[..one.len() - 1],
-            &one[..30],
-        ] {
+        let (almost, start) = (&one[..one.len() - 1], &one[..30]);
+        for tail in [&b"garbage"[..], &[0xff; 100], almost, start] {
             let (found, position) = read(&[&one[..], tail].concat());
             assert_eq!((found.len(), position as usize), (2, one.len()), "{tail:?}");
             assert!(

@@ -27,10 +27,8 @@ pub(super) struct VerifyArgs {
 
 pub(super) fn run(args: &VerifyArgs, json: bool) -> Outcome {
     let files = segment_files::find(&args.paths)?;
-    let bytes = files
-        .iter()
-        .filter_map(|file| Some(std::fs::metadata(file).ok()?.len()))
-        .sum();
+    let size = |file: &PathBuf| Some(std::fs::metadata(file).ok()?.len());
+    let bytes = files.iter().filter_map(size).sum();
     let progress = if json {
         Progress::hidden()
     } else {
@@ -42,9 +40,7 @@ pub(super) fn run(args: &VerifyArgs, json: bool) -> Outcome {
         verifier.segment(file, |bytes| progress.advance(bytes, records));
     }
     progress.finish();
-    let Verifier {
-        findings, totals, ..
-    } = verifier;
+    let (findings, totals) = (verifier.findings, verifier.totals);
     if json {
         output::print_json(&json!({
             "ok": findings.is_empty(),
@@ -75,19 +71,14 @@ pub(super) fn run(args: &VerifyArgs, json: bool) -> Outcome {
 }
 
 fn line(finding: &Finding) -> String {
-    let at = finding
-        .position
-        .map_or_else(String::new, |position| format!(" at {position}"));
-    format!(
-        "{}: {}{at}: {}\n",
-        finding.kind, finding.file, finding.problem
-    )
+    let at = finding.position.map(|position| format!(" at {position}"));
+    let (kind, at) = (finding.kind, at.unwrap_or_default());
+    format!("{kind}: {}{at}: {}\n", finding.file, finding.problem)
 }
 
 fn batches(number: u64) -> String {
-    if number == 1 {
-        "1 batch".to_owned()
-    } else {
-        format!("{number} batches")
+    match number {
+        1 => "1 batch".to_owned(),
+        _ => format!("{number} batches"),
     }
 }

@@ -6,8 +6,9 @@ use highwater_protocol::ids::NodeId;
 use serde_json::{Value, json};
 
 use crate::connect::Session;
-use crate::exit::{Exit, Outcome};
+use crate::exit::Outcome;
 use crate::output::{self, Column, Rows};
+use crate::reply::reply;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -35,22 +36,15 @@ pub(super) async fn run(args: &DescribeArgs, session: &Session) -> Outcome {
     let broker = &cluster.brokers[place];
     let is_controller = cluster.controller_id == Some(args.node);
     let replicas = replicas_on(args.node, &admin.list_all_topics().await?);
-    if session.json {
-        output::print_json(&to_json(broker, is_controller, &replicas))?;
-    } else {
-        output::print(to_text(broker, is_controller, &replicas))?;
-    }
-    Ok(Exit::Ok)
+    let text = to_text(broker, is_controller, &replicas);
+    reply(session, &to_json(broker, is_controller, &replicas), &text)
 }
 
 fn replicas_on(node: NodeId, topics: &[TopicDescription]) -> Vec<Replica> {
     let mut found = Vec::new();
     for topic in topics {
-        for partition in topic
-            .partitions
-            .iter()
-            .filter(|p| p.replicas.contains(&node))
-        {
+        let partitions = topic.partitions.iter();
+        for partition in partitions.filter(|p| p.replicas.contains(&node)) {
             let moving = if partition.removing.contains(&node) {
                 "going"
             } else if partition.adding.contains(&node) {
@@ -87,11 +81,7 @@ fn to_json(broker: &BrokerDescription, is_controller: bool, replicas: &[Replica]
 }
 
 fn to_text(broker: &BrokerDescription, is_controller: bool, replicas: &[Replica]) -> String {
-    let role = match (is_controller, broker.voter) {
-        (true, _) => "controller",
-        (false, true) => "voter",
-        (false, false) => "learner",
-    };
+    let role = super::role(broker, is_controller);
     let disk = match (broker.disk_free_bytes, broker.disk_total_bytes) {
         (Some(free), Some(total)) => {
             format!("{} free of {}", output::bytes(free), output::bytes(total))
@@ -126,12 +116,7 @@ disk       {disk}
         output::bytes(broker.log_bytes),
     );
     if !replicas.is_empty() {
-        let mut rows = Rows::new(&[
-            Column::Text("PARTITION"),
-            Column::Text("ROLE"),
-            Column::Text("IN SYNC"),
-            Column::Text("MOVING"),
-        ]);
+        let mut rows = Rows::new(&["PARTITION", "ROLE", "IN SYNC", "MOVING"].map(Column::Text));
         for replica in replicas {
             rows.push([
                 replica.name.to_string(),
@@ -169,20 +154,14 @@ mod tests {
         let replicas = replicas_on(NodeId::new(2), &topics);
         let text = to_text(&sample(2), true, &replicas);
         assert!(text.contains("quorum     controller\n"), "{text}");
-        assert!(
-            text.contains("disk       50.0 GiB free of 100.0 GiB\n"),
-            "{text}"
-        );
-        assert!(
-            text.ends_with(
-                "\
+        let disk = "disk       50.0 GiB free of 100.0 GiB\n";
+        assert!(text.contains(disk), "{text}");
+        let table = "\
 PARTITION  ROLE      IN SYNC  MOVING
 orders/0   leader    yes      -
 orders/1   follower  no       coming
-"
-            ),
-            "{text}"
-        );
+";
+        assert!(text.ends_with(table), "{text}");
         let json = to_json(&sample(2), true, &replicas);
         assert_eq!(json["controller"], true);
         assert_eq!(json["partitions"].as_array().unwrap().len(), 2);

@@ -8,8 +8,9 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::connect::Session;
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Failure, Outcome};
 use crate::output;
+use crate::reply::reply;
 
 /// Interval at which the broker is checked during a wait.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -57,44 +58,31 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Outcome {
         if cluster.brokers[place].draining {
             marked = Instant::now();
         } else if now > 0 && marked.elapsed() > METADATA_LAG_MAX {
-            return Err(Failure::error(format!(
-                "the drain of node {node} was cancelled"
-            )));
+            let message = format!("the drain of node {node} was cancelled");
+            return Err(Failure::error(message));
         }
         if now != left && !session.json {
-            output::note(format_args!(
-                "{} left",
-                output::count(now.into(), "replica")
-            ));
+            let replicas = output::count(now.into(), "replica");
+            output::note(format_args!("{replicas} left"));
         }
         left = now;
     }
-    if session.json {
-        let done = left == 0;
-        output::print_json(
-            &json!({ "node_id": node.get(), "draining": true, "replicas_left": left, "done": done }),
-        )?;
-    } else if left == 0 {
-        output::print(format_args!("node {node} has no replicas\n"))?;
-    } else {
-        let replicas = output::count(left.into(), "replica");
-        output::print(format_args!(
-            "node {node} is being drained: {replicas} left\n"
-        ))?;
-    }
-    Ok(Exit::Ok)
+    let done = left == 0;
+    let result =
+        json!({ "node_id": node.get(), "draining": true, "replicas_left": left, "done": done });
+    let replicas = output::count(left.into(), "replica");
+    let text = match done {
+        true => format!("node {node} has no replicas\n"),
+        false => format!("node {node} is being drained: {replicas} left\n"),
+    };
+    reply(session, &result, &text)
 }
 
 /// Ends it.
 pub(super) async fn end(args: &UndrainArgs, session: &Session) -> Outcome {
     let node = args.node;
     let left = session.admin().drain_node(node, false).await?;
-    if session.json {
-        output::print_json(
-            &json!({ "node_id": node.get(), "draining": false, "replicas_left": left }),
-        )?;
-    } else {
-        output::print(format_args!("node {node} can get replicas again\n"))?;
-    }
-    Ok(Exit::Ok)
+    let result = json!({ "node_id": node.get(), "draining": false, "replicas_left": left });
+    let text = format!("node {node} can get replicas again\n");
+    reply(session, &result, &text)
 }

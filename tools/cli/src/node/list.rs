@@ -5,6 +5,7 @@ use highwater_client::ClusterDescription;
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
 use crate::output::{self, Column, Rows};
+use crate::reply::or_dash;
 
 /// Does it.
 pub(super) async fn run(session: &Session) -> Outcome {
@@ -34,26 +35,19 @@ fn to_text(cluster: &ClusterDescription) -> String {
         Column::Text("LAST SEEN"),
     ]);
     for broker in &cluster.brokers {
-        let role = match (cluster.controller_id == Some(broker.node_id), broker.voter) {
-            (true, _) => "controller",
-            (false, true) => "voter",
-            (false, false) => "learner",
-        };
+        let is_controller = cluster.controller_id == Some(broker.node_id);
+        let free = broker.disk_free_bytes;
         rows.push([
             broker.node_id.to_string(),
             format!("{}:{}", broker.host, broker.port),
             super::state(broker).to_owned(),
-            role.to_owned(),
-            broker.rack.clone().unwrap_or_else(|| "-".to_owned()),
+            super::role(broker, is_controller).to_owned(),
+            or_dash(broker.rack.as_ref()),
             broker.replicas.to_string(),
             broker.leaders.to_string(),
             // A broker reports both sizes with its heartbeats.
-            broker
-                .disk_free_bytes
-                .map_or_else(|| "-".to_owned(), |_| output::bytes(broker.log_bytes)),
-            broker
-                .disk_free_bytes
-                .map_or_else(|| "?".to_owned(), output::bytes),
+            or_dash(free.map(|_| output::bytes(broker.log_bytes))),
+            free.map_or_else(|| "?".to_owned(), output::bytes),
             super::last_seen(broker),
         ]);
     }
@@ -83,18 +77,14 @@ mod tests {
             partitions: 12,
         };
         let text = to_text(&cluster.into());
-        let lines: Vec<Vec<&str>> = text
-            .lines()
-            .map(|l| l.split_whitespace().collect())
-            .collect();
+        let lines = text.lines().map(|line| line.split_whitespace().collect());
+        let lines: Vec<Vec<&str>> = lines.collect();
         assert_eq!(lines.len(), 4, "{text}");
         assert_eq!(lines[1][..4], ["1", "b1:7171", "online", "voter"]);
         assert_eq!(lines[2][..4], ["2", "b2:7171", "online", "controller"]);
         assert_eq!(lines[3][..4], ["3", "b3:7171", "fenced", "learner"]);
         assert_eq!(lines[3][7..], ["-", "?", "?"]);
-        assert!(
-            text.contains("120ms ago") && text.contains("50.0 GiB"),
-            "{text}"
-        );
+        assert!(text.contains("120ms ago"), "{text}");
+        assert!(text.contains("50.0 GiB"), "{text}");
     }
 }

@@ -9,8 +9,9 @@ use highwater_protocol::ids::NodeId;
 use serde_json::json;
 
 use crate::connect::{self, Session};
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Failure, Outcome};
 use crate::output;
+use crate::reply::reply;
 
 /// Interval at which a broker that may have stopped is checked.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -51,16 +52,10 @@ pub(super) fn confirm(args: &RemoveArgs) -> Result<(), Failure> {
 /// Does it.
 pub(super) async fn run(args: &RemoveArgs, session: &Session, patience: Duration) -> Outcome {
     let lost = remove(args, &session.admin(), patience).await?;
-    if session.json {
-        output::print_json(&json!({ "node_id": args.node.get(), "replicas_lost": lost }))?;
-    } else {
-        let replicas = output::count(lost.into(), "replica");
-        output::print(format_args!(
-            "node {} removed, it had {replicas}\n",
-            args.node
-        ))?;
-    }
-    Ok(Exit::Ok)
+    let result = json!({ "node_id": args.node.get(), "replicas_lost": lost });
+    let replicas = output::count(lost.into(), "replica");
+    let text = format!("node {} removed, it had {replicas}\n", args.node);
+    reply(session, &result, &text)
 }
 
 /// Removes the broker, and returns the number of its replicas. A stopped broker counts as running until its session

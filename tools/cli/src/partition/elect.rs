@@ -56,16 +56,12 @@ impl ElectArgs {
 }
 
 fn leaderless(topics: &[TopicDescription]) -> Vec<PartitionName> {
-    let of = |topic: &TopicDescription| {
-        let offline = topic
-            .partitions
-            .iter()
-            .filter(|partition| partition.leader.is_none());
-        offline
-            .map(|partition| PartitionName::new(&topic.name, partition.partition))
-            .collect::<Vec<_>>()
-    };
-    topics.iter().flat_map(of).collect()
+    let mut names = Vec::new();
+    for topic in topics {
+        let offline = topic.partitions.iter().filter(|one| one.leader.is_none());
+        names.extend(offline.map(|one| PartitionName::new(&topic.name, one.partition)));
+    }
+    names
 }
 
 /// Does it.

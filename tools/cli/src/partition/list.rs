@@ -60,18 +60,16 @@ struct Line<'a> {
 pub(super) async fn run(args: &ListArgs, session: &Session) -> Outcome {
     let admin = session.admin();
     let mut failures = session.failures();
-    let topics = if args.topics.is_empty() {
-        admin.list_all_topics().await?
-    } else {
-        let mut topics = Vec::new();
-        for name in &args.topics {
-            match admin.describe_topic(name).await {
-                Ok(topic) => topics.push(topic),
-                Err(error) => failures.add(error),
-            }
+    let mut topics = Vec::new();
+    if args.topics.is_empty() {
+        topics = admin.list_all_topics().await?;
+    }
+    for name in &args.topics {
+        match admin.describe_topic(name).await {
+            Ok(topic) => topics.push(topic),
+            Err(error) => failures.add(error),
         }
-        topics
-    };
+    }
     let mins = IsrMins::ask(&admin, &topics).await?;
     let lines = select(&topics, &mins, args.only);
     if session.json {

@@ -50,10 +50,8 @@ fn parse_move(text: &str) -> Result<ReplicaMove, String> {
     let name: PartitionName = partition.trim().parse()?;
     let mut replicas: Vec<NodeId> = Vec::new();
     for node in nodes.split(',') {
-        let node = node
-            .trim()
-            .parse()
-            .map_err(|_| format!("{node:?} is not a node id"))?;
+        let id = node.trim().parse();
+        let node = id.map_err(|_| format!("{node:?} is not a node id"))?;
         if replicas.contains(&node) {
             return Err(format!("node {node} is named twice"));
         }
@@ -172,23 +170,18 @@ async fn wait(mut moving: Vec<Awaited>, session: &Session) -> Result<Option<Exit
                 Err(error) if error.is_retriable() => continue,
                 Err(error) => return Err(error.into()),
             };
-            let of_topic: Vec<_> = moving
-                .extract_if(.., |one| one.name.topic == topic)
-                .collect();
-            for mut one in of_topic {
-                let now = partitions
-                    .iter()
-                    .find(|now| now.partition == one.name.partition);
+            let of_topic = moving.extract_if(.., |one| one.name.topic == topic);
+            for mut one in of_topic.collect::<Vec<_>>() {
+                let id = one.name.partition;
+                let now = partitions.iter().find(|now| now.partition == id);
                 let replicas: BTreeSet<NodeId> =
                     now.iter().flat_map(|now| &now.replicas).copied().collect();
+                let target = one.replicas.as_ref();
+                let is_reached = target.is_none_or(|target| *target == replicas);
                 if now.is_some_and(PartitionDescription::is_moving) {
                     one.seen = Instant::now();
                     moving.push(one);
-                } else if one
-                    .replicas
-                    .as_ref()
-                    .is_none_or(|target| *target == replicas)
-                {
+                } else if is_reached {
                     if !session.json && one.replicas.is_some() && !one.is_unchanged {
                         output::print(format_args!("{} is moved\n", one.name))?;
                     }
@@ -199,9 +192,8 @@ async fn wait(mut moving: Vec<Awaited>, session: &Session) -> Result<Option<Exit
                         "{} is not moved: its move was cancelled or replaced, or its topic was deleted",
                         one.name
                     );
-                    failures.add(Failure::new(Exit::Error, "NotMoved", message).hint(format!(
-                        "`highwater partition list {topic}` shows its replicas"
-                    )));
+                    let hint = format!("`highwater partition list {topic}` shows its replicas");
+                    failures.add(Failure::new(Exit::Error, "NotMoved", message).hint(hint));
                 }
             }
         }

@@ -61,9 +61,8 @@ impl<R: Read> BlockReader<R> {
                 return Ok(Some(self.rest.split_to(end).freeze()));
             }
             if self.rest.len() > self.record_bytes_max {
-                return Err(BlockError::RecordTooLong {
-                    limit: self.record_bytes_max,
-                });
+                let limit = self.record_bytes_max;
+                return Err(BlockError::RecordTooLong { limit });
             }
         }
     }
@@ -150,16 +149,11 @@ mod tests {
     #[test]
     fn however_the_input_arrives_the_records_are_the_same() {
         for piece in 1..12 {
-            assert_eq!(
-                cut(b"one\ntwo\n\nfour\n", b"\n", piece),
-                [&b"one"[..], b"two", b"", b"four"]
-            );
+            let four = cut(b"one\ntwo\n\nfour\n", b"\n", piece);
+            assert_eq!(four, [&b"one"[..], b"two", b"", b"four"]);
             assert_eq!(cut(b"one\ntwo", b"\n", piece), [&b"one"[..], b"two"]);
-            assert_eq!(
-                cut(b"a--b---c", b"--", piece),
-                [&b"a"[..], b"b", b"-c"],
-                "{piece}"
-            );
+            let overlapping = cut(b"a--b---c", b"--", piece);
+            assert_eq!(overlapping, [&b"a"[..], b"b", b"-c"], "{piece}");
             assert_eq!(cut(b"\n", b"\n", piece), [&b""[..]]);
             assert_eq!(cut(b"\n\n", b"\n", piece), [&b""[..], b""]);
             assert_eq!(cut(b"", b"\n", piece), Vec::<Vec<u8>>::new());
@@ -179,9 +173,7 @@ mod tests {
     fn a_record_without_end_is_refused_before_it_fills_the_memory() {
         let input = vec![b'x'; 3000];
         let mut reader = BlockReader::new(Trickle(&input, 500), b"\n".to_vec(), 1000);
-        assert!(matches!(
-            reader.next_block(),
-            Err(BlockError::RecordTooLong { limit: 1000 })
-        ));
+        let error = reader.next_block().unwrap_err();
+        assert!(matches!(error, BlockError::RecordTooLong { limit: 1000 }));
     }
 }

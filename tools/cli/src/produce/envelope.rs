@@ -16,13 +16,10 @@ use serde_json::value::RawValue;
 struct Envelope<'a> {
     #[serde(borrow, default)]
     key: Option<&'a RawValue>,
-    #[serde(default)]
     key_base64: Option<String>,
     #[serde(borrow, default, deserialize_with = "present")]
     value: Option<&'a RawValue>,
-    #[serde(default)]
     value_base64: Option<String>,
-    #[serde(default)]
     timestamp: Option<i64>,
     #[serde(borrow, default)]
     headers: Option<&'a RawValue>,
@@ -72,7 +69,7 @@ impl<'de> Visitor<'de> for Fields {
 type Header = (String, Option<Vec<u8>>);
 
 /// A record that was read from JSON.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct JsonRecord {
     /// The key.
     pub(crate) key: Option<Vec<u8>>,
@@ -195,15 +192,14 @@ fn headers(all: Option<&RawValue>) -> Result<Vec<Header>, EnvelopeError> {
     };
     if json.starts_with('{') {
         let Fields(names) = serde_json::from_str::<Fields>(json)?;
-        return names
-            .iter()
-            .flat_map(|(name, values)| {
-                let values = values
-                    .as_array()
-                    .map_or(std::slice::from_ref(values), Vec::as_slice);
-                values.iter().map(move |value| header(name, value))
-            })
-            .collect();
+        let mut headers = Vec::new();
+        for (name, values) in &names {
+            let one = std::slice::from_ref(values);
+            for value in values.as_array().map_or(one, Vec::as_slice) {
+                headers.push(header(name, value)?);
+            }
+        }
+        return Ok(headers);
     }
     if let Ok(objects) = serde_json::from_str::<Vec<Fields>>(json) {
         return objects.iter().map(own_header).collect();
@@ -272,12 +268,7 @@ mod tests {
             ("b".to_owned(), Some(b"\xff".to_vec())),
         ];
         assert_eq!(record.headers, headers);
-        let empty = JsonRecord {
-            key: None,
-            value: None,
-            timestamp: None,
-            headers: Vec::new(),
-        };
+        let empty = JsonRecord::default();
         assert_eq!(parse(br#"{"value": null}"#).unwrap(), empty);
         assert_eq!(parse(br#"{"key":null,"payload":null}"#).unwrap(), empty);
     }

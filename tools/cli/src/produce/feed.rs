@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use super::acknowledgements::Acknowledgements;
 use super::blocks::records;
 use super::envelope::{self, JsonRecord};
-use super::line::LineFormat;
+use super::input::Block;
+use super::line::{HeaderArg, LineFormat};
 use super::pace::Rate;
 use crate::exit::{Exit, Failure};
 use crate::interrupt::Interrupt;
@@ -30,7 +31,7 @@ pub(crate) struct FeedOptions {
     /// Format of a record.
     pub(crate) format: RecordFormat,
     /// Headers of every record.
-    pub(crate) headers: Vec<(String, Option<String>)>,
+    pub(crate) headers: Vec<HeaderArg>,
     /// Maximum rate.
     pub(crate) rate: Option<Rate>,
     /// Maximum number of records.
@@ -55,23 +56,15 @@ pub(crate) enum Flow {
     Enough,
 }
 
-/// The source of a block.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Origin<'a> {
-    /// Number of the source.
-    pub(crate) source: usize,
-    /// Its name in messages.
-    pub(crate) name: &'a str,
-}
-
 /// Sends records and counts them.
 #[derive(Debug)]
 pub(crate) struct Feed {
     options: Arc<FeedOptions>,
     producer: Producer,
-    acknowledgements: Acknowledgements,
+    pub(super) acknowledgements: Acknowledgements,
     started: Instant,
-    sent: u64,
+    /// Records passed to the producer.
+    pub(super) sent: u64,
     /// The source of the last block, and its number of records before the next block.
     source: (usize, u64),
 }
@@ -89,39 +82,29 @@ impl Feed {
         }
     }
 
-    /// Records passed to the producer.
-    pub(crate) fn sent(&self) -> u64 {
-        self.sent
-    }
-
-    /// The acknowledgements so far.
-    pub(crate) fn acknowledgements(&self) -> &Acknowledgements {
-        &self.acknowledgements
-    }
-
-    /// Returns the acknowledgements once everything is sent.
+    /// Returns the acknowledgements once everything is sent, and lets go of the producer.
     pub(crate) fn into_acknowledgements(self) -> Acknowledgements {
         self.acknowledgements
     }
 
-    /// Sends the records of a block.
+    /// Sends the records of a block. `name` is that of its source, for messages.
     ///
     /// # Errors
     /// The first invalid record of the block; the records before it are sent.
     pub(crate) async fn send_block(
         &mut self,
-        origin: Origin<'_>,
-        block: &[u8],
+        block: &Block,
+        name: &str,
         interrupt: &mut Interrupt,
     ) -> Result<Flow, Failure> {
-        if origin.source != self.source.0 {
-            self.source = (origin.source, 0);
+        if block.source != self.source.0 {
+            self.source = (block.source, 0);
         }
         let options = Arc::clone(&self.options);
         let sent_before = self.sent;
         let fault = Cell::new(None);
         let headers = pairs(&options.headers);
-        let lines = records(block, &options.delimiter);
+        let lines = records(&block.bytes, &options.delimiter);
         let flow = match &options.format {
             RecordFormat::Line(format) => {
                 let records = lines.map_while(|line| match format.split(line) {
@@ -152,7 +135,7 @@ impl Feed {
         self.source.1 += self.sent - sent_before;
         match fault.into_inner() {
             Some(fault) if flow == Flow::More => {
-                let (name, number) = (origin.name, self.source.1 + 1);
+                let number = self.source.1 + 1;
                 let message = format!("{name}: record {number} is invalid: {fault}");
                 Err(Failure::new(Exit::Error, "invalid_input", message))
             }
@@ -192,9 +175,8 @@ impl Feed {
         interrupt: &mut Interrupt,
     ) -> Result<Flow, Failure> {
         let options = Arc::clone(&self.options);
-        let left = options
-            .limit
-            .map_or(u64::MAX, |limit| limit.saturating_sub(self.sent));
+        let limit = options.limit;
+        let left = limit.map_or(u64::MAX, |limit| limit.saturating_sub(self.sent));
         let left = usize::try_from(left).unwrap_or(usize::MAX);
         // Fused, because an invalid line ends the records, whatever follows it.
         let mut records = records.fuse().take(left).peekable();
@@ -207,11 +189,8 @@ impl Feed {
                 return Ok(Flow::Enough);
             }
             let some = records.by_ref().take(group);
-            let enqueued = self
-                .producer
-                .enqueue_many(options.topic.as_str(), options.partition, some)
-                .await;
-            let (pending, error) = match enqueued {
+            let (topic, partition) = (options.topic.as_str(), options.partition);
+            let (pending, error) = match self.producer.enqueue_many(topic, partition, some).await {
                 Ok(pending) => (Some(pending), None),
                 Err(partly) => (partly.enqueued, Some(partly.error)),
             };
@@ -238,9 +217,9 @@ impl Feed {
     }
 }
 
-fn pairs(headers: &[(String, Option<String>)]) -> Vec<HeaderPair<'_>> {
+fn pairs(headers: &[HeaderArg]) -> Vec<HeaderPair<'_>> {
     headers
         .iter()
-        .map(|(name, value)| (name.as_str(), value.as_deref().map(str::as_bytes)))
+        .map(|one| (one.name.as_str(), one.value.as_deref().map(str::as_bytes)))
         .collect()
 }

@@ -32,17 +32,15 @@ pub(super) async fn run(
             return Err(failure);
         }
     };
-    let sent = feed.sent();
+    let sent = feed.sent;
     let ended = match stopped {
         Stopped::Done => transaction.commit().await,
         Stopped::Interrupted | Stopped::Failed(_) => transaction.abort().await,
     };
     let tally = feed.into_acknowledgements().finish().await;
-    report(args, &tally, sent, started.elapsed())?;
-    if ended
-        .as_ref()
-        .is_err_and(TransactionError::may_have_committed)
-    {
+    report(args, &tally, sent, started.elapsed());
+    let error = ended.as_ref().err();
+    if error.is_some_and(TransactionError::may_have_committed) {
         output::note("the transaction may be committed: `highwater txn describe` tells");
     } else if !matches!(stopped, Stopped::Done) || ended.is_err() {
         output::note("the transaction is not committed: no record counts");

@@ -18,7 +18,6 @@ const BLOCKS_AHEAD: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Input {
     sources: Vec<Source>,
-    bytes_total: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -42,23 +41,15 @@ impl Input {
     pub(crate) fn open(files: &[PathBuf]) -> Result<Self, Failure> {
         let stdin = [PathBuf::from("-")];
         let files = if files.is_empty() { &stdin[..] } else { files };
-        let sources = files
-            .iter()
-            .map(|path| open_one(path))
-            .collect::<Result<Vec<_>, _>>()?;
-        let bytes_total = sources
-            .iter()
-            .map(|source| regular_file_bytes(&source.file))
-            .sum();
-        Ok(Self {
-            sources,
-            bytes_total,
-        })
+        let sources = files.iter().map(|path| open_one(path));
+        let sources = sources.collect::<Result<_, _>>()?;
+        Ok(Self { sources })
     }
 
     /// Total size, if all sources are regular files.
     pub(crate) fn bytes_total(&self) -> Option<u64> {
-        self.bytes_total
+        let sources = self.sources.iter();
+        sources.map(|source| regular_file_bytes(&source.file)).sum()
     }
 
     /// Whether the input is a terminal.
@@ -68,10 +59,7 @@ impl Input {
 
     /// The names of the sources in messages.
     pub(crate) fn names(&self) -> Vec<String> {
-        self.sources
-            .iter()
-            .map(|source| source.name.clone())
-            .collect()
+        self.sources.iter().map(|one| one.name.clone()).collect()
     }
 
     /// Starts reading. The thread ends with the input, or when the receiver is dropped. It may be
@@ -86,16 +74,12 @@ impl Input {
         std::thread::Builder::new()
             .name("hw-input".to_owned())
             .spawn(move || {
-                for (number, source) in self.sources.into_iter().enumerate() {
-                    let Source { name, file } = source;
+                for (source, Source { name, file }) in self.sources.into_iter().enumerate() {
                     let mut reader = BlockReader::new(file, delimiter.clone(), record_bytes_max);
                     loop {
                         let message = match reader.next_block() {
                             Ok(None) => break,
-                            Ok(Some(bytes)) => Ok(Block {
-                                source: number,
-                                bytes,
-                            }),
+                            Ok(Some(bytes)) => Ok(Block { source, bytes }),
                             Err(error) => Err(read_failure(&name, &error)),
                         };
                         let failed = message.is_err();
@@ -123,29 +107,23 @@ fn open_one(path: &Path) -> Result<Source, Failure> {
     let failure = |error: io::Error| Failure::unreadable("unreadable_input", path, &error);
     let file = File::open(path).map_err(failure)?;
     if file.metadata().map_err(failure)?.is_dir() {
-        return Err(Failure::new(
-            Exit::Error,
-            "unreadable_input",
-            format!("{name} is a directory"),
-        )
-        .hint("name the files in it, as in DIR/*.log"));
+        let failure = unreadable(format!("{name} is a directory"));
+        return Err(failure.hint("name the files in it, as in DIR/*.log"));
     }
     Ok(Source { name, file })
 }
 
 fn regular_file_bytes(file: &File) -> Option<u64> {
-    file.metadata()
-        .ok()
-        .filter(std::fs::Metadata::is_file)
-        .map(|metadata| metadata.len())
+    let metadata = file.metadata().ok()?;
+    metadata.is_file().then_some(metadata.len())
+}
+
+fn unreadable(message: String) -> Failure {
+    Failure::new(Exit::Error, "unreadable_input", message)
 }
 
 fn read_failure(name: &str, error: &BlockError) -> Failure {
-    let failure = Failure::new(
-        Exit::Error,
-        "unreadable_input",
-        format!("cannot read {name}: {error}"),
-    );
+    let failure = unreadable(format!("cannot read {name}: {error}"));
     match error {
         BlockError::Io(_) => failure,
         BlockError::RecordTooLong { .. } => {

@@ -93,55 +93,42 @@ impl std::str::FromStr for HeaderArg {
 mod tests {
     use super::*;
 
+    fn separated_by(separator: &str) -> LineFormat {
+        LineFormat {
+            key_separator: Some(separator.into()),
+            ..LineFormat::default()
+        }
+    }
+
+    fn both<'a>(key: &'a str, value: &'a str) -> KeyValue<'a> {
+        (Some(key.as_bytes()), Some(value.as_bytes()))
+    }
+
     #[test]
     fn the_first_separator_divides() {
-        let format = LineFormat {
-            key_separator: Some(b":".to_vec()),
-            ..LineFormat::default()
-        };
-        assert_eq!(
-            format.split(b"k:v:w"),
-            Ok((Some(&b"k"[..]), Some(&b"v:w"[..])))
-        );
-        assert_eq!(format.split(b":v"), Ok((Some(&b""[..]), Some(&b"v"[..]))));
-        assert_eq!(format.split(b"k:"), Ok((Some(&b"k"[..]), Some(&b""[..]))));
+        let format = separated_by(":");
+        assert_eq!(format.split(b"k:v:w"), Ok(both("k", "v:w")));
+        assert_eq!(format.split(b":v"), Ok(both("", "v")));
+        assert_eq!(format.split(b"k:"), Ok(both("k", "")));
         assert_eq!(format.split(b"kv"), Err(MissingSeparator));
-        let long = LineFormat {
-            key_separator: Some(b"::".to_vec()),
-            ..LineFormat::default()
-        };
-        assert_eq!(
-            long.split(b"a:b::c"),
-            Ok((Some(&b"a:b"[..]), Some(&b"c"[..])))
-        );
+        assert_eq!(separated_by("::").split(b"a:b::c"), Ok(both("a:b", "c")));
     }
 
     #[test]
     fn without_a_separator_the_line_is_the_value() {
-        assert_eq!(
-            LineFormat::default().split(b"a:b"),
-            Ok((None, Some(&b"a:b"[..])))
-        );
-        let fixed = LineFormat {
-            fixed_key: Some(b"k".to_vec()),
-            ..LineFormat::default()
-        };
-        assert_eq!(fixed.split(b"v"), Ok((Some(&b"k"[..]), Some(&b"v"[..]))));
+        let mut format = LineFormat::default();
+        assert_eq!(format.split(b"a:b"), Ok((None, Some(&b"a:b"[..]))));
+        format.fixed_key = Some(b"k".to_vec());
+        assert_eq!(format.split(b"v"), Ok(both("k", "v")));
     }
 
     #[test]
     fn the_null_text_stands_for_nothing() {
-        let format = LineFormat {
-            key_separator: Some(b"\t".to_vec()),
-            null: Some(b"NULL".to_vec()),
-            ..LineFormat::default()
-        };
+        let mut format = separated_by("\t");
+        format.null = Some(b"NULL".to_vec());
         assert_eq!(format.split(b"k\tNULL"), Ok((Some(&b"k"[..]), None)));
         assert_eq!(format.split(b"NULL\tv"), Ok((None, Some(&b"v"[..]))));
-        assert_eq!(
-            format.split(b"k\tNULLS"),
-            Ok((Some(&b"k"[..]), Some(&b"NULLS"[..])))
-        );
+        assert_eq!(format.split(b"k\tNULLS"), Ok(both("k", "NULLS")));
     }
 
     #[test]
@@ -149,10 +136,8 @@ mod tests {
         assert_eq!(parse_separator("\\t"), Ok(b"\t".to_vec()));
         assert_eq!(parse_separator(""), Err(SeparatorError::Empty));
         let header: HeaderArg = "a=b=c".parse().unwrap();
-        assert_eq!(
-            (header.name.as_str(), header.value.as_deref()),
-            ("a", Some("b=c"))
-        );
+        assert_eq!(header.name, "a");
+        assert_eq!(header.value.as_deref(), Some("b=c"));
         assert_eq!("a".parse::<HeaderArg>().unwrap().value, None);
         assert!("=b".parse::<HeaderArg>().is_err());
     }

@@ -75,12 +75,7 @@ mod tests {
         assert_eq!(rate.due(250), Duration::from_millis(2500));
         assert_eq!(rate.burst(), 1);
         assert_eq!("10k".parse::<Rate>().unwrap().burst(), 100);
-        assert_eq!(
-            "0.000000000000000001"
-                .parse::<Rate>()
-                .unwrap()
-                .due(u64::MAX),
-            Duration::MAX
-        );
+        let slow: Rate = "0.000000000000000001".parse().unwrap();
+        assert_eq!(slow.due(u64::MAX), Duration::MAX);
     }
 }

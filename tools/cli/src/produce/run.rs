@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::{Acks, Client, Producer, ProducerBuilder, TopicDescription};
+use highwater_client::{Acks, Client, Producer, ProducerBuilder};
 use highwater_protocol::limits::BATCH_BYTES_MAX_LIMIT;
 use serde_json::json;
 
 use super::acknowledgements::Tally;
-use super::feed::{Feed, FeedOptions, Flow, Origin, RecordFormat};
+use super::feed::{Feed, FeedOptions, Flow, RecordFormat};
 use super::input::Input;
 use super::line::LineFormat;
 use super::{ProduceArgs, in_transaction};
@@ -39,11 +39,11 @@ pub(crate) async fn run(args: &ProduceArgs) -> Outcome {
     let producer = producer.build();
     let started = Instant::now();
     let (stopped, feed) = send(args, input, &producer).await?;
-    let sent = feed.sent();
+    let sent = feed.sent;
     let closed = producer.close(args.connect.timeout + CLOSE_GRACE).await;
     let tally = feed.into_acknowledgements().finish().await;
     let undelivered = closed.err().map(|error| error.to_string());
-    report(args, &tally, sent, started.elapsed())?;
+    report(args, &tally, sent, started.elapsed());
     finish(&tally, sent, undelivered, stopped)
 }
 
@@ -57,14 +57,10 @@ pub(super) enum Stopped {
     Failed(Failure),
 }
 
-async fn check_topic(args: &ProduceArgs, client: &Client) -> Result<TopicDescription, Failure> {
+async fn check_topic(args: &ProduceArgs, client: &Client) -> Result<(), Failure> {
     let name = args.topic.as_str();
-    let topic = match client
-        .admin()
-        .describe_topic(name)
-        .await
-        .map_err(Failure::from)
-    {
+    let described = client.admin().describe_topic(name).await;
+    let topic = match described.map_err(Failure::from) {
         Err(failure) if failure.exit == Exit::NotFound => {
             return Err(failure.hint(match meant_topic(client, name).await {
                 Some(topic) => format!("did you mean `{topic}`?"),
@@ -76,7 +72,7 @@ async fn check_topic(args: &ProduceArgs, client: &Client) -> Result<TopicDescrip
     if let Some(partition) = args.partition {
         partitions_of(args.topic.as_str(), topic.partitions.len(), &[partition])?;
     }
-    Ok(topic)
+    Ok(())
 }
 
 async fn producer(args: &ProduceArgs, client: &Client) -> Result<ProducerBuilder, Failure> {
@@ -92,10 +88,8 @@ async fn producer(args: &ProduceArgs, client: &Client) -> Result<ProducerBuilder
 /// The largest batch that the topic accepts, if the user may know that.
 async fn message_bytes_max(args: &ProduceArgs, client: &Client) -> Result<usize, Failure> {
     let keys = ["max.message.bytes"];
-    let configs = client
-        .admin()
-        .describe_configs(args.topic.as_str(), Some(&keys))
-        .await;
+    let (admin, topic) = (client.admin(), args.topic.as_str());
+    let configs = admin.describe_configs(topic, Some(&keys)).await;
     let configs = if_allowed(configs)?.unwrap_or_default();
     let value = configs.iter().find(|config| config.key == keys[0]);
     let bytes = value.and_then(|config| highwater_config::units::parse_size(&config.value).ok());
@@ -119,11 +113,7 @@ fn feed_options(args: &ProduceArgs) -> FeedOptions {
         partition: args.partition,
         delimiter: args.delimiter.to_vec(),
         format,
-        headers: args
-            .headers
-            .iter()
-            .map(|header| (header.name.clone(), header.value.clone()))
-            .collect(),
+        headers: args.headers.clone(),
         rate: args.rate,
         limit: args.limit,
     }
@@ -165,31 +155,21 @@ pub(super) async fn send(
             Some(Err(failure)) => break Stopped::Failed(failure),
             Some(Ok(block)) => block,
         };
-        let origin = Origin {
-            source: block.source,
-            name: &names[block.source],
-        };
-        match feed.send_block(origin, &block.bytes, &mut interrupt).await {
+        let name = &names[block.source];
+        match feed.send_block(&block, name, &mut interrupt).await {
             Ok(Flow::More) => {}
             Ok(Flow::Enough) if interrupt.is_set() => break Stopped::Interrupted,
             Ok(Flow::Enough) => break Stopped::Done,
             Err(failure) => break Stopped::Failed(failure),
         }
-        progress.advance(
-            block.bytes.len() as u64,
-            feed.acknowledgements().acknowledged(),
-        );
+        let acknowledged = feed.acknowledgements.acknowledged();
+        progress.advance(block.bytes.len() as u64, acknowledged);
     };
     Ok((stopped, feed))
 }
 
 /// The final line on stderr.
-pub(super) fn report(
-    args: &ProduceArgs,
-    tally: &Tally,
-    sent: u64,
-    took: Duration,
-) -> Result<(), Failure> {
+pub(super) fn report(args: &ProduceArgs, tally: &Tally, sent: u64, took: Duration) {
     let seconds = took.as_secs_f64();
     let rate = if seconds > 0.0 {
         tally.acknowledged as f64 / seconds
@@ -203,18 +183,16 @@ pub(super) fn report(
             "failed": sent - tally.acknowledged,
             "seconds": seconds,
         }));
-        return Ok(());
+        return;
     }
     let acknowledged = output::count(tally.acknowledged, "record");
-    let how = if args.acks == Acks::None {
-        "sent, unacknowledged (--acks 0)"
-    } else {
-        "acknowledged"
+    let how = match args.acks {
+        Acks::None => "sent, unacknowledged (--acks 0)",
+        _ => "acknowledged",
     };
     output::note(format_args!(
         "{acknowledged} {how} in {seconds:.3} s ({rate:.0} records/s)"
     ));
-    Ok(())
 }
 
 pub(super) fn finish(
@@ -230,10 +208,8 @@ pub(super) fn finish(
             Stopped::Failed(failure) => format!("{}; ", failure.message),
             Stopped::Done | Stopped::Interrupted => String::new(),
         };
-        let of = format!(
-            "{why_stopped}{lost} of {} not acknowledged",
-            output::count(sent, "record")
-        );
+        let sent = output::count(sent, "record");
+        let of = format!("{why_stopped}{lost} of {sent} not acknowledged");
         let cause = tally.first_error.clone().map(Failure::from);
         return Err(match cause {
             Some(cause) => Failure {

@@ -45,12 +45,10 @@ impl Report {
     fn end_of(&mut self, path: &Path, seconds: i64) {
         let days = (seconds - now()).div_euclid(24 * 3600);
         let end = format_timestamp(Timestamp::from_millis(seconds.saturating_mul(1000)));
+        let path = path.display();
         let text = match days {
-            0.. => format!(
-                "{} is valid for {days} more days, until {end}",
-                path.display()
-            ),
-            _ => format!("{} has expired at {end}", path.display()),
+            0.. => format!("{path} is valid for {days} more days, until {end}"),
+            _ => format!("{path} has expired at {end}"),
         };
         self.add(days < EXPIRY_WARNING_DAYS, text);
     }
@@ -89,10 +87,8 @@ pub(super) async fn run(args: &CheckArgs, connect: &ConnectArgs, output: &Output
         (None, None) => of_cluster(connect, &mut report).await?,
     }
     if output.json() {
-        let lines = report
-            .0
-            .iter()
-            .map(|(is_finding, text)| json!({ "finding": is_finding, "text": text }));
+        let lines = report.0.iter();
+        let lines = lines.map(|(is_finding, text)| json!({ "finding": is_finding, "text": text }));
         output::print_json(&lines.collect::<Vec<_>>())?;
     } else {
         for (is_finding, text) in &report.0 {
@@ -111,21 +107,16 @@ fn of_broker(config: &BrokerConfig, report: &mut Report) {
     report.add(mode != SecurityMode::On, format!("security.mode is {mode}"));
     if mode != SecurityMode::On {
         for (key, address) in config.beyond_loopback() {
-            report.add(
-                true,
-                format!("{key} is open to everybody who reaches {address}"),
-            );
+            let text = format!("{key} is open to everybody who reaches {address}");
+            report.add(true, text);
         }
     }
     if mode == SecurityMode::Off {
         return;
     }
     report.files(load_certificates(config));
-    let served = config
-        .tls
-        .certificate
-        .as_ref()
-        .or(config.tls.node_certificate.as_ref());
+    let tls = &config.tls;
+    let served = tls.certificate.as_ref().or(tls.node_certificate.as_ref());
     if let Some(Ok(facts)) = served.map(|path| Facts::read(path)) {
         let covers = |name: &String, host: &str| {
             let rest = host.split_once('.').map(|(_, rest)| rest);
@@ -133,12 +124,10 @@ fn of_broker(config: &BrokerConfig, report: &mut Report) {
         };
         for host in config.hosts() {
             if !facts.hosts.iter().any(|name| covers(name, &host)) {
-                report.add(
-                    true,
-                    format!(
-                        "clients are told the host {host}, which the certificate does not name"
-                    ),
+                let text = format!(
+                    "clients are told the host {host}, which the certificate does not name"
                 );
+                report.add(true, text);
             }
         }
     }
@@ -161,19 +150,9 @@ fn of_directory(pki: &Pki, report: &mut Report) -> Result<(), Failure> {
 
 /// A cluster is as closed as its most open broker: that one forwards what strangers ask of it.
 async fn of_cluster(args: &ConnectArgs, report: &mut Report) -> Result<(), Failure> {
-    for broker in connect(args)
-        .await?
-        .admin()
-        .describe_cluster()
-        .await?
-        .brokers
-    {
-        let has = |security| {
-            broker
-                .listeners
-                .iter()
-                .any(|listener| listener.security == security)
-        };
+    let cluster = connect(args).await?.admin().describe_cluster().await?;
+    for broker in cluster.brokers {
+        let has = |security| broker.listeners.iter().any(|one| one.security == security);
         let state = if has(ListenerSecurity::Plaintext) {
             Err("off: it is open, and cannot work with brokers that are on")
         } else if has(ListenerSecurity::Either) {
@@ -184,10 +163,8 @@ async fn of_cluster(args: &ConnectArgs, report: &mut Report) -> Result<(), Failu
             Ok("on")
         };
         let (Ok(text) | Err(text)) = state;
-        report.add(
-            state.is_err(),
-            format!("node {} has security.mode {text}", broker.node_id),
-        );
+        let text = format!("node {} has security.mode {text}", broker.node_id);
+        report.add(state.is_err(), text);
     }
     Ok(())
 }

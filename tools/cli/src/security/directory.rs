@@ -66,11 +66,7 @@ pub(super) fn init(
     let pki = Pki::create(dir, domain)?;
     issue(&pki, nodes, &["admin".to_owned()], lifetime)?;
     let password = random_password();
-    let store = |path: PathBuf| {
-        password
-            .write(&path)
-            .map_err(|error| unwritten(&path, &error))
-    };
+    let store = |path: PathBuf| password.write(&path).map_err(|why| unwritten(&path, &why));
     store(pki.dir_of(&admin()).join(PASSWORD_FILE))?;
     for node in nodes {
         let dir = pki.dir_of(&Holder::Node(node.id));
@@ -112,7 +108,7 @@ pub(super) fn issue(
     }
     for node in nodes {
         let path = pki.dir_of(&Holder::Node(node.id)).join("highwater.toml");
-        write_new(&path, &broker_file(pki, node, &members))?;
+        write(&path, &broker_file(pki, node, &members), false)?;
     }
     for user in users {
         let holder = Holder::User(user.clone());
@@ -132,10 +128,8 @@ fn broker_file(pki: &Pki, node: &Node, members: &[String]) -> String {
         Ok(IpAddr::V6(_)) => ("::", "127.0.0.1"),
         _ => ("0.0.0.0", "127.0.0.1"),
     };
-    let seeds: Vec<_> = members
-        .iter()
-        .map(|host| address(host, BROKER_PORT))
-        .collect();
+    let seeds = members.iter().map(|host| address(host, BROKER_PORT));
+    let seeds: Vec<_> = seeds.collect();
     let mut text = format!(
         "# Node {id} of the security domain {domain}. `highwater config explain KEY` describes each setting.\n\
          security.mode = \"on\"\n\
@@ -174,10 +168,7 @@ pub(super) fn write_client_file(
          tls.certificate.file = \"user.pem\"\n\
          tls.key.file = \"user.key\"\n"
     );
-    match replaces {
-        true => std::fs::write(&path, text).map_err(|error| unwritten(&path, &error)),
-        false => write_new(&path, &text),
-    }
+    write(&path, &text, replaces)
 }
 
 fn address(host: &str, port: u16) -> String {
@@ -187,11 +178,12 @@ fn address(host: &str, port: u16) -> String {
     }
 }
 
-fn write_new(path: &Path, text: &str) -> Result<(), Failure> {
-    match path.exists() {
-        true => Ok(()),
-        false => std::fs::write(path, text).map_err(|error| unwritten(path, &error)),
+/// Writes a file; an existing one only if it `replaces`.
+fn write(path: &Path, text: &str, replaces: bool) -> Result<(), Failure> {
+    if !replaces && path.exists() {
+        return Ok(());
     }
+    std::fs::write(path, text).map_err(|error| unwritten(path, &error))
 }
 
 fn unwritten(path: &Path, error: &std::io::Error) -> Failure {

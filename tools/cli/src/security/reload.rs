@@ -20,20 +20,14 @@ pub(super) async fn run(session: &Session) -> Outcome {
                 } else {
                     "the files are in force already"
                 };
-                (
-                    json!({ "node_id": node.get(), "changed": reloaded.changed, "expires_ms": reloaded.expires.millis() }),
-                    format!(
-                        "{state}; valid until {}",
-                        format_timestamp(reloaded.expires)
-                    ),
-                )
+                let result = json!({ "node_id": node.get(), "changed": reloaded.changed, "expires_ms": reloaded.expires.millis() });
+                let end = format_timestamp(reloaded.expires);
+                (result, format!("{state}; valid until {end}"))
             }
             Err(error) => {
                 failed += 1;
-                (
-                    json!({ "node_id": node.get(), "error": error.to_string() }),
-                    error.to_string(),
-                )
+                let error = error.to_string();
+                (json!({ "node_id": node.get(), "error": error }), error)
             }
         };
         if !session.json {

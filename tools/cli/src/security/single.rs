@@ -86,10 +86,8 @@ pub(crate) fn secure(config: &BrokerConfig) -> Result<Secured, Failure> {
 impl Secured {
     /// The settings that close the broker, each `KEY=VALUE`.
     pub(crate) fn settings(&self) -> Vec<String> {
-        let password = self
-            .pki
-            .dir_of(&directory::admin())
-            .join(directory::PASSWORD_FILE);
+        let admin = self.pki.dir_of(&directory::admin());
+        let password = admin.join(directory::PASSWORD_FILE);
         let files = self.pki.settings(self.node).into_iter();
         let files = files.chain([(FIRST_PASSWORD, password)]);
         let files = files.map(|(key, path)| format!("{key}={}", path.display()));

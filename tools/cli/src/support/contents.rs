@@ -88,10 +88,8 @@ impl Contents {
         contents.part("quorum.json", survey.quorum.as_ref());
         contents.part("moves.json", survey.moves.as_ref());
         contents.part("groups.json", survey.groups.as_ref().map(groups));
-        contents.part(
-            "transactions.json",
-            survey.transactions.as_ref().map(|all| &all.open),
-        );
+        let open = survey.transactions.as_ref().map(|all| &all.open);
+        contents.part("transactions.json", open);
         if let Ok(all) = &survey.groups {
             contents.note_coordinators("groups.json", all.loading, &all.missing);
         }
@@ -111,13 +109,10 @@ impl Contents {
         for (node, dump) in dumps {
             let [log, metrics] =
                 ["log.txt", "metrics.txt"].map(|file| format!("brokers/{node}/{file}"));
+            let (files, missing) = (&mut contents.files, &mut contents.missing);
             match dump {
-                Ok(dump) => contents
-                    .files
-                    .extend([(log, dump.log), (metrics, dump.metrics)]),
-                Err(error) => contents
-                    .missing
-                    .extend([log, metrics].map(|name| (name, error.to_string()))),
+                Ok(dump) => files.extend([(log, dump.log), (metrics, dump.metrics)]),
+                Err(error) => missing.extend([log, metrics].map(|name| (name, error.to_string()))),
             }
         }
         let manifest = json!({
@@ -149,10 +144,8 @@ impl Contents {
 
     fn note_coordinators(&mut self, name: &str, loading: u32, silent: &[(NodeId, Gap)]) {
         if loading > 0 {
-            self.note(
-                &format!("{name}, coordinators"),
-                &format!("{loading} are loading"),
-            );
+            let reason = format!("{loading} are loading");
+            self.note(&format!("{name}, coordinators"), &reason);
         }
         for (node, gap) in silent {
             self.note(&format!("{name}, broker {node}"), gap);
@@ -191,10 +184,8 @@ async fn topic_settings(
             keys: None,
         };
         for topic in admin.ask_any_broker(&request).await?.topics {
-            let own = topic
-                .configs
-                .into_iter()
-                .filter(|one| one.source == ConfigSource::Topic);
+            let own = topic.configs.into_iter();
+            let own = own.filter(|one| one.source == ConfigSource::Topic);
             let mut own: serde_json::Map<_, _> =
                 own.map(|one| (one.key, one.value.into())).collect();
             if topic.error != ErrorCode::None {

@@ -1,5 +1,6 @@
 //! A frame as lines of text that fit a screen. No I/O.
 
+use std::iter::{once, repeat};
 use std::time::Duration;
 
 use highwater_client::moment::format_timestamp;
@@ -9,6 +10,7 @@ use super::frame::{BrokerRow, Frame, Order, Rates};
 use crate::balance;
 use crate::output::Column::{Number, Text};
 use crate::output::{Column, Rows, bytes, printable, short_duration, wrap};
+use crate::reply::or_dash;
 
 /// Narrower screens have fewer columns for brokers.
 const WIDE: usize = 105;
@@ -70,6 +72,11 @@ struct Section {
 }
 
 impl View {
+    pub(super) fn overview(order: Order) -> Self {
+        let page = Page::Overview;
+        Self { page, order }
+    }
+
     pub(super) fn press(&mut self, key: u8) {
         match (key, self.page, self.order) {
             (b'o', ..) | (b'\t', Page::Findings, _) => self.page = Page::Overview,
@@ -179,24 +186,17 @@ fn head(frame: &Frame) -> Vec<Line> {
         State::Degraded => Style::Warning,
         State::Impaired | State::Unknown => Style::Bad,
     };
-    vec![
-        Line::new(
-            Style::Heading,
-            format!("Highwater  {time} UTC{}", cluster.unwrap_or_default()),
-        ),
-        Line::new(style, format!("{}: {}", frame.state.name(), frame.summary)),
-    ]
+    let title = format!("Highwater  {time} UTC{}", cluster.unwrap_or_default());
+    let state = format!("{}: {}", frame.state.name(), frame.summary);
+    vec![Line::new(Style::Heading, title), Line::new(style, state)]
 }
 
 fn graphs(frame: &Frame, width: usize) -> Vec<Line> {
     type Graph = (&'static str, fn(&Rates) -> u64, fn(u64) -> String);
+    let per_second: fn(u64) -> String = |rate| format!("{rate}/s");
     let graphs: [Graph; 4] = [
         ("written", |at| at.produced_bytes_per_second, byte_rate),
-        (
-            "records",
-            |at| at.produced_records_per_second,
-            |rate| format!("{rate}/s"),
-        ),
+        ("records", |at| at.produced_records_per_second, per_second),
         ("read", |at| at.fetched_bytes_per_second, byte_rate),
         ("produce p99", |at| at.produce_p99_us, micros),
     ];
@@ -208,10 +208,8 @@ fn graphs(frame: &Frame, width: usize) -> Vec<Line> {
         let peak = values.iter().copied().max().filter(|peak| *peak > 0);
         let peak = peak.map(|peak| format!("  peak {}", show(peak)));
         let (now, bars) = (show(read(&frame.rates)), sparkline(&values));
-        Line::new(
-            Style::Plain,
-            format!("{name:11} {now:>12}  {bars}{}", peak.unwrap_or_default()),
-        )
+        let text = format!("{name:11} {now:>12}  {bars}{}", peak.unwrap_or_default());
+        Line::new(Style::Plain, text)
     });
     [Line::blank()].into_iter().chain(lines).collect()
 }
@@ -231,9 +229,7 @@ fn table(columns: &[Column], rows: impl Iterator<Item = Vec<String>>) -> Vec<Lin
 }
 
 fn styled(table: &Rows) -> Vec<Line> {
-    let styles = [Style::Heading]
-        .into_iter()
-        .chain(std::iter::repeat(Style::Plain));
+    let styles = once(Style::Heading).chain(repeat(Style::Plain));
     let text = table.to_string();
     let lines = styles.zip(text.lines());
     lines.map(|(style, line)| Line::new(style, line)).collect()
@@ -329,17 +325,13 @@ fn groups(frame: &Frame, width: usize, rows: usize) -> Vec<Line> {
         Number("BEHIND"),
         Text("TOPICS"),
     ];
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let groups = frame.groups.iter().take(rows).map(|group| {
+        let lag = |records: u64| at_least(!group.is_lag_complete, records.to_string());
         vec![
             name(&group.name, width),
             group.state.clone(),
             group.members.to_string(),
-            or_dash(
-                group
-                    .lag_records
-                    .map(|records| at_least(!group.is_lag_complete, records.to_string())),
-            ),
+            or_dash(group.lag_records.map(lag)),
             or_dash(group.lag_ms.map(Duration::from_millis).map(short_duration)),
             name(&group.topics.join(","), width),
         ]
@@ -368,10 +360,8 @@ fn findings(frame: &Frame, _: usize, rows: usize) -> Vec<Line> {
     let missing = frame.missing.iter();
     let missing = missing.map(|gap| Line::new(Style::Warning, format!("no data   {gap}")));
     let heading = Line::new(Style::Heading, "FINDINGS");
-    [heading]
-        .into_iter()
-        .chain(found.chain(missing).take(rows))
-        .collect()
+    let shown = found.chain(missing).take(rows);
+    once(heading).chain(shown).collect()
 }
 
 /// The findings in full, with their remedies.
@@ -379,10 +369,8 @@ fn remedies(frame: &Frame, width: usize) -> Vec<Line> {
     let mut lines = Vec::new();
     for finding in &frame.findings {
         let heading = format!("{}  {}", finding.severity.name(), finding.check.code);
-        lines.extend([
-            Line::blank(),
-            Line::new(style_of(finding.severity), heading),
-        ]);
+        let style = style_of(finding.severity);
+        lines.extend([Line::blank(), Line::new(style, heading)]);
         let texts = [&finding.evidence, &finding.remedy].into_iter();
         for text in texts.chain(&finding.command) {
             lines.extend(wrapped(text, width));
@@ -489,10 +477,7 @@ mod tests {
     #[test]
     fn every_page_fits_every_screen_and_no_name_controls_it() {
         let frame = crowded();
-        let mut view = View {
-            page: Page::Overview,
-            order: Order::Rate,
-        };
+        let mut view = View::overview(Order::Rate);
         for _ in 0..4 {
             for size in [(1, 1), (10, 5), (80, 24), (200, 60)] {
                 let lines = view.screen(&frame, size);
@@ -510,23 +495,13 @@ mod tests {
     #[test]
     fn a_small_screen_shows_the_most_important_rows_of_each_table() {
         let mut frame = crowded();
-        let mut view = View {
-            page: Page::Overview,
-            order: Order::Rate,
-        };
+        let mut view = View::overview(Order::Rate);
         for first in ["topic-4999 ", "topic-0 "] {
             frame.sort(view.order);
             let lines = view.screen(&frame, (80, 24)).into_iter();
             let text: String = lines.map(|line| line.text + "\n").collect();
-            for part in [
-                first,
-                "fenced",
-                "(3 of 5000)",
-                "1m1s",
-                "no data",
-                "≥0",
-                "≥18",
-            ] {
+            let parts = ["fenced", "(3 of 5000)", "1m1s", "no data", "≥0", "≥18"];
+            for part in once(first).chain(parts) {
                 assert!(text.contains(part), "no {part} in\n{text}");
             }
             view.press(b's');

@@ -27,18 +27,15 @@ pub(super) struct AddPartitionsArgs {
 }
 
 pub(super) async fn run(args: &AddPartitionsArgs, session: &Session) -> Outcome {
-    let admin = session.admin();
-    let before = admin.describe_topic(&args.name).await?.partitions.len();
+    let (admin, name) = (session.admin(), args.name.as_str());
+    let before = admin.describe_topic(name).await?.partitions.len();
     if (args.to as usize) <= before {
-        let message = format!(
-            "topic {} has {} already: --to must be larger",
-            args.name,
-            output::count(before as u64, "partition")
-        );
+        let has = output::count(before as u64, "partition");
+        let message = format!("topic {name} has {has} already: --to must be larger");
         return Err(Failure::new(Exit::Error, "InvalidPartitions", message));
     }
     if !args.dry_run {
-        admin.add_partitions(&args.name, args.to).await?;
+        admin.add_partitions(name, args.to).await?;
     }
     if session.json {
         output::print_json(&json!({
@@ -49,11 +46,8 @@ pub(super) async fn run(args: &AddPartitionsArgs, session: &Session) -> Outcome 
         }))?;
     } else {
         let has = if args.dry_run { "would have" } else { "has" };
-        output::print(format_args!(
-            "topic {} {has} {} (before: {before})\n",
-            args.name,
-            output::count(args.to.into(), "partition")
-        ))?;
+        let now = output::count(args.to.into(), "partition");
+        output::print(format!("topic {name} {has} {now} (before: {before})\n"))?;
         output::note("note: records with a key may now go to another partition than before");
     }
     Ok(Exit::Ok)

@@ -30,13 +30,8 @@ pub(crate) async fn bounds_to(
     let starts = offsets(admin, topic, partitions, OffsetSpec::Earliest).await?;
     let pairs = partitions.iter().filter_map(|partition| {
         let (start, end) = (*starts.get(partition)?, *ends.get(partition)?);
-        Some((
-            *partition,
-            Bounds {
-                start,
-                end: end.max(start),
-            },
-        ))
+        let end = end.max(start);
+        Some((*partition, Bounds { start, end }))
     });
     Ok(pairs.collect())
 }
@@ -49,10 +44,8 @@ pub(crate) async fn offsets(
     spec: OffsetSpec,
 ) -> Result<BTreeMap<PartitionId, Offset>, AdminError> {
     let found = list(admin, topic, partitions, spec).await?;
-    Ok(found
-        .into_iter()
-        .filter_map(|found| Some((found.partition, found.offset?)))
-        .collect())
+    let with_offset = |one: PartitionOffset| Some((one.partition, one.offset?));
+    Ok(found.into_iter().filter_map(with_offset).collect())
 }
 
 /// What the leaders say about one offset of some partitions.
@@ -62,9 +55,6 @@ pub(crate) async fn list(
     partitions: &[PartitionId],
     spec: OffsetSpec,
 ) -> Result<Vec<PartitionOffset>, AdminError> {
-    let wanted: Vec<_> = partitions
-        .iter()
-        .map(|partition| (*partition, spec))
-        .collect();
+    let wanted: Vec<_> = partitions.iter().map(|id| (*id, spec)).collect();
     admin.list_partition_offsets(topic, &wanted).await
 }

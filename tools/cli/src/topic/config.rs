@@ -5,9 +5,10 @@ use highwater_client::{ConfigDescription, ConfigSource};
 use serde_json::{Value, json};
 
 use crate::connect::Session;
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Exit, Outcome};
 use crate::options::parse_assignment;
 use crate::output::{self, Column, Rows};
+use crate::reply::reply;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -83,8 +84,7 @@ async fn get(name: &str, keys: &[String], session: &Session) -> Outcome {
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
     let wanted = (!keys.is_empty()).then_some(keys.as_slice());
     let configs = session.admin().describe_configs(name, wanted).await?;
-    show(&configs, session)?;
-    Ok(Exit::Ok)
+    reply(session, &to_json(&configs), &to_rows(&configs))
 }
 
 async fn alter(
@@ -101,40 +101,23 @@ async fn alter(
     }
     let keys: Vec<String> = changes.iter().map(|(key, _)| key.clone()).collect();
     admin.alter_configs(name, changes).await?;
-    let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-    show(&admin.describe_configs(name, Some(&keys)).await?, session)?;
-    Ok(Exit::Ok)
-}
-
-fn show(configs: &[ConfigDescription], session: &Session) -> Result<(), Failure> {
-    if session.json {
-        output::print_json(&to_json(configs))
-    } else {
-        output::print(to_rows(configs))
-    }
+    get(name, &keys, session).await
 }
 
 pub(super) fn to_json(configs: &[ConfigDescription]) -> Value {
-    configs
-        .iter()
-        .map(|config| {
-            json!({
-                "key": config.key,
-                "value": config.value,
-                "source": source(config.source),
-                "doc": config.doc,
-            })
+    let object = |config: &ConfigDescription| {
+        json!({
+            "key": config.key,
+            "value": config.value,
+            "source": source(config.source),
+            "doc": config.doc,
         })
-        .collect()
+    };
+    configs.iter().map(object).collect()
 }
 
 pub(super) fn to_rows(configs: &[ConfigDescription]) -> Rows {
-    let mut rows = Rows::new(&[
-        Column::Text("SETTING"),
-        Column::Text("VALUE"),
-        Column::Text("FROM"),
-        Column::Text("MEANING"),
-    ]);
+    let mut rows = Rows::new(&["SETTING", "VALUE", "FROM", "MEANING"].map(Column::Text));
     for config in configs {
         let meaning = crate::config::first_sentence(&config.doc).to_owned();
         let from = source(config.source).to_owned();

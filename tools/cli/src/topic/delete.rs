@@ -34,10 +34,8 @@ pub(super) struct DeleteArgs {
 pub(super) async fn run(args: &DeleteArgs, session: &Session) -> Outcome {
     if !args.dry_run {
         let names = args.names.join(", ");
-        confirm(
-            &format!("Delete {names} and all records permanently?"),
-            args.yes,
-        )?;
+        let question = format!("Delete {names} and all records permanently?");
+        confirm(&question, args.yes)?;
     }
     let mut results = Vec::new();
     let mut failures = session.failures();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use highwater_client::{AdminError, ConfigSource, PartitionDescription, TopicDescription};
-use highwater_protocol::ids::{Offset, PartitionId};
+use highwater_protocol::ids::PartitionId;
 use serde_json::{Value, json};
 
 use super::bounds::partition_bounds;
@@ -14,6 +14,7 @@ use crate::consume::Bounds;
 use crate::exit::{Exit, Outcome};
 use crate::output::{self, Column, Rows};
 use crate::replicas;
+use crate::reply::or_dash;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -68,12 +69,9 @@ async fn look_up(
     let admin = session.admin();
     let topic = admin.describe_topic(name).await?;
     // An offline partition has no offsets to tell; the others still do.
-    let online: Vec<_> = topic
-        .partitions
-        .iter()
-        .filter(|partition| !replicas::is_offline(partition))
-        .map(|partition| partition.partition)
-        .collect();
+    let partitions = topic.partitions.iter();
+    let online = partitions.filter(|partition| !replicas::is_offline(partition));
+    let online: Vec<_> = online.map(|partition| partition.partition).collect();
     let bounds = partition_bounds(&admin, name, &online).await?;
     let configs = match admin.describe_configs(name, None).await {
         Err(error) if args.configs => return Err(error),
@@ -97,19 +95,15 @@ fn to_json(args: &DescribeArgs, described: &Described) -> Value {
     let mut object = json!({ "name": topic.name, "topic_id": topic.topic_id.to_string() });
     object["replicas"] = topic.replication_factor().into();
     if !args.configs {
-        let partitions: Vec<_> = topic
-            .partitions
-            .iter()
-            .map(|partition| {
-                let bounds = described.bounds.get(&partition.partition);
-                let mut object = replicas::to_json(partition);
-                object["online"] = (!replicas::is_offline(partition)).into();
-                object["start_offset"] = bounds.map(|bounds| bounds.start.get()).into();
-                object["end_offset"] = bounds.map(|bounds| bounds.end.get()).into();
-                object
-            })
-            .collect();
-        object["partitions"] = Value::from(partitions);
+        let partitions = topic.partitions.iter().map(|partition| {
+            let bounds = described.bounds.get(&partition.partition);
+            let mut object = replicas::to_json(partition);
+            object["online"] = (!replicas::is_offline(partition)).into();
+            object["start_offset"] = bounds.map(|bounds| bounds.start.get()).into();
+            object["end_offset"] = bounds.map(|bounds| bounds.end.get()).into();
+            object
+        });
+        object["partitions"] = partitions.collect();
     }
     if !args.partitions {
         object["configs"] = super::config::to_json(&described.configs);
@@ -126,12 +120,8 @@ fn to_text(args: &DescribeArgs, described: &Described) -> String {
         topic.partitions.len(),
         topic.replication_factor()
     );
-    let own: Vec<_> = described
-        .configs
-        .iter()
-        .filter(|config| args.configs || config.source != ConfigSource::Default)
-        .cloned()
-        .collect();
+    let mut own = described.configs.clone();
+    own.retain(|config| args.configs || config.source != ConfigSource::Default);
     if !args.partitions && !own.is_empty() {
         text.push_str(&format!("\n{}", super::config::to_rows(&own)));
     }
@@ -150,10 +140,8 @@ fn to_text(args: &DescribeArgs, described: &Described) -> String {
             Column::Text("STATE"),
         ]);
         for partition in &topic.partitions {
-            rows.push(partition_row(
-                partition,
-                described.bounds.get(&partition.partition),
-            ));
+            let bounds = described.bounds.get(&partition.partition);
+            rows.push(partition_row(partition, bounds));
         }
         text.push_str(&format!("\n{rows}"));
     }
@@ -161,9 +149,7 @@ fn to_text(args: &DescribeArgs, described: &Described) -> String {
 }
 
 fn partition_row(partition: &PartitionDescription, bounds: Option<&Bounds>) -> [String; 11] {
-    let offset = |pick: fn(&Bounds) -> Offset| {
-        bounds.map_or_else(|| "-".to_owned(), |bounds| pick(bounds).to_string())
-    };
+    let is_offline = replicas::is_offline(partition);
     [
         partition.partition.to_string(),
         replicas::leader(partition),
@@ -172,17 +158,9 @@ fn partition_row(partition: &PartitionDescription, bounds: Option<&Bounds>) -> [
         replicas::join_or_dash(&partition.isr),
         replicas::join_or_dash(&partition.elr),
         replicas::moving(partition),
-        offset(|bounds| bounds.start),
-        offset(|bounds| bounds.end),
-        bounds.map_or_else(
-            || "-".to_owned(),
-            |bounds| bounds.end.records_since(bounds.start).to_string(),
-        ),
-        if replicas::is_offline(partition) {
-            "offline"
-        } else {
-            "online"
-        }
-        .to_owned(),
+        or_dash(bounds.map(|bounds| bounds.start)),
+        or_dash(bounds.map(|bounds| bounds.end)),
+        or_dash(bounds.map(|bounds| bounds.end.records_since(bounds.start))),
+        if is_offline { "offline" } else { "online" }.to_owned(),
     ]
 }

@@ -5,8 +5,10 @@ use serde_json::json;
 
 use super::pattern::Pattern;
 use crate::connect::Session;
-use crate::exit::{Exit, Outcome};
-use crate::output::{self, Column, Rows};
+use crate::exit::Outcome;
+use crate::output::{Column, Rows};
+use crate::replicas::is_offline;
+use crate::reply::reply_list;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -31,35 +33,23 @@ pub(super) async fn run(args: &ListArgs, session: &Session) -> Outcome {
     } else {
         admin.list_topics().await?
     };
-    topics.retain(|topic| {
-        args.pattern
-            .as_ref()
-            .is_none_or(|pattern| pattern.fits(&topic.name))
+    if let Some(pattern) = &args.pattern {
+        topics.retain(|topic| pattern.fits(&topic.name));
+    }
+    let list = topics.iter().map(|topic| {
+        json!({
+            "name": topic.name,
+            "topic_id": topic.topic_id.to_string(),
+            "partitions": topic.partitions.len(),
+            "replicas": topic.replication_factor(),
+            "offline": offline(topic),
+        })
     });
-    if session.json {
-        let topics: Vec<_> = topics
-            .iter()
-            .map(|topic| {
-                json!({
-                    "name": topic.name,
-                    "topic_id": topic.topic_id.to_string(),
-                    "partitions": topic.partitions.len(),
-                    "replicas": topic.replication_factor(),
-                    "offline": offline(topic),
-                })
-            })
-            .collect();
-        output::print_json(&topics)?;
-        return Ok(Exit::Ok);
-    }
-    if topics.is_empty() {
-        output::note(if args.pattern.is_some() {
-            "no topic matches"
-        } else {
-            "no topics yet"
-        });
-        return Ok(Exit::Ok);
-    }
+    let list: Vec<_> = list.collect();
+    let none = match args.pattern {
+        Some(_) => "no topic matches",
+        None => "no topics yet",
+    };
     let mut rows = Rows::new(&[
         Column::Text("NAME"),
         Column::Number("PARTITIONS"),
@@ -78,14 +68,10 @@ pub(super) async fn run(args: &ListArgs, session: &Session) -> Outcome {
             state,
         ]);
     }
-    output::print(rows)?;
-    Ok(Exit::Ok)
+    reply_list(session, &list, &rows, none)
 }
 
 fn offline(topic: &highwater_client::TopicDescription) -> usize {
-    topic
-        .partitions
-        .iter()
-        .filter(|partition| crate::replicas::is_offline(partition))
-        .count()
+    let partitions = topic.partitions.iter();
+    partitions.filter(|one| is_offline(one)).count()
 }

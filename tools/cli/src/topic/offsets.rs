@@ -1,17 +1,17 @@
 //! `highwater topic offsets`
 
 use clap::Args;
-use highwater_client::PartitionOffset;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
 use highwater_protocol::messages::OffsetSpec;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::bounds::{list, partition_bounds};
 use super::select_partitions;
 use crate::connect::Session;
-use crate::exit::{Exit, Outcome};
+use crate::exit::Outcome;
 use crate::moment::{Moment, format_timestamp, now};
-use crate::output::{self, Column, Rows};
+use crate::output::{Column, Rows};
+use crate::reply::{or_dash, reply};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -63,21 +63,14 @@ pub(super) async fn run(args: &OffsetsArgs, session: &Session) -> Outcome {
 
 async fn run_bounds(args: &OffsetsArgs, partitions: &[PartitionId], session: &Session) -> Outcome {
     let bounds = partition_bounds(&session.admin(), &args.name, partitions).await?;
-    if session.json {
-        let list: Vec<_> = bounds
-            .iter()
-            .map(|(partition, bounds)| {
-                json!({
-                    "partition": partition.get(),
-                    "start_offset": bounds.start.get(),
-                    "end_offset": bounds.end.get(),
-                    "records": bounds.end.records_since(bounds.start),
-                })
-            })
-            .collect();
-        output::print_json(&list)?;
-        return Ok(Exit::Ok);
-    }
+    let objects = bounds.iter().map(|(partition, bounds)| {
+        json!({
+            "partition": partition.get(),
+            "start_offset": bounds.start.get(),
+            "end_offset": bounds.end.get(),
+            "records": bounds.end.records_since(bounds.start),
+        })
+    });
     let mut rows = Rows::new(&[
         Column::Number("PARTITION"),
         Column::Number("START"),
@@ -92,8 +85,7 @@ async fn run_bounds(args: &OffsetsArgs, partitions: &[PartitionId], session: &Se
             bounds.end.records_since(bounds.start).to_string(),
         ]);
     }
-    output::print(rows)?;
-    Ok(Exit::Ok)
+    reply(session, &objects.collect::<Value>(), &rows)
 }
 
 async fn run_at(
@@ -103,42 +95,27 @@ async fn run_at(
     session: &Session,
 ) -> Outcome {
     let found = list(&session.admin(), &args.name, partitions, spec).await?;
-    if session.json {
-        let list: Vec<_> = found
-            .iter()
-            .map(|found| {
-                json!({
-                    "partition": found.partition.get(),
-                    "offset": found.offset.map(Offset::get),
-                    "timestamp": found.timestamp.map(Timestamp::millis),
-                })
-            })
-            .collect();
-        output::print_json(&list)?;
-        return Ok(Exit::Ok);
-    }
+    let objects = found.iter().map(|found| {
+        json!({
+            "partition": found.partition.get(),
+            "offset": found.offset.map(Offset::get),
+            "timestamp": found.timestamp.map(Timestamp::millis),
+        })
+    });
     let mut rows = Rows::new(&[
         Column::Number("PARTITION"),
         Column::Number("OFFSET"),
         Column::Text("TIME"),
     ]);
     for found in &found {
-        rows.push(row(found));
+        let offset = found.offset.map(|offset| offset.to_string());
+        rows.push([
+            found.partition.to_string(),
+            offset.unwrap_or_else(|| "none".to_owned()),
+            or_dash(found.timestamp.map(format_timestamp)),
+        ]);
     }
-    output::print(rows)?;
-    Ok(Exit::Ok)
-}
-
-fn row(found: &PartitionOffset) -> [String; 3] {
-    [
-        found.partition.to_string(),
-        found
-            .offset
-            .map_or_else(|| "none".to_owned(), |offset| offset.to_string()),
-        found
-            .timestamp
-            .map_or_else(|| "-".to_owned(), format_timestamp),
-    ]
+    reply(session, &objects.collect::<Value>(), &rows)
 }
 
 #[cfg(test)]
@@ -151,10 +128,8 @@ mod tests {
         assert_eq!(parse_spec("latest"), Ok(OffsetSpec::Latest));
         assert_eq!(parse_spec("max-ts"), Ok(OffsetSpec::MaxTimestamp));
         let midnight = Timestamp::from_millis(1_767_225_600_000);
-        assert_eq!(
-            parse_spec("@2026-01-01T00:00Z"),
-            Ok(OffsetSpec::At(midnight))
-        );
+        let parsed = parse_spec("@2026-01-01T00:00Z");
+        assert_eq!(parsed, Ok(OffsetSpec::At(midnight)));
         assert!(parse_spec("middle").is_err() && parse_spec("@middle").is_err());
     }
 }

@@ -5,7 +5,7 @@ use highwater_config::RESTORE_ID;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp};
 use highwater_protocol::messages::OffsetSpec;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::bounds::{offsets, partition_bounds};
 use super::select_partitions;
@@ -13,6 +13,7 @@ use crate::connect::{Session, confirm};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::moment::{Moment, now};
 use crate::output::{self, Column, Rows};
+use crate::reply::reply;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -91,25 +92,18 @@ pub(super) async fn run(args: &TrimArgs, session: &Session) -> Outcome {
     check_live(&args.name, session).await?;
     let records: u64 = cuts.iter().map(Cut::records).sum();
     if args.dry_run {
-        show(&cuts, false, session)?;
-        return Ok(Exit::Ok);
+        return show(&cuts, false, session);
     }
     if records > 0 {
         let counted = output::count(records, "record");
-        confirm(
-            &format!("Delete {counted} of {} permanently?", args.name),
-            args.yes,
-        )?;
+        let question = format!("Delete {counted} of {} permanently?", args.name);
+        confirm(&question, args.yes)?;
     }
     // Also where the leader has nothing left to delete: an earlier attempt may not have reached its followers.
-    let wanted: Vec<_> = cuts
-        .iter()
-        .filter(|cut| cut.to > Offset::ZERO)
-        .map(|cut| (cut.partition, Some(cut.to)))
-        .collect();
+    let wanted = cuts.iter().filter(|cut| cut.to > Offset::ZERO);
+    let wanted: Vec<_> = wanted.map(|cut| (cut.partition, Some(cut.to))).collect();
     session.admin().delete_records(&args.name, &wanted).await?;
-    show(&cuts, records > 0, session)?;
-    Ok(Exit::Ok)
+    show(&cuts, records > 0, session)
 }
 
 /// Brokers let a restore set the log start of its locked topic, and cannot tell it from this command.
@@ -140,48 +134,41 @@ async fn plan(args: &TrimArgs, session: &Session) -> Result<Vec<Cut>, Failure> {
         }
         Before::Offset(_) | Before::End => Default::default(),
     };
-    bounds
-        .iter()
-        .map(|(partition, bounds)| {
-            let to = match args.before {
-                Before::Offset(offset) => offset,
-                Before::End => bounds.end,
-                // No record that new: all are older.
-                Before::Time(_) => at_time.get(partition).copied().unwrap_or(bounds.end),
-            };
-            if to > bounds.end {
-                let message = format!(
-                    "{}/{partition} ends at offset {}: cannot trim before {to}",
-                    args.name, bounds.end
-                );
-                return Err(Failure::new(Exit::Error, "OffsetOutOfRange", message)
-                    .hint("-p selects partitions; --before end deletes all records"));
-            }
-            Ok(Cut {
-                partition: *partition,
-                start: bounds.start,
-                to: to.max(bounds.start),
-            })
-        })
-        .collect()
+    let mut cuts = Vec::new();
+    for (partition, bounds) in &bounds {
+        let to = match args.before {
+            Before::Offset(offset) => offset,
+            Before::End => bounds.end,
+            // No record that new: all are older.
+            Before::Time(_) => at_time.get(partition).copied().unwrap_or(bounds.end),
+        };
+        if to > bounds.end {
+            let message = format!(
+                "{}/{partition} ends at offset {}: cannot trim before {to}",
+                args.name, bounds.end
+            );
+            return Err(Failure::new(Exit::Error, "OffsetOutOfRange", message)
+                .hint("-p selects partitions; --before end deletes all records"));
+        }
+        cuts.push(Cut {
+            partition: *partition,
+            start: bounds.start,
+            to: to.max(bounds.start),
+        });
+    }
+    Ok(cuts)
 }
 
-fn show(cuts: &[Cut], done: bool, session: &Session) -> Result<(), Failure> {
-    if session.json {
-        let list: Vec<_> = cuts
-            .iter()
-            .map(|cut| {
-                json!({
-                    "partition": cut.partition.get(),
-                    "start_offset_before": cut.start.get(),
-                    "start_offset": cut.to.get(),
-                    "records": cut.records(),
-                    "trimmed": done,
-                })
-            })
-            .collect();
-        return output::print_json(&list);
-    }
+fn show(cuts: &[Cut], done: bool, session: &Session) -> Outcome {
+    let objects = cuts.iter().map(|cut| {
+        json!({
+            "partition": cut.partition.get(),
+            "start_offset_before": cut.start.get(),
+            "start_offset": cut.to.get(),
+            "records": cut.records(),
+            "trimmed": done,
+        })
+    });
     let mut rows = Rows::new(&[
         Column::Number("PARTITION"),
         Column::Number("START BEFORE"),
@@ -200,7 +187,7 @@ fn show(cuts: &[Cut], done: bool, session: &Session) -> Result<(), Failure> {
             cut.records().to_string(),
         ]);
     }
-    output::print(rows)
+    reply(session, &objects.collect::<Value>(), &rows)
 }
 
 #[cfg(test)]

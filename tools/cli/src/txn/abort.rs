@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::connect::{Session, confirm};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output;
+use crate::reply::reply;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -54,12 +54,8 @@ pub(super) async fn run(args: &AbortArgs, session: &Session) -> Outcome {
         }
         _ => return Err(Failure::usage("name a transactional id")),
     };
-    if session.json {
-        output::print_json(&json!({ "aborted": true }))?;
-    } else {
-        output::print(format_args!("{what} is aborted\n"))?;
-    }
-    Ok(Exit::Ok)
+    let text = format!("{what} is aborted\n");
+    reply(session, &json!({ "aborted": true }), &text)
 }
 
 async fn find(

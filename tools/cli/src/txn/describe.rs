@@ -9,6 +9,7 @@ use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
 use crate::moment::now;
 use crate::output::{self, short_duration};
+use crate::reply::or_dash;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -27,7 +28,6 @@ pub(super) async fn run(args: &DescribeArgs, session: &Session) -> Outcome {
         return Ok(Exit::Ok);
     }
     let partitions: Vec<_> = found.partitions.iter().map(ToString::to_string).collect();
-    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let open = found.begun.map(|begun| short_duration(since(begun)));
     output::print(format_args!(
         "\
@@ -44,7 +44,7 @@ partitions        {}
         short_duration(found.timeout),
         found.producer_id,
         found.producer_epoch,
-        or_dash(found.coordinator.map(|node| node.to_string())),
+        or_dash(found.coordinator),
         or_dash(Some(partitions.join(" ")).filter(|text| !text.is_empty())),
     ))?;
     Ok(Exit::Ok)

@@ -9,6 +9,7 @@ use super::since;
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
 use crate::output::{self, Column, Rows, short_duration};
+use crate::reply::reply_list;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -36,16 +37,12 @@ pub(super) async fn run(args: &HangingArgs, session: &Session) -> Outcome {
     }
     let hanging = open.transactions.iter().filter(|one| one.is_hanging());
     let hanging: Vec<_> = hanging.collect();
-    if session.json {
-        output::print_json(&hanging.iter().map(|one| to_json(one)).collect::<Vec<_>>())?;
-    } else if hanging.is_empty() {
-        output::note(match open.unavailable.is_empty() {
-            true => "no transaction hangs",
-            false => "no transaction hangs in the other partitions",
-        });
-    } else {
-        output::print(to_rows(&hanging))?;
-    }
+    let none = match open.unavailable.is_empty() {
+        true => "no transaction hangs",
+        false => "no transaction hangs in the other partitions",
+    };
+    let list: Vec<_> = hanging.iter().map(|one| to_json(one)).collect();
+    reply_list(session, &list, &to_rows(&hanging), none)?;
     Ok(if !hanging.is_empty() {
         Exit::Findings
     } else if open.unavailable.is_empty() {

@@ -14,6 +14,7 @@ use crate::exit::{Exit, Outcome};
 use crate::moment::now;
 use crate::options::parse_duration;
 use crate::output::{self, Column, Rows, short_duration};
+use crate::reply::or_dash;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -57,11 +58,10 @@ fn to_rows(transactions: &[ListedTransaction]) -> Rows {
         Column::Number("PRODUCER"),
     ]);
     for one in transactions {
-        let open = one.begun.map(|begun| short_duration(since(begun)));
         rows.push([
             one.transactional_id.clone(),
             state_name(one.state).to_owned(),
-            open.unwrap_or_else(|| "-".to_owned()),
+            or_dash(one.begun.map(since).map(short_duration)),
             one.producer_id.to_string(),
         ]);
     }

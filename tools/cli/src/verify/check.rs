@@ -34,6 +34,5 @@ pub(super) fn run(args: &CheckArgs, json: bool) -> Outcome {
         Failure::new(exit, "unreadable_history", error.to_string())
     })?;
     let verdict = Verdict::of(&history);
-    report::print(&verdict, json)?;
-    Ok(report::exit(&verdict))
+    report::print(&verdict, json)
 }

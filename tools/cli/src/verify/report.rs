@@ -6,21 +6,22 @@ use highwater_verify::{Outcome, Verdict};
 
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Column, Rows};
+use crate::reply::or_dash;
 
 /// Faults that the text lists.
 const FAULTS_SHOWN: usize = 20;
 
-/// Prints the verdict.
-pub(super) fn print(verdict: &Verdict, json: bool) -> Result<(), Failure> {
-    if json {
-        output::print_json(verdict)
-    } else {
-        output::print(text(verdict))
+/// Prints the verdict, and returns its exit status.
+pub(super) fn print(verdict: &Verdict, json: bool) -> Result<Exit, Failure> {
+    match json {
+        true => output::print_json(verdict)?,
+        false => output::print(text(verdict))?,
     }
+    Ok(exit(verdict))
 }
 
 /// The exit status of the verdict.
-pub(super) fn exit(verdict: &Verdict) -> Exit {
+fn exit(verdict: &Verdict) -> Exit {
     match verdict.outcome {
         Outcome::Valid => Exit::Ok,
         Outcome::Invalid => Exit::Findings,
@@ -81,9 +82,7 @@ fn write(text: &mut String, verdict: &Verdict) -> std::fmt::Result {
                 window.fault.clone(),
                 window.target.clone(),
                 window.from.to_string(),
-                window
-                    .to
-                    .map_or_else(|| "-".to_owned(), |to| to.to_string()),
+                or_dash(window.to),
                 format!("{:.0}", window.p50_ms),
                 format!("{:.0}", window.max_ms),
             ]);
@@ -96,11 +95,7 @@ fn write(text: &mut String, verdict: &Verdict) -> std::fmt::Result {
     } else {
         writeln!(text)?;
     }
-    let mut checks = Rows::new(&[
-        Column::Text("CHECK"),
-        Column::Text("RESULT"),
-        Column::Text("RULE"),
-    ]);
+    let mut checks = Rows::new(&["CHECK", "RESULT", "RULE"].map(Column::Text));
     for check in &verdict.checks {
         let result = match (check.excused, check.found) {
             (Some(why), _) => format!("skipped: {why}"),
@@ -119,16 +114,14 @@ fn write(text: &mut String, verdict: &Verdict) -> std::fmt::Result {
     for reason in &verdict.insufficient {
         writeln!(text, "Insufficient: {reason}")?;
     }
-    writeln!(
-        text,
-        "{}",
-        match verdict.outcome {
-            Outcome::Valid => "VALID: all responses are consistent with the guarantees",
-            Outcome::Invalid => "INVALID: some responses violate the guarantees",
-            Outcome::Insufficient =>
-                "INSUFFICIENT: no violation, but too little happened to prove anything",
+    let conclusion = match verdict.outcome {
+        Outcome::Valid => "VALID: all responses are consistent with the guarantees",
+        Outcome::Invalid => "INVALID: some responses violate the guarantees",
+        Outcome::Insufficient => {
+            "INSUFFICIENT: no violation, but too little happened to prove anything"
         }
-    )
+    };
+    writeln!(text, "{conclusion}")
 }
 
 #[cfg(test)]

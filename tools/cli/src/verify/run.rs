@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
-use highwater_client::{Acks, Client};
+use highwater_client::Acks;
 use highwater_rig::Cleanup;
 use highwater_verify::event::{AckLevel, Rules};
 use highwater_verify::{
-    AccountsPlan, CopyPlan, GroupPlan, Outcome as Judged, Plan, Stopped, TablePlan, Verdict,
-    Workload, WorkloadError,
+    AccountsPlan, CopyPlan, GroupPlan, Outcome as Judged, Plan, TablePlan, Verdict, Workload,
+    WorkloadError,
 };
 use tokio::time::{Instant, sleep_until};
 
@@ -258,11 +258,8 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
     let client = connect_with(&config, connect_args.timeout).await?;
     let topics = topic::create(&client.admin(), args, seed).await?;
     output::note(format_args!("topic {}, seed {seed}", topics.stream));
-    let cluster = Cluster {
-        client,
-        seeds: config.bootstrap,
-    };
-    let verdict = judge(args, &cluster, &topics, seed, brokers.as_mut(), interrupt).await;
+    let seeds = &config.bootstrap;
+    let verdict = judge(args, seeds, &topics, seed, brokers.as_mut(), interrupt).await;
     let is_evidence = !matches!(&verdict, Ok(verdict) if verdict.outcome != Judged::Invalid);
     if is_evidence || args.keep {
         output::note(format_args!("topic {} is kept", topics.stream));
@@ -271,50 +268,33 @@ pub(super) async fn run(args: &RunArgs, connect_args: &ConnectArgs, json: bool) 
             output::note(format_args!("the brokers' files are in {}", dir.display()));
         }
     } else if brokers.is_none() {
-        topics.delete(&cluster.client.admin()).await?;
+        topics.delete(&client.admin()).await?;
     }
-    let verdict = verdict?;
-    report::print(&verdict, json)?;
-    Ok(report::exit(&verdict))
-}
-
-struct Cluster {
-    client: Client,
-    seeds: Vec<String>,
+    report::print(&verdict?, json)
 }
 
 async fn judge(
     args: &RunArgs,
-    cluster: &Cluster,
+    seeds: &[String],
     topics: &Topics,
     seed: u64,
     brokers: Option<&mut Brokers>,
     mut interrupt: Interrupt,
 ) -> Result<Verdict, Failure> {
-    let load = Workload::start_plan(&cluster.seeds, args.plan(topics));
+    let load = Workload::start_plan(seeds, args.plan(topics));
     let load = load.await.map_err(failure)?;
     break_things(args, &load, seed, brokers, &mut interrupt).await?;
-    let stopped = if args.acks == Acks::None {
-        load.stop().await.map_err(failure)?
-    } else {
-        output::note(format_args!(
-            "{} waits until the cluster has recovered",
-            load.now()
-        ));
-        let whole = load.settle().await;
-        let said = if whole {
-            "recovered"
-        } else {
-            "not recovered in time"
+    if args.acks != Acks::None {
+        let now = load.now();
+        output::note(format_args!("{now} waits until the cluster has recovered"));
+        let said = match load.settle().await {
+            true => "recovered",
+            false => "not recovered in time",
         };
         output::note(format_args!("{} {said}; reads all partitions", load.now()));
-        load.stop().await.map_err(failure)?
-    };
-    read_and_judge(&stopped, &cluster.seeds).await
-}
-
-/// A cluster that cannot be read any more still gets a verdict.
-async fn read_and_judge(stopped: &Stopped, seeds: &[String]) -> Result<Verdict, Failure> {
+    }
+    let stopped = load.stop().await.map_err(failure)?;
+    // A cluster that cannot be read any more still gets a verdict.
     match stopped.check(seeds).await {
         Ok(verdict) => Ok(verdict),
         Err(

@@ -47,51 +47,36 @@ pub(super) struct Topics {
 /// Creates the topics. They must not exist yet: the checks would report the records of others as
 /// damage.
 pub(super) async fn create(admin: &Admin, args: &RunArgs, seed: u64) -> Result<Topics, Failure> {
-    let name = args
-        .topic
-        .clone()
-        .unwrap_or_else(|| format!("verify-{seed:016x}"));
+    let numbered = || format!("verify-{seed:016x}");
+    let name = args.topic.clone().unwrap_or_else(numbered);
     let brokers = admin.describe_cluster().await?.brokers.len();
-    let most = args
-        .spawn
-        .unwrap_or_else(|| brokers.try_into().unwrap_or(u16::MAX));
+    let most = args.spawn.unwrap_or(brokers.try_into().unwrap_or(u16::MAX));
     let replicas = args.replicas.unwrap_or_else(|| most.clamp(1, 3));
-    let new = |name: &str, partitions, settings: BTreeMap<&str, &str>| {
-        let topic = NewTopic::new(name).partitions(partitions);
-        let settings = settings.into_iter();
-        settings.fold(topic.replicas(replicas), |topic, (key, value)| {
-            topic.config(key, value)
-        })
-    };
-    let chosen = args.configs.iter();
-    let chosen = chosen.map(|(key, value)| (key.as_str(), value.as_str()));
-    let stream = new(&name, args.partitions, chosen.clone().collect());
-    create_one(admin, args, stream).await?;
-    let mut table = None;
-    if args.has(Part::Table) {
-        let of_table = format!("{name}-table");
-        let settings = chosen.clone().chain(TABLE_SETTINGS).collect();
-        create_one(admin, args, new(&of_table, TABLE_PARTITIONS, settings)).await?;
-        table = Some(of_table);
-    }
-    let mut copied = None;
-    if args.has(Part::Copy) {
-        let names = [format!("{name}-source"), format!("{name}-copy")];
-        for topic in &names {
-            let topic = new(topic, COPY_PARTITIONS, chosen.clone().collect());
-            create_one(admin, args, topic).await?;
+    let new = async |name: String, partitions: u32, own: &[(&str, &str)]| {
+        let chosen = args.configs.iter();
+        let chosen = chosen.map(|(key, value)| (key.as_str(), value.as_str()));
+        let mut topic = NewTopic::new(&name).partitions(partitions);
+        for (key, value) in BTreeMap::from_iter(chosen.chain(own.iter().copied())) {
+            topic = topic.config(key, value);
         }
-        copied = Some(names);
+        create_one(admin, args, topic.replicas(replicas)).await?;
+        Ok::<_, Failure>(name)
+    };
+    let stream = new(name.clone(), args.partitions, &[]).await?;
+    let (mut table, mut copied, mut accounts) = (None, None, None);
+    if args.has(Part::Table) {
+        table = Some(new(format!("{name}-table"), TABLE_PARTITIONS, &TABLE_SETTINGS).await?);
     }
-    let mut accounts = None;
+    if args.has(Part::Copy) {
+        let source = new(format!("{name}-source"), COPY_PARTITIONS, &[]).await?;
+        let copy = new(format!("{name}-copy"), COPY_PARTITIONS, &[]).await?;
+        copied = Some([source, copy]);
+    }
     if args.has(Part::Transfers) {
-        let name = format!("{name}-accounts");
-        let topic = new(&name, ACCOUNT_PARTITIONS, chosen.clone().collect());
-        create_one(admin, args, topic).await?;
-        accounts = Some(name);
+        accounts = Some(new(format!("{name}-accounts"), ACCOUNT_PARTITIONS, &[]).await?);
     }
     Ok(Topics {
-        stream: name,
+        stream,
         table,
         copied,
         accounts,
