@@ -2,7 +2,7 @@
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{Client, NewTopic, NodeId};
-use highwater_tests::embedded::{add_broker, client, quick, start_cluster};
+use highwater_tests::embedded::{add_broker, client, create_replicated, quick, start_cluster};
 use highwater_tests::http::{self, get};
 use highwater_tests::waiting::{DEADLINE, eventually};
 use highwater_tests::workload::Workload;
@@ -30,8 +30,7 @@ async fn sum(cluster: &EmbeddedCluster, brokers: &[usize], name: &str) -> f64 {
 async fn a_broker_that_goes_and_comes_back_is_seen_by_the_others() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client(&cluster).await;
-    let topic = NewTopic::new("t").partitions(4).replicas(3);
-    client.admin().create_topic(topic).await.unwrap();
+    create_replicated(&client, "t", 4).await;
     let load = Workload::start(cluster.addresses(), "t", 4, 1).await;
     load.progress(200, DEADLINE).await;
 

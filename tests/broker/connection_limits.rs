@@ -19,6 +19,8 @@ use highwater_tests::raw::{RawClient, batch_of, numbered_frame};
 use highwater_tests::requests;
 use highwater_tests::waiting::retry;
 
+use crate::embedded::{connected, with_topic};
+
 const ZERO: PartitionId = PartitionId::ZERO;
 
 fn produce_request(topic_id: TopicId, acks: Acks, copies: usize, value: &[u8]) -> ProduceRequest {
@@ -43,17 +45,13 @@ fn fetch_request(topic_id: TopicId, copies: usize, bytes_min: u32, bytes_max: u3
 async fn requests_that_came_together_are_answered_without_waiting_for_more() {
     const ROUNDS: u32 = 60;
     const PIPELINED: u32 = 700;
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     let began = Instant::now();
     for _ in 0..ROUNDS {
         let topics = Some(Vec::new());
-        let frames: Vec<u8> = (0..PIPELINED)
-            .flat_map(|n| {
-                let topics = topics.clone();
-                numbered_frame(&MetadataRequest { topics }, n)
-            })
-            .collect();
+        let request = MetadataRequest { topics };
+        let frames = (0..PIPELINED).flat_map(|n| numbered_frame(&request, n));
+        let frames: Vec<u8> = frames.collect();
         client.stream().write_all(&frames).unwrap();
         for n in 0..PIPELINED {
             let ((correlation, error), _) = client.receive().unwrap();
@@ -70,9 +68,7 @@ async fn requests_that_came_together_are_answered_without_waiting_for_more() {
 
 #[tokio::test]
 async fn a_client_that_closes_its_side_gets_the_answers_to_what_it_asked() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let topic = client.create_topic("t", 1);
+    let (broker, mut client, topic) = with_topic().await;
     // The topic is `synced`, so the responses wait for the disk.
     client.send(&produce_request(topic, Acks::All, 1, b"a"));
     client.stream().shutdown(Shutdown::Write).unwrap();
@@ -85,45 +81,29 @@ async fn a_client_that_closes_its_side_gets_the_answers_to_what_it_asked() {
 
 #[tokio::test]
 async fn a_name_asked_for_many_times_is_answered_once() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     client.create_topic("many", 500);
     let mut names = vec!["many".to_owned(); 100_000];
     names.push("none".to_owned());
-    let response = client
-        .call(&MetadataRequest {
-            topics: Some(names),
-        })
-        .unwrap();
-    let found: Vec<_> = response
-        .topics
+    let topics = Some(names);
+    let found = client.call(&MetadataRequest { topics }).unwrap().topics;
+    let found: Vec<_> = found
         .iter()
-        .map(|topic| (topic.name.as_str(), topic.error))
+        .map(|one| (one.name.as_str(), one.error))
         .collect();
-    assert_eq!(
-        found,
-        [
-            ("many", ErrorCode::None),
-            ("none", ErrorCode::UnknownTopicOrPartition)
-        ]
-    );
+    let unknown = ErrorCode::UnknownTopicOrPartition;
+    assert_eq!(found, [("many", ErrorCode::None), ("none", unknown)]);
     broker.shutdown().await.unwrap();
 }
 
 #[tokio::test]
 async fn a_request_of_too_many_elements_is_refused_and_the_connection_lives() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     let topics = Some(vec![String::new(); REQUEST_ELEMENTS_MAX + 1]);
     let refused = client.call(&MetadataRequest { topics }).unwrap_err();
     assert_eq!(refused.code, ErrorCode::MalformedRequest);
-    assert!(
-        refused
-            .message
-            .contains(&format!("{REQUEST_ELEMENTS_MAX} array elements")),
-        "{}",
-        refused.message
-    );
+    let limit = format!("{REQUEST_ELEMENTS_MAX} array elements");
+    assert!(refused.message.contains(&limit), "{}", refused.message);
     client.assert_served();
     broker.shutdown().await.unwrap();
 }
@@ -132,10 +112,8 @@ async fn a_request_of_too_many_elements_is_refused_and_the_connection_lives() {
 async fn a_large_frame_before_hello_is_rejected() {
     let broker = EmbeddedBroker::start().await.unwrap();
     let mut client = RawClient::connect(broker.address()).unwrap();
-    client
-        .stream()
-        .write_all(&(1u32 << 20).to_be_bytes())
-        .unwrap();
+    let length = (1u32 << 20).to_be_bytes();
+    client.stream().write_all(&length).unwrap();
     let ((_, error), _) = client.receive().unwrap();
     assert_eq!(error, ErrorCode::FrameTooLarge);
     client.until_closed();
@@ -169,8 +147,7 @@ async fn a_broker_on_all_addresses_is_where_the_client_reached_it() {
 /// producer.
 #[tokio::test]
 async fn records_without_acknowledgement_become_readable_without_the_background_flush() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     let settings = [("durability", "synced"), ("flush.max.delay", "1h")];
     let topic = client.create_topic_with("t", 1, &settings);
     client.send(&produce_request(topic, Acks::None, 1, b"a"));
@@ -181,24 +158,20 @@ async fn records_without_acknowledgement_become_readable_without_the_background_
 
 #[tokio::test]
 async fn more_than_may_be_sent_is_not_waited_for_and_an_answer_stays_a_frame() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let topic = client.create_topic("t", 1);
+    let (broker, mut client, topic) = with_topic().await;
     let value = vec![7; 500_000];
-    client.append(topic, ZERO, Acks::All, batch_of([&value[..]]));
+    client.append_value(topic, &value[..]);
     // The fetch may wait for five minutes, but the client waits for only a minute.
-    let response = client
-        .call(&fetch_request(topic, 1, u32::MAX, 1000))
-        .unwrap();
+    let request = fetch_request(topic, 1, u32::MAX, 1000);
+    let response = client.call(&request).unwrap();
     assert!(!response.topics[0].partitions[0].records.is_empty());
 
     // The response has no room for another batch, although it is smaller than requested.
     for _ in 0..2 {
-        client.append(topic, ZERO, Acks::All, batch_of([&value[..]]));
+        client.append_value(topic, &value[..]);
     }
-    let response = client
-        .call(&fetch_request(topic, 1, 1_200_000, 1_200_000))
-        .unwrap();
+    let request = fetch_request(topic, 1, 1_200_000, 1_200_000);
+    let response = client.call(&request).unwrap();
     let bytes = response.topics[0].partitions[0].records.len();
     assert!((1_000_000..1_200_000).contains(&bytes), "{bytes} bytes");
 
@@ -214,17 +187,11 @@ async fn more_than_may_be_sent_is_not_waited_for_and_an_answer_stays_a_frame() {
 
 #[tokio::test]
 async fn one_partition_many_times_in_a_request_is_appended_to_in_order() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let topic = client.create_topic("t", 1);
-    let response = client
-        .call(&produce_request(topic, Acks::All, 1000, b"a"))
-        .unwrap();
-    let offsets: Vec<u64> = response.topics[0]
-        .partitions
-        .iter()
-        .map(|result| result.base_offset.unwrap().get())
-        .collect();
+    let (broker, mut client, topic) = with_topic().await;
+    let request = produce_request(topic, Acks::All, 1000, b"a");
+    let results = client.call(&request).unwrap().topics.remove(0).partitions;
+    let offsets = results.iter().map(|one| one.base_offset.unwrap().get());
+    let offsets: Vec<u64> = offsets.collect();
     assert_eq!(offsets, (0..1000).collect::<Vec<_>>());
     broker.shutdown().await.unwrap();
 }
@@ -340,9 +307,7 @@ async fn what_was_appended_is_acknowledged_without_memory() {
 /// because they would ask again at once.
 #[tokio::test]
 async fn long_polls_beyond_the_limit_wait_too() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let topic = client.create_topic("t", 1);
+    let (broker, mut client, topic) = with_topic().await;
     let began = Instant::now();
     for _ in 0..100 {
         client.send(&fetch_request(topic, 1, 1, 1000));
@@ -353,7 +318,7 @@ async fn long_polls_beyond_the_limit_wait_too() {
         assert_eq!(error, ErrorCode::None);
     }
     assert!(began.elapsed() >= Duration::from_millis(100));
-    RawClient::hello(broker.address()).append(topic, ZERO, Acks::All, batch_of([b"a".as_slice()]));
+    RawClient::hello(broker.address()).append_value(topic, b"a".as_slice());
     for _ in 0..64 {
         let ((_, error), _) = client.receive().unwrap();
         assert_eq!(error, ErrorCode::None);
@@ -364,8 +329,7 @@ async fn long_polls_beyond_the_limit_wait_too() {
 /// A kilobyte can decompress to many megabytes, and the network thread that verifies it serves nobody else meanwhile.
 #[tokio::test]
 async fn the_batches_of_a_request_decompress_to_a_limited_size() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     let topic_id = client.create_topic_with("t", 2, &[("verify.compressed.batches", "on")]);
     let zeros = vec![0; 20 << 20];
     let mut builder = BatchBuilder::new(Compression::Zstd, None);

@@ -10,7 +10,9 @@ use highwater_client::{
     Client, Commit, ConsumeError, Consumer, ConsumerBuilder, NewTopic, Offset, PartitionId,
     PartitionName, ReadBatch, Rebalance, Start,
 };
-use highwater_tests::embedded::{client, quick, start_broker, start_cluster};
+use highwater_tests::embedded::{
+    client, client_of, create_replicated, start_broker, start_quick_cluster,
+};
 use highwater_tests::waiting::{DEADLINE, eventually};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
@@ -165,15 +167,10 @@ async fn coordinator(client: &Client) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_record_is_skipped_while_members_and_brokers_come_and_go() {
-    let mut cluster = start_cluster(3, |index, config| {
-        quick(index, config);
-        config.coordinators.group_partitions = 2;
-    })
-    .await
-    .unwrap();
+    let mut cluster =
+        start_quick_cluster(3, |config| config.coordinators.group_partitions = 2).await;
     let client = client(&cluster).await;
-    let topic = NewTopic::new("orders").partitions(PARTITIONS).replicas(3);
-    client.admin().create_topic(topic).await.unwrap();
+    create_replicated(&client, "orders", PARTITIONS).await;
     let stop = Arc::new(AtomicBool::new(false));
     let producing = tokio::spawn(produce(client.clone(), Arc::clone(&stop)));
 
@@ -229,7 +226,7 @@ async fn no_record_is_skipped_while_members_and_brokers_come_and_go() {
 async fn broker(partitions: u32, batches: usize) -> (EmbeddedBroker, Client) {
     let broker = start_broker(|config| config.coordinators.group_partitions = 1);
     let broker = broker.await.unwrap();
-    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let client = client_of(&broker).await;
     fill(&client, "orders", partitions, batches).await;
     (broker, client)
 }

@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::{
-    Acks, Coordinator, CoordinatorKind, CreatePartitionsRequest, DescribeGroupsRequest,
-    FindCoordinatorRequest, ListGroupsRequest, ListGroupsResponse, MetadataRequest, MorePartitions,
-    TopicMetadata,
+    Coordinator, CoordinatorKind, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
+    ListGroupsResponse, MetadataRequest, TopicMetadata,
 };
-use highwater_tests::broker_process::BrokerProcess;
-use highwater_tests::embedded::{add_broker, client, quick, start_broker, start_cluster};
-use highwater_tests::raw::{RawClient, batch_of};
-use highwater_tests::requests::{create_request, delete_request, trim_request};
+use highwater_tests::broker_process::{BrokerProcess, start_fresh};
+use highwater_tests::embedded::{add_broker, client, quick, start_broker, start_quick_cluster};
+use highwater_tests::raw::RawClient;
+use highwater_tests::requests::{
+    create_request, delete_request, more_partitions_request, trim_request,
+};
 use highwater_tests::waiting::eventually;
 
 const OFFSETS: &str = CoordinatorKind::Group.topic();
@@ -66,27 +67,15 @@ async fn the_first_use_creates_the_coordinators_whose_topic_clients_cannot_chang
     let topic_id = topic.topic_id.unwrap();
     let create = create_request(CoordinatorKind::Transaction.topic(), 1, None, &[]);
     let delete = delete_request(OFFSETS);
-    let enlarge = CreatePartitionsRequest {
-        topics: vec![MorePartitions {
-            name: OFFSETS.to_owned(),
-            total: 17,
-            assigned: Vec::new(),
-        }],
-        validate_only: false,
-    };
+    let enlarge = more_partitions_request(OFFSETS, 17);
     let trim = trim_request(topic_id, 0);
-    let produced = client.produce(
-        topic_id,
-        PartitionId::ZERO,
-        Acks::All,
-        batch_of([&b"x"[..]]),
-    );
+    let produced = client.offer(topic_id, PartitionId::ZERO, b"x");
     let refused = [
         client.call(&create).unwrap().topics[0].error,
         client.call(&delete).unwrap().topics[0].error,
         client.call(&enlarge).unwrap().topics[0].error,
         client.call(&trim).unwrap().topics[0].partitions[0].error,
-        produced.unwrap().unwrap_err().code,
+        produced.unwrap_err().code,
     ];
     assert_eq!(refused, [ErrorCode::InvalidTopic; 5]);
     broker.shutdown().await.unwrap();
@@ -106,12 +95,8 @@ async fn a_request_about_very_many_groups_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_topics_of_a_first_broker_get_replicas_on_the_next_ones() {
-    let mut cluster = start_cluster(1, |index, config| {
-        quick(index, config);
-        config.coordinators.group_partitions = 3;
-    })
-    .await
-    .unwrap();
+    let mut cluster =
+        start_quick_cluster(1, |config| config.coordinators.group_partitions = 3).await;
     find(&mut RawClient::hello(cluster.broker(0).address()), &["a"]);
     for index in 1..3 {
         add_broker(&mut cluster, |config| quick(index, config))
@@ -149,8 +134,7 @@ fn sleeps_per_second(broker: &BrokerProcess) -> u64 {
 fn coordinators_rest_until_a_request_comes() {
     // Each tick wakes two threads. There are ten ticks a second, and two at rest.
     const BUSY: u64 = 15;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (_dir, broker) = start_fresh(&[]);
     let mut client = RawClient::hello(broker.address());
     find(&mut client, &["billing"]);
     let deadline = Instant::now() + WITHIN;

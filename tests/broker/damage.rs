@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
-use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::broker_process::{BrokerProcess, start_fresh};
 use highwater_tests::command_line::command;
 use highwater_tests::raw::{RawClient, batch_of};
 use highwater_tests::rot::{files, partition_dir};
@@ -24,6 +24,11 @@ fn log_file(data_dir: &Path, topic: TopicId, partition: PartitionId) -> PathBuf 
     let mut logs = files(&dir, ".log");
     assert_eq!(logs.len(), 1, "one segment in {}", dir.display());
     logs.remove(0)
+}
+
+fn overwrite(path: &Path, at: u64, bytes: &[u8]) {
+    let file = OpenOptions::new().write(true).open(path).unwrap();
+    file.write_all_at(bytes, at).unwrap();
 }
 
 fn produce(client: &mut RawClient, topic: TopicId, from: u64) {
@@ -49,7 +54,7 @@ fn assert_reads(client: &mut RawClient, topic: TopicId, partition: PartitionId, 
 /// has moved it to the log end.
 fn killed_with_everything_synced(dir: &Path) -> TopicId {
     let broker = BrokerProcess::start(dir, &[]);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     let topic = client.create_topic("t", 2);
     produce(&mut client, topic, 0);
     drop(client);
@@ -64,21 +69,13 @@ fn damage_below_the_recovery_point_takes_one_partition_offline_and_is_never_cut(
     let topic = killed_with_everything_synced(dir.path());
     let path = log_file(dir.path(), topic, HURT);
     let before = fs::read(&path).unwrap();
-    let at = before
-        .windows(9)
-        .position(|window| window == b"record 20")
-        .unwrap() as u64;
-    OpenOptions::new()
-        .write(true)
-        .open(&path)
-        .unwrap()
-        .write_all_at(b"R", at)
-        .unwrap();
+    let at = before.windows(9).position(|window| window == b"record 20");
+    overwrite(&path, at.unwrap() as u64, b"R");
     let damaged = fs::read(&path).unwrap();
 
     for _ in 0..2 {
         let broker = BrokerProcess::start(dir.path(), &[]);
-        let mut client = RawClient::hello(broker.address());
+        let mut client = broker.client();
         assert_reads(&mut client, topic, HEALTHY, BATCHES);
         // Segments that the start did not read are verified while the broker is already serving.
         let deadline = Instant::now() + DEADLINE;
@@ -91,9 +88,7 @@ fn damage_below_the_recovery_point_takes_one_partition_offline_and_is_never_cut(
         };
         assert_eq!(refused.code, ErrorCode::PartitionOffline);
         assert!(refused.message.contains("damaged"), "{}", refused.message);
-        let refused = client
-            .produce(topic, HURT, Acks::All, batch_of([&b"x"[..]]))
-            .unwrap();
+        let refused = client.offer(topic, HURT, b"x");
         assert_eq!(refused.unwrap_err().code, ErrorCode::PartitionOffline);
         broker.kill();
         assert!(
@@ -106,7 +101,7 @@ fn damage_below_the_recovery_point_takes_one_partition_offline_and_is_never_cut(
     fs::write(&path, &before).unwrap();
     fs::remove_file(path.with_file_name("damaged")).unwrap();
     let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     assert_reads(&mut client, topic, HURT, BATCHES);
     produce(&mut client, topic, BATCHES);
     broker.terminate();
@@ -126,26 +121,23 @@ fn a_torn_tail_is_cut_and_appends_go_on_behind_it() {
     };
     // Half of a batch, as after a crash in the middle of write-back.
     let torn = batch_of([&[b'z'; 500][..]]);
-    let file = OpenOptions::new().write(true).open(&path).unwrap();
-    file.write_all_at(&torn[..300], end).unwrap();
-    drop(file);
+    overwrite(&path, end, &torn[..300]);
 
     let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     assert_reads(&mut client, topic, HURT, BATCHES);
     produce(&mut client, topic, BATCHES);
     assert_reads(&mut client, topic, HURT, 2 * BATCHES);
     broker.kill();
     let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     assert_reads(&mut client, topic, HURT, 2 * BATCHES);
     broker.terminate();
 }
 
 #[test]
 fn a_second_broker_is_kept_out_of_the_directory() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (dir, broker) = start_fresh(&[]);
     let output = command("broker --listen 127.0.0.1:0 --admin 127.0.0.1:0 --data-dir")
         .arg(dir.path())
         // Variables such as HIGHWATER_SEEDS are for tests, and a broker refuses them.
@@ -155,6 +147,6 @@ fn a_second_broker_is_kept_out_of_the_directory() {
     assert!(!output.status.success());
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(said.contains("in use by another process"), "{said}");
-    RawClient::hello(broker.address()).assert_served();
+    broker.client().assert_served();
     broker.terminate();
 }

@@ -4,18 +4,20 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
-use highwater_client::{Client, Isolation, ProducerRecord};
+use highwater_client::{Isolation, ProducerRecord};
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_request;
 use highwater_protocol::ids::{CorrelationId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
-    Acks, CreatePartitionsRequest, DeleteTopicsRequest, DescribeClusterRequest,
-    DescribeConfigsRequest, MetadataRequest, MorePartitions, OffsetSpec,
+    Acks, DeleteTopicsRequest, DescribeClusterRequest, DescribeConfigsRequest, MetadataRequest,
+    OffsetSpec,
 };
+use highwater_tests::embedded::client_of;
 use highwater_tests::raw::{RawClient, batch_of};
 use highwater_tests::requests::{
-    alter_request, create_request, delete_request, fetch_request, offsets_request, trim_request,
+    alter_request, create_request, delete_request, fetch_request, more_partitions_request,
+    offsets_request, trim_request,
 };
 
 const ZERO: PartitionId = PartitionId::ZERO;
@@ -30,10 +32,23 @@ fn futures_are_send_and_sync(broker: EmbeddedBroker, cluster: EmbeddedCluster) {
     check(cluster.shutdown());
 }
 
+/// A new broker, and a connection to it.
+pub(crate) async fn connected() -> (EmbeddedBroker, RawClient) {
+    let broker = EmbeddedBroker::start().await.unwrap();
+    let client = RawClient::hello(broker.address());
+    (broker, client)
+}
+
+/// The same, with a topic of one partition.
+pub(crate) async fn with_topic() -> (EmbeddedBroker, RawClient, TopicId) {
+    let (broker, mut client) = connected().await;
+    let topic = client.create_topic("t", 1);
+    (broker, client, topic)
+}
+
 fn append(client: &mut RawClient, topic: TopicId, values: &[&str]) {
     for value in values {
-        let batch = batch_of([value.as_bytes()]);
-        client.append(topic, ZERO, Acks::All, batch);
+        client.append_value(topic, value.as_bytes());
     }
 }
 
@@ -46,8 +61,7 @@ fn values(client: &mut RawClient, topic: TopicId) -> Vec<String> {
 
 #[tokio::test]
 async fn a_log_stays_near_its_retention_size_between_two_checks() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     let settings = [("segment.bytes", "2MiB"), ("retention.bytes", "1MiB")];
     let topic = client.create_topic_with("t", 1, &settings);
     append(&mut client, topic, &[&*"x".repeat(1_500_000); 5]);
@@ -117,10 +131,8 @@ async fn every_life_of_a_broker_begins_leader_epochs_of_its_own() {
     let address = broker.address();
     RawClient::hello(address).create_topic("t", 1);
     let epoch = || {
-        let all = RawClient::hello(address)
-            .call(&MetadataRequest { topics: None })
-            .unwrap();
-        all.topics[0].partitions[0].leader_epoch.get()
+        let all = RawClient::hello(address).call(&MetadataRequest { topics: None });
+        all.unwrap().topics[0].partitions[0].leader_epoch.get()
     };
     let first = epoch();
     broker.restart().await.unwrap();
@@ -134,15 +146,12 @@ async fn every_life_of_a_broker_begins_leader_epochs_of_its_own() {
 
 #[tokio::test]
 async fn a_recreated_topic_never_meets_its_old_data() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     let old = client.create_topic("t", 1);
     append(&mut client, old, &["old"]);
     let delete = delete_request("t");
-    assert_eq!(
-        client.call(&delete).unwrap().topics[0].error,
-        ErrorCode::None
-    );
+    let response = client.call(&delete).unwrap();
+    assert_eq!(response.topics[0].error, ErrorCode::None);
     let refused = client.fetch(old, ZERO, Offset::ZERO).unwrap_err();
     assert_eq!(refused.code, ErrorCode::UnknownTopicId);
     let new = client.create_topic("t", 1);
@@ -151,22 +160,17 @@ async fn a_recreated_topic_never_meets_its_old_data() {
         ids: vec![Some(old)],
         ..delete
     };
-    assert_eq!(
-        client.call(&repeated).unwrap().topics[0].error,
-        ErrorCode::UnknownTopicId
-    );
+    let response = client.call(&repeated).unwrap();
+    assert_eq!(response.topics[0].error, ErrorCode::UnknownTopicId);
     assert!(values(&mut client, new).is_empty());
-    let late = client
-        .produce(old, ZERO, Acks::All, batch_of([&b"late"[..]]))
-        .unwrap();
+    let late = client.offer(old, ZERO, b"late");
     assert_eq!(late.unwrap_err().code, ErrorCode::UnknownTopicId);
     broker.shutdown().await.unwrap();
 }
 
 #[tokio::test]
 async fn what_cannot_be_is_refused_with_a_reason() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     let mut create = |replicas, key: &str, value: &str| {
         let mut request = create_request("t", 1, Some(replicas), &[(key, value)]);
         request.validate_only = true;
@@ -195,9 +199,7 @@ async fn what_cannot_be_is_refused_with_a_reason() {
 
 #[tokio::test]
 async fn settings_partitions_trimming_and_offsets() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let topic = client.create_topic("t", 1);
+    let (mut broker, mut client, topic) = with_topic().await;
     append(&mut client, topic, &["a", "b", "c", "d"]);
 
     let offset = |client: &mut RawClient, spec| {
@@ -225,35 +227,21 @@ async fn settings_partitions_trimming_and_offsets() {
     let refused = client.fetch(topic, ZERO, Offset::ZERO).unwrap_err();
     assert_eq!(refused.code, ErrorCode::OffsetOutOfRange);
 
-    let more = MorePartitions {
-        name: "t".to_owned(),
-        total: 3,
-        assigned: Vec::new(),
-    };
-    let request = CreatePartitionsRequest {
-        topics: vec![more],
-        validate_only: false,
-    };
-    assert_eq!(
-        client.call(&request).unwrap().topics[0].error,
-        ErrorCode::None
-    );
+    let request = more_partitions_request("t", 3);
+    let response = client.call(&request).unwrap();
+    assert_eq!(response.topics[0].error, ErrorCode::None);
     let request = alter_request("t", "retention.bytes", "1GiB");
-    assert_eq!(
-        client.call(&request).unwrap().topics[0].error,
-        ErrorCode::None
-    );
+    let response = client.call(&request).unwrap();
+    assert_eq!(response.topics[0].error, ErrorCode::None);
 
     broker.kill().await.unwrap();
     broker.restart().await.unwrap();
     let mut client = RawClient::hello(broker.address());
     assert_eq!(offset(&mut client, OffsetSpec::Earliest), Some(2));
     assert_eq!(offset(&mut client, OffsetSpec::Latest), Some(4));
-    let cluster = client
-        .call(&DescribeClusterRequest {
-            include_fenced: false,
-        })
-        .unwrap();
+    let include_fenced = false;
+    let request = DescribeClusterRequest { include_fenced };
+    let cluster = client.call(&request).unwrap();
     assert_eq!((cluster.topics, cluster.partitions), (1, 3));
     let keys = Some(vec!["retention.bytes".to_owned()]);
     let request = DescribeConfigsRequest {
@@ -268,9 +256,7 @@ async fn settings_partitions_trimming_and_offsets() {
 /// A long poll does not block other requests on its connection, and the append completes it.
 #[tokio::test]
 async fn a_long_poll_does_not_block_its_connection() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let topic = client.create_topic("t", 1);
+    let (broker, mut client, topic) = with_topic().await;
     let poll = client.long_poll(topic, ZERO, 60_000);
     for _ in 0..3 {
         client.assert_served();
@@ -285,9 +271,7 @@ async fn a_long_poll_does_not_block_its_connection() {
 /// A pending long poll does not delay a clean shutdown.
 #[tokio::test]
 async fn stopping_answers_long_polls() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let topic = client.create_topic("t", 1);
+    let (broker, mut client, topic) = with_topic().await;
     client.long_poll(topic, ZERO, 200_000);
     let stopped = tokio::time::timeout(Duration::from_secs(20), broker.shutdown()).await;
     stopped
@@ -300,9 +284,7 @@ async fn stopping_answers_long_polls() {
 #[tokio::test]
 async fn a_broker_whose_clock_is_set_goes_on_serving() {
     const JUMP_MS: i64 = 30 * 60 * 1000;
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let topic = client.create_topic("t", 1);
+    let (broker, mut client, topic) = with_topic().await;
     append(&mut client, topic, &["a"]);
     broker.running().jump_clock(JUMP_MS);
     append(&mut client, topic, &["b"]);
@@ -371,7 +353,7 @@ async fn an_old_fetch_of_committed_records_gets_no_aborted_ones() {
     let mut raw = RawClient::hello(broker.address());
     let mut request = fetch_request(raw.create_topic("t", 1), ZERO, Offset::ZERO, 30_000);
     request.isolation = Isolation::ReadCommitted;
-    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let client = client_of(&broker).await;
     let mut producer = client.transactional("copy").build().await.unwrap();
     let transaction = producer.begin().await.unwrap();
     let sent = transaction.enqueue(ProducerRecord::new("t", "aborted"));

@@ -15,12 +15,8 @@ async fn create(cluster: &EmbeddedCluster, topic: &str, partitions: u32, durabil
         .replicas(3)
         .config("durability", durability)
         .config("segment.bytes", "2MiB");
-    client(cluster)
-        .await
-        .admin()
-        .create_topic(topic)
-        .await
-        .unwrap();
+    let admin = client(cluster).await.admin();
+    admin.create_topic(topic).await.unwrap();
 }
 
 /// Waits until every replica of a topic is in sync.

@@ -9,13 +9,11 @@ use highwater_config::BrokerConfig;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{
-    Offset, PartitionId, ProducerEpoch, ProducerId, Sequence, Timestamp, TopicId,
-};
+use highwater_protocol::ids::{Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId};
 use highwater_protocol::messages::{Acks, InitProducerIdRequest, InitProducerIdResponse};
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp, set_producer};
 use highwater_tests::embedded::{client, start_broker, start_cluster};
-use highwater_tests::raw::{RawClient, Refused};
+use highwater_tests::raw::{RawClient, Refused, stamp_of};
 use highwater_tests::rot::{files, partition_dir};
 use highwater_tests::waiting::{DEADLINE, until_topic};
 
@@ -33,15 +31,9 @@ struct Producer {
 
 impl Producer {
     fn new(client: &mut RawClient, topic: TopicId) -> Self {
-        let InitProducerIdResponse {
-            producer_id,
-            producer_epoch,
-        } = init(client);
-        Self {
-            id: producer_id,
-            epoch: producer_epoch.get(),
-            topic,
-        }
+        let given = init(client);
+        let (id, epoch) = (given.producer_id, given.producer_epoch.get());
+        Self { id, epoch, topic }
     }
 
     /// The batch with this number. Equal numbers return equal bytes.
@@ -51,11 +43,7 @@ impl Producer {
 
     fn batch_at(&self, sequence: u32, records: u32) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::None, None);
-        builder.set_producer(Some(ProducerStamp {
-            id: self.id,
-            epoch: ProducerEpoch::new(self.epoch),
-            base_sequence: Some(Sequence::new(sequence)),
-        }));
+        builder.set_producer(Some(stamp_of(self.id, self.epoch, sequence)));
         for n in 0..records {
             let mut value = format!("{}/{}", self.epoch, sequence + n);
             value.push_str(&"x".repeat(2000));
@@ -93,6 +81,11 @@ impl Producer {
             assert!(began.elapsed() < DEADLINE, "{answer:?}");
             std::thread::sleep(Duration::from_millis(10));
         }
+    }
+
+    #[track_caller]
+    fn assert_refused(&self, client: &mut RawClient, number: u32, expected: ErrorCode) {
+        assert_eq!(code(self.send(client, number)), expected);
     }
 
     fn send_all(&self, client: &mut RawClient, numbers: impl IntoIterator<Item = u32>) {
@@ -149,8 +142,7 @@ async fn a_retry_is_answered_like_the_first_attempt_and_appends_nothing() {
     producer.send_all(&mut client, [7, 3, 5, 4, 6, 3]);
     // Of older batches, it only knows that they were appended.
     for number in [0, 2] {
-        let answer = producer.send(&mut client, number);
-        assert_eq!(code(answer), ErrorCode::DuplicateSequence);
+        producer.assert_refused(&mut client, number, ErrorCode::DuplicateSequence);
     }
     let part = producer.batch_at(7 * RECORDS + 1, 1);
     let answer = producer.send_bytes(&mut client, &part);
@@ -169,8 +161,7 @@ async fn a_retry_is_answered_like_the_first_attempt_and_appends_nothing() {
 async fn gaps_and_old_epochs_are_refused() {
     let (broker, mut client, mut producer) = set_up().await;
     producer.send_all(&mut client, 0..2);
-    let answer = producer.send(&mut client, 3);
-    assert_eq!(code(answer), ErrorCode::OutOfOrderSequence);
+    producer.assert_refused(&mut client, 3, ErrorCode::OutOfOrderSequence);
     // A batch that overlaps the end of the known sequence.
     let overlap = producer.batch_at(2 * RECORDS - 1, 2);
     let answer = producer.send_bytes(&mut client, &overlap);
@@ -192,13 +183,11 @@ async fn gaps_and_old_epochs_are_refused() {
 
     let old = producer;
     producer.epoch = 1;
-    let answer = producer.send(&mut client, 4);
-    assert_eq!(code(answer), ErrorCode::OutOfOrderSequence);
+    producer.assert_refused(&mut client, 4, ErrorCode::OutOfOrderSequence);
     let began = producer.send(&mut client, 0);
     assert_eq!(began, Ok(Offset::new(u64::from(4 * RECORDS))));
     for number in [3, 4] {
-        let answer = old.send(&mut client, number);
-        assert_eq!(code(answer), ErrorCode::InvalidProducerEpoch);
+        old.assert_refused(&mut client, number, ErrorCode::InvalidProducerEpoch);
     }
     broker.shutdown().await.unwrap();
 }
@@ -237,10 +226,8 @@ async fn retries_are_recognized_after_kills_and_orderly_restarts() {
             client = RawClient::hello(address);
             // The last five batches, not only the last one.
             producer.send_all(&mut client, sent - 5..sent);
-            let answer = producer.send(&mut client, sent - 6);
-            assert_eq!(code(answer), ErrorCode::DuplicateSequence);
-            let answer = producer.send(&mut client, sent + 1);
-            assert_eq!(code(answer), ErrorCode::OutOfOrderSequence);
+            producer.assert_refused(&mut client, sent - 6, ErrorCode::DuplicateSequence);
+            producer.assert_refused(&mut client, sent + 1, ErrorCode::OutOfOrderSequence);
         }
         assert!(segments(&broker, producer.topic) > 3);
         assert_records(&mut client, producer.topic, sent);
@@ -262,8 +249,7 @@ async fn a_batch_is_no_repetition_of_another_clients_batch() {
     let offset = Offset::new(u64::from(RECORDS));
     let other = Bytes::from(other);
     assert_eq!(own.send_bytes(&mut client, &other), Ok(offset));
-    let answer = own.send(&mut client, 1);
-    assert_eq!(code(answer), ErrorCode::OutOfOrderSequence);
+    own.assert_refused(&mut client, 1, ErrorCode::OutOfOrderSequence);
     assert_eq!(own.send_bytes(&mut client, &other), Ok(offset));
     broker.shutdown().await.unwrap();
 }
@@ -349,10 +335,8 @@ async fn retries_are_recognized_by_every_next_leader() {
             let producer = known.unwrap_or_else(|| Producer::new(&mut client, topic_id));
             producer.send_all(&mut client, again.saturating_sub(5)..again);
             if again > 0 {
-                let answer = producer.send(&mut client, again - 6);
-                assert_eq!(code(answer), ErrorCode::DuplicateSequence);
-                let answer = producer.send(&mut client, again + 1);
-                assert_eq!(code(answer), ErrorCode::OutOfOrderSequence);
+                producer.assert_refused(&mut client, again - 6, ErrorCode::DuplicateSequence);
+                producer.assert_refused(&mut client, again + 1, ErrorCode::OutOfOrderSequence);
             }
             producer.send_all(&mut client, again..next);
             assert_records(&mut client, topic_id, next);

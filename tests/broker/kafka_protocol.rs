@@ -28,7 +28,9 @@ use highwater_kafka::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use highwater_kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use highwater_kafka::messages::produce::{
+    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
+};
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::Timestamp;
@@ -143,13 +145,48 @@ fn create(client: &mut KafkaConnection) -> Uuid {
         (NONE, NONE)
     );
     let leader = topic.partitions[0].leader_id;
-    assert!(
-        metadata
-            .brokers
-            .iter()
-            .any(|broker| broker.node_id == leader)
-    );
+    let mut brokers = metadata.brokers.iter();
+    assert!(brokers.any(|broker| broker.node_id == leader));
     topic.topic_id
+}
+
+/// A new broker with the topic, a connection, and the id of the topic.
+async fn with_topic() -> (EmbeddedBroker, KafkaConnection, Uuid) {
+    let (broker, mut client) = connected().await;
+    let id = create(&mut client);
+    (broker, client, id)
+}
+
+/// The result of the first partition.
+fn append(
+    client: &mut KafkaConnection,
+    request: &ProduceRequest,
+    version: i16,
+) -> PartitionProduceResponse {
+    let mut response = client.ask(request, version);
+    response.responses[0].partition_responses.remove(0)
+}
+
+/// A topic with one partition and one replica.
+fn new_topic(name: &str, configs: &[(&str, &str)]) -> CreatableTopic {
+    let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
+        name: (*name).to_owned(),
+        value: Some((*value).to_owned()),
+    });
+    CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs: configs.collect(),
+        ..CreatableTopic::default()
+    }
+}
+
+fn creation(topics: Vec<CreatableTopic>) -> CreateTopicsRequest {
+    CreateTopicsRequest {
+        topics,
+        ..CreateTopicsRequest::default()
+    }
 }
 
 /// Repeats a request as clients do, until its coordinator is there and has read its log. Returns the final error code.
@@ -181,9 +218,13 @@ fn with_coordinator(
 
 /// The id and epoch of a transactional producer.
 fn init_transactions(client: &mut KafkaConnection, transactional_id: &str) -> (i64, i16) {
+    init_with_timeout(client, transactional_id, 60_000)
+}
+
+fn init_with_timeout(client: &mut KafkaConnection, id: &str, timeout_ms: i32) -> (i64, i16) {
     let request = InitProducerIdRequest {
-        transactional_id: Some(transactional_id.to_owned()),
-        transaction_timeout_ms: 60_000,
+        transactional_id: Some(id.to_owned()),
+        transaction_timeout_ms: timeout_ms,
         producer_id: -1,
         producer_epoch: -1,
     };
@@ -199,13 +240,11 @@ fn init_transactions(client: &mut KafkaConnection, transactional_id: &str) -> (i
 
 #[tokio::test]
 async fn records_pass_unchanged_in_every_version() {
-    let (broker, mut client) = connected().await;
-    let id = create(&mut client);
+    let (broker, mut client, id) = with_topic().await;
     let mut end = 0;
     for version in ApiKey::Produce.versions() {
         let records = batch(&["a", "b", "c"]);
-        let produced = client.ask(&produce(id, version, -1, &records), version);
-        let result = &produced.responses[0].partition_responses[0];
+        let result = append(&mut client, &produce(id, version, -1, &records), version);
         assert_eq!(
             (result.error_code, result.base_offset),
             (NONE, end),
@@ -259,8 +298,7 @@ async fn records_pass_unchanged_in_every_version() {
 #[tokio::test]
 async fn a_full_fetch_may_have_any_session_id() {
     const NO_SESSION: i16 = 70;
-    let (broker, mut client) = connected().await;
-    let id = create(&mut client);
+    let (broker, mut client, id) = with_topic().await;
     client.ask(&produce(id, 9, -1, &batch(&["a"])), 9);
     for version in ApiKey::Fetch.versions().filter(|version| *version >= 7) {
         for session_id in [-1, 0, 77] {
@@ -271,12 +309,9 @@ async fn a_full_fetch_may_have_any_session_id() {
                     ..fetch(id, version, 0, 0)
                 };
                 let fetched = client.ask(&request, version);
+                let count = fetched.responses.len();
                 assert_eq!(
-                    (
-                        fetched.error_code,
-                        fetched.session_id,
-                        fetched.responses.len()
-                    ),
+                    (fetched.error_code, fetched.session_id, count),
                     (code, 0, topics),
                     "version {version}, session {session_id}, epoch {session_epoch}"
                 );
@@ -289,16 +324,14 @@ async fn a_full_fetch_may_have_any_session_id() {
 /// sarama before 1.45.1 leaves the largest timestamp out. Its batches are accepted, even if they compress well.
 #[tokio::test]
 async fn batches_without_a_largest_timestamp_get_one() {
-    let (broker, mut client) = connected().await;
-    let id = create(&mut client);
+    let (broker, mut client, id) = with_topic().await;
     let time = 1_700_000_000_000;
     for value in [b"short".to_vec(), vec![b'x'; 1 << 20]] {
         let mut builder = BatchBuilder::new(Compression::Gzip, None);
         builder.push(Timestamp::from_millis(time), None, Some(&value), &[]);
         let mut records = builder.build().to_vec();
         set_max_timestamp(&mut records, Timestamp::from_millis(-1));
-        let produced = client.ask(&produce(id, 7, -1, &records.into()), 7);
-        let result = &produced.responses[0].partition_responses[0];
+        let result = append(&mut client, &produce(id, 7, -1, &records.into()), 7);
         assert_eq!(result.error_code, NONE);
         let found = client.ask(&latest(time), 7);
         let found = &found.topics[0].partitions[0];
@@ -311,8 +344,7 @@ async fn batches_without_a_largest_timestamp_get_one() {
 
 #[tokio::test]
 async fn responses_and_effects_have_the_order_of_the_requests() {
-    let (broker, mut client) = connected().await;
-    let id = create(&mut client);
+    let (broker, mut client, id) = with_topic().await;
     let records = batch(&["a"]);
     for round in 0..50 {
         // The fetch waits for a record that only the request behind it could bring: it must not begin earlier.
@@ -402,8 +434,7 @@ async fn what_has_no_response_ends_the_connection() {
     );
     let found = client.ask(&latest(-1), 7);
     assert_eq!(found.topics[0].partitions[0].offset, 1);
-    let refused = client.ask(&produce(id, 9, 5, &records), 9);
-    let result = &refused.responses[0].partition_responses[0];
+    let result = append(&mut client, &produce(id, 9, 5, &records), 9);
     assert_eq!(result.error_code, INVALID_REQUIRED_ACKS);
 
     // An error of such a request, an API and a version that do not exist, and a request that cannot be read.
@@ -426,8 +457,7 @@ async fn what_has_no_response_ends_the_connection() {
 /// Java's consumers learn the names of topics in this way when they subscribe to a pattern that the broker evaluates.
 #[tokio::test]
 async fn a_topic_is_described_by_its_id() {
-    let (broker, mut client) = connected().await;
-    let id = create(&mut client);
+    let (broker, mut client, id) = with_topic().await;
     for (topic_id, expected) in [(id, NONE), (Uuid::from_u128(1), UNKNOWN_TOPIC_ID)] {
         // Java's clients leave the name empty; others, null.
         for name in [Some(String::new()), None] {
@@ -450,25 +480,14 @@ async fn a_topic_is_described_by_its_id() {
 #[tokio::test]
 async fn settings_are_changed_at_once() {
     let (broker, mut client) = connected().await;
-    let retention = |value: &str| ("retention.ms".to_owned(), Some(value.to_owned()));
-    let (name, value) = retention("3600000");
-    let request = CreateTopicsRequest {
-        topics: vec![CreatableTopic {
-            name: TOPIC.to_owned(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: vec![CreatableTopicConfig { name, value }],
-            ..CreatableTopic::default()
-        }],
-        ..CreateTopicsRequest::default()
-    };
+    let request = creation(vec![new_topic(TOPIC, &[("retention.ms", "3600000")])]);
     let created = client.ask(&request, 7);
     let settings = created.topics[0].configs.as_ref().unwrap();
     let found = settings.iter().find(|found| found.name == "retention.ms");
     assert_eq!(found.unwrap().value.as_deref(), Some("3600000"));
 
     let began = Instant::now();
-    let (name, value) = retention("7200000");
+    let (name, value) = ("retention.ms".to_owned(), Some("7200000".to_owned()));
     let request = AlterConfigsRequest {
         resources: vec![AlterConfigsResource {
             resource_type: 2,
@@ -486,8 +505,7 @@ async fn settings_are_changed_at_once() {
 /// An administrator removes a static member, which is gone for good, from a group of either protocol.
 #[tokio::test]
 async fn members_of_consumer_groups_can_be_removed() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     let join = ConsumerGroupHeartbeatRequest {
         group_id: "group".to_owned(),
         member_id: "member".to_owned(),

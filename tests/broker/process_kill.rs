@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
-use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::broker_process::{BrokerProcess, start_fresh};
 use highwater_tests::raw::{RawClient, batch_of};
 
 const PRODUCERS: u64 = 4;
@@ -173,19 +173,17 @@ fn replicated_keeps_what_it_acknowledged_over_kill_9() {
 /// After a clean shutdown, no recovery is needed and no record is lost.
 #[test]
 fn a_clean_restart_finds_everything() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let (dir, broker) = start_fresh(&[]);
+    let mut client = broker.client();
     let topic = client.create_topic("t", 1);
     let values: Vec<Vec<u8>> = (0..100u32).map(|n| n.to_string().into_bytes()).collect();
     for value in &values {
-        let batch = batch_of([value.as_slice()]);
-        client.append(topic, PartitionId::ZERO, Acks::All, batch);
+        client.append_value(topic, value.as_slice());
     }
     drop(client);
     broker.terminate();
     let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     let read = client.read_all(topic, PartitionId::ZERO, Offset::ZERO);
     let read: Vec<Vec<u8>> = read.into_iter().map(|(_, value)| value).collect();
     assert_eq!(read, values);

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{Acks, FetchRequest};
-use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::broker_process::{BrokerProcess, start_fresh};
 use highwater_tests::raw::{RawClient, batch_of};
 use highwater_tests::requests::{delete_request, fetch_request, produce_request};
 
@@ -37,9 +37,8 @@ fn ends_with_batch(records: &[u8], batch: &[u8]) -> bool {
 
 #[test]
 fn a_consumer_gets_large_batches_from_the_file() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let (_dir, broker) = start_fresh(&[]);
+    let mut client = broker.client();
     let (topic, large) = fill(&mut client);
     let before = bytes_read(&broker);
     for offset in [0, 1].map(Offset::new) {
@@ -54,9 +53,8 @@ fn a_consumer_gets_large_batches_from_the_file() {
 #[test]
 fn a_slow_consumer_gets_the_rest_from_the_map_when_the_file_is_gone() {
     const FETCHES: usize = 8;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let (_dir, broker) = start_fresh(&[]);
+    let mut client = broker.client();
     let (topic, large) = fill(&mut client);
     let slow = RawClient::connect_with_small_buffers(Ipv4Addr::LOCALHOST.into(), broker.address());
     let mut slow = slow.unwrap().greeted();

@@ -4,20 +4,15 @@ use std::path::{Path, PathBuf};
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
-use highwater_protocol::messages::{Acks, MetadataRequest};
+use highwater_protocol::messages::MetadataRequest;
 use highwater_tests::embedded::start_broker;
-use highwater_tests::raw::{RawClient, batch_of};
+use highwater_tests::raw::RawClient;
 use highwater_tests::requests::delete_request;
 
 const ZERO: PartitionId = PartitionId::ZERO;
 
 fn partition_dir(data_dir: &Path, topic: TopicId) -> PathBuf {
     data_dir.join(format!("{topic}-0"))
-}
-
-fn append(client: &mut RawClient, topic: TopicId, value: &str) {
-    let batch = batch_of([value.as_bytes()]);
-    client.append(topic, ZERO, Acks::All, batch);
 }
 
 fn delete(client: &mut RawClient, name: &str) {
@@ -43,33 +38,25 @@ async fn a_partition_that_lost_its_directory_is_offline_and_never_begins_anew() 
     let mut client = RawClient::hello(broker.address());
     let lost = client.create_topic("lost", 1);
     let whole = client.create_topic("whole", 1);
-    append(&mut client, lost, "a");
-    append(&mut client, whole, "a");
+    client.append_value(lost, b"a");
+    client.append_value(whole, b"a");
     broker.kill().await.unwrap();
     std::fs::remove_dir_all(partition_dir(broker.data_dir(), lost)).unwrap();
     broker.restart().await.unwrap();
 
     let mut client = RawClient::hello(broker.address());
-    let refused = client
-        .produce(lost, ZERO, Acks::All, batch_of([&b"b"[..]]))
-        .unwrap()
-        .unwrap_err();
-    assert_eq!(
-        refused.code,
-        ErrorCode::PartitionOffline,
-        "{}",
-        refused.message
-    );
+    let refused = client.offer(lost, ZERO, b"b").unwrap_err();
+    assert_eq!(refused.code, ErrorCode::PartitionOffline, "{refused:?}");
     assert!(refused.message.contains("missing"), "{}", refused.message);
     let all = client.call(&MetadataRequest { topics: None }).unwrap();
     let errors: Vec<_> = all.topics.iter().map(|t| t.partitions[0].error).collect();
     assert_eq!(errors, [ErrorCode::PartitionOffline, ErrorCode::None]);
-    append(&mut client, whole, "b");
+    client.append_value(whole, b"b");
 
     // The remedy that the message names.
     delete(&mut client, "lost");
     let new = client.create_topic("lost", 1);
-    append(&mut client, new, "c");
+    client.append_value(new, b"c");
     broker.shutdown().await.unwrap();
 }
 
@@ -78,7 +65,7 @@ async fn what_a_deletion_left_behind_is_removed_by_the_next_start() {
     let mut broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic = client.create_topic("t", 1);
-    append(&mut client, topic, "a");
+    client.append_value(topic, b"a");
     let dir = partition_dir(broker.data_dir(), topic);
     let aside = broker.data_dir().join("aside");
     copy_dir(&dir, &aside);
@@ -96,7 +83,7 @@ async fn of_a_creation_that_was_cut_off_nothing_stays_but_records_are_never_remo
     let mut broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic = client.create_topic("t", 1);
-    append(&mut client, topic, "a");
+    client.append_value(topic, b"a");
     let dir = partition_dir(broker.data_dir(), topic);
     let stray = |id: TopicId, with_records: bool| {
         let to = partition_dir(broker.data_dir(), id);

@@ -2,21 +2,23 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::NewTopic;
+use highwater_broker::EmbeddedBroker;
+use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{NodeId, PartitionId, ProducerEpoch, Sequence, TopicId};
+use highwater_protocol::frame::decode_body;
+use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{
     AbortHangingTransactionRequest, AbortTransactionRequest, Acks, CommitInTransaction,
     CoordinatorKind, ListTransactionsRequest, OffsetCommitRequest, OffsetFetchGroup,
     OffsetFetchPartition, OffsetFetchRequest, OpenTransaction, OpenTransactionsRequest,
-    PartitionsOfTopic, VerifyTransactionRequest,
+    PartitionsOfTopic, ProduceResponse, VerifyTransactionRequest,
 };
-use highwater_protocol::record_batch::{ProducerStamp, set_producer};
+use highwater_protocol::record_batch::set_producer;
 use highwater_protocol::transaction_record::{
     TransactionResult, TransactionState, TransactionTopic, TransactionVersion,
 };
-use highwater_tests::embedded::{quick, start_broker, start_cluster};
-use highwater_tests::raw::{RawClient, batch_of};
+use highwater_tests::embedded::{create_replicated, quick, start_broker, start_cluster};
+use highwater_tests::raw::{RawClient, batch_of, stamp_of};
 use highwater_tests::requests::commit_request;
 use highwater_tests::transactions::{Brokers, Entry, RawProducer, after};
 
@@ -30,6 +32,11 @@ fn part_of(topic_id: TopicId) -> Vec<TransactionTopic> {
         topic_id,
         partitions: vec![PartitionId::ZERO],
     }]
+}
+
+fn alone(broker: &EmbeddedBroker) -> Brokers {
+    let addresses = vec![broker.address()];
+    Brokers { addresses }
 }
 
 fn value(value: &str) -> Entry {
@@ -70,9 +77,7 @@ async fn the_coordinator_gives_identities_and_ends_transactions() {
     let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let topic_id = client.create_topic("orders", 1);
-    let brokers = Brokers {
-        addresses: vec![broker.address()],
-    };
+    let brokers = alone(&broker);
     let too_long = RawProducer::start(&brokers, "billing", 15 * 60 * 1000 + 1).unwrap_err();
     assert_eq!(too_long.code, ErrorCode::InvalidTransactionTimeout);
     let mut old = RawProducer::start(&brokers, "billing", 60_000).unwrap();
@@ -140,9 +145,7 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
     let broker = start_broker(|_| {}).await.unwrap();
     let mut client = RawClient::hello(broker.address());
     let orders = client.create_topic("orders", 3);
-    let brokers = Brokers {
-        addresses: vec![broker.address()],
-    };
+    let brokers = alone(&broker);
     let mut producer = RawProducer::start(&brokers, "billing", 60_000).unwrap();
     // The first request waits for the coordinator, and the next ones wait for the first.
     let sent: Vec<_> = (0..20)
@@ -154,20 +157,11 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
     let mut errors = std::collections::BTreeMap::new();
     for _ in &sent {
         let ((correlation, error), body) = client.receive().unwrap();
-        let body: highwater_protocol::messages::ProduceResponse =
-            highwater_protocol::frame::decode_body(
-                body,
-                highwater_protocol::api_key::ApiKey::Produce.versions().1,
-            )
-            .unwrap();
+        let body: ProduceResponse = decode_body(body, ApiKey::Produce.versions().1).unwrap();
         errors.insert(correlation, (error, body.topics[0].partitions[0].error));
     }
-    assert!(
-        errors
-            .values()
-            .all(|errors| *errors == (ErrorCode::None, ErrorCode::None)),
-        "{errors:?}"
-    );
+    let accepted = (ErrorCode::None, ErrorCode::None);
+    assert!(errors.values().all(|one| *one == accepted), "{errors:?}");
     assert_eq!(open(&brokers, "orders", orders).len(), 1);
     let first = producer.identity.clone();
     producer.end(COMMIT).unwrap();
@@ -218,11 +212,7 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
 
     // Another client writes with the producer's id and the last epoch. That keeps no transaction from beginning.
     let mut invented = batch_of([b"invented".as_slice()]).to_vec();
-    let stamp = ProducerStamp {
-        id: producer.identity.producer_id,
-        epoch: ProducerEpoch::new(32_767),
-        base_sequence: Some(Sequence::ZERO),
-    };
+    let stamp = stamp_of(producer.identity.producer_id, 32_767, 0);
     set_producer(&mut invented, Some(stamp));
     let appended = client.produce(orders, PartitionId::ZERO, Acks::All, invented.into());
     // A closed cluster knows the owner of the id.
@@ -248,9 +238,7 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
 async fn offsets_count_when_their_transaction_commits() {
     let broker = start_broker(|_| {}).await.unwrap();
     let orders = RawClient::hello(broker.address()).create_topic("orders", 1);
-    let brokers = Brokers {
-        addresses: vec![broker.address()],
-    };
+    let brokers = alone(&broker);
     let group = CoordinatorKind::Group;
     let commit = |producer: &RawProducer, offset| {
         let request = OffsetCommitRequest {
@@ -307,14 +295,9 @@ async fn transactions_go_on_when_their_coordinator_is_killed() {
         addresses: addresses.collect(),
     };
     let client = highwater_tests::embedded::client(&cluster).await;
-    let topic = NewTopic::new("orders").partitions(2).replicas(3);
-    client.admin().create_topic(topic).await.unwrap();
-    let orders = client
-        .admin()
-        .describe_topic("orders")
-        .await
-        .unwrap()
-        .topic_id;
+    create_replicated(&client, "orders", 2).await;
+    let orders = client.admin().describe_topic("orders").await;
+    let orders = orders.unwrap().topic_id;
     let mut producer = RawProducer::start(&brokers, "billing", 60_000).unwrap();
     for step in 0..3 {
         let mut kill = async |at| {

@@ -61,29 +61,21 @@ async fn an_operator_may_give_up_what_nobody_has_any_more_and_the_old_leader_fol
     assert!(topic.partitions[0].isr.is_empty());
 
     let name = [PartitionName::new("t", PartitionId::ZERO)];
-    let clean = admin
-        .elect_leaders(Election::Node(second), Some(&name))
-        .await
-        .unwrap();
+    let elect = |election| admin.elect_leaders(election, Some(&name));
+    let clean = elect(Election::Node(second)).await.unwrap();
     assert_ne!(
         clean[0].error,
         ErrorCode::None,
         "it does not have everything"
     );
-    let unclean = admin
-        .elect_leaders(Election::Unclean, Some(&name))
-        .await
-        .unwrap();
+    let unclean = elect(Election::Unclean).await.unwrap();
     assert_eq!(unclean[0].error, ErrorCode::None, "{unclean:?}");
     until_topic(&admin, "t", "it leads", |topic| {
         topic.partitions[0].leader == Some(second)
     })
     .await;
     assert_eq!(read(&client).await, ["a", "b"]);
-    let again = admin
-        .elect_leaders(Election::Unclean, Some(&name))
-        .await
-        .unwrap();
+    let again = elect(Election::Unclean).await.unwrap();
     assert_ne!(again[0].error, ErrorCode::None, "there is a leader");
     produce(&client, &["c"]).await;
 

@@ -8,6 +8,7 @@ use highwater_client::{AdminError, Client, ErrorCode, NewTopic, ProducerRecord};
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::{Acks, ProduceRequest};
 use highwater_protocol::metadata_version::MetadataVersions;
+use highwater_tests::embedded::client_of;
 use highwater_tests::health::Health;
 use highwater_tests::raw::RawClient;
 
@@ -104,7 +105,7 @@ async fn a_broker_that_is_alone_does_not_start_with_a_build_that_is_too_old() {
 async fn transactions_are_refused_before_the_upgrade_of_the_cluster() {
     let old = EmbeddedBroker::start_build(MetadataVersion::FIRST);
     let mut broker = old.await.unwrap();
-    let client = Client::connect(broker.address().to_string()).await.unwrap();
+    let client = client_of(&broker).await;
     let topic = NewTopic::new("t").partitions(1);
     client.admin().create_topic(topic).await.unwrap();
     for build in [MetadataVersion::FIRST, OLD] {

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use highwater_client::{ErrorCode, NewTopic, Offset, PartitionId, TopicId};
+use highwater_client::{ErrorCode, NewTopic, Offset, PartitionId, TopicDescription, TopicId};
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
 use highwater_tests::health::{Health, index, node};
 use highwater_tests::raw::RawClient;
@@ -158,7 +158,7 @@ async fn a_damaged_replica_is_not_elected_although_it_was_the_last() {
     let admin = health.client().admin();
     admin.create_topic(new).await.unwrap();
     health.voters(3).await;
-    let both = |topic: &highwater_client::TopicDescription| topic.partitions[0].isr.len() == 2;
+    let both = |topic: &TopicDescription| topic.partitions[0].isr.len() == 2;
     let topic = health.until(TOPIC, "both are in sync", both).await;
     let [last, first] = topic.partitions[0].replicas[..] else {
         panic!("two replicas: {topic:?}");
@@ -174,7 +174,7 @@ async fn a_damaged_replica_is_not_elected_although_it_was_the_last() {
         load.progress(50, DEADLINE).await;
     }
     cluster.kill(first);
-    let alone = |topic: &highwater_client::TopicDescription| {
+    let alone = |topic: &TopicDescription| {
         topic.partitions[0].isr == [node(last)] && topic.partitions[0].elr == [node(first)]
     };
     health
@@ -186,7 +186,7 @@ async fn a_damaged_replica_is_not_elected_although_it_was_the_last() {
     let file = file.unwrap();
     file.set_len(file.metadata().unwrap().len() - 100).unwrap();
     tokio::task::block_in_place(|| cluster.restart(last));
-    let nobody = |topic: &highwater_client::TopicDescription| {
+    let nobody = |topic: &TopicDescription| {
         topic.partitions[0].leader.is_none()
             && !topic.partitions[0].isr.contains(&node(last))
             && !topic.partitions[0].elr.contains(&node(last))
@@ -205,6 +205,5 @@ async fn a_damaged_replica_is_not_elected_although_it_was_the_last() {
     until_set_aside(&cluster, last, topic.topic_id, 0).await;
     health.until(TOPIC, "both are in sync", both).await;
     load.progress(50, DEADLINE).await;
-    let outcome = load.stop().await;
-    outcome.check(cluster.seeds()).await;
+    load.stop().await.check(cluster.seeds()).await;
 }

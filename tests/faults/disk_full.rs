@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
-use highwater_protocol::messages::Acks;
-use highwater_tests::broker_process::{BrokerProcess, file_limit};
+use highwater_tests::broker_process::{BrokerProcess, file_limit, start_fresh};
 use highwater_tests::http;
-use highwater_tests::raw::{RawClient, Refused, batch_of};
+use highwater_tests::raw::RawClient;
 use highwater_tests::small_disk::SmallDisk;
 use highwater_tests::waiting::DEADLINE;
 
@@ -22,17 +21,12 @@ fn value(number: u64) -> Vec<u8> {
     value
 }
 
-fn produce(client: &mut RawClient, topic: TopicId, value: &[u8]) -> Result<Offset, Refused> {
-    let answer = client.produce(topic, PartitionId::ZERO, Acks::All, batch_of([value]));
-    answer.unwrap()
-}
-
 /// Appends until the broker responds that the disk is full. Returns the number of acknowledged
 /// records.
 fn fill(client: &mut RawClient, topic: TopicId, mut number: u64) -> u64 {
     let deadline = Instant::now() + DEADLINE;
     loop {
-        match produce(client, topic, &value(number)) {
+        match client.offer(topic, PartitionId::ZERO, &value(number)) {
             Ok(offset) => assert_eq!(offset, Offset::new(number)),
             Err(refused) => {
                 assert_eq!(refused.code, ErrorCode::DiskFull, "{}", refused.message);
@@ -58,7 +52,7 @@ fn assert_holds(client: &mut RawClient, topic: TopicId, count: u64) {
 fn goes_on(client: &mut RawClient, topic: TopicId, number: u64) {
     let deadline = Instant::now() + DEADLINE;
     loop {
-        match produce(client, topic, &value(number)) {
+        match client.offer(topic, PartitionId::ZERO, &value(number)) {
             Ok(offset) => {
                 assert_eq!(offset, Offset::new(number));
                 return;
@@ -92,7 +86,7 @@ fn full_disk(durability: &str) {
         let limit = file_limit(Some(4 << 20));
         BrokerProcess::start_behind(&limit, dir.path(), "127.0.0.1:0", &settings)
     };
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     let topic = client.create_topic_with("t", 1, &[("durability", durability)]);
     // Sealing returns the space that a segment had reserved, and a prepared segment uses space for
     // a moment. Until both are stable, a retry may still succeed.
@@ -130,7 +124,7 @@ fn full_disk(durability: &str) {
     // After a crash, the records that were acknowledged while the disk was nearly full exist.
     broker.kill();
     let broker = BrokerProcess::start(dir.path(), &settings);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     assert_holds(&mut client, topic, count + 1);
     broker.terminate();
 }
@@ -159,7 +153,7 @@ fn a_broker_starts_on_a_full_disk() {
     let mut file = fs::File::create(&filler).unwrap();
     file.write_all(&vec![1; 16 << 20]).unwrap();
     let broker = BrokerProcess::start(dir.path(), &settings);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     let topic = client.create_topic("t", 1);
     let count = fill(&mut client, topic, 0);
     broker.kill();
@@ -169,7 +163,7 @@ fn a_broker_starts_on_a_full_disk() {
     // The space of a removed file is only free after the file is closed.
     drop(file);
     let broker = BrokerProcess::start(dir.path(), &settings);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     assert_holds(&mut client, topic, count);
     fs::remove_file(&filler).unwrap();
     goes_on(&mut client, topic, count);
@@ -180,19 +174,15 @@ fn a_broker_starts_on_a_full_disk() {
 /// metadata and indexes.
 #[test]
 fn appends_stop_before_the_last_bytes_are_gone() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &["storage.min.free.bytes=1000TiB"]);
-    let mut client = RawClient::hello(broker.address());
+    let (_dir, broker) = start_fresh(&["storage.min.free.bytes=1000TiB"]);
+    let mut client = broker.client();
     let topic = client.create_topic("t", 1);
     let deadline = Instant::now() + DEADLINE;
     loop {
-        if let Err(refused) = produce(&mut client, topic, b"x") {
+        if let Err(refused) = client.offer(topic, PartitionId::ZERO, b"x") {
             assert_eq!(refused.code, ErrorCode::DiskFull);
-            assert!(
-                refused.message.contains("storage.min.free.bytes"),
-                "{}",
-                refused.message
-            );
+            let message = refused.message;
+            assert!(message.contains("storage.min.free.bytes"), "{message}");
             break;
         }
         assert!(

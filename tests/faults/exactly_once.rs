@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{
-    Client, Consumer, NewTopic, ProducerRecord, ReadBatch, Start, TransactionError,
-    TransactionalProducer, Until,
+    Client, Consumer, ProducerRecord, ReadBatch, Start, TransactionError, TransactionalProducer,
+    Until,
 };
-use highwater_tests::embedded::{client, quick, start_cluster};
+use highwater_tests::embedded::{client, create_replicated, quick, start_cluster};
 use highwater_tests::waiting::eventually;
 use tokio::sync::oneshot;
 
@@ -107,8 +107,7 @@ async fn every_record_has_one_result_whatever_is_killed() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client(&cluster).await;
     for (topic, partitions) in [("in", 4), ("left", 2), ("right", 1)] {
-        let topic = NewTopic::new(topic).partitions(partitions).replicas(3);
-        client.admin().create_topic(topic).await.unwrap();
+        create_replicated(&client, topic, partitions).await;
     }
     let copied = Arc::new(AtomicU32::new(0));
     let workers = (0..2).map(|n| Worker::start(&cluster, n, &copied));

@@ -139,9 +139,7 @@ async fn a_full_disk_of_one_broker_stops_nobody_else() {
     let scene = Scene::set_up(cluster(&mut disks), plan).await;
     for _ in 0..rounds() {
         for is_controller in [false, true] {
-            let controller = scene.health.controller().await;
-            let mut brokers = (0..3).filter(|b| (*b == controller) == is_controller);
-            let full = brokers.next().unwrap();
+            let full = scene.health.controller_or_other(is_controller).await;
             for partition in 0..3 {
                 scene.give_lead(partition, partition as usize).await;
             }

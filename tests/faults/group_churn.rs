@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use highwater_client::{Client, ConsumeError, NewTopic, Offset, PartitionId, Start};
-use highwater_tests::embedded::{client, quick, start_cluster};
+use highwater_client::{Client, ConsumeError, Offset, PartitionId, Start};
+use highwater_tests::embedded::{client, create_replicated, quick, start_cluster};
 use highwater_tests::waiting::{DEADLINE, eventually};
 use tokio::time::timeout;
 
@@ -121,8 +121,7 @@ async fn commits_hold_while_members_join_and_leave_all_the_time() {
     });
     let cluster = cluster.await.unwrap();
     let client = client(&cluster).await;
-    let topic = NewTopic::new("orders").partitions(PARTITIONS).replicas(3);
-    client.admin().create_topic(topic).await.unwrap();
+    create_replicated(&client, "orders", PARTITIONS).await;
 
     let group = Arc::new(Group::default());
     let (of_producer, of_watcher) = (client.clone(), client.clone());

@@ -14,14 +14,13 @@ use highwater_protocol::ids::{
     TopicId,
 };
 use highwater_protocol::messages::{
-    Acks, AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionTopic,
-    BrokerHeartbeatRequest, FetchPartitionResult, FetchReplica, FetchRequest, Isolation,
-    IsrDecision, IsrMember, IsrProposal, Listener, MetadataRequest, RaftProbeRequest,
-    RegisterBrokerRequest, SessionEnd,
+    AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionTopic, BrokerHeartbeatRequest,
+    FetchPartitionResult, FetchReplica, FetchRequest, Isolation, IsrDecision, IsrMember,
+    IsrProposal, Listener, MetadataRequest, RaftProbeRequest, RegisterBrokerRequest, SessionEnd,
 };
-use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::broker_process::start_fresh;
 use highwater_tests::embedded::start_cluster;
-use highwater_tests::raw::{RawClient, Refused, batch_of};
+use highwater_tests::raw::{RawClient, Refused, bare_frame};
 use highwater_tests::requests::{
     alter_request, create_request, fetch_request, heartbeat_request, register_request,
 };
@@ -114,9 +113,15 @@ impl Target {
     fn append(&self, topic: TopicId, leader: NodeId, value: &str) -> Offset {
         let mut client = RawClient::hello(self.address(leader));
         retry("a record is accepted", || {
-            let batch = batch_of([value.as_bytes()]);
-            client.produce(topic, ZERO, Acks::All, batch).unwrap()
+            client.offer(topic, ZERO, value.as_bytes())
         })
+    }
+
+    /// Checks that the partition still takes records and has no others, and stops the cluster.
+    async fn wind_up(self, topic: TopicId, leader: NodeId) {
+        self.append(topic, leader, "after");
+        assert_eq!(self.values(topic, leader), ["before", "after"]);
+        self.cluster.shutdown().await.unwrap();
     }
 
     fn values(&self, topic: TopicId, leader: NodeId) -> Vec<String> {
@@ -213,9 +218,7 @@ async fn a_broker_of_another_cluster_or_in_the_name_of_another_is_refused() {
     let mut peer = RawClient::hello_as(address, three, Some(target.id)).unwrap();
     let refused = peer.call(&misled).unwrap_err();
     assert_eq!(refused.code, ErrorCode::NodeRefused, "{refused:?}");
-    target.append(topic, leader, "after");
-    assert_eq!(target.values(topic, leader), ["before", "after"]);
-    target.cluster.shutdown().await.unwrap();
+    target.wind_up(topic, leader).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -248,9 +251,7 @@ async fn what_an_earlier_life_or_another_process_sends_changes_nothing() {
         assert_eq!(broker.broker_epoch, target.epochs[&node], "node {node}");
         assert!(!broker.fenced && !broker.shutting_down, "node {node}");
     }
-    target.append(topic, leader, "after");
-    assert_eq!(target.values(topic, leader), ["before", "after"]);
-    target.cluster.shutdown().await.unwrap();
+    target.wind_up(topic, leader).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -390,9 +391,7 @@ async fn who_is_no_follower_or_lies_gets_no_records_and_commits_none() {
     assert_eq!(refused.code, ErrorCode::InvalidRequest, "{refused:?}");
     let (_, high_watermark) = client.fetch(topic, ZERO, Offset::ZERO).unwrap();
     assert_eq!(high_watermark, Offset::new(1));
-    target.append(topic, leader, "after");
-    assert_eq!(target.values(topic, leader), ["before", "after"]);
-    target.cluster.shutdown().await.unwrap();
+    target.wind_up(topic, leader).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -419,16 +418,13 @@ async fn settings_that_contradict_each_other_are_refused_with_the_remedy() {
     let message = altered.message.unwrap();
     assert!(message.contains("2 replicas"), "{message}");
     // The rejected requests must have had no effect.
-    target.append(topic, leader, "after");
-    assert_eq!(target.values(topic, leader), ["before", "after"]);
-    target.cluster.shutdown().await.unwrap();
+    target.wind_up(topic, leader).await;
 }
 
 /// Invalid request bodies with wrong counts, for every API between brokers.
 #[test]
 fn garbage_between_brokers_gets_an_error_and_costs_bounded_memory() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (_dir, broker) = start_fresh(&[]);
     let described = RawClient::hello(broker.address()).describe_cluster();
     let id = described.cluster_id;
     let mut peer = RawClient::hello_as(broker.address(), NodeId::new(7), Some(id)).unwrap();
@@ -446,13 +442,7 @@ fn garbage_between_brokers_gets_an_error_and_costs_bounded_memory() {
     counted[20..28].fill(0x7f);
     for api in (40u16..=50).chain(60..=66) {
         for body in [&b""[..], &[0xff; 64], &[0; 300], &counted, &noise, &many] {
-            let mut frame = Vec::new();
-            frame.extend_from_slice(&(8 + body.len() as u32).to_be_bytes());
-            frame.extend_from_slice(&api.to_be_bytes());
-            frame.extend_from_slice(&1u16.to_be_bytes());
-            frame.extend_from_slice(&77u32.to_be_bytes());
-            frame.extend_from_slice(body);
-            peer.write_all(&frame).unwrap();
+            peer.write_all(&bare_frame(api, body)).unwrap();
             let ((correlation, _), _) = peer.receive().unwrap();
             assert_eq!(correlation.get(), 77, "api {api}");
         }

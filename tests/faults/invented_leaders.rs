@@ -8,7 +8,6 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use highwater_client::NewTopic;
 use highwater_protocol::api_key::Request;
 use highwater_protocol::ids::{ClusterId, NodeId};
 use highwater_protocol::messages::{
@@ -16,6 +15,7 @@ use highwater_protocol::messages::{
     RaftSnapshotRequest, RaftVoteRequest, RaftVoters,
 };
 use highwater_tests::cluster_process::ClusterProcess;
+use highwater_tests::embedded::create_replicated;
 use highwater_tests::raw::{RawClient, Refused};
 use highwater_tests::scene::{Plan, Scene};
 
@@ -152,12 +152,8 @@ async fn strangers_do_not_depose_the_controller() {
     };
     let descriptors = |scene: &Scene| {
         let pids = (0..3).map(|index| scene.cluster.broker(index).pid());
-        let open = pids.map(|pid| {
-            std::fs::read_dir(format!("/proc/{pid}/fd"))
-                .unwrap()
-                .count()
-        });
-        open.sum::<usize>()
+        let open = pids.map(|pid| std::fs::read_dir(format!("/proc/{pid}/fd")).unwrap());
+        open.map(Iterator::count).sum::<usize>()
     };
     let (memory_before, descriptors_before) = (memory(&scene), descriptors(&scene));
     let _ = scene.load.take_gap_ms_max();
@@ -185,11 +181,7 @@ async fn strangers_do_not_depose_the_controller() {
     let mut topics = 0;
     while began.elapsed() < ATTACK {
         // The controller still decides.
-        let topic = NewTopic::new(format!("during-{topics}"))
-            .partitions(1)
-            .replicas(3);
-        let created = scene.health.client().admin().create_topic(topic).await;
-        created.unwrap();
+        create_replicated(scene.health.client(), &format!("during-{topics}"), 1).await;
         topics += 1;
         let now = led(&scene).await;
         assert_eq!((now.by, now.term), (before.by, before.term));

@@ -2,7 +2,7 @@
 //! acknowledged record is lost.
 
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
-use highwater_tests::health::Health;
+use highwater_tests::health::{Health, index};
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
 use highwater_tests::waiting::DEADLINE;
 use highwater_tests::workload::Workload;
@@ -19,19 +19,10 @@ async fn a_killed_leader_is_replaced_within_a_session_and_a_little_more() {
     let load = Workload::start(cluster.seeds(), TOPIC, 3, 2).await;
     for is_controller in [false, true] {
         load.progress(300, DEADLINE).await;
-        let controller = health.controller().await;
-        let mut brokers = (0..3).filter(|broker| (*broker == controller) == is_controller);
-        let victim = brokers.next().unwrap();
+        let victim = health.controller_or_other(is_controller).await;
         let _ = load.take_gap_ms_max();
         cluster.kill(victim);
-        health
-            .until(TOPIC, "the others lead", |topic| {
-                topic.partitions.iter().all(|partition| {
-                    let leader = partition.leader.map(highwater_tests::health::index);
-                    leader.is_some_and(|leader| leader != victim)
-                })
-            })
-            .await;
+        health.others_lead(TOPIC, victim).await;
         load.progress(300, DEADLINE).await;
         let pause = load.take_gap_ms_max();
         println!("killed, controller {is_controller}: longest pause {pause} ms");
@@ -39,8 +30,7 @@ async fn a_killed_leader_is_replaced_within_a_session_and_a_little_more() {
         tokio::task::block_in_place(|| cluster.restart(victim));
         health.whole(TOPIC).await;
     }
-    let outcome = load.stop().await;
-    outcome.check(cluster.seeds()).await;
+    load.stop().await.check(cluster.seeds()).await;
 }
 
 /// Tests both durabilities, because data that a process has written survives its death.
@@ -95,9 +85,7 @@ async fn the_leader_of_one_partition_is_chased() {
         let what = "another leads";
         scene
             .until_seen_without(victim, what, |topic| {
-                let leader = topic.partitions[0]
-                    .leader
-                    .map(highwater_tests::health::index);
+                let leader = topic.partitions[0].leader.map(index);
                 leader.is_some_and(|leader| leader != victim)
             })
             .await;

@@ -1,9 +1,10 @@
 //! Cluster membership: joining, rejection, growth, draining and removal.
 
-use highwater_client::NewTopic;
 use highwater_config::BrokerConfig;
 use highwater_protocol::ids::NodeId;
-use highwater_tests::embedded::{add_broker, client, quick, start_broker, start_cluster};
+use highwater_tests::embedded::{
+    add_broker, client, create_replicated, quick, start_broker, start_cluster,
+};
 use highwater_tests::secured::follow_switch;
 use highwater_tests::waiting::{DEADLINE, eventually};
 use highwater_tests::workload::Workload;
@@ -15,14 +16,12 @@ async fn a_taken_id_and_an_empty_disk_are_refused_with_the_remedy() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     cluster.kill(2).await.unwrap();
     let seeds = cluster.addresses().to_vec();
-    let refused = start_broker(|config| {
+    let started = start_broker(|config| {
         quick(0, config);
         config.seeds = seeds;
         config.node_id = Some(NodeId::new(3));
-    })
-    .await
-    .unwrap_err()
-    .to_string();
+    });
+    let refused = started.await.unwrap_err().to_string();
     assert!(refused.contains("node id 3"), "{refused}");
     assert!(refused.contains("node remove 3 --force"), "{refused}");
     cluster.restart(2).await.unwrap();
@@ -35,13 +34,11 @@ async fn seeds_of_two_clusters_are_refused() {
     let one = start_cluster(1, quick).await.unwrap();
     let other = start_cluster(1, quick).await.unwrap();
     let seeds = [one.addresses(), other.addresses()].concat();
-    let refused = start_broker(|config| {
+    let started = start_broker(|config| {
         quick(0, config);
         config.seeds = seeds;
-    })
-    .await
-    .unwrap_err()
-    .to_string();
+    });
+    let refused = started.await.unwrap_err().to_string();
     assert!(refused.contains("two clusters"), "{refused}");
     one.shutdown().await.unwrap();
     other.shutdown().await.unwrap();
@@ -63,10 +60,8 @@ async fn the_data_of_another_cluster_is_refused() {
     };
     config.admin.listen = None;
     follow_switch(&mut config);
-    let refused = highwater_broker::Broker::start(config)
-        .await
-        .unwrap_err()
-        .to_string();
+    let started = highwater_broker::Broker::start(config).await;
+    let refused = started.unwrap_err().to_string();
     assert!(refused.contains("belongs to cluster"), "{refused}");
     assert!(refused.contains(&own.to_string()), "{refused}");
     std::fs::remove_dir_all(kept).unwrap();
@@ -78,13 +73,7 @@ async fn the_data_of_another_cluster_is_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
-    let topic = NewTopic::new("t").partitions(8).replicas(3);
-    client(&cluster)
-        .await
-        .admin()
-        .create_topic(topic)
-        .await
-        .unwrap();
+    create_replicated(&client(&cluster).await, "t", 8).await;
     let load = Workload::start(cluster.addresses(), "t", 8, 2).await;
     load.progress(200, DEADLINE).await;
 
@@ -101,16 +90,11 @@ async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
         let Ok(topic) = admin.describe_topic("t").await else {
             return false;
         };
-        let held = topic
-            .partitions
-            .iter()
-            .filter(|partition| partition.replicas.contains(&id) && partition.isr.contains(&id))
-            .count();
-        let settled = topic
-            .partitions
-            .iter()
-            .all(|partition| partition.isr.len() == 3 && partition.replicas.len() == 3);
-        settled && wanted(held)
+        let mut partitions = topic.partitions.iter();
+        let held = partitions
+            .clone()
+            .filter(|one| one.replicas.contains(&id) && one.isr.contains(&id));
+        partitions.all(|one| one.isr.len() == 3 && one.replicas.len() == 3) && wanted(held.count())
     };
     eventually("the new broker has its share", || holds(|held| held >= 5)).await;
     load.progress(200, DEADLINE).await;
@@ -143,14 +127,9 @@ async fn the_quorum_grows_to_three_voters_and_can_be_changed() {
         .unwrap();
     let admin = client(&cluster).await.admin();
     let voters = || async {
-        admin.describe_quorum().await.ok().map(|quorum| {
-            quorum
-                .members
-                .iter()
-                .filter(|member| member.voter)
-                .map(|member| member.node_id.get())
-                .collect::<Vec<_>>()
-        })
+        let members = admin.describe_quorum().await.ok()?.members;
+        let voters = members.iter().filter(|member| member.voter);
+        Some(voters.map(|one| one.node_id.get()).collect::<Vec<_>>())
     };
     eventually("three voters and a learner", || async {
         voters().await.is_some_and(|voters| voters.len() == 3)

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use highwater_client::TopicDescription;
 use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, QUICK, quick_but};
 use highwater_tests::health::{index, node};
 use highwater_tests::namespaces::Link;
@@ -42,6 +43,16 @@ fn set_paths(scene: &Scene, from: &[usize], to: &[usize], link: Link) {
     }
 }
 
+/// Cuts or restores the path between two brokers, the path back, or both.
+fn set_directions(scene: &Scene, (a, b): (usize, usize), (there, back): (bool, bool), link: Link) {
+    if there {
+        set_paths(scene, &[a], &[b], link);
+    }
+    if back {
+        set_paths(scene, &[b], &[a], link);
+    }
+}
+
 /// The controller and the two other brokers. The first of these leads partition 0, the second one partition 1, and the
 /// controller leads partition 2.
 async fn roles(scene: &Scene) -> (usize, usize, usize) {
@@ -70,17 +81,10 @@ async fn a_leader_that_heartbeats_and_cannot_replicate_goes_on_without_that_foll
     for _ in 0..rounds() {
         let (controller, leader, follower) = roles(&scene).await;
         let before = term(&scene, controller).await;
-        let (one, other) = ([leader], [follower]);
+
         for (there, back) in [(true, false), (false, true), (true, true)] {
-            let set = |link| {
-                if there {
-                    set_paths(&scene, &one, &other, link);
-                }
-                if back {
-                    set_paths(&scene, &other, &one, link);
-                }
-            };
-            let epochs = |topic: &highwater_client::TopicDescription| -> Vec<_> {
+            let set = |link| set_directions(&scene, (leader, follower), (there, back), link);
+            let epochs = |topic: &TopicDescription| -> Vec<_> {
                 let partitions = topic.partitions.iter();
                 partitions.map(|p| (p.leader, p.leader_epoch)).collect()
             };
@@ -122,14 +126,7 @@ async fn a_leader_that_replicates_and_cannot_heartbeat_is_fenced() {
         let (controller, leader, _) = roles(&scene).await;
         let before = term(&scene, controller).await;
         for (there, back) in [(true, false), (false, true), (true, true)] {
-            let set = |link| {
-                if there {
-                    set_paths(&scene, &[leader], &[controller], link);
-                }
-                if back {
-                    set_paths(&scene, &[controller], &[leader], link);
-                }
-            };
+            let set = |link| set_directions(&scene, (leader, controller), (there, back), link);
             set(Link::Cut);
             let cut = Instant::now();
             scene.others_lead(leader).await;

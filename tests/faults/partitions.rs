@@ -5,11 +5,11 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::ErrorCode;
+use highwater_client::{ErrorCode, TopicDescription};
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
 use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, QUICK, quick_but};
-use highwater_tests::health::{Health, index, node};
+use highwater_tests::health::{Health, is_led_by_others};
 use highwater_tests::namespaces::Link;
 use highwater_tests::raw::{RawClient, Refused, batch_of};
 use highwater_tests::waiting::DEADLINE;
@@ -109,29 +109,14 @@ impl Scene {
     /// A broker that is the controller and leads a partition, and that partition.
     async fn victim(&self) -> (usize, u32) {
         let victim = self.health.controller().await;
-        let leads = |topic: &highwater_client::TopicDescription| {
-            let mut partitions = topic.partitions.iter();
-            partitions
-                .find(|partition| partition.leader.map(index) == Some(victim))
-                .map(|partition| partition.partition.get())
-        };
-        let what = "the controller leads a partition";
-        let topic = self.health.until(TOPIC, what, |t| leads(t).is_some()).await;
-        (victim, leads(&topic).unwrap())
+        (victim, self.health.led_by(TOPIC, victim).await)
     }
 
     /// Waits until the other two brokers lead all partitions, and this one is in no ISR.
     async fn others_lead(&self, without: usize) {
         let elsewhere = Health::of(&self.cluster.seeds_without(without), DEADLINE).await;
-        elsewhere
-            .until(TOPIC, "the others lead", |topic| {
-                topic.partitions.iter().all(|partition| {
-                    let leader = partition.leader.map(index);
-                    leader.is_some_and(|leader| leader != without)
-                        && !partition.isr.contains(&node(without))
-                })
-            })
-            .await;
+        let is_so = |topic: &TopicDescription| is_led_by_others(topic, without);
+        elsewhere.until(TOPIC, "the others lead", is_so).await;
     }
 
     async fn wind_up(self) {
@@ -140,12 +125,7 @@ impl Scene {
         println!("whole {} ms after the network", began.elapsed().as_millis());
         self.load.progress(300, DEADLINE).await;
         let outcome = self.load.stop().await;
-        println!(
-            "{} records, {} in doubt, longest pause {} ms",
-            outcome.acked(),
-            outcome.in_doubt(),
-            outcome.gap_ms_max
-        );
+        outcome.print();
         outcome.check(self.cluster.seeds()).await;
     }
 }
@@ -166,8 +146,7 @@ async fn a_leader_that_only_clients_reach_acknowledges_nothing() {
         // The old leader cannot commit new records. It says so when its lease ends, long before the timeout of the
         // request.
         let value = b"to one who is cut off".as_slice();
-        let answer = raw.produce(scene.topic_id, at, Acks::All, batch_of([value]));
-        let refused = answer.unwrap().unwrap_err();
+        let refused = raw.offer(scene.topic_id, at, value).unwrap_err();
         println!(
             "acks=all was declined after {:?}: {refused:?}",
             cut.elapsed()

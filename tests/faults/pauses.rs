@@ -3,11 +3,11 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::{Client, ErrorCode, OffsetSpec, ProducerRecord, Start};
+use highwater_client::{Client, ErrorCode, OffsetSpec, ProducerRecord, Start, TopicDescription};
 use highwater_protocol::ids::{CorrelationId, NodeId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{Acks, ListOffsetsRequest, ProduceRequest};
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
-use highwater_tests::health::{Health, index, node};
+use highwater_tests::health::{Health, node};
 use highwater_tests::raw::{RawClient, Refused, batch_of};
 use highwater_tests::requests::{fetch_request, offsets_request, produce_request};
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
@@ -40,12 +40,7 @@ async fn wind_up(cluster: ClusterProcess, health: &Health, load: Workload) {
     load.progress(300, DEADLINE).await;
     let outcome = load.stop().await;
     health.whole(TOPIC).await;
-    println!(
-        "{} records, {} in doubt, longest pause {} ms",
-        outcome.acked(),
-        outcome.in_doubt(),
-        outcome.gap_ms_max
-    );
+    outcome.print();
     outcome.check(cluster.seeds()).await;
 }
 
@@ -105,7 +100,7 @@ async fn a_leader_that_stood_still_serves_nothing_stale(durability: &str) {
     for _ in 0..2 {
         let paused = health.controller().await;
         let others: Vec<NodeId> = (0..3).filter(|i| *i != paused).map(node).collect();
-        let partition = led_by(&health, paused).await;
+        let partition = health.led_by(TOPIC, paused).await;
         let at = PartitionId::new(partition);
         let connect = || RawClient::hello(cluster.address(paused));
         let (a, b, c, d) = (connect(), connect(), connect(), connect());
@@ -113,12 +108,7 @@ async fn a_leader_that_stood_still_serves_nothing_stale(durability: &str) {
 
         cluster.pause(paused);
         let elsewhere = Health::of(&cluster.seeds_without(paused), DEADLINE).await;
-        elsewhere
-            .until(TOPIC, "others lead", |topic| {
-                let leads = |leader: Option<NodeId>| leader.is_some_and(|l| others.contains(&l));
-                topic.partitions.iter().all(|p| leads(p.leader))
-            })
-            .await;
+        elsewhere.others_lead(TOPIC, paused).await;
         load.progress(300, DEADLINE).await;
         let fetch = Question::ask(a, &fetch_request(topic_id, at, Offset::ZERO, 0));
         let all = Question::ask(b, &produce(topic_id, at, Acks::All));
@@ -154,23 +144,13 @@ async fn a_leader_that_stood_still_serves_nothing_stale(durability: &str) {
                     break;
                 }
             }
-            let produced = later.produce(
-                topic_id,
-                at,
-                Acks::Leader,
-                batch_of([b"from one who has been overtaken".as_slice()]),
-            );
-            if let Err(refused) = produced.unwrap() {
-                assert!(is_declined(refused.code), "{refused:?}");
-            } else {
+            let records = batch_of([b"from one who has been overtaken".as_slice()]);
+            let Err(refused) = later.produce(topic_id, at, Acks::Leader, records).unwrap() else {
                 continue;
-            }
-            let topic = elsewhere
-                .client()
-                .admin()
-                .describe_topic(TOPIC)
-                .await
-                .unwrap();
+            };
+            assert!(is_declined(refused.code), "{refused:?}");
+            let admin = elsewhere.client().admin();
+            let topic = admin.describe_topic(TOPIC).await.unwrap();
             for partition in &topic.partitions {
                 let stay = others.iter().all(|node| partition.isr.contains(node));
                 assert!(stay, "{partition:?}");
@@ -180,21 +160,6 @@ async fn a_leader_that_stood_still_serves_nothing_stale(durability: &str) {
         health.whole(TOPIC).await;
     }
     wind_up(cluster, &health, load).await;
-}
-
-/// A partition that this broker leads.
-async fn led_by(health: &Health, broker: usize) -> u32 {
-    let topic = health
-        .until(TOPIC, "the controller leads a partition", |topic| {
-            topic
-                .partitions
-                .iter()
-                .any(|partition| partition.leader.map(index) == Some(broker))
-        })
-        .await;
-    let mut partitions = topic.partitions.iter();
-    let led = partitions.find(|partition| partition.leader.map(index) == Some(broker));
-    led.unwrap().partition.get()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -212,11 +177,10 @@ async fn a_leader_that_stood_still_serves_nothing_stale_when_replicated() {
 async fn a_follower_that_stands_still_holds_nobody_up() {
     let (cluster, health, load) = set_up("synced").await;
     for _ in 0..2 {
-        let controller = health.controller().await;
-        let paused = (0..3).find(|broker| *broker != controller).unwrap();
+        let paused = health.controller_or_other(false).await;
         cluster.pause(paused);
         load.progress(300, DEADLINE).await;
-        let without = |topic: &highwater_client::TopicDescription| {
+        let without = |topic: &TopicDescription| {
             let mut partitions = topic.partitions.iter();
             partitions.all(|partition| !partition.isr.contains(&node(paused)))
         };
@@ -261,13 +225,7 @@ async fn a_client_leaves_a_leader_that_stands_still_for_its_successor() {
     };
     let replaced = async {
         let elsewhere = Health::of(&cluster.seeds_without(paused), DEADLINE).await;
-        let is_replaced = |topic: &highwater_client::TopicDescription| {
-            let leader = topic.partitions[0].leader;
-            leader.is_some_and(|leader| leader != node(paused))
-        };
-        elsewhere
-            .until(TOPIC, "another broker leads", is_replaced)
-            .await;
+        elsewhere.others_lead(TOPIC, paused).await;
         began.elapsed()
     };
     let (acked, read, replaced) = tokio::join!(acked, read, replaced);

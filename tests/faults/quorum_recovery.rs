@@ -10,7 +10,7 @@ use highwater_client::{
     PartitionName, ProducerRecord, TopicDescription, Until,
 };
 use highwater_config::BrokerConfig;
-use highwater_tests::embedded::{quick, start_cluster};
+use highwater_tests::embedded::{create_replicated, quick, start_cluster};
 use highwater_tests::http::get;
 use highwater_tests::secured::follow_switch;
 use highwater_tests::waiting::{DEADLINE, until_topic};
@@ -101,6 +101,11 @@ async fn until_all(client: &Client, what: &str, is_so: impl Fn(&PartitionDescrip
     until_topic(&client.admin(), TOPIC, what, are_so).await;
 }
 
+async fn until_in_sync(client: &Client, replicas: usize) {
+    let what = format!("{replicas} replicas are in sync");
+    until_all(client, &what, |one| one.isr.len() == replicas).await;
+}
+
 fn partitions() -> impl Iterator<Item = PartitionName> {
     (0..PARTITIONS).map(|number| PartitionName::new(TOPIC, PartitionId::new(number)))
 }
@@ -108,11 +113,9 @@ fn partitions() -> impl Iterator<Item = PartitionName> {
 async fn elect_longest_logs(seeds: &[String]) {
     let client = connect(seeds).await;
     let partitions: Vec<_> = partitions().collect();
-    let elected = client
-        .admin()
-        .elect_leaders(Election::Unclean, Some(&partitions))
-        .await
-        .unwrap();
+    let admin = client.admin();
+    let elected = admin.elect_leaders(Election::Unclean, Some(&partitions));
+    let elected = elected.await.unwrap();
     assert!(
         elected.iter().all(|one| one.error == ErrorCode::None),
         "{elected:?}"
@@ -121,6 +124,12 @@ async fn elect_longest_logs(seeds: &[String]) {
         one.leader.is_some()
     })
     .await;
+}
+
+async fn assert_two_nodes_have_everything(cluster: &EmbeddedCluster) {
+    let left = &cluster.addresses()[..2];
+    elect_longest_logs(left).await;
+    assert_eq!(count(left, &["early-", "late-"]).await, [RECORDS, RECORDS]);
 }
 
 /// Three brokers with records. The first one stops, and misses further records and a whole topic.
@@ -140,10 +149,7 @@ async fn disaster() -> EmbeddedCluster {
         .await
         .unwrap();
     produce(cluster.addresses(), "early-").await;
-    until_all(&client, "all replicas are in sync", |one| {
-        one.isr.len() == 3
-    })
-    .await;
+    until_in_sync(&client, 3).await;
     cluster.kill(0).await.unwrap();
     produce(&cluster.addresses()[1..], "late-").await;
     let others = connect(&cluster.addresses()[1..]).await;
@@ -167,10 +173,7 @@ async fn a_remaining_node_serves_again_and_an_old_voter_joins_without_harm() {
     // It belonged to the lost majority, and has records that are no longer valid.
     cluster.restart(1).await.unwrap();
     let client = connect(&first).await;
-    until_all(&client, "the old voter is in sync", |one| {
-        one.isr.len() == 2
-    })
-    .await;
+    until_in_sync(&client, 2).await;
     produce(&first, "newer-").await;
     cluster.stop(0).await.unwrap();
     cluster.restart(0).await.unwrap();
@@ -185,9 +188,7 @@ async fn the_longest_log_wins_wherever_it_is() {
     recover(cluster.broker(0).data_dir());
     cluster.restart(0).await.unwrap();
     cluster.restart(1).await.unwrap();
-    let left = &cluster.addresses()[..2];
-    elect_longest_logs(left).await;
-    assert_eq!(count(left, &["early-", "late-"]).await, [RECORDS, RECORDS]);
+    assert_two_nodes_have_everything(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -203,9 +204,7 @@ async fn two_recovered_quorums_reject_each_other_until_one_is_repeated() {
     lost.recover().unwrap();
     cluster.restart(1).await.unwrap();
     cluster.restart(0).await.unwrap();
-    let left = &cluster.addresses()[..2];
-    elect_longest_logs(left).await;
-    assert_eq!(count(left, &["early-", "late-"]).await, [RECORDS, RECORDS]);
+    assert_two_nodes_have_everything(&cluster).await;
 }
 
 /// The recovery of the first node was interrupted before its last step, or undone. What it left must not make the
@@ -226,9 +225,7 @@ async fn what_an_undone_recovery_left_does_no_harm() {
         let controller = described.controller_id.map(NodeId::get);
         assert_eq!(controller, Some(2), "{asked}: {described:?}");
     }
-    let left = &cluster.addresses()[..2];
-    elect_longest_logs(left).await;
-    assert_eq!(count(left, &["early-", "late-"]).await, [RECORDS, RECORDS]);
+    assert_two_nodes_have_everything(&cluster).await;
 }
 
 /// Two nodes were recovered and wrote at the same offsets. When they see each other they stop, and when one has
@@ -256,10 +253,7 @@ async fn two_quorums_that_both_served_end_in_one() {
     let left = &cluster.addresses()[..2];
     elect_longest_logs(left).await;
     let client = connect(left).await;
-    until_all(&client, "both replicas are in sync", |one| {
-        one.isr.len() == 2
-    })
-    .await;
+    until_in_sync(&client, 2).await;
     let mut seen = Vec::new();
     for node in [1, 2].map(NodeId::new) {
         let partitions: Vec<_> = partitions().collect();
@@ -278,8 +272,7 @@ async fn two_quorums_that_both_served_end_in_one() {
 async fn a_quorum_that_is_not_lost_is_given_up_only_by_force_and_then_for_good() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = connect(cluster.addresses()).await;
-    let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replicas(3);
-    client.admin().create_topic(topic).await.unwrap();
+    create_replicated(&client, TOPIC, PARTITIONS).await;
     produce(cluster.addresses(), "early-").await;
     cluster.stop(0).await.unwrap();
     let lost = LostQuorum::read(cluster.broker(0).data_dir()).unwrap();

@@ -1,13 +1,14 @@
 //! The cluster repairs itself: the replicas of a lost broker are rebuilt on other brokers, and a damaged replica is
 //! rebuilt from the others.
 
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::fs::{DirEntry, read_dir};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use highwater_client::{Admin, NewTopic};
 use highwater_protocol::ids::NodeId;
-use highwater_tests::embedded::{client, quick, start_cluster};
+use highwater_tests::embedded::{client, start_quick_cluster};
+use highwater_tests::rot::flip_bit;
 use highwater_tests::waiting::{DEADLINE, until_topic};
 use highwater_tests::workload::Workload;
 
@@ -26,12 +27,10 @@ async fn whole_without(admin: &Admin, topic: &str, gone: Option<NodeId>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_of_a_broker_that_is_gone_are_rebuilt_on_others() {
-    let mut cluster = start_cluster(4, |index, config| {
-        quick(index, config);
-        config.healing.after = Some(Duration::from_secs(2));
+    let mut cluster = start_quick_cluster(4, |config| {
+        config.healing.after = Some(Duration::from_secs(2))
     })
-    .await
-    .unwrap();
+    .await;
     let admin = client(&cluster).await.admin();
     let topic = NewTopic::new("t").partitions(6).replicas(3);
     admin.create_topic(topic).await.unwrap();
@@ -50,7 +49,7 @@ async fn replicas_of_a_broker_that_is_gone_are_rebuilt_on_others() {
 }
 
 fn files(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir).unwrap().flatten() {
+    for entry in read_dir(dir).unwrap().flatten() {
         let path = entry.path();
         if path.is_dir() {
             files(&path, extension, found);
@@ -60,32 +59,15 @@ fn files(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Flips a bit in the middle of a file.
-fn damage(path: &Path) {
-    let mut file = std::fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(path)
-        .unwrap();
-    let at = file.metadata().unwrap().len() / 2;
-    let mut byte = [0];
-    file.seek(SeekFrom::Start(at)).unwrap();
-    file.read_exact(&mut byte).unwrap();
-    file.seek(SeekFrom::Start(at)).unwrap();
-    file.write_all(&[byte[0] ^ 1]).unwrap();
-}
-
 /// Bit rot in a sealed segment: scrubbing finds it, the replica goes offline, and is rebuilt from the others
 /// automatically.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_replica_is_found_and_rebuilt_from_its_peers() {
-    let cluster = start_cluster(3, |index, config| {
-        quick(index, config);
+    let cluster = start_quick_cluster(3, |config| {
         config.storage.scrub_interval = Some(Duration::from_secs(1));
         config.storage.scrub_rate = 64 << 20;
     })
-    .await
-    .unwrap();
+    .await;
     let admin = client(&cluster).await.admin();
     let topic = NewTopic::new("t")
         .partitions(1)
@@ -107,17 +89,11 @@ async fn a_damaged_replica_is_found_and_rebuilt_from_its_peers() {
         load.progress(200, DEADLINE).await;
     }
     let segment = sealed().remove(0).with_extension("log");
-    damage(&segment);
+    flip_bit(&segment, 500);
     // The damaged directory is set aside, and the replica is rebuilt.
     let began = Instant::now();
-    loop {
-        let aside = std::fs::read_dir(&data_dir)
-            .unwrap()
-            .flatten()
-            .any(|entry| entry.file_name().to_string_lossy().contains("damaged"));
-        if aside {
-            break;
-        }
+    let is_aside = |entry: DirEntry| entry.file_name().to_string_lossy().contains("damaged");
+    while !read_dir(&data_dir).unwrap().flatten().any(is_aside) {
         assert!(began.elapsed() < DEADLINE, "the damage is not found");
         load.progress(20, DEADLINE).await;
     }

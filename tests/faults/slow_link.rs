@@ -107,9 +107,7 @@ async fn a_slow_link_of_one_broker_slows_down_and_shakes_nobody_off() {
     let scene = Scene::set_up(cluster, plan).await;
     for _ in 0..rounds() {
         for (is_controller, is_behind) in [(false, false), (true, false), (false, true)] {
-            let controller = scene.health.controller().await;
-            let mut brokers = (0..3).filter(|b| (*b == controller) == is_controller);
-            let slow = brokers.next().unwrap();
+            let slow = scene.health.controller_or_other(is_controller).await;
             for partition in 0..3 {
                 scene.give_lead(partition, partition as usize).await;
             }

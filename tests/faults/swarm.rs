@@ -222,12 +222,7 @@ async fn whatever_happens_nothing_acknowledged_is_lost() {
     }
     for load in loads {
         let outcome = load.stop().await;
-        println!(
-            "{} records, {} in doubt, longest pause {} ms",
-            outcome.acked(),
-            outcome.in_doubt(),
-            outcome.gap_ms_max
-        );
+        outcome.print();
         outcome.check(cluster.addresses()).await;
     }
     cluster.shutdown().await.unwrap();

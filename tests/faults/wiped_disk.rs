@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use highwater_client::TopicDescription;
 use highwater_tests::broker_process::refused;
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
 use highwater_tests::health::node;
@@ -26,7 +27,7 @@ async fn replace(scene: &mut Scene, gone: usize) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let new = tokio::task::block_in_place(|| scene.cluster.add());
-    let without = |topic: &highwater_client::TopicDescription| {
+    let without = |topic: &TopicDescription| {
         topic.partitions.iter().all(|partition| {
             partition.isr.contains(&node(new)) && !partition.replicas.contains(&node(gone))
         })

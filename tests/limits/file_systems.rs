@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
-use highwater_protocol::messages::Acks;
 use highwater_storage::disk::{Disk, FsDisk};
 use highwater_storage::{
     AppendError, Engine, EngineOptions, Log, LogOptions, OpenError, PartitionMeta,
@@ -17,7 +16,7 @@ use highwater_storage::{
 use highwater_tests::broker_process::BrokerProcess;
 use highwater_tests::cluster_process::{ClusterProcess, quick_but};
 use highwater_tests::disk_image::{DiskImage, run};
-use highwater_tests::raw::{RawClient, batch_of};
+use highwater_tests::raw::batch_of;
 use highwater_tests::requests::delete_request;
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
 use highwater_tests::waiting::DEADLINE;
@@ -269,23 +268,19 @@ fn a_broker_lives_through_a_full_btrfs() {
     let dir = tempfile::tempdir().unwrap();
     let disk = DiskImage::mount("btrfs", dir.path());
     let broker = BrokerProcess::start(&dir.path().join("data"), &NO_LIMITS);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     let topic = client.create_topic(TOPIC, 1);
     let mut count = 0;
     // Returns whether the record was stored.
-    let mut produce = || {
-        let batch = batch_of([value(count).as_slice()]);
-        let answer = client.produce(topic, PartitionId::ZERO, Acks::All, batch);
-        match answer.unwrap() {
-            Ok(offset) => {
-                assert_eq!(offset, Offset::new(count));
-                count += 1;
-                true
-            }
-            Err(refused) => {
-                assert_eq!(refused.code, ErrorCode::DiskFull, "{}", refused.message);
-                false
-            }
+    let mut produce = || match client.offer(topic, PartitionId::ZERO, &value(count)) {
+        Ok(offset) => {
+            assert_eq!(offset, Offset::new(count));
+            count += 1;
+            true
+        }
+        Err(refused) => {
+            assert_eq!(refused.code, ErrorCode::DiskFull, "{}", refused.message);
+            false
         }
     };
     assert!(produce());
@@ -315,15 +310,14 @@ fn a_broker_starts_and_deletes_a_topic_on_a_full_disk() {
             let disk = DiskImage::mount(kind, dir.path());
             let data = dir.path().join("data");
             let mut broker = BrokerProcess::start(&data, &NO_LIMITS);
-            let mut client = RawClient::hello(broker.address());
+            let mut client = broker.client();
             let topic = client.create_topic(TOPIC, 1);
-            let batch = batch_of([value(0).as_slice()]);
-            client.append(topic, PartitionId::ZERO, Acks::All, batch);
+            client.append_value(topic, value(0).as_slice());
             if is_restarted {
                 broker.kill();
                 disk.fill();
                 broker = BrokerProcess::start(&data, &NO_LIMITS);
-                client = RawClient::hello(broker.address());
+                client = broker.client();
             } else {
                 disk.fill();
             }

@@ -11,15 +11,13 @@ use highwater_protocol::codec::{ApiVersion, Decoder};
 use highwater_protocol::compression::Compression;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{decode_error_message, decode_response_header, encode_request};
-use highwater_protocol::ids::{
-    CorrelationId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence,
-};
+use highwater_protocol::ids::{CorrelationId, Offset, PartitionId, ProducerId};
 use highwater_protocol::messages::{Acks, InitProducerIdRequest, MetadataRequest};
-use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, ProducerStamp, set_producer};
-use highwater_tests::broker_process::BrokerProcess;
+use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, set_producer};
+use highwater_tests::broker_process::{BrokerProcess, start_fresh};
 use highwater_tests::bystander::Bystander;
 use highwater_tests::http::get_blocking;
-use highwater_tests::raw::{RawClient, batch_of, hello};
+use highwater_tests::raw::{RawClient, bare_frame, batch_of, hello, stamp_of};
 use highwater_tests::requests::produce_request;
 
 fn error_of(said: &[u8]) -> (ErrorCode, String) {
@@ -39,8 +37,7 @@ fn say(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn garbage_is_closed_with_one_error_and_others_are_served() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (_dir, broker) = start_fresh(&[]);
     let address = broker.address();
     let mut other = RawClient::hello(address);
 
@@ -53,12 +50,7 @@ fn garbage_is_closed_with_one_error_and_others_are_served() {
     assert_eq!(error_of(&said).0, ErrorCode::FrameTooLarge);
 
     // TLS ClientHello.
-    say(
-        address,
-        &[
-            0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00, 0x01, 0xfc, 0x03, 0x03,
-        ],
-    );
+    say(address, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03");
     // A frame too short for a request header.
     let said = say(address, &[0, 0, 0, 3, 1, 2, 3]);
     assert_eq!(error_of(&said).0, ErrorCode::MalformedRequest);
@@ -87,18 +79,11 @@ fn garbage_is_closed_with_one_error_and_others_are_served() {
 
 #[test]
 fn every_request_with_garbage_for_a_body_gets_an_error_and_the_connection_lives() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let (_dir, broker) = start_fresh(&[]);
+    let mut client = broker.client();
     for api in 1u16..=20 {
         for body in [&b""[..], &[0xff; 64], &[0x7f, 0xff, 0xff, 0xff], &[0; 300]] {
-            let mut frame = Vec::new();
-            frame.extend_from_slice(&(8 + body.len() as u32).to_be_bytes());
-            frame.extend_from_slice(&api.to_be_bytes());
-            frame.extend_from_slice(&1u16.to_be_bytes());
-            frame.extend_from_slice(&77u32.to_be_bytes());
-            frame.extend_from_slice(body);
-            client.write_all(&frame).unwrap();
+            client.write_all(&bare_frame(api, body)).unwrap();
             let ((correlation, _), _) = client.receive().unwrap();
             assert_eq!(correlation.get(), 77, "api {api}");
         }
@@ -109,8 +94,7 @@ fn every_request_with_garbage_for_a_body_gets_an_error_and_the_connection_lives(
 
 #[test]
 fn a_request_before_hello_and_a_second_hello_are_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (_dir, broker) = start_fresh(&[]);
     let mut client = RawClient::connect(broker.address()).unwrap();
     client.send(&MetadataRequest { topics: None });
     let said = client.until_closed();
@@ -122,18 +106,17 @@ fn a_request_before_hello_and_a_second_hello_are_refused() {
 /// memory for bytes that were only announced.
 #[test]
 fn announced_frames_cost_nothing_until_they_arrive() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (_dir, broker) = start_fresh(&[]);
     let before = broker.anonymous_bytes();
     let mut slow: Vec<RawClient> = (0..30)
         .map(|_| {
-            let mut client = RawClient::hello(broker.address());
+            let mut client = broker.client();
             client.write_all(&(64u32 << 20).to_be_bytes()).unwrap();
             client.write_all(&[0; 1000]).unwrap();
             client
         })
         .collect();
-    let mut other = RawClient::hello(broker.address());
+    let mut other = broker.client();
     // One byte at a time, like a slowloris attack.
     for _ in 0..50 {
         for client in &mut slow {
@@ -153,10 +136,9 @@ fn announced_frames_cost_nothing_until_they_arrive() {
 
 #[test]
 fn a_client_that_never_says_hello_is_dropped() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &["network.handshake.timeout=1s"]);
+    let (_dir, broker) = start_fresh(&["network.handshake.timeout=1s"]);
     let mut silent = RawClient::connect(broker.address()).unwrap();
-    let mut other = RawClient::hello(broker.address());
+    let mut other = broker.client();
     assert!(silent.until_closed().is_empty());
     other.assert_served();
     broker.terminate();
@@ -165,9 +147,8 @@ fn a_client_that_never_says_hello_is_dropped() {
 /// The broker stops reading from a client that sends requests and never reads a response.
 #[test]
 fn a_client_that_does_not_read_costs_bounded_memory() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut deaf = RawClient::hello(broker.address());
+    let (_dir, broker) = start_fresh(&[]);
+    let mut deaf = broker.client();
     deaf.create_topic("many", 2000);
     let before = broker.anonymous_bytes();
     deaf.stream()
@@ -182,7 +163,7 @@ fn a_client_that_does_not_read_costs_bounded_memory() {
         sent += 1;
     }
     assert!(sent > 10);
-    let mut other = RawClient::hello(broker.address());
+    let mut other = broker.client();
     other.assert_served();
     let grown = broker.anonymous_bytes().saturating_sub(before);
     assert!(grown < 160 << 20, "unread answers cost {grown} bytes");
@@ -193,23 +174,22 @@ fn a_client_that_does_not_read_costs_bounded_memory() {
 
 #[test]
 fn damaged_and_oversized_batches_are_refused_by_name() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let (_dir, broker) = start_fresh(&[]);
+    let mut client = broker.client();
     let topic_id = client.create_topic("t", 1);
     let mut builder = BatchBuilder::new(Compression::None, None);
     let now = moment::now();
     builder.push(now, None, Some(b"hello"), &[]);
     let good = builder.build();
-    let produce = |client: &mut RawClient, records: Bytes| {
+    let mut produce = |records: Bytes| {
         let request = produce_request(topic_id, PartitionId::ZERO, Acks::All, records);
         client.call(&request).unwrap().topics[0].partitions[0].error
     };
-    assert_eq!(produce(&mut client, good.clone()), ErrorCode::None);
+    assert_eq!(produce(good.clone()), ErrorCode::None);
     for at in 0..good.len() {
         let mut bad = good.to_vec();
         bad[at] ^= 0x40;
-        let error = produce(&mut client, bad.into());
+        let error = produce(bad.into());
         // The broker writes the base offset and the leader epoch. The checksum does not cover them.
         let free = at < 8 || (12..16).contains(&at);
         if !free {
@@ -217,26 +197,22 @@ fn damaged_and_oversized_batches_are_refused_by_name() {
         }
     }
     assert_eq!(
-        produce(&mut client, good.slice(..good.len() - 1)),
+        produce(good.slice(..good.len() - 1)),
         ErrorCode::CorruptBatch
     );
-    assert_eq!(produce(&mut client, Bytes::new()), ErrorCode::InvalidBatch);
+    assert_eq!(produce(Bytes::new()), ErrorCode::InvalidBatch);
     let large = vec![0u8; 3 << 20];
     builder.push(now, None, Some(&large), &[]);
-    assert_eq!(
-        produce(&mut client, builder.build()),
-        ErrorCode::BatchTooLarge
-    );
+    assert_eq!(produce(builder.build()), ErrorCode::BatchTooLarge);
     broker.terminate();
 }
 
 /// A malformed batch with a correct checksum must not stop the broker, damage its partition, or stop its consumers.
 #[test]
 fn batches_that_nobody_could_read_are_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (dir, broker) = start_fresh(&[]);
     let bystander = Bystander::start(&broker, "bystander", 100);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     let plain = client.create_topic("plain", 1);
     let verified = client.create_topic_with("verified", 1, &[("verify.compressed.batches", "on")]);
     // A modified header of a batch with one record, with the correct checksum.
@@ -286,21 +262,16 @@ fn batches_that_nobody_could_read_are_refused() {
 #[test]
 fn producer_ids_of_others_cost_no_record() {
     const INVENTED: u64 = 10_001;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (dir, broker) = start_fresh(&[]);
     let bystander = Bystander::start(&broker, "bystander", 100);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     let topic = client.create_topic("t", 1);
     let request = InitProducerIdRequest { reserved: false };
     let own = client.call(&request).unwrap().producer_id;
     let now = moment::now();
     let batch = |id: ProducerId, sequence: u32, value: &[u8]| {
         let mut builder = BatchBuilder::new(Compression::None, None);
-        builder.set_producer(Some(ProducerStamp {
-            id,
-            epoch: ProducerEpoch::new(0),
-            base_sequence: Some(Sequence::new(sequence)),
-        }));
+        builder.set_producer(Some(stamp_of(id, 0, sequence)));
         builder.push(now, None, Some(value), &[]);
         builder.build()
     };
@@ -326,13 +297,9 @@ fn producer_ids_of_others_cost_no_record() {
 /// The admin endpoint rejects requests that a web page makes a browser send, which carry the page's own host name.
 #[test]
 fn web_pages_cannot_read_the_admin_endpoint() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let status = |host| {
-        get_blocking(broker.admin_address(), "/v1/topics", host)
-            .unwrap()
-            .0
-    };
+    let (_dir, broker) = start_fresh(&[]);
+    let admin = broker.admin_address();
+    let status = |host| get_blocking(admin, "/v1/topics", host).unwrap().0;
     assert_eq!(status("evil.example"), 421);
     assert_eq!(status("localhost"), 200);
     broker.terminate();
@@ -362,7 +329,7 @@ fn ten_thousand_connections() {
     let mut clients: Vec<RawClient> = (0..CONNECTIONS)
         .map(|number| RawClient::connect_from(sources[number % 2], broker.address()).unwrap())
         .collect();
-    let mut other = RawClient::hello(broker.address());
+    let mut other = broker.client();
     other.assert_served();
     let grown = broker.anonymous_bytes().saturating_sub(before);
     assert!(

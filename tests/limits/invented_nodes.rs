@@ -31,6 +31,15 @@ fn quick(_: usize, config: &mut BrokerConfig) {
     config.healing.disk_percent_max = 100;
 }
 
+fn join_request(directory: DirectoryId, node_id: Option<NodeId>) -> JoinClusterRequest {
+    JoinClusterRequest {
+        directory,
+        node_id,
+        listeners: vec![Listener::for_clients("127.0.0.1", 1)],
+        metadata_versions: MetadataVersions::KNOWN,
+    }
+}
+
 /// A node that exists only in messages.
 struct Invented {
     node: NodeId,
@@ -41,12 +50,7 @@ struct Invented {
 impl Invented {
     fn join(broker: SocketAddr) -> Result<Self, Refused> {
         let directory = DirectoryId::random();
-        let joined = RawClient::hello(broker).call(&JoinClusterRequest {
-            directory,
-            node_id: None,
-            listeners: vec![Listener::for_clients("127.0.0.1", 1)],
-            metadata_versions: MetadataVersions::KNOWN,
-        })?;
+        let joined = RawClient::hello(broker).call(&join_request(directory, None))?;
         let connection = RawClient::hello_as(broker, joined.node_id, Some(joined.cluster_id));
         Ok(Self {
             node: joined.node_id,
@@ -119,12 +123,8 @@ async fn nodes_that_do_not_exist_get_neither_votes_nor_replicas() {
 
     // The first of them had to make room. Its id is free for a node that is configured with it.
     let began = Instant::now();
-    while let Err(refused) = RawClient::hello(address).call(&JoinClusterRequest {
-        directory: DirectoryId::random(),
-        node_id: Some(invented[0].node),
-        listeners: vec![Listener::for_clients("127.0.0.1", 1)],
-        metadata_versions: MetadataVersions::KNOWN,
-    }) {
+    let claim = || join_request(DirectoryId::random(), Some(invented[0].node));
+    while let Err(refused) = RawClient::hello(address).call(&claim()) {
         assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
         assert!(began.elapsed() < DEADLINE);
         tokio::time::sleep(Duration::from_millis(50)).await;

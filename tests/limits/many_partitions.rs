@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
-use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::broker_process::{BrokerProcess, start_fresh};
 use highwater_tests::raw::{RawClient, batch_of};
 
 const PARTITIONS: u32 = 10_000;
@@ -22,9 +22,8 @@ fn until_served(client: &mut RawClient, topic: TopicId, partition: PartitionId) 
 
 #[test]
 fn ten_thousand_idle_partitions_start_and_run_in_little_memory() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let (dir, broker) = start_fresh(&[]);
+    let mut client = broker.client();
     let topic = client.create_topic("wide", PARTITIONS);
     let one = PartitionId::new(PARTITIONS - 1);
     until_served(&mut client, topic, one);
@@ -39,7 +38,7 @@ fn ten_thousand_idle_partitions_start_and_run_in_little_memory() {
     broker.terminate();
 
     let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     until_served(&mut client, topic, one);
     assert_eq!(client.read_all(topic, one, Offset::ZERO).len(), 1);
     let bytes = broker.anonymous_bytes();
@@ -50,7 +49,7 @@ fn ten_thousand_idle_partitions_start_and_run_in_little_memory() {
     broker.kill();
 
     let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     until_served(&mut client, topic, one);
     assert_eq!(client.read_all(topic, one, Offset::ZERO).len(), 1);
     broker.terminate();

@@ -64,9 +64,7 @@ async fn a_restarted_leader_is_replaced_before_it_has_recovered() {
     let mut scene = Scene::set_up(ClusterProcess::start(3, &settings), plan).await;
     scene.health.voters(3).await;
     for is_controller in [false, true] {
-        let controller = scene.health.controller().await;
-        let mut brokers = (0..3).filter(|broker| (*broker == controller) == is_controller);
-        let victim = brokers.next().unwrap();
+        let victim = scene.health.controller_or_other(is_controller).await;
         scene.give_lead(0, victim).await;
         scene.progress(50).await;
         let before = registrations(&scene);

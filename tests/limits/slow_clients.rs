@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::{Acks, MetadataRequest};
-use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::broker_process::{BrokerProcess, start_fresh};
 use highwater_tests::bystander::Bystander;
 use highwater_tests::raw::{RawClient, batch_of, frame_of};
 use highwater_tests::requests::{fetch_all_request, produce_request, trim_request};
@@ -29,6 +29,19 @@ fn connect_attacker(number: u8, broker: SocketAddr) -> RawClient {
     client.unwrap().greeted()
 }
 
+/// Connects an attacker, which sends a quarter of the largest frame.
+fn begin_frame(number: u8, broker: &BrokerProcess) -> RawClient {
+    const FRAME: usize = 8 << 20;
+    let mut part = vec![0; FRAME / 4];
+    part[..4].copy_from_slice(&(FRAME as u32).to_be_bytes());
+    let mut client = connect_attacker(number, broker.address());
+    let patience = Some(Duration::from_millis(50));
+    client.stream().set_write_timeout(patience).unwrap();
+    // When the budget is used up, the broker does not read the rest.
+    let _ = client.write_all(&part);
+    client
+}
+
 /// Whether the broker has closed a connection, determined without reading from it.
 fn is_closed(client: &mut RawClient) -> bool {
     client.stream().set_nonblocking(true).unwrap();
@@ -45,9 +58,8 @@ fn is_closed(client: &mut RawClient) -> bool {
 #[test]
 fn unread_responses_use_no_more_than_the_memory_budget() {
     const UNREAD: usize = 64;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &LITTLE_MEMORY);
-    RawClient::hello(broker.address()).create_topic("wide", 2000);
+    let (dir, broker) = start_fresh(&LITTLE_MEMORY);
+    broker.client().create_topic("wide", 2000);
     let bystander = Bystander::start(&broker, "bystander", 100);
     let before = broker.anonymous_bytes();
     let frame = frame_of(&MetadataRequest {
@@ -94,36 +106,16 @@ fn unread_responses_use_no_more_than_the_memory_budget() {
 /// memory, too, must be served all the time, and a producer on a slow link must get its batch through.
 #[test]
 fn incomplete_frames_do_not_starve_other_clients() {
-    const FRAME: usize = 8 << 20;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &LITTLE_MEMORY);
-    let mut half = vec![0; FRAME / 4];
-    half[..4].copy_from_slice(&(FRAME as u32).to_be_bytes());
-    let mut slow: Vec<_> = (0..40)
-        .map(|_| {
-            let mut client = connect_attacker(1, broker.address());
-            let stream = client.stream();
-            stream
-                .set_write_timeout(Some(Duration::from_millis(50)))
-                .unwrap();
-            // When the budget is used up, the broker does not read the rest.
-            let _ = client.write_all(&half);
-            client
-        })
-        .collect();
+    let (dir, broker) = start_fresh(&LITTLE_MEMORY);
+
+    let mut slow: Vec<_> = (0..40).map(|_| begin_frame(1, &broker)).collect();
     let bystander = Bystander::start(&broker, "bystander", 300 << 10);
-    let mut producer = RawClient::hello(broker.address());
+    let mut producer = broker.client();
     let value = vec![b'.'; 800 << 10];
-    let (topic, records) = (
-        producer.create_topic("slow", 1),
-        batch_of([value.as_slice()]),
-    );
-    let batch = frame_of(&produce_request(
-        topic,
-        PartitionId::ZERO,
-        Acks::All,
-        records,
-    ));
+    let topic = producer.create_topic("slow", 1);
+    let records = batch_of([value.as_slice()]);
+    let request = produce_request(topic, PartitionId::ZERO, Acks::All, records);
+    let batch = frame_of(&request);
     // 100 KiB/s.
     for part in batch.chunks(50 << 10) {
         for client in slow.iter_mut().take(4) {
@@ -146,23 +138,10 @@ fn incomplete_frames_do_not_starve_other_clients() {
 /// As soon as a producer has waited for their memory for some seconds, they are closed.
 #[test]
 fn producers_that_send_byte_by_byte_do_not_hold_the_memory_of_others() {
-    const FRAME: usize = 8 << 20;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &LITTLE_MEMORY);
+    let (dir, broker) = start_fresh(&LITTLE_MEMORY);
     let before = broker.anonymous_bytes();
-    let mut half = vec![0; FRAME / 4];
-    half[..4].copy_from_slice(&(FRAME as u32).to_be_bytes());
-    let mut slow: Vec<_> = (0..32)
-        .map(|number| {
-            let mut client = connect_attacker(1 + number % 4, broker.address());
-            let stream = client.stream();
-            let patience = Some(Duration::from_millis(50));
-            stream.set_write_timeout(patience).unwrap();
-            // When the budget is used up, the broker does not read the rest.
-            let _ = client.write_all(&half);
-            client
-        })
-        .collect();
+
+    let mut slow: Vec<_> = (0..32).map(|n| begin_frame(1 + n % 4, &broker)).collect();
     let bystander = Bystander::start(&broker, "bystander", 300 << 10);
     let until = Instant::now() + Duration::from_secs(20);
     while Instant::now() < until {
@@ -186,9 +165,8 @@ fn long_polls_are_answered_early_when_others_need_their_memory() {
     /// A poll of so many partitions holds 1 MiB, so 16 polls are the share of an address, and 32 the whole budget.
     const PARTITIONS: u32 = 2048;
     const PATIENCE: Duration = Duration::from_secs(30);
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &LITTLE_MEMORY);
-    let mut client = RawClient::hello(broker.address());
+    let (_dir, broker) = start_fresh(&LITTLE_MEMORY);
+    let mut client = broker.client();
     let idle = client.create_topic("idle", PARTITIONS);
     let poll = fetch_all_request(idle, PARTITIONS, 300_000);
     let mut pollers: Vec<_> = (0..32)
@@ -259,12 +237,11 @@ fn unread_responses_do_not_keep_deleted_segments_on_a_full_disk() {
         "network.idle.timeout=5s",
     ];
     let broker = BrokerProcess::start(dir.path(), &settings);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     let topic_id = client.create_topic("t", 1);
     let value = vec![b'.'; 900 << 10];
     for _ in 0..SEGMENTS {
-        let batch = batch_of([value.as_slice()]);
-        client.append(topic_id, PartitionId::ZERO, Acks::All, batch);
+        client.append_value(topic_id, value.as_slice());
     }
     broker.terminate();
 
@@ -278,22 +255,18 @@ fn unread_responses_do_not_keep_deleted_segments_on_a_full_disk() {
     // The response is being sent.
     unread.stream().peek(&mut [0]).unwrap();
     let trim = trim_request(topic_id, SEGMENTS - 1);
-    let trimmed = RawClient::hello(broker.address()).call(&trim).unwrap();
+    let trimmed = broker.client().call(&trim).unwrap();
     assert_eq!(trimmed.topics[0].partitions[0].error, ErrorCode::None);
-    let until = |deadline: Duration, what: &str, is_so: &dyn Fn(usize) -> bool| {
+    let until = |seconds: u64, what: &str, is_so: &dyn Fn(usize) -> bool| {
         let began = Instant::now();
         while !is_so(deleted_segments(&broker)) {
-            assert!(began.elapsed() < deadline, "not in time: {what}");
+            assert!(began.elapsed().as_secs() < seconds, "not in time: {what}");
             std::thread::sleep(Duration::from_millis(20));
         }
     };
-    until(
-        Duration::from_secs(4),
-        "the response keeps a segment",
-        &|n| n > 0,
-    );
-    until(Duration::from_secs(40), "the segment is gone", &|n| n == 0);
-    let mut client = RawClient::hello(broker.address());
+    until(4, "the response keeps a segment", &|n| n > 0);
+    until(40, "the segment is gone", &|n| n == 0);
+    let mut client = broker.client();
     let left = client.read_all(topic_id, PartitionId::ZERO, Offset::new(SEGMENTS - 1));
     assert_eq!(left.len(), 1, "the last record was not deleted");
     broker.terminate();

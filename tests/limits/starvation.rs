@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicId};
 use highwater_protocol::messages::{Acks, FetchRequest, ListOffsetsRequest, OffsetSpec};
-use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::broker_process::{BrokerProcess, start_fresh};
 use highwater_tests::bystander::Bystander;
 use highwater_tests::contention::Contention;
 use highwater_tests::raw::{RawClient, batch_of, frame_of};
@@ -55,20 +55,15 @@ fn connections_leave_descriptors_for_the_log() {
 #[test]
 fn a_topic_created_without_descriptors_comes_online_later() {
     const PARTITIONS: u32 = 64;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let (dir, broker) = start_fresh(&[]);
+    let mut client = broker.client();
     // Enough for the metadata log, and for a few of the threads that create logs.
     broker.leave_descriptors(Some(3));
     let topic_id = client.create_topic("late", PARTITIONS);
     broker.leave_descriptors(None);
     let deadline = Instant::now() + Duration::from_secs(60);
     for partition in (0..PARTITIONS).map(PartitionId::new) {
-        let batch = batch_of([b"a".as_slice()]);
-        while let Err(refused) = client
-            .produce(topic_id, partition, Acks::All, batch.clone())
-            .unwrap()
-        {
+        while let Err(refused) = client.offer(topic_id, partition, b"a") {
             assert!(Instant::now() < deadline, "{partition}: {refused:?}");
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -76,7 +71,7 @@ fn a_topic_created_without_descriptors_comes_online_later() {
     broker.terminate();
     for _ in 0..2 {
         let broker = BrokerProcess::start(dir.path(), &[]);
-        let mut client = RawClient::hello(broker.address());
+        let mut client = broker.client();
         for partition in (0..PARTITIONS).map(PartitionId::new) {
             let found = client.read_all(topic_id, partition, Offset::ZERO);
             assert_eq!(found.len(), 1, "partition {partition}");
@@ -89,8 +84,7 @@ fn a_topic_created_without_descriptors_comes_online_later() {
 /// that does not answer health checks.
 #[test]
 fn incomplete_requests_do_not_delay_health_checks() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (dir, broker) = start_fresh(&[]);
     let bystander = Bystander::start(&broker, "bystander", 100);
     let mut half = Vec::new();
     for _ in 0..5 {
@@ -118,9 +112,8 @@ fn offsets_of(topic_id: TopicId, specs: impl Iterator<Item = OffsetSpec>) -> Lis
 fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
     const COPIES: usize = 50_000;
     const RECORDS: usize = 50_000;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let (dir, broker) = start_fresh(&[]);
+    let mut client = broker.client();
     let topic_id = client.create_topic("t", 1);
     let value = vec![b'.'; 1000];
     for _ in 0..500 {
@@ -143,7 +136,7 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
     flood.extend(frame_of(&offsets_of(large, times)).repeat(400));
     let attackers: Vec<_> = (0..40)
         .map(|_| {
-            let mut attacker = RawClient::hello(broker.address());
+            let mut attacker = broker.client();
             attacker.write_all(&flood).unwrap();
             attacker
         })
@@ -190,9 +183,8 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
 fn an_append_does_not_wake_long_polls_that_wait_for_more() {
     const CONNECTIONS: usize = 40;
     const POLLS: usize = 1000;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = RawClient::hello(broker.address());
+    let (_dir, broker) = start_fresh(&[]);
+    let mut client = broker.client();
     let topic_id = client.create_topic("t", 1);
     let poll = frame_of(&FetchRequest {
         bytes_min: 32 << 20,
@@ -200,7 +192,7 @@ fn an_append_does_not_wake_long_polls_that_wait_for_more() {
     });
     let pollers: Vec<_> = (0..CONNECTIONS)
         .map(|_| {
-            let mut poller = RawClient::hello(broker.address());
+            let mut poller = broker.client();
             poller.write_all(&poll.repeat(POLLS)).unwrap();
             // When a later request is answered, the broker has read all of them.
             poller.assert_answered_after(POLLS);
@@ -210,8 +202,7 @@ fn an_append_does_not_wake_long_polls_that_wait_for_more() {
     let before = broker.processor_time();
     const APPENDS: u32 = 50;
     for _ in 0..APPENDS {
-        let batch = batch_of([b"a".as_slice()]);
-        client.append(topic_id, PartitionId::ZERO, Acks::All, batch);
+        client.append_value(topic_id, b"a".as_slice());
     }
     let each = (broker.processor_time() - before) / APPENDS;
     assert!(each < Duration::from_millis(30), "an append costs {each:?}");
@@ -227,10 +218,9 @@ fn an_append_does_not_wake_long_polls_that_wait_for_more() {
 /// are served meanwhile.
 #[test]
 fn a_topic_with_too_many_partitions_is_rejected() {
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
+    let (dir, broker) = start_fresh(&[]);
     let bystander = Bystander::start(&broker, "bystander", 100);
-    let mut client = RawClient::hello(broker.address());
+    let mut client = broker.client();
     let mut create = |partitions| {
         let request = create_request(&format!("wide-{partitions}"), partitions, Some(1), &[]);
         client.call(&request).unwrap().topics.remove(0)
@@ -256,8 +246,7 @@ fn a_long_poll_that_is_woken_in_vain_does_not_occupy_its_thread() {
     const APPENDS: usize = 4000;
     /// A request is too slow if it takes longer than this number of appends. Then it has waited for the long poll.
     const LONG_WAIT: usize = 50;
-    let dir = tempfile::tempdir().unwrap();
-    let broker = BrokerProcess::start(dir.path(), &["network.threads=2"]);
+    let (_dir, broker) = start_fresh(&["network.threads=2"]);
     let address = broker.address();
     let mut client = RawClient::hello(address);
     let busy = client.create_topic("busy", 1);

@@ -6,7 +6,7 @@ use highwater_client::{Producer, ProducerRecord};
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::OffsetSpec;
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
-use highwater_tests::health::{Health, index};
+use highwater_tests::health::Health;
 use highwater_tests::waiting::DEADLINE;
 
 /// With three replicas each.
@@ -27,12 +27,7 @@ async fn a_cluster_with_hundreds_of_partitions_forms_and_survives_its_leaders() 
     for victim in [(controller + 1) % 3, controller] {
         cluster.kill(victim);
         let began = Instant::now();
-        health
-            .until("wide", "others lead", |topic| {
-                let mut leaders = topic.partitions.iter().map(|partition| partition.leader);
-                leaders.all(|leader| leader.is_some_and(|leader| index(leader) != victim))
-            })
-            .await;
+        health.others_lead("wide", victim).await;
         let led = began.elapsed();
         send_to_all(&producer).await;
         println!(

@@ -5,22 +5,18 @@ use highwater_kafka::error::codes::{
     NONE, NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER, UNKNOWN_TOPIC_OR_PARTITION,
 };
 use highwater_kafka::messages::produce::{ProduceRequest, ProduceResponse};
-use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
-use highwater_protocol::record_batch::{ProducerStamp, set_producer};
+use highwater_protocol::ids::ProducerId;
+use highwater_protocol::record_batch::set_producer;
 use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
-use highwater_tests::raw::RawClient;
+use highwater_tests::raw::{RawClient, stamp_of};
 use uuid::Uuid;
 
 use super::{TOPIC, batch, connected, create, produce};
 
 fn numbered(sequence: u32) -> ProduceRequest {
     let mut records = batch(&["a"]).to_vec();
-    let stamp = ProducerStamp {
-        id: ProducerId::new(7),
-        epoch: ProducerEpoch::ZERO,
-        base_sequence: Some(Sequence::new(sequence)),
-    };
+    let stamp = stamp_of(ProducerId::new(7), 0, sequence);
     set_producer(&mut records, Some(stamp));
     produce(Uuid::nil(), 12, -1, &records.into())
 }

@@ -29,7 +29,7 @@ use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 use highwater_tests::requests::commit_request;
 
-use super::{TOPIC, connected, create, init_transactions, with_coordinator};
+use super::{TOPIC, connected, create, init_transactions, with_coordinator, with_topic};
 
 const GROUP: &str = "billing";
 
@@ -49,6 +49,33 @@ fn commit(client: &mut KafkaConnection, offset: i64) -> i16 {
     with_coordinator(client, |client| {
         client.ask(&request, 9).topics[0].partitions[0].error_code
     })
+}
+
+fn describing(groups: &[&str]) -> DescribeGroupsRequest {
+    DescribeGroupsRequest {
+        groups: groups.iter().map(|id| (*id).to_owned()).collect(),
+        ..DescribeGroupsRequest::default()
+    }
+}
+
+/// The first request of a classic member with one protocol.
+fn classic_join(
+    group: &str,
+    timeout_ms: i32,
+    (protocol_type, protocol): (&str, &str),
+    metadata: &'static [u8],
+) -> JoinGroupRequest {
+    JoinGroupRequest {
+        group_id: group.to_owned(),
+        session_timeout_ms: timeout_ms,
+        rebalance_timeout_ms: timeout_ms,
+        protocol_type: protocol_type.to_owned(),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: protocol.to_owned(),
+            metadata: Bytes::from_static(metadata),
+        }],
+        ..JoinGroupRequest::default()
+    }
 }
 
 fn committed(client: &mut KafkaConnection) -> i64 {
@@ -74,10 +101,7 @@ fn committed(client: &mut KafkaConnection) -> i64 {
 #[tokio::test]
 async fn an_unknown_topic_has_no_offset_and_no_error() {
     let (broker, mut client) = connected().await;
-    let describe = DescribeGroupsRequest {
-        groups: vec![GROUP.to_owned()],
-        ..DescribeGroupsRequest::default()
-    };
+    let describe = describing(&[GROUP]);
     with_coordinator(&mut client, |client| {
         client.ask(&describe, 5).groups[0].error_code
     });
@@ -109,8 +133,7 @@ async fn a_pattern_that_is_none_has_its_own_error() {
 /// of 0 may be out of range as well.
 #[tokio::test]
 async fn a_group_without_a_position_has_no_offset() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     for no_position in [-1, -2] {
         assert_eq!(commit(&mut client, 5), NONE);
         assert_eq!(committed(&mut client), 5);
@@ -143,20 +166,9 @@ async fn a_group_without_a_position_has_no_offset() {
 /// dead.
 #[tokio::test]
 async fn tools_see_which_groups_have_consumers() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     assert_eq!(commit(&mut client, 5), NONE);
-    let join = JoinGroupRequest {
-        group_id: "workers".to_owned(),
-        session_timeout_ms: 10_000,
-        rebalance_timeout_ms: 10_000,
-        protocol_type: "connect".to_owned(),
-        protocols: vec![JoinGroupRequestProtocol {
-            name: "sessioned".to_owned(),
-            metadata: Bytes::from_static(b"x"),
-        }],
-        ..JoinGroupRequest::default()
-    };
+    let join = classic_join("workers", 10_000, ("connect", "sessioned"), b"x");
     assert_eq!(client.ask(&join, 3).error_code, NONE);
     let listed = client.ask(&ListGroupsRequest::default(), 5).groups;
     let listed = listed.iter().map(|group| {
@@ -165,10 +177,7 @@ async fn tools_see_which_groups_have_consumers() {
     });
     let expected = [(GROUP, "", "classic"), ("workers", "connect", "classic")];
     assert_eq!(listed.collect::<Vec<_>>(), expected);
-    let request = DescribeGroupsRequest {
-        groups: vec![GROUP.to_owned(), "unknown".to_owned()],
-        ..DescribeGroupsRequest::default()
-    };
+    let request = describing(&[GROUP, "unknown"]);
     let described = client.ask(&request, 5).groups;
     let states = described
         .iter()
@@ -210,19 +219,8 @@ async fn a_list_of_too_many_groups_is_refused() {
 
 #[tokio::test]
 async fn operators_see_the_partitions_of_classic_members() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
-    let join = JoinGroupRequest {
-        group_id: GROUP.to_owned(),
-        session_timeout_ms: 30_000,
-        rebalance_timeout_ms: 30_000,
-        protocol_type: "consumer".to_owned(),
-        protocols: vec![JoinGroupRequestProtocol {
-            name: "range".to_owned(),
-            metadata: Bytes::new(),
-        }],
-        ..JoinGroupRequest::default()
-    };
+    let (broker, mut client, _) = with_topic().await;
+    let join = classic_join(GROUP, 30_000, ("consumer", "range"), b"");
     let mut sync = SyncGroupRequest {
         group_id: GROUP.to_owned(),
         ..SyncGroupRequest::default()
@@ -250,23 +248,17 @@ async fn operators_see_the_partitions_of_classic_members() {
 
 /// The first request of a classic consumer that reads only the topic `other`.
 fn joining() -> JoinGroupRequest {
-    JoinGroupRequest {
-        group_id: GROUP.to_owned(),
-        session_timeout_ms: 60_000,
-        rebalance_timeout_ms: 60_000,
-        protocol_type: "consumer".to_owned(),
-        protocols: vec![JoinGroupRequestProtocol {
-            name: "range".to_owned(),
-            metadata: Bytes::from_static(b"\0\0\0\0\0\x01\0\x05other\0\0\0\0"),
-        }],
-        ..JoinGroupRequest::default()
-    }
+    classic_join(
+        GROUP,
+        60_000,
+        ("consumer", "range"),
+        b"\0\0\0\0\0\x01\0\x05other\0\0\0\0",
+    )
 }
 
 #[tokio::test]
 async fn a_running_classic_group_loses_the_offsets_of_a_topic_that_it_does_not_read() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     assert_eq!(commit(&mut client, 5), NONE);
     assert_eq!(client.ask(&joining(), 3).error_code, NONE);
     let own = m::OffsetDeleteRequest {
@@ -292,8 +284,7 @@ async fn a_running_classic_group_loses_the_offsets_of_a_topic_that_it_does_not_r
 /// Admin clients ask for a group of KIP-848 first, and for a classic one if there is none.
 #[tokio::test]
 async fn a_group_with_only_commits_is_a_simple_classic_one() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     assert_eq!(commit(&mut client, 5), NONE);
     let modern = ConsumerGroupDescribeRequest {
         group_ids: vec![GROUP.to_owned()],
@@ -303,10 +294,7 @@ async fn a_group_with_only_commits_is_a_simple_classic_one() {
         let described = client.ask(&modern, version);
         assert_eq!(described.groups[0].error_code, GROUP_ID_NOT_FOUND);
     }
-    let classic = DescribeGroupsRequest {
-        groups: vec![GROUP.to_owned()],
-        ..DescribeGroupsRequest::default()
-    };
+    let classic = describing(&[GROUP]);
     let group = client.ask(&classic, 5).groups.remove(0);
     assert_eq!((&*group.group_state, &*group.protocol_type), ("Empty", ""));
 

@@ -5,12 +5,13 @@ use highwater_kafka::messages::describe_producers::{DescribeProducersRequest, To
 use highwater_kafka::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence};
-use highwater_protocol::record_batch::{ProducerStamp, set_producer, set_transactional};
+use highwater_protocol::ids::ProducerId;
+use highwater_protocol::record_batch::{set_producer, set_transactional};
 use highwater_tests::embedded::{start_broker, start_cluster};
 use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::stamp_of;
 
-use super::{TOPIC, batch, connected, create, fetch, init_transactions, metadata, produce};
+use super::{TOPIC, append, batch, connected, create, fetch, init_transactions, metadata, produce};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_are_told_the_new_leader() {
@@ -77,15 +78,12 @@ async fn clients_are_told_the_new_epoch_of_the_same_leader() {
 #[tokio::test]
 async fn an_epoch_ends_where_the_next_one_begins() {
     let (mut broker, mut client) = connected().await;
-    let append = produce(create(&mut client), 13, -1, &batch(&["a", "b"]));
-    client.ask(&append, 13);
+    let request = produce(create(&mut client), 13, -1, &batch(&["a", "b"]));
+    client.ask(&request, 13);
     broker.stop().await.unwrap();
     broker.restart().await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
-    assert_eq!(
-        client.ask(&append, 13).responses[0].partition_responses[0].base_offset,
-        2
-    );
+    assert_eq!(append(&mut client, &request, 13).base_offset, 2);
     let request = OffsetForLeaderEpochRequest {
         topics: vec![OffsetForLeaderTopic {
             topic: TOPIC.to_owned(),
@@ -109,22 +107,13 @@ async fn tools_find_the_transaction_that_holds_back_readers() {
     let id = create(&mut client);
     let (producer_id, epoch) = init_transactions(&mut client, "copy");
     let mut records = batch(&["a"]).to_vec();
-    set_producer(
-        &mut records,
-        Some(ProducerStamp {
-            id: ProducerId::new(u64::try_from(producer_id).unwrap()),
-            epoch: ProducerEpoch::new(u16::try_from(epoch).unwrap()),
-            base_sequence: Some(Sequence::ZERO),
-        }),
-    );
+    let stamped = ProducerId::new(producer_id.try_into().unwrap());
+    let stamp = stamp_of(stamped, epoch.try_into().unwrap(), 0);
+    set_producer(&mut records, Some(stamp));
     set_transactional(&mut records);
     let mut request = produce(id, 13, -1, &records.into());
     request.transactional_id = Some("copy".to_owned());
-    let produced = client.ask(&request, 13);
-    assert_eq!(
-        produced.responses[0].partition_responses[0].error_code,
-        NONE
-    );
+    assert_eq!(append(&mut client, &request, 13).error_code, NONE);
 
     let request = DescribeProducersRequest {
         topics: vec![TopicRequest {

@@ -6,22 +6,10 @@ use highwater_kafka::error::codes::{
 };
 use highwater_kafka::messages as k;
 
-use super::{TOPIC, batch, connected, create, latest, produce, with_coordinator};
+use super::{TOPIC, batch, connected, latest, new_topic, produce, with_coordinator, with_topic};
 
 fn creation(name: &str) -> k::create_topics::CreateTopicsRequest {
-    k::create_topics::CreateTopicsRequest {
-        topics: vec![k::create_topics::CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: 1,
-            replication_factor: 1,
-            assignments: Vec::new(),
-            configs: vec![k::create_topics::CreatableTopicConfig {
-                name: "retention.ms".to_owned(),
-                value: Some("3600000".to_owned()),
-            }],
-        }],
-        ..Default::default()
-    }
+    super::creation(vec![new_topic(name, &[("retention.ms", "3600000")])])
 }
 
 /// Faust ends at its start without CreateTopics 1.
@@ -48,8 +36,7 @@ async fn topics_are_created_and_deleted() {
 /// Burrow asks for the ends of partitions in this way.
 #[tokio::test]
 async fn offsets_come_in_a_list() {
-    let (broker, mut client) = connected().await;
-    let id = create(&mut client);
+    let (broker, mut client, id) = with_topic().await;
     client.ask(&produce(id, 9, -1, &batch(&["a", "b", "c"])), 9);
     for (timestamp, count, code, offsets) in [
         (-1, 1, NONE, vec![3_i64]),
@@ -80,8 +67,7 @@ async fn offsets_come_in_a_list() {
 
 #[tokio::test]
 async fn epochs_have_an_end_and_replicas_a_directory() {
-    let (broker, mut client) = connected().await;
-    let id = create(&mut client);
+    let (broker, mut client, id) = with_topic().await;
     client.ask(&produce(id, 9, -1, &batch(&["a", "b", "c"])), 9);
     let leader_epoch = client.ask(&super::metadata(), 12).topics[0].partitions[0].leader_epoch;
     let request = k::offset_for_leader_epoch::OffsetForLeaderEpochRequest {
@@ -106,8 +92,7 @@ async fn epochs_have_an_end_and_replicas_a_directory() {
 
 #[tokio::test]
 async fn a_commit_may_have_a_timestamp() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     let commit = k::offset_commit::OffsetCommitRequest {
         group_id: "billing".to_owned(),
         topics: vec![k::offset_commit::OffsetCommitRequestTopic {

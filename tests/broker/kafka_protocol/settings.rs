@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use highwater_broker::EmbeddedBroker;
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{
     INVALID_CONFIG, INVALID_RECORD, INVALID_TIMESTAMP, NONE, OFFSET_OUT_OF_RANGE, POLICY_VIOLATION,
-};
-use highwater_kafka::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use highwater_kafka::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -18,54 +16,42 @@ use highwater_kafka::messages::describe_configs::{
 };
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence, Timestamp};
+use highwater_protocol::ids::{ProducerId, Timestamp};
 use highwater_protocol::record::{RecordIter, RecordLimits};
-use highwater_protocol::record_batch::{ProducerStamp, set_producer};
+use highwater_protocol::record_batch::set_producer;
 use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::stamp_of;
+use uuid::Uuid;
 
-use super::{TOPIC, batch, connected, fetch, latest, produce};
+use super::{TOPIC, append, batch, connected, creation, fetch, latest, new_topic, produce};
 
 const TOPIC_RESOURCE: i8 = 2;
 const OF_TOPIC: i8 = 1;
 const DEFAULT: i8 = 5;
 
 fn create(client: &mut KafkaConnection, name: &str, configs: &[(&str, &str)]) -> i16 {
-    let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
-        name: (*name).to_owned(),
-        value: Some((*value).to_owned()),
-    });
-    let request = CreateTopicsRequest {
-        topics: vec![CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: configs.collect(),
-            ..CreatableTopic::default()
-        }],
-        ..CreateTopicsRequest::default()
-    };
+    let request = creation(vec![new_topic(name, configs)]);
     client.ask(&request, 7).topics[0].error_code
+}
+
+async fn with_setting(key: &str, value: &str) -> (EmbeddedBroker, KafkaConnection, Uuid) {
+    let (broker, mut client) = connected().await;
+    assert_eq!(create(&mut client, TOPIC, &[(key, value)]), NONE);
+    let id = super::create(&mut client);
+    (broker, client, id)
 }
 
 #[tokio::test]
 async fn records_can_have_the_time_of_their_append() {
-    let (broker, mut client) = connected().await;
-    let configs = [("message.timestamp.type", "LogAppendTime")];
-    assert_eq!(create(&mut client, TOPIC, &configs), NONE);
-    let id = super::create(&mut client);
+    let (broker, mut client, id) = with_setting("message.timestamp.type", "LogAppendTime").await;
     let mut records = batch(&["a", "b"]).to_vec();
-    let first = ProducerStamp {
-        id: ProducerId::new(7),
-        epoch: ProducerEpoch::ZERO,
-        base_sequence: Some(Sequence::ZERO),
-    };
+    let first = stamp_of(ProducerId::new(7), 0, 0);
     set_producer(&mut records, Some(first));
     let records = records.into();
     let mut told = Vec::new();
     // The second one is a repetition, whose time of the append would differ.
     for _ in 0..2 {
-        let produced = client.ask(&produce(id, 9, -1, &records), 9);
-        let result = &produced.responses[0].partition_responses[0];
+        let result = append(&mut client, &produce(id, 9, -1, &records), 9);
         assert_eq!((result.error_code, result.base_offset), (NONE, 0));
         told.push(result.log_append_time_ms);
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -92,12 +78,7 @@ async fn records_can_have_the_time_of_their_append() {
 /// Clients tell the application about these records alone that they are at fault (KIP-467).
 #[tokio::test]
 async fn records_without_a_key_are_named() {
-    let (broker, mut client) = connected().await;
-    assert_eq!(
-        create(&mut client, TOPIC, &[("cleanup.policy", "compact")]),
-        NONE
-    );
-    let id = super::create(&mut client);
+    let (broker, mut client, id) = with_setting("cleanup.policy", "compact").await;
     let mut builder = BatchBuilder::new(Compression::Zstd, None);
     for key in [Some("a"), None, Some(""), None] {
         let now = Timestamp::from_millis(1_700_000_000_000);
@@ -105,8 +86,7 @@ async fn records_without_a_key_are_named() {
     }
     let records = builder.build();
     for version in [7, 8, 13] {
-        let produced = client.ask(&produce(id, version, -1, &records), version);
-        let result = &produced.responses[0].partition_responses[0];
+        let result = append(&mut client, &produce(id, version, -1, &records), version);
         assert_eq!(result.error_code, INVALID_RECORD);
         let errors = result.record_errors.iter();
         let named: Vec<_> = errors.map(|error| error.batch_index).collect();
@@ -118,10 +98,8 @@ async fn records_without_a_key_are_named() {
 #[tokio::test]
 async fn every_record_of_a_batch_must_be_recent_enough() {
     const DAY_MS: i64 = 86_400_000;
-    let (broker, mut client) = connected().await;
-    let configs = [("message.timestamp.before.max.ms", "86400000")];
-    assert_eq!(create(&mut client, TOPIC, &configs), NONE);
-    let id = super::create(&mut client);
+    let (broker, mut client, id) =
+        with_setting("message.timestamp.before.max.ms", "86400000").await;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let now = i64::try_from(now.as_millis()).unwrap();
     let (recent, old) = (now - DAY_MS / 2, now - 2 * DAY_MS);
@@ -138,8 +116,7 @@ async fn every_record_of_a_batch_must_be_recent_enough() {
             for time in times {
                 builder.push(Timestamp::from_millis(time), None, Some(b"x"), &[]);
             }
-            let produced = client.ask(&produce(id, 9, -1, &builder.build()), 9);
-            let result = &produced.responses[0].partition_responses[0];
+            let result = append(&mut client, &produce(id, 9, -1, &builder.build()), 9);
             assert_eq!(result.error_code, code, "{codec} {times:?}");
             let errors = result.record_errors.iter();
             let named: Vec<_> = errors.map(|error| error.batch_index).collect();
@@ -168,10 +145,7 @@ fn delete_records(client: &mut KafkaConnection, offset: i64, version: i16) -> (i
 
 #[tokio::test]
 async fn deleting_records_of_a_compacted_topic_violates_its_policy() {
-    let (broker, mut client) = connected().await;
-    let configs = [("cleanup.policy", "compact")];
-    assert_eq!(create(&mut client, TOPIC, &configs), NONE);
-    super::create(&mut client);
+    let (broker, mut client, _) = with_setting("cleanup.policy", "compact").await;
     for version in ApiKey::DeleteRecords.versions() {
         let result = delete_records(&mut client, -1, version);
         assert_eq!(result, (POLICY_VIOLATION, -1), "{version}");

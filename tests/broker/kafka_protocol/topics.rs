@@ -8,7 +8,6 @@ use highwater_kafka::error::codes::{
 use highwater_kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
-use highwater_kafka::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use highwater_kafka::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use highwater_tests::kafka_connection::KafkaConnection;
@@ -16,20 +15,11 @@ use highwater_tests::raw::RawClient;
 use highwater_tests::waiting::until;
 use uuid::Uuid;
 
-use super::{TOPIC, batch, connected, produce};
+use super::{TOPIC, batch, connected, creation, new_topic, produce};
 
 /// Creates topics with one partition. Returns the code of each result.
 fn create(client: &mut KafkaConnection, names: &[&str], version: i16) -> Vec<i16> {
-    let topics = names.iter().map(|name| CreatableTopic {
-        name: (*name).to_owned(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..CreatableTopic::default()
-    });
-    let request = CreateTopicsRequest {
-        topics: topics.collect(),
-        ..CreateTopicsRequest::default()
-    };
+    let request = creation(names.iter().map(|name| new_topic(name, &[])).collect());
     let results = client.ask(&request, version).topics;
     results.iter().map(|result| result.error_code).collect()
 }

@@ -1,6 +1,6 @@
 //! Transactions of clients that add partitions themselves.
 
-use highwater_client::{Client, ProducerRecord};
+use highwater_client::ProducerRecord;
 use highwater_kafka::api::ApiKey;
 use highwater_kafka::error::codes::{
     INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, INVALID_TOPIC, NONE, NOT_COORDINATOR,
@@ -11,19 +11,21 @@ use highwater_kafka::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
 use highwater_kafka::messages::end_txn::EndTxnRequest;
-use highwater_kafka::messages::init_producer_id::InitProducerIdRequest;
 use highwater_kafka::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{ProducerEpoch, ProducerId, Sequence, Timestamp};
-use highwater_protocol::record_batch::ProducerStamp;
-use highwater_tests::embedded::start_broker;
+use highwater_protocol::ids::{ProducerId, Timestamp};
+use highwater_tests::embedded::{client_of, start_broker};
 use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::stamp_of;
 use highwater_tests::waiting::{eventually, until};
 
-use super::{TOPIC, connected, create, init_transactions, latest, produce, with_coordinator};
+use super::{
+    TOPIC, connected, create, init_transactions, init_with_timeout, latest, produce,
+    with_coordinator, with_topic,
+};
 
 fn add_request(topic: &str, producer_id: i64, producer_epoch: i16) -> AddPartitionsToTxnRequest {
     AddPartitionsToTxnRequest {
@@ -74,11 +76,8 @@ fn commit_offset(client: &mut KafkaConnection, producer: Producer, version: i16)
 
 fn write_record(client: &mut KafkaConnection, (id, epoch): Producer, version: i16) -> i16 {
     let mut builder = BatchBuilder::new(Compression::None, None);
-    builder.set_producer(Some(ProducerStamp {
-        id: ProducerId::new(id.try_into().unwrap()),
-        epoch: ProducerEpoch::new(epoch.try_into().unwrap()),
-        base_sequence: Some(Sequence::new(0)),
-    }));
+    let id = ProducerId::new(id.try_into().unwrap());
+    builder.set_producer(Some(stamp_of(id, epoch.try_into().unwrap(), 0)));
     builder.set_transactional(true);
     let time = Timestamp::from_millis(1_700_000_000_000);
     builder.push(time, None, Some(b"late".as_slice()), &[]);
@@ -88,11 +87,15 @@ fn write_record(client: &mut KafkaConnection, (id, epoch): Producer, version: i1
 }
 
 fn commit_transaction(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
+    end(client, producer, true, version)
+}
+
+fn end(client: &mut KafkaConnection, producer: Producer, committed: bool, version: i16) -> i16 {
     let request = EndTxnRequest {
         transactional_id: "copy".to_owned(),
         producer_id: producer.0,
         producer_epoch: producer.1,
-        committed: true,
+        committed,
     };
     client.ask(&request, version).error_code
 }
@@ -100,21 +103,8 @@ fn commit_transaction(client: &mut KafkaConnection, producer: Producer, version:
 /// Kafka Streams recovers from these codes, and shuts down at others.
 #[tokio::test]
 async fn a_producer_whose_transaction_has_timed_out_is_fenced() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
-    let init = InitProducerIdRequest {
-        transactional_id: Some("copy".to_owned()),
-        transaction_timeout_ms: 1,
-        producer_id: -1,
-        producer_epoch: -1,
-    };
-    let mut producer = (-1, -1);
-    let code = with_coordinator(&mut client, |client| {
-        let given = client.ask(&init, 4);
-        producer = (given.producer_id, given.producer_epoch);
-        given.error_code
-    });
-    assert_eq!(code, NONE);
+    let (broker, mut client, _) = with_topic().await;
+    let producer = init_with_timeout(&mut client, "copy", 1);
     assert_eq!(add_partition(&mut client, producer, 3), NONE);
     until("the transaction has timed out", || {
         add_partition(&mut client, producer, 3) == PRODUCER_FENCED
@@ -146,8 +136,7 @@ async fn a_producer_whose_transaction_has_timed_out_is_fenced() {
 
 #[tokio::test]
 async fn a_foreign_producer_id_has_its_own_error() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     let replaced = init_transactions(&mut client, "copy");
     let (id, epoch) = init_transactions(&mut client, "copy");
     let foreign = (id + 123_456, epoch);
@@ -173,8 +162,7 @@ async fn a_foreign_producer_id_has_its_own_error() {
 /// The log of the coordinators takes no markers, so the transaction would never end, and block its id.
 #[tokio::test]
 async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     for version in ApiKey::AddPartitionsToTxn.versions() {
         let (producer_id, producer_epoch) = init_transactions(&mut client, "copy");
         for (topic, expected) in [
@@ -187,13 +175,8 @@ async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
             let result = &added.results_by_topic[0].results_by_partition[0];
             assert_eq!(result.partition_error_code, expected, "{topic}");
         }
-        let end = EndTxnRequest {
-            transactional_id: "copy".to_owned(),
-            producer_id,
-            producer_epoch,
-            committed: true,
-        };
-        assert_eq!(client.ask(&end, 3).error_code, NONE);
+        let producer = (producer_id, producer_epoch);
+        assert_eq!(commit_transaction(&mut client, producer, 3), NONE);
     }
     init_transactions(&mut client, "copy");
     broker.shutdown().await.unwrap();
@@ -204,29 +187,14 @@ async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
 async fn an_end_on_a_connection_that_its_producer_has_given_up_is_refused() {
     let (broker, mut given_up) = connected().await;
     create(&mut given_up);
-    let (producer_id, producer_epoch) = init_transactions(&mut given_up, "copy");
-    let add = add_request(TOPIC, producer_id, producer_epoch);
-    let begin = |client: &mut KafkaConnection| {
-        let added = client.ask(&add, 3);
-        let result = &added.results_by_topic[0].results_by_partition[0];
-        assert_eq!(result.partition_error_code, NONE);
-    };
-    let end = |client: &mut KafkaConnection, committed| {
-        let request = EndTxnRequest {
-            transactional_id: "copy".to_owned(),
-            producer_id,
-            producer_epoch,
-            committed,
-        };
-        client.ask(&request, 3).error_code
-    };
-    begin(&mut given_up);
+    let producer = init_transactions(&mut given_up, "copy");
+    assert_eq!(add_partition(&mut given_up, producer, 3), NONE);
     let mut client = KafkaConnection::open(broker.kafka_address());
-    assert_eq!(end(&mut client, true), NONE);
-    begin(&mut client);
-    assert_eq!(end(&mut given_up, true), NOT_COORDINATOR);
+    assert_eq!(end(&mut client, producer, true, 3), NONE);
+    assert_eq!(add_partition(&mut client, producer, 3), NONE);
+    assert_eq!(end(&mut given_up, producer, true, 3), NOT_COORDINATOR);
     assert_eq!(given_up.frame(), None, "the connection is closed");
-    assert_eq!(end(&mut client, false), NONE);
+    assert_eq!(end(&mut client, producer, false, 3), NONE);
     broker.shutdown().await.unwrap();
 }
 
@@ -240,7 +208,7 @@ async fn offsets_in_a_transaction_create_the_coordinators_of_groups() {
         ..AddOffsetsToTxnRequest::default()
     };
     KafkaConnection::open(broker.kafka_address()).ask(&request, 3);
-    let native = Client::connect(broker.address().to_string()).await.unwrap();
+    let native = client_of(&broker).await;
     eventually("their topic exists", || async {
         native.admin().describe_topic("__offsets").await.is_ok()
     })
@@ -250,14 +218,13 @@ async fn offsets_in_a_transaction_create_the_coordinators_of_groups() {
 
 #[tokio::test]
 async fn readers_of_committed_records_find_no_time_in_an_open_transaction() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     let mut find = |isolation_level| {
         let mut request = latest(0);
         request.isolation_level = isolation_level;
         client.ask(&request, 7).topics[0].partitions[0].offset
     };
-    let native = Client::connect(broker.address().to_string()).await.unwrap();
+    let native = client_of(&broker).await;
     let mut producer = native.transactional("copy").build().await.unwrap();
     let transaction = producer.begin().await.unwrap();
     let sent = transaction.enqueue(ProducerRecord::new(TOPIC, "a"));

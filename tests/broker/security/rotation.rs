@@ -31,15 +31,10 @@ impl Load {
     async fn start(client: Client, topic: &'static str) -> Self {
         let new = NewTopic::new(topic).partitions(3).replicas(3);
         client.admin().create_topic(new).await.unwrap();
-        let (acked, stop) = (
-            Arc::new(AtomicU64::new(0)),
-            Arc::new(AtomicBool::new(false)),
-        );
-        let (producer, counted, stopped) = (
-            client.producer().build(),
-            Arc::clone(&acked),
-            Arc::clone(&stop),
-        );
+        let acked = Arc::new(AtomicU64::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
+        let (counted, stopped) = (Arc::clone(&acked), Arc::clone(&stop));
+        let producer = client.producer().build();
         let task = tokio::spawn(async move {
             while !stopped.load(Ordering::Relaxed) {
                 let number = counted.load(Ordering::Relaxed).to_string();
@@ -73,28 +68,18 @@ impl Load {
     async fn check(self) {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.unwrap();
-        let reader = self
-            .client
-            .reader(self.topic)
-            .start(Start::Beginning)
-            .until(Until::End);
+        let reader = self.client.reader(self.topic);
+        let reader = reader.start(Start::Beginning).until(Until::End);
         let (mut reader, mut numbers) = (reader.build().await.unwrap(), Vec::<u64>::new());
         while let Some(batch) = reader.next_batch().await.unwrap() {
             for record in &batch {
-                numbers.push(
-                    str::from_utf8(record.unwrap().value.unwrap())
-                        .unwrap()
-                        .parse()
-                        .unwrap(),
-                );
+                let value = record.unwrap().value.unwrap();
+                numbers.push(str::from_utf8(value).unwrap().parse().unwrap());
             }
         }
         numbers.sort_unstable();
-        assert!(
-            numbers
-                .into_iter()
-                .eq(0..self.acked.load(Ordering::Relaxed))
-        );
+        let acked = self.acked.load(Ordering::Relaxed);
+        assert!(numbers.into_iter().eq(0..acked));
     }
 }
 

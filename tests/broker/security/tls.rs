@@ -38,6 +38,11 @@ async fn connect(address: impl ToString, config: ClientConfig) -> Result<Client,
     client.connect().await.map_err(|error| error.to_string())
 }
 
+async fn administrator(broker: &EmbeddedBroker, secured: &Secured) -> Client {
+    let connected = connect(broker.address(), secured.client(&admin()));
+    connected.await.unwrap()
+}
+
 fn encrypted(address: SocketAddr, secured: &Secured) -> StreamOwned<ClientConnection, TcpStream> {
     let config = secured.client(&admin()).tls.unwrap().config();
     let tls = ClientConnection::new(config, address.ip().into()).unwrap();
@@ -54,33 +59,20 @@ pub(crate) async fn metric(broker: &EmbeddedBroker, name: &str) -> i64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_of_every_size_come_back_unchanged() {
     let (secured, broker) = start(SecurityMode::On, |_| {}).await;
-    let client = connect(broker.address(), secured.client(&admin()))
-        .await
-        .unwrap();
-    client
-        .admin()
-        .create_topic(NewTopic::new("t"))
-        .await
-        .unwrap();
+    let client = administrator(&broker, &secured).await;
+    let topic = NewTopic::new("t");
+    client.admin().create_topic(topic).await.unwrap();
     let sizes = [0, 1, 2047, 4096, 16_300, 16_384, 16_385, 131_000, 131_073].into_iter();
     let sizes = sizes.chain([1_000_003; 16]);
-    let values: Vec<Bytes> = sizes
-        .enumerate()
-        .map(|(number, size)| {
-            (0..size)
-                .map(|at: usize| (at % 251 + number) as u8)
-                .collect()
-        })
-        .collect();
+    let value = |(number, size): (usize, usize)| -> Bytes {
+        (0..size).map(|at| (at % 251 + number) as u8).collect()
+    };
+    let values: Vec<_> = sizes.enumerate().map(value).collect();
     let producer = client.producer().build();
     let mut acks = Vec::new();
     for value in &values {
-        acks.push(
-            producer
-                .enqueue(ProducerRecord::new("t", value.clone()))
-                .await
-                .unwrap(),
-        );
+        let record = ProducerRecord::new("t", value.clone());
+        acks.push(producer.enqueue(record).await.unwrap());
     }
     for ack in acks {
         ack.await.unwrap();
@@ -165,22 +157,13 @@ async fn kafka_and_admin_listeners_use_tls_and_plain_text_only_while_permissive(
         let mut plain = KafkaConnection::open(broker.kafka_address());
         plain.send(&request, 0);
         assert_eq!(plain.frame().is_some(), is_permissive);
-        assert_eq!(
-            connect(broker.address(), ClientConfig::default())
-                .await
-                .is_ok(),
-            is_permissive
-        );
-        connect(broker.address(), secured.client(&admin()))
-            .await
-            .unwrap();
+        let connected = connect(broker.address(), ClientConfig::default()).await;
+        assert_eq!(connected.is_ok(), is_permissive);
+        administrator(&broker, &secured).await;
         if is_permissive {
             assert_eq!(metric(&broker, "plain_text_connections_total").await, 2);
-            let left = metric(
-                &broker,
-                "tls_certificate_expiry_seconds{certificate=\"node\"}",
-            )
-            .await;
+            let expiry = "tls_certificate_expiry_seconds{certificate=\"node\"}";
+            let left = metric(&broker, expiry).await;
             assert_eq!(left / (24 * 3600), 372, "a year and a week");
         }
     }
@@ -202,9 +185,7 @@ async fn slow_handshakes_are_ended_and_keep_nobody_else_out() {
         // The start of a record of 512 bytes.
         one.stream().write_all(&[0x16, 3, 1, 2, 0]).unwrap();
     }
-    connect(broker.address(), secured.client(&admin()))
-        .await
-        .unwrap();
+    administrator(&broker, &secured).await;
     let last = slow.last_mut().unwrap().stream();
     last.set_nonblocking(true).unwrap();
     assert!(
@@ -233,15 +214,10 @@ async fn records_that_carry_next_to_nothing_end_the_connection() {
         for _ in 0..20 {
             stream.conn.refresh_traffic_keys().unwrap();
         }
-        stream
-            .write_all(&[0])
-            .and_then(|()| stream.flush())
-            .is_err()
+        stream.write_all(&[0]).is_err() || stream.flush().is_err()
     });
-    stream
-        .sock
-        .set_read_timeout(Some(Duration::from_secs(5)))
-        .unwrap();
+    let patience = Some(Duration::from_secs(5));
+    stream.sock.set_read_timeout(patience).unwrap();
     let end = stream.read(&mut [0]).map_err(|error| error.kind());
     assert!(is_cut_off || end != Err(std::io::ErrorKind::WouldBlock));
 }

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use highwater_rig::{Cleanup, Launch};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+use tempfile::TempDir;
 
 use crate::contention::processor_time;
+use crate::raw::RawClient;
 
 /// Time limit for a broker that must refuse to serve.
 const GIVES_UP_WITHIN_SECS: u64 = 60;
@@ -42,6 +44,14 @@ pub(crate) fn on_any_disk(settings: &[&str]) -> Vec<String> {
     let default = (!is_given).then_some("heal.disk.max.percent=100");
     let all = settings.iter().copied().chain(default);
     all.map(str::to_owned).collect()
+}
+
+/// Starts a broker in a new temporary directory.
+#[must_use]
+pub fn start_fresh(settings: &[&str]) -> (TempDir, BrokerProcess) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let broker = BrokerProcess::start(dir.path(), settings);
+    (dir, broker)
 }
 
 /// A running broker process. Killed when dropped.
@@ -86,6 +96,12 @@ impl BrokerProcess {
             .behind(prefix);
         let started = highwater_rig::BrokerProcess::start(&launch, &Cleanup::default());
         Self(started.unwrap_or_else(|error| panic!("{error}")))
+    }
+
+    /// A new connection that has said Hello.
+    #[must_use]
+    pub fn client(&self) -> RawClient {
+        RawClient::hello(self.address())
     }
 
     /// SIGKILL, and waits until the process is gone.

@@ -269,16 +269,8 @@ impl ClusterProcess {
         assert!(self.namespaces.is_none(), "there is no namespace for it");
         let index = self.cluster.count();
         let dir = self.dir.as_ref().expect("it is there until the end");
-        let plan = ClusterPlan {
-            program: binary(),
-            dir: dir.path(),
-            seeds: self.cluster.seeds(),
-            settings: &self.settings,
-        };
-        let id = u32::try_from(index + 1).expect("few brokers");
-        let launch = plan.launch(id, &free_addresses(1)[0]);
-        let security = secured::settings(node_of(index), launch.listen(), plan.seeds);
-        let added = self.cluster.add(launch.settings(security));
+        let launch = self.launch_elsewhere(index, dir.path());
+        let added = self.cluster.add(launch);
         added.unwrap_or_else(|error| panic!("{error}"))
     }
 
@@ -288,13 +280,7 @@ impl ClusterProcess {
     /// When the broker is down, or the copy fails.
     #[must_use]
     pub fn copy(&self, index: usize, dir: &Path) -> Launch {
-        let plan = ClusterPlan {
-            program: binary(),
-            dir,
-            seeds: self.cluster.seeds(),
-            settings: &self.settings,
-        };
-        let launch = plan.launch(node_of(index).get(), &free_addresses(1)[0]);
+        let launch = self.launch_elsewhere(index, dir);
         self.pause(index);
         let copied = std::process::Command::new("cp")
             .arg("-a")
@@ -302,6 +288,18 @@ impl ClusterProcess {
             .status();
         self.resume(index);
         assert!(copied.expect("cp runs").success());
+        launch
+    }
+
+    /// How to start the node with this index at a new address, with its data in `dir`.
+    fn launch_elsewhere(&self, index: usize, dir: &Path) -> Launch {
+        let plan = ClusterPlan {
+            program: binary(),
+            dir,
+            seeds: self.cluster.seeds(),
+            settings: &self.settings,
+        };
+        let launch = plan.launch(node_of(index).get(), &free_addresses(1)[0]);
         let security = secured::settings(node_of(index), launch.listen(), plan.seeds);
         launch.settings(security)
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster, EmbeddedError};
-use highwater_client::Client;
+use highwater_client::{Client, NewTopic};
 use highwater_config::BrokerConfig;
 
 use crate::secured::{follow_switch, switched_on};
@@ -37,6 +37,18 @@ pub async fn start_cluster(
         follow_switch(config);
     })
     .await
+}
+
+/// Starts a cluster with [`quick`] timeouts and further changes.
+///
+/// # Panics
+/// When it does not start.
+pub async fn start_quick_cluster(brokers: usize, change: fn(&mut BrokerConfig)) -> EmbeddedCluster {
+    let started = start_cluster(brokers, |index, config| {
+        quick(index, config);
+        change(config);
+    });
+    started.await.expect("the cluster starts")
 }
 
 /// Adds a broker to a cluster, and returns its index.
@@ -81,4 +93,23 @@ pub async fn client(cluster: &EmbeddedCluster) -> Client {
     let seeds = cluster.addresses().to_vec();
     let connected = Client::builder().seeds(seeds).connect().await;
     connected.expect("a broker answers")
+}
+
+/// A client of one broker.
+///
+/// # Panics
+/// When it does not answer.
+pub async fn client_of(broker: &EmbeddedBroker) -> Client {
+    let connected = Client::connect(broker.address().to_string()).await;
+    connected.expect("the broker answers")
+}
+
+/// Creates a topic with three replicas.
+///
+/// # Panics
+/// When it is refused.
+pub async fn create_replicated(client: &Client, name: &str, partitions: u32) {
+    let topic = NewTopic::new(name).partitions(partitions).replicas(3);
+    let created = client.admin().create_topic(topic).await;
+    created.expect("a topic is created");
 }

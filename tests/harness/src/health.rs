@@ -125,6 +125,36 @@ impl Health {
         index(led.leader.expect("it is led"))
     }
 
+    /// Waits until the broker leads a partition, and returns the first one.
+    pub async fn led_by(&self, topic: &str, broker: usize) -> u32 {
+        let first = |topic: &TopicDescription| {
+            let mut partitions = topic.partitions.iter();
+            let led = partitions.find(|partition| partition.leader.map(index) == Some(broker));
+            led.map(|partition| partition.partition.get())
+        };
+        let leads = |topic: &TopicDescription| first(topic).is_some();
+        let described = self
+            .until(topic, "the broker leads a partition", leads)
+            .await;
+        first(&described).expect("it leads one")
+    }
+
+    /// Waits until other brokers lead all partitions of a topic.
+    pub async fn others_lead(&self, topic: &str, without: usize) {
+        let is_so = |topic: &TopicDescription| {
+            let mut leaders = topic.partitions.iter().map(|partition| partition.leader);
+            leaders.all(|leader| leader.is_some_and(|leader| index(leader) != without))
+        };
+        self.until(topic, "the others lead", is_so).await;
+    }
+
+    /// The index of the active controller, or of the first of the two other brokers.
+    pub async fn controller_or_other(&self, is_controller: bool) -> usize {
+        let controller = self.controller().await;
+        let found = (0..3).find(|broker| (*broker == controller) == is_controller);
+        found.expect("the controller is one of three brokers")
+    }
+
     /// The index of the broker that is the active controller.
     ///
     /// # Panics
@@ -132,6 +162,15 @@ impl Health {
     pub async fn controller(&self) -> usize {
         index(reached(self.observer.controller().await))
     }
+}
+
+/// Whether other brokers lead all partitions, and this one is in no ISR.
+#[must_use]
+pub fn is_led_by_others(topic: &TopicDescription, without: usize) -> bool {
+    topic.partitions.iter().all(|partition| {
+        let leader = partition.leader.map(index);
+        leader.is_some_and(|leader| leader != without) && !partition.isr.contains(&node(without))
+    })
 }
 
 fn reached<T>(state: Result<T, NotReached>) -> T {

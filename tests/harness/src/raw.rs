@@ -14,13 +14,16 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::{
     decode_body, decode_error_message, decode_response_header, encode_request,
 };
-use highwater_protocol::ids::{ClusterId, CorrelationId, NodeId, Offset, PartitionId, TopicId};
+use highwater_protocol::ids::{
+    ClusterId, CorrelationId, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, Sequence,
+    TopicId,
+};
 use highwater_protocol::messages::{
     Acks, DescribeClusterRequest, DescribeClusterResponse, HELLO_MAGIC, HelloRequest, Listener,
     MetadataRequest,
 };
 use highwater_protocol::record::records_ref;
-use highwater_protocol::record_batch::{Batches, verify_batch};
+use highwater_protocol::record_batch::{Batches, ProducerStamp, verify_batch};
 use rustls::{ClientConnection, Stream};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -29,6 +32,11 @@ use crate::secured::{client_tls, switched_on};
 
 /// Time limit that no response of a working broker reaches.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The cheapest request.
+const NO_TOPICS: MetadataRequest = MetadataRequest {
+    topics: Some(Vec::new()),
+};
 
 /// The newest version of an API.
 fn newest<R: Request>() -> ApiVersion {
@@ -332,6 +340,26 @@ impl RawClient {
         answer.expect("the broker answers").expect("it accepts")
     }
 
+    /// Appends a batch with one value to the first partition, with `acks=all`.
+    #[track_caller]
+    pub fn append_value(&mut self, topic_id: TopicId, value: &[u8]) -> Offset {
+        self.append(topic_id, PartitionId::ZERO, Acks::All, batch_of([value]))
+    }
+
+    /// Like [`Self::append_value`], for any partition, and for a batch that may be refused.
+    ///
+    /// # Errors
+    /// The error of the partition or of the request.
+    pub fn offer(
+        &mut self,
+        topic_id: TopicId,
+        partition: PartitionId,
+        value: &[u8],
+    ) -> Result<Offset, Refused> {
+        let answer = self.produce(topic_id, partition, Acks::All, batch_of([value]));
+        answer.expect("the broker answers")
+    }
+
     /// Fetches the available batches from `offset` on. Returns their bytes and the high watermark.
     ///
     /// # Panics
@@ -489,10 +517,7 @@ impl RawClient {
     /// # Panics
     /// When the broker does not answer.
     pub fn assert_served(&mut self) {
-        self.call(&MetadataRequest {
-            topics: Some(Vec::new()),
-        })
-        .expect("the broker serves");
+        self.call(&NO_TOPICS).expect("the broker serves");
     }
 
     /// Sends a metadata request, and accepts up to `others` earlier responses before its own.
@@ -501,9 +526,7 @@ impl RawClient {
     /// When it is not answered.
     pub fn assert_answered_after(&mut self, others: usize) {
         self.next = u32::MAX / 2;
-        let asked = self.send(&MetadataRequest {
-            topics: Some(Vec::new()),
-        });
+        let asked = self.send(&NO_TOPICS);
         for _ in 0..=others {
             let ((correlation, _), _) = self.receive().expect("the broker answers");
             if correlation == asked {
@@ -582,4 +605,21 @@ pub fn batch_of<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Bytes {
         builder.push(now, None, Some(value), &[]);
     }
     builder.build()
+}
+
+/// A request of version 1 with the correlation id 77, whose body need not be valid.
+#[must_use]
+pub fn bare_frame(api: u16, body: &[u8]) -> Vec<u8> {
+    let length = (8 + body.len() as u32).to_be_bytes();
+    [&length[..], &api.to_be_bytes(), &[0, 1, 0, 0, 0, 77], body].concat()
+}
+
+/// The stamp of an idempotent producer.
+#[must_use]
+pub fn stamp_of(id: ProducerId, epoch: u16, sequence: u32) -> ProducerStamp {
+    ProducerStamp {
+        id,
+        epoch: ProducerEpoch::new(epoch),
+        base_sequence: Some(Sequence::new(sequence)),
+    }
 }

@@ -86,6 +86,20 @@ pub fn create_request(
     }
 }
 
+/// Raises the number of partitions of a topic.
+#[must_use]
+pub fn more_partitions_request(name: &str, total: u32) -> m::CreatePartitionsRequest {
+    let more = m::MorePartitions {
+        name: name.to_owned(),
+        total,
+        assigned: Vec::new(),
+    };
+    m::CreatePartitionsRequest {
+        topics: vec![more],
+        validate_only: false,
+    }
+}
+
 /// Deletes a topic.
 #[must_use]
 pub fn delete_request(name: &str) -> m::DeleteTopicsRequest {

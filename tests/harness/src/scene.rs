@@ -6,7 +6,7 @@ use highwater_client::{Election, PartitionId, PartitionName, TopicDescription, T
 use highwater_verify::event::Phase;
 
 use crate::cluster_process::ClusterProcess;
-use crate::health::{Health, index, node};
+use crate::health::{Health, is_led_by_others, node};
 use crate::waiting::DEADLINE;
 use crate::workload::Workload;
 
@@ -173,14 +173,9 @@ impl Scene {
     /// # Panics
     /// When that takes too long.
     pub async fn others_lead(&self, without: usize) -> TopicDescription {
-        self.until_seen_without(without, "the others lead", |topic| {
-            topic.partitions.iter().all(|partition| {
-                let leader = partition.leader.map(index);
-                leader.is_some_and(|leader| leader != without)
-                    && !partition.isr.contains(&node(without))
-            })
-        })
-        .await
+        let is_so = |topic: &TopicDescription| is_led_by_others(topic, without);
+        self.until_seen_without(without, "the others lead", is_so)
+            .await
     }
 
     /// Waits until the topic is in the expected state, as seen by the other brokers.

@@ -132,6 +132,12 @@ impl Outcome {
         self.stopped.in_doubt()
     }
 
+    /// Prints the numbers of records and the longest pause.
+    pub fn print(&self) {
+        let (acked, in_doubt, pause) = (self.acked(), self.in_doubt(), self.gap_ms_max);
+        println!("{acked} records, {in_doubt} in doubt, longest pause {pause} ms");
+    }
+
     /// Reads the topic and checks all responses. The time without acknowledgements is printed for
     /// each partition, but not checked, because it depends on the machine.
     ///
