@@ -122,30 +122,22 @@ async fn without_a_majority_a_broker_is_not_ready_and_says_why() {
     })
     .await;
     let (_, ready) = json(&cluster, 0, "/readyz").await;
-    assert!(
-        ready["waits_for"].as_str().unwrap().contains("lease"),
-        "{ready}"
-    );
-    assert_eq!(
-        metric(&cluster, 0, "lease_remaining_seconds").await,
-        Some(0.0)
-    );
+    let waits_for = ready["waits_for"].as_str().unwrap();
+    assert!(waits_for.contains("lease"), "{ready}");
+    let lease = metric(&cluster, 0, "lease_remaining_seconds").await;
+    assert_eq!(lease, Some(0.0));
     eventually("no leader is known", async || {
         metric(&cluster, 0, "quorum_leader_known").await == Some(0.0)
     })
     .await;
-    assert_eq!(
-        get(cluster.broker(0).admin_address(), "/healthz").await.0,
-        200
-    );
+    let (status, _) = get(cluster.broker(0).admin_address(), "/healthz").await;
+    assert_eq!(status, 200);
     let (status, view) = json(&cluster, 0, "/v1/cluster").await;
     assert_eq!((status, &view["controller_id"]), (200, &Value::Null));
     assert_eq!(view["brokers"].as_array().unwrap().len(), 3);
     let (status, refused) = json(&cluster, 0, "/v1/cluster/quorum").await;
-    assert_eq!(
-        (status, &refused["error"]["code"]),
-        (503, &"NotController".into())
-    );
+    assert_eq!(status, 503);
+    assert_eq!(refused["error"]["code"], "NotController");
 
     cluster.restart(1).await.unwrap();
     eventually("it serves again", async || {

@@ -10,7 +10,7 @@ use highwater_client::{
     ReplicaMove, Until,
 };
 use highwater_tests::broker_process::BrokerProcess;
-use highwater_tests::embedded::{client, quick, start_cluster};
+use highwater_tests::embedded::{client, quick, start_cluster, start_quick_cluster};
 use highwater_tests::health::{Health, index};
 use highwater_tests::http;
 use highwater_tests::waiting::{DEADLINE, eventually};
@@ -63,14 +63,11 @@ async fn read(client: &Client) -> (Table, usize) {
     while let Some(read) = reader.next().await.unwrap() {
         let record = read.record;
         let key = String::from_utf8(record.key.unwrap().to_vec()).unwrap();
-        match record.value {
-            Some(value) => {
-                table.insert(key, value.to_vec());
-            }
-            None => {
-                table.remove(&key);
-                tombstones += 1;
-            }
+        if let Some(value) = record.value {
+            table.insert(key, value.to_vec());
+        } else {
+            table.remove(&key);
+            tombstones += 1;
         }
     }
     (table, tombstones)
@@ -189,11 +186,10 @@ async fn kills_during_passes_lose_nothing() {
 /// The remedies for a full disk, on a partition that is one segment and gets no more records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lower_retention_frees_the_newest_segment_on_every_replica() {
-    let cluster = start_cluster(3, |index, config| {
-        quick(index, config);
+    let cluster = start_quick_cluster(3, |config| {
         config.storage.retention_check_interval = Duration::from_millis(100);
-    });
-    let cluster = cluster.await.unwrap();
+    })
+    .await;
     let client = client(&cluster).await;
     let admin = client.admin();
     let topic = NewTopic::new(TOPIC).partitions(1).replicas(3);

@@ -123,9 +123,7 @@ async fn handle(
     mut leaving: oneshot::Receiver<()>,
 ) -> Result<(), ConsumeError> {
     let client = Client::builder().seeds(seeds).connect().await.unwrap();
-    let consumer = client.consumer("billing").topics(["orders"]);
-    let consumer = consumer.start(Start::Beginning).session_timeout(SESSION);
-    let mut consumer = consumer.build().await?;
+    let mut consumer = consumer(&client).build().await?;
     loop {
         let batch = tokio::select! {
             batch = consumer.next_batch() => batch,

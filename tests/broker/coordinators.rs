@@ -14,10 +14,9 @@ use highwater_tests::raw::RawClient;
 use highwater_tests::requests::{
     create_request, delete_request, more_partitions_request, trim_request,
 };
-use highwater_tests::waiting::eventually;
+use highwater_tests::waiting::{DEADLINE, eventually};
 
 const OFFSETS: &str = CoordinatorKind::Group.topic();
-const WITHIN: Duration = Duration::from_secs(60);
 
 fn find(client: &mut RawClient, ids: &[&str]) -> Vec<Coordinator> {
     let request = FindCoordinatorRequest {
@@ -49,7 +48,7 @@ async fn the_first_use_creates_the_coordinators_whose_topic_clients_cannot_chang
     assert!(topics(&mut client, None).is_empty(), "it is not listed");
     let topic = topics(&mut client, Some(&[OFFSETS])).remove(0);
     assert_eq!(topic.partitions.len(), 16);
-    let deadline = Instant::now() + WITHIN;
+    let deadline = Instant::now() + DEADLINE;
     loop {
         let ListGroupsResponse { groups, loading } =
             client.call(&ListGroupsRequest { states: vec![] }).unwrap();
@@ -137,7 +136,7 @@ fn coordinators_rest_until_a_request_comes() {
     let (_dir, broker) = start_fresh(&[]);
     let mut client = RawClient::hello(broker.address());
     find(&mut client, &["billing"]);
-    let deadline = Instant::now() + WITHIN;
+    let deadline = Instant::now() + DEADLINE;
     for _ in 0..2 {
         loop {
             client.call(&ListGroupsRequest { states: vec![] }).unwrap();

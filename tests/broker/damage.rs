@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
+use highwater_protocol::record_batch::Batches;
 use highwater_tests::broker_process::{BrokerProcess, start_fresh};
 use highwater_tests::command_line::command;
 use highwater_tests::raw::{RawClient, batch_of};
@@ -112,13 +113,9 @@ fn a_torn_tail_is_cut_and_appends_go_on_behind_it() {
     let dir = tempfile::tempdir().unwrap();
     let topic = killed_with_everything_synced(dir.path());
     let path = log_file(dir.path(), topic, HURT);
-    let end = {
-        let bytes = fs::read(&path).unwrap();
-        highwater_protocol::record_batch::Batches::new(&bytes)
-            .map_while(Result::ok)
-            .map(|(header, _)| u64::from(header.batch_bytes))
-            .sum::<u64>()
-    };
+    let bytes = fs::read(&path).unwrap();
+    let batches = Batches::new(&bytes).map_while(Result::ok);
+    let end = batches.map(|(head, _)| u64::from(head.batch_bytes)).sum();
     // Half of a batch, as after a crash in the middle of write-back.
     let torn = batch_of([&[b'z'; 500][..]]);
     overwrite(&path, end, &torn[..300]);

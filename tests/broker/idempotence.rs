@@ -20,6 +20,12 @@ use highwater_tests::waiting::{DEADLINE, until_topic};
 const ZERO: PartitionId = PartitionId::ZERO;
 /// Number of records per batch.
 const RECORDS: u32 = 3;
+const FOR_NOW: [ErrorCode; 4] = [
+    ErrorCode::NotLeader,
+    ErrorCode::NotEnoughReplicas,
+    ErrorCode::NotEnoughReplicasAfterAppend,
+    ErrorCode::RequestTimedOut,
+];
 
 /// A producer whose batches the tests control completely.
 #[derive(Debug, Clone, Copy)]
@@ -62,20 +68,9 @@ impl Producer {
     fn send_bytes(&self, client: &mut RawClient, batch: &Bytes) -> Result<Offset, Refused> {
         let began = Instant::now();
         loop {
-            let answer = client
-                .produce(self.topic, ZERO, Acks::All, batch.clone())
-                .unwrap();
-            let for_now = matches!(
-                &answer,
-                Err(Refused {
-                    code: ErrorCode::NotLeader
-                        | ErrorCode::NotEnoughReplicas
-                        | ErrorCode::NotEnoughReplicasAfterAppend
-                        | ErrorCode::RequestTimedOut,
-                    ..
-                })
-            );
-            if !for_now {
+            let answer = client.produce(self.topic, ZERO, Acks::All, batch.clone());
+            let answer = answer.unwrap();
+            if !matches!(&answer, Err(refused) if FOR_NOW.contains(&refused.code)) {
                 return answer;
             }
             assert!(began.elapsed() < DEADLINE, "{answer:?}");
@@ -318,10 +313,8 @@ async fn retries_are_recognized_by_every_next_leader() {
         let described = until_topic(&client.admin(), "t", "it has a new leader", |topic| {
             let partition = &topic.partitions[0];
             let enough = if dead.is_some() { 2 } else { 3 };
-            partition.isr.len() == enough
-                && partition
-                    .leader
-                    .is_some_and(|leader| Some(leader.get()) != dead)
+            let is_alive = partition.leader.is_some_and(|one| Some(one.get()) != dead);
+            partition.isr.len() == enough && is_alive
         })
         .await;
         let leader = described.partitions[0].leader.unwrap().get();

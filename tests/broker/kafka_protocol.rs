@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use highwater_broker::EmbeddedBroker;
-use highwater_kafka::api::ApiKey;
+use highwater_kafka::api::{ApiKey, encode_request};
 use highwater_kafka::error::codes::{
     COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, INVALID_REQUIRED_ACKS, NONE,
     NOT_COORDINATOR, OFFSET_OUT_OF_RANGE, UNKNOWN_MEMBER_ID, UNKNOWN_TOPIC_ID,
@@ -125,12 +125,33 @@ async fn connected() -> (EmbeddedBroker, KafkaConnection) {
 }
 
 fn metadata() -> MetadataRequest {
+    metadata_of(Uuid::nil(), Some(TOPIC))
+}
+
+fn metadata_of(topic_id: Uuid, name: Option<&str>) -> MetadataRequest {
+    let name = name.map(str::to_owned);
     MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic {
-            name: Some(TOPIC.to_owned()),
-            ..MetadataRequestTopic::default()
-        }]),
+        topics: Some(vec![MetadataRequestTopic { topic_id, name }]),
         ..MetadataRequest::default()
+    }
+}
+
+fn find_request(key_type: i8, key: &str, copies: usize) -> FindCoordinatorRequest {
+    FindCoordinatorRequest {
+        key_type,
+        coordinator_keys: vec![key.to_owned(); copies],
+        ..FindCoordinatorRequest::default()
+    }
+}
+
+/// The first heartbeat of a member of a group of KIP-848, without a subscription.
+fn first_heartbeat(group: &str, member: &str, timeout_ms: i32) -> ConsumerGroupHeartbeatRequest {
+    ConsumerGroupHeartbeatRequest {
+        group_id: group.to_owned(),
+        member_id: member.to_owned(),
+        rebalance_timeout_ms: timeout_ms,
+        topic_partitions: Some(Vec::new()),
+        ..ConsumerGroupHeartbeatRequest::default()
     }
 }
 
@@ -195,12 +216,7 @@ fn with_coordinator(
     mut ask: impl FnMut(&mut KafkaConnection) -> i16,
 ) -> i16 {
     for key_type in [0, 1] {
-        let find = FindCoordinatorRequest {
-            key_type,
-            coordinator_keys: vec!["any".to_owned()],
-            ..FindCoordinatorRequest::default()
-        };
-        client.ask(&find, 4);
+        client.ask(&find_request(key_type, "any", 1), 4);
     }
     let transient = [
         COORDINATOR_LOAD_IN_PROGRESS,
@@ -245,11 +261,8 @@ async fn records_pass_unchanged_in_every_version() {
     for version in ApiKey::Produce.versions() {
         let records = batch(&["a", "b", "c"]);
         let result = append(&mut client, &produce(id, version, -1, &records), version);
-        assert_eq!(
-            (result.error_code, result.base_offset),
-            (NONE, end),
-            "{version}"
-        );
+        assert_eq!(result.error_code, NONE, "{version}");
+        assert_eq!(result.base_offset, end, "{version}");
         assert_eq!(result.log_append_time_ms, -1, "{version}");
         end += 3;
     }
@@ -262,30 +275,20 @@ async fn records_pass_unchanged_in_every_version() {
         let sent = batch(&["a", "b", "c"]);
         assert_eq!(records[17..sent.len()], sent[17..], "{version}");
         let beyond = client.ask(&fetch(id, version, end + 1, 0), version);
-        assert_eq!(
-            beyond.responses[0].partitions[0].error_code,
-            OFFSET_OUT_OF_RANGE
-        );
+        let result = &beyond.responses[0].partitions[0];
+        assert_eq!(result.error_code, OFFSET_OUT_OF_RANGE);
     }
-    for version in ApiKey::ListOffsets
-        .versions()
-        .filter(|version| *version > 0)
-    {
+    for version in ApiKey::ListOffsets.versions().filter(|one| *one > 0) {
         for (timestamp, offset) in [(-1, end), (-2, 0), (1_700_000_000_000, 0), (i64::MAX, -1)] {
             let found = client.ask(&latest(timestamp), version);
             let result = &found.topics[0].partitions[0];
-            assert_eq!(
-                (result.error_code, result.offset),
-                (NONE, offset),
-                "{version}"
-            );
+            assert_eq!(result.error_code, NONE, "{version}");
+            assert_eq!(result.offset, offset, "{version}");
         }
     }
     let unknown = client.ask(&fetch(Uuid::from_u128(7), 13, 0, 0), 13);
-    assert_eq!(
-        unknown.responses[0].partitions[0].error_code,
-        UNKNOWN_TOPIC_ID
-    );
+    let result = &unknown.responses[0].partitions[0];
+    assert_eq!(result.error_code, UNKNOWN_TOPIC_ID);
     let mut unknown = latest(-1);
     unknown.topics[0].name = "nothing".to_owned();
     let unknown = client.ask(&unknown, 7);
@@ -387,10 +390,8 @@ async fn a_newer_client_learns_the_versions() {
         // librdkafka before 2.11.1 does not compress unless version 0 is announced.
         assert_eq!((produce.min_version, produce.max_version), (0, 13));
         // Java's clients with version 3 fail at features whose lowest level is 0.
-        let lowest = answer
-            .supported_features
-            .iter()
-            .map(|feature| feature.min_version);
+        let features = answer.supported_features.iter();
+        let lowest = features.map(|feature| feature.min_version);
         assert!(version >= 4 || lowest.min().is_none());
     }
     assert_eq!(UNSUPPORTED_VERSION, 35);
@@ -429,9 +430,7 @@ async fn what_has_no_response_ends_the_connection() {
     let id = create(&mut client);
     let records = batch(&["a"]);
     // Without acknowledgement there is no response, and the next request is answered.
-    client.write(
-        &highwater_kafka::api::encode_request(&produce(id, 9, 0, &records), 9, 7, "test").concat(),
-    );
+    client.write(&encode_request(&produce(id, 9, 0, &records), 9, 7, "test").concat());
     let found = client.ask(&latest(-1), 7);
     assert_eq!(found.topics[0].partitions[0].offset, 1);
     let result = append(&mut client, &produce(id, 9, 5, &records), 9);
@@ -439,7 +438,7 @@ async fn what_has_no_response_ends_the_connection() {
 
     // An error of such a request, an API and a version that do not exist, and a request that cannot be read.
     let lost = produce(id, 9, 0, &Bytes::from_static(b"no batch"));
-    let lost = highwater_kafka::api::encode_request(&lost, 9, 8, "test").concat();
+    let lost = encode_request(&lost, 9, 8, "test").concat();
     for request in [
         &lost[..],
         &[0, 0, 0, 10, 3, 200, 0, 0, 0, 0, 0, 1, 0xff, 0xff],
@@ -460,13 +459,8 @@ async fn a_topic_is_described_by_its_id() {
     let (broker, mut client, id) = with_topic().await;
     for (topic_id, expected) in [(id, NONE), (Uuid::from_u128(1), UNKNOWN_TOPIC_ID)] {
         // Java's clients leave the name empty; others, null.
-        for name in [Some(String::new()), None] {
-            let topic = MetadataRequestTopic { topic_id, name };
-            let request = MetadataRequest {
-                topics: Some(vec![topic]),
-                ..MetadataRequest::default()
-            };
-            let found = client.ask(&request, 12);
+        for name in [Some(""), None] {
+            let found = client.ask(&metadata_of(topic_id, name), 12);
             assert_eq!(found.topics[0].error_code, expected);
             let name = found.topics[0].name.as_deref();
             assert_eq!(name, (expected == NONE).then_some(TOPIC));
@@ -506,21 +500,12 @@ async fn settings_are_changed_at_once() {
 #[tokio::test]
 async fn members_of_consumer_groups_can_be_removed() {
     let (broker, mut client, _) = with_topic().await;
-    let join = ConsumerGroupHeartbeatRequest {
-        group_id: "group".to_owned(),
-        member_id: "member".to_owned(),
-        instance_id: Some("static".to_owned()),
-        rebalance_timeout_ms: 60_000,
-        // A subscription to an invalid name is no error: clients give up at one.
-        subscribed_topic_names: Some(vec![TOPIC.to_owned(), "#!".to_owned()]),
-        topic_partitions: Some(Vec::new()),
-        ..ConsumerGroupHeartbeatRequest::default()
-    };
+    let mut join = first_heartbeat("group", "member", 60_000);
+    join.instance_id = Some("static".to_owned());
+    // A subscription to an invalid name is no error: clients give up at one.
+    join.subscribed_topic_names = Some(vec![TOPIC.to_owned(), "#!".to_owned()]);
     // The first one who looks for a coordinator makes the broker create all of them.
-    let find = FindCoordinatorRequest {
-        coordinator_keys: vec!["group".to_owned()],
-        ..FindCoordinatorRequest::default()
-    };
+    let find = find_request(0, "group", 1);
     let began = Instant::now();
     while client.ask(&find, 4).coordinators[0].error_code != NONE
         || client.ask(&join, 1).error_code != NONE

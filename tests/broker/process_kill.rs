@@ -61,12 +61,8 @@ fn produce(
         } else {
             Acks::All
         };
-        match connected.produce(
-            topic,
-            partition,
-            acks,
-            batch_of(values.iter().map(Vec::as_slice)),
-        ) {
+        let batch = batch_of(values.iter().map(Vec::as_slice));
+        match connected.produce(topic, partition, acks, batch) {
             Ok(Ok(base)) => {
                 acked_batches.fetch_add(1, Ordering::Relaxed);
                 for (offset, value) in (base.get()..).zip(values) {
@@ -95,11 +91,8 @@ fn kill_in_a_loop(durability: &str) {
     let mut broker = BrokerProcess::start(dir.path(), &[]);
     let address = broker.address();
     let listen = address.to_string();
-    let topic = RawClient::hello(address).create_topic_with(
-        "t",
-        PARTITIONS,
-        &[("durability", durability), ("segment.bytes", "2MiB")],
-    );
+    let configs = [("durability", durability), ("segment.bytes", "2MiB")];
+    let topic = broker.client().create_topic_with("t", PARTITIONS, &configs);
     let stop = Arc::new(AtomicBool::new(false));
     let acked_batches = Arc::new(AtomicU64::new(0));
     let producers: Vec<_> = (0..PRODUCERS)

@@ -1,18 +1,15 @@
 //! Brokers find each other again after their addresses have changed.
 
-use std::time::Duration;
-
 use highwater_tests::embedded::start_cluster;
 use highwater_tests::health::Health;
 use highwater_tests::secured::follow_switch;
-
-const WITHIN: Duration = Duration::from_secs(60);
+use highwater_tests::waiting::DEADLINE;
 
 /// The metadata still has the old addresses of all brokers, and cannot be changed before a leader is elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_was_stopped_may_come_back_at_other_addresses() {
     let mut cluster = start_cluster(3, |_, _| {}).await.unwrap();
-    let health = Health::of(cluster.addresses(), WITHIN).await;
+    let health = Health::of(cluster.addresses(), DEADLINE).await;
     health.create("t", 1, &[]).await;
     for index in 0..3 {
         cluster.stop(index).await.unwrap();
@@ -20,7 +17,7 @@ async fn a_cluster_that_was_stopped_may_come_back_at_other_addresses() {
     cluster.relocate_all().unwrap();
     (0..3).for_each(|index| cluster.broker_mut(index).configure(follow_switch));
     cluster.restart_all().await.unwrap();
-    let health = Health::of(cluster.addresses(), WITHIN).await;
+    let health = Health::of(cluster.addresses(), DEADLINE).await;
     health.whole("t").await;
     cluster.shutdown().await.unwrap();
 }
@@ -29,7 +26,7 @@ async fn a_cluster_that_was_stopped_may_come_back_at_other_addresses() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_broker_may_move_while_the_others_run() {
     let mut cluster = start_cluster(3, |_, _| {}).await.unwrap();
-    let health = Health::of(cluster.addresses(), WITHIN).await;
+    let health = Health::of(cluster.addresses(), DEADLINE).await;
     health.create("t", 1, &[]).await;
     for index in [2, 0] {
         cluster.stop(index).await.unwrap();

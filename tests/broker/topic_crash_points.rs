@@ -8,6 +8,7 @@ use highwater_protocol::messages::MetadataRequest;
 use highwater_tests::embedded::start_broker;
 use highwater_tests::raw::RawClient;
 use highwater_tests::requests::delete_request;
+use highwater_tests::rot::dir_of_topic;
 
 const ZERO: PartitionId = PartitionId::ZERO;
 
@@ -118,19 +119,9 @@ async fn a_data_directory_without_its_metadata_is_refused() {
     let mut client = RawClient::hello(broker.address());
     client.create_topic("t", 1);
     broker.stop().await.unwrap();
-    let metadata = std::fs::read_dir(broker.data_dir())
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .find(|path| {
-            std::fs::read_to_string(path.join("partition.toml"))
-                .is_ok_and(|text| text.contains("__metadata"))
-        })
-        .unwrap();
-    std::fs::remove_dir_all(metadata).unwrap();
+    std::fs::remove_dir_all(dir_of_topic(broker.data_dir(), "__metadata")).unwrap();
     let error = broker.restart().await.unwrap_err();
     let error = error.to_string();
-    assert!(
-        error.contains("metadata log") && error.contains("missing"),
-        "{error}"
-    );
+    assert!(error.contains("metadata log"), "{error}");
+    assert!(error.contains("missing"), "{error}");
 }

@@ -21,14 +21,21 @@ use highwater_tests::embedded::{create_replicated, quick, start_broker, start_cl
 use highwater_tests::raw::{RawClient, batch_of, stamp_of};
 use highwater_tests::requests::commit_request;
 use highwater_tests::transactions::{Brokers, Entry, RawProducer, after};
+use highwater_tests::waiting::DEADLINE;
 
 const ABORT: TransactionResult = TransactionResult::Abort;
 const COMMIT: TransactionResult = TransactionResult::Commit;
 const KIND: CoordinatorKind = CoordinatorKind::Transaction;
-const WITHIN: Duration = Duration::from_secs(60);
 
 fn part_of(topic_id: TopicId) -> Vec<TransactionTopic> {
     vec![TransactionTopic {
+        topic_id,
+        partitions: vec![PartitionId::ZERO],
+    }]
+}
+
+fn first_partition(topic_id: TopicId) -> Vec<PartitionsOfTopic> {
+    vec![PartitionsOfTopic {
         topic_id,
         partitions: vec![PartitionId::ZERO],
     }]
@@ -45,7 +52,7 @@ fn value(value: &str) -> Entry {
 
 /// Waits until all partitions of the last transaction have the marker.
 fn wait_for_end(brokers: &Brokers, transactional_id: &str, result: TransactionResult) {
-    let deadline = Instant::now() + WITHIN;
+    let deadline = Instant::now() + DEADLINE;
     loop {
         let state = brokers.describe(transactional_id).state;
         if state.result() == Some(result) && !state.is_prepared() {
@@ -59,10 +66,7 @@ fn wait_for_end(brokers: &Brokers, transactional_id: &str, result: TransactionRe
 /// The open transactions of partition 0.
 fn open(brokers: &Brokers, topic: &str, topic_id: TopicId) -> Vec<OpenTransaction> {
     let request = OpenTransactionsRequest {
-        topics: vec![PartitionsOfTopic {
-            topic_id,
-            partitions: vec![PartitionId::ZERO],
-        }],
+        topics: first_partition(topic_id),
     };
     let mut answer = brokers
         .ask_leader(topic, PartitionId::ZERO, &request)
@@ -258,10 +262,7 @@ async fn offsets_count_when_their_transaction_commits() {
         let request = OffsetFetchRequest {
             groups: vec![OffsetFetchGroup {
                 group_id: "readers".to_owned(),
-                topics: Some(vec![PartitionsOfTopic {
-                    topic_id: orders,
-                    partitions: vec![PartitionId::ZERO],
-                }]),
+                topics: Some(first_partition(orders)),
             }],
             stable_only: true,
         };
@@ -290,10 +291,8 @@ async fn offsets_count_when_their_transaction_commits() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_go_on_when_their_coordinator_is_killed() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
-    let addresses = (0..3).map(|index| cluster.broker(index).address());
-    let brokers = Brokers {
-        addresses: addresses.collect(),
-    };
+    let addresses = (0..3).map(|at| cluster.broker(at).address()).collect();
+    let brokers = Brokers { addresses };
     let client = highwater_tests::embedded::client(&cluster).await;
     create_replicated(&client, "orders", 2).await;
     let orders = client.admin().describe_topic("orders").await;
@@ -309,14 +308,11 @@ async fn transactions_go_on_when_their_coordinator_is_killed() {
             }
             None
         };
+        let (a, b) = (format!("a{step}"), format!("b{step}"));
         let before = kill(0).await;
-        producer
-            .send("orders", orders, 0, &format!("a{step}"))
-            .unwrap();
+        producer.send("orders", orders, 0, &a).unwrap();
         let between = kill(1).await;
-        producer
-            .send("orders", orders, 1, &format!("b{step}"))
-            .unwrap();
+        producer.send("orders", orders, 1, &b).unwrap();
         producer.end(COMMIT).unwrap();
         let after = kill(2).await;
         wait_for_end(&brokers, "billing", COMMIT);

@@ -1,8 +1,6 @@
 //! Upgrades: first the brokers, one after the other, then the formats of the cluster. "The new build" is the current
 //! build, configured to support one more metadata version.
 
-use std::time::Duration;
-
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::{AdminError, Client, ErrorCode, NewTopic, ProducerRecord};
 use highwater_protocol::ids::MetadataVersion;
@@ -11,10 +9,14 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_tests::embedded::client_of;
 use highwater_tests::health::Health;
 use highwater_tests::raw::RawClient;
+use highwater_tests::waiting::DEADLINE;
 
-const WITHIN: Duration = Duration::from_secs(60);
 const OLD: MetadataVersion = MetadataVersions::KNOWN.highest;
 const NEW: MetadataVersion = MetadataVersion::new(OLD.get() + 1);
+
+fn needed_build() -> String {
+    format!("a build that knows {NEW}")
+}
 
 async fn raise(
     client: &Client,
@@ -27,7 +29,7 @@ async fn raise(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn formats_change_by_command_when_every_broker_knows_them_and_shut_old_builds_out() {
     let mut cluster = EmbeddedCluster::start(3).await.unwrap();
-    let health = Health::of(cluster.addresses(), WITHIN).await;
+    let health = Health::of(cluster.addresses(), DEADLINE).await;
     let client = health.client();
     health.create("t", 1, &[]).await;
     for index in 0..2 {
@@ -60,15 +62,10 @@ async fn formats_change_by_command_when_every_broker_knows_them_and_shut_old_bui
 
     cluster.broker_mut(2).install_build(OLD);
     let refused = cluster.restart(2).await.unwrap_err().to_string();
-    assert!(
-        refused.contains(&format!("start the broker with a build that knows {NEW}")),
-        "{refused}"
-    );
+    let remedy = format!("start the broker with {}", needed_build());
+    assert!(refused.contains(&remedy), "{refused}");
     let joining = cluster.add(|_| {}).await.unwrap_err().to_string();
-    assert!(
-        joining.contains(&format!("a build that knows {NEW}")),
-        "{joining}"
-    );
+    assert!(joining.contains(&needed_build()), "{joining}");
     // The other brokers continue, and the broker comes back with its data.
     cluster.broker_mut(2).install_build(NEW);
     cluster.restart(2).await.unwrap();
@@ -83,16 +80,13 @@ async fn a_broker_that_is_alone_does_not_start_with_a_build_that_is_too_old() {
     broker.install_build(NEW);
     broker.restart().await.unwrap();
     let seeds = [broker.address().to_string()];
-    let health = Health::of(&seeds, WITHIN).await;
+    let health = Health::of(&seeds, DEADLINE).await;
     assert_eq!(raise(health.client(), None).await.unwrap(), NEW);
     RawClient::hello(broker.address()).create_topic("t", 1);
     broker.install_build(OLD);
     for _ in 0..2 {
         let refused = broker.restart().await.unwrap_err().to_string();
-        assert!(
-            refused.contains(&format!("a build that knows {NEW}")),
-            "{refused}"
-        );
+        assert!(refused.contains(&needed_build()), "{refused}");
     }
     broker.install_build(NEW);
     broker.restart().await.unwrap();

@@ -109,12 +109,10 @@ async fn whatever_rots_on_one_broker_is_found_and_repaired_from_the_others() {
             let mut found = files(&dir, ending);
             assert!(!found.is_empty(), "{ending} in {}", dir.display());
             // Take the first segment, which is sealed, but the newest snapshot, because only that one is read.
-            let place = if ending == ".producers" {
-                found.len() - 1
-            } else {
-                0
-            };
-            flip_bit(&found.remove(place), at);
+            if ending == ".producers" {
+                found.reverse();
+            }
+            flip_bit(&found[0], at);
         }
         // From here on, only logs that the next start sets aside are counted.
         for name in set_aside(scene.cluster.data_dir(hurt)) {

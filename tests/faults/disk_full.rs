@@ -9,9 +9,9 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_tests::broker_process::{BrokerProcess, file_limit, start_fresh};
 use highwater_tests::http;
-use highwater_tests::raw::RawClient;
+use highwater_tests::raw::{RawClient, Refused};
 use highwater_tests::small_disk::SmallDisk;
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::{DEADLINE, retry};
 
 const BATCH_BYTES: usize = 256 << 10;
 
@@ -50,24 +50,11 @@ fn assert_holds(client: &mut RawClient, topic: TopicId, count: u64) {
 
 /// Produces until a request succeeds again.
 fn goes_on(client: &mut RawClient, topic: TopicId, number: u64) {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        match client.offer(topic, PartitionId::ZERO, &value(number)) {
-            Ok(offset) => {
-                assert_eq!(offset, Offset::new(number));
-                return;
-            }
-            Err(refused) => {
-                assert_eq!(refused.code, ErrorCode::DiskFull, "{}", refused.message);
-                assert!(
-                    Instant::now() < deadline,
-                    "appends do not go on after space returned: {}",
-                    refused.message
-                );
-            }
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let offset = retry("appends go on after space returned", || {
+        let answer = client.offer(topic, PartitionId::ZERO, &value(number));
+        answer.inspect_err(|refused| assert_eq!(refused.code, ErrorCode::DiskFull, "{refused:?}"))
+    });
+    assert_eq!(offset, Offset::new(number));
 }
 
 fn full_disk(durability: &str) {
@@ -104,10 +91,8 @@ fn full_disk(durability: &str) {
     assert_holds(&mut client, topic, count);
     // Only a closed broker has it.
     let token = fs::read_to_string(dir.path().join("admin.token")).unwrap_or_default();
-    let (admin, login) = (
-        broker.admin_address().to_string(),
-        format!("Bearer {}", token.trim()),
-    );
+    let admin = broker.admin_address().to_string();
+    let login = format!("Bearer {}", token.trim());
     for line in ["GET /healthz", "GET /v1/topics/t"] {
         let response = http::request(&admin, line, &[("authorization", &login)], "");
         assert_eq!(response.unwrap().status, 200, "{line}");
@@ -177,19 +162,11 @@ fn appends_stop_before_the_last_bytes_are_gone() {
     let (_dir, broker) = start_fresh(&["storage.min.free.bytes=1000TiB"]);
     let mut client = broker.client();
     let topic = client.create_topic("t", 1);
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        if let Err(refused) = client.offer(topic, PartitionId::ZERO, b"x") {
-            assert_eq!(refused.code, ErrorCode::DiskFull);
-            let message = refused.message;
-            assert!(message.contains("storage.min.free.bytes"), "{message}");
-            break;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "the check of free space never ran"
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let Refused { code, message } = retry("the check of free space runs", || {
+        let answer = client.offer(topic, PartitionId::ZERO, b"x");
+        answer.err().ok_or("it is accepted")
+    });
+    assert_eq!(code, ErrorCode::DiskFull);
+    assert!(message.contains("storage.min.free.bytes"), "{message}");
     broker.terminate();
 }

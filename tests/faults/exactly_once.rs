@@ -8,9 +8,8 @@ use std::time::Duration;
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{
     Client, Consumer, ProducerRecord, ReadBatch, Start, TransactionError, TransactionalProducer,
-    Until,
 };
-use highwater_tests::embedded::{client, create_replicated, quick, start_cluster};
+use highwater_tests::embedded::{client, create_replicated, quick, read_texts, start_cluster};
 use highwater_tests::waiting::eventually;
 use tokio::sync::oneshot;
 
@@ -39,12 +38,9 @@ async fn work(seeds: Vec<String>, instance: usize, copied: &AtomicU32) {
     let client = Client::builder().seeds(seeds).connect().await.unwrap();
     let copier = client.transactional(format!("copier-{instance}"));
     let mut copier = copier.build().await.unwrap();
-    let input = client
-        .consumer("copiers")
-        .topics(["in"])
-        .start(Start::Beginning);
+    let input = client.consumer("copiers").topics(["in"]);
     let input = input.session_timeout(Duration::from_secs(2));
-    let mut input = input.build().await.unwrap();
+    let mut input = input.start(Start::Beginning).build().await.unwrap();
     while let Some(batch) = input.next_batch().await.unwrap() {
         match copy(&mut copier, &input, &batch).await {
             Ok(()) => {
@@ -91,13 +87,8 @@ impl Worker {
 
 /// The committed values of a topic, sorted.
 async fn read(client: &Client, topic: &str) -> Vec<u32> {
-    let reader = client.reader(topic).until(Until::End).build();
-    let mut reader = reader.await.unwrap();
-    let mut values = Vec::new();
-    while let Some(record) = reader.next().await.unwrap() {
-        let value = std::str::from_utf8(record.value.as_deref().unwrap()).unwrap();
-        values.push(value.parse().unwrap());
-    }
+    let texts = read_texts(client, topic).await;
+    let mut values: Vec<u32> = texts.iter().map(|text| text.parse().unwrap()).collect();
     values.sort_unstable();
     values
 }

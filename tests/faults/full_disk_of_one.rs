@@ -4,6 +4,7 @@
 //! If this user may not mount a small file system, a limit of the file size (RLIMIT_FSIZE) replaces the full disk, and
 //! the test prints a note. `HIGHWATER_CHAOS_ROUNDS` sets the number of rounds.
 
+use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -27,13 +28,9 @@ fn cluster(disks: &mut Vec<Option<SmallDisk>>) -> ClusterProcess {
     settings.push("storage.min.free.bytes=0");
     ClusterProcess::start_prepared(3, &settings, |_, data_dir: &Path| {
         let disk = SmallDisk::mount(data_dir, DISK_MIB);
-        let prefix = if disk.is_some() {
-            Vec::new()
-        } else {
-            file_limit(None)
-        };
+        let prefix = disk.is_none().then(|| file_limit(None));
         disks.push(disk);
-        prefix
+        prefix.unwrap_or_default()
     })
 }
 
@@ -45,10 +42,8 @@ fn fill(cluster: &ClusterProcess, broker: usize, disks: &[Option<SmallDisk>]) {
         limited.expect("the soft limit can be set");
         return;
     }
-    let file = std::fs::OpenOptions::new()
-        .create(true)
-        .append(true)
-        .open(filler(cluster, broker));
+    let path = filler(cluster, broker);
+    let file = File::options().create(true).append(true).open(path);
     let mut file = file.unwrap();
     for bytes in [1 << 20, 4 << 10] {
         while file.write_all(&vec![1; bytes]).is_ok() {}

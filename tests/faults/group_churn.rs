@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use highwater_client::{Client, ConsumeError, Offset, PartitionId, Start};
-use highwater_tests::embedded::{client, create_replicated, quick, start_cluster};
+use highwater_tests::embedded::{client, create_replicated, start_quick_cluster};
 use highwater_tests::waiting::{DEADLINE, eventually};
 use tokio::time::timeout;
 
@@ -114,12 +114,11 @@ async fn produce(client: &Client, group: &Group) -> Ends {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_hold_while_members_join_and_leave_all_the_time() {
-    let cluster = start_cluster(3, |index, config| {
-        quick(index, config);
+    let cluster = start_quick_cluster(3, |config| {
         config.coordinators.group_partitions = 1;
         config.coordinators.assignment_interval = Duration::from_millis(50);
-    });
-    let cluster = cluster.await.unwrap();
+    })
+    .await;
     let client = client(&cluster).await;
     create_replicated(&client, "orders", PARTITIONS).await;
 

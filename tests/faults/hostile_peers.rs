@@ -15,8 +15,8 @@ use highwater_protocol::ids::{
 };
 use highwater_protocol::messages::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionTopic, BrokerHeartbeatRequest,
-    FetchPartitionResult, FetchReplica, FetchRequest, Isolation, IsrDecision, IsrMember,
-    IsrProposal, Listener, MetadataRequest, RaftProbeRequest, RegisterBrokerRequest, SessionEnd,
+    FetchPartitionResult, FetchReplica, FetchRequest, IsrDecision, IsrMember, IsrProposal,
+    Listener, MetadataRequest, RaftProbeRequest, RegisterBrokerRequest, SessionEnd,
 };
 use highwater_tests::broker_process::start_fresh;
 use highwater_tests::embedded::start_cluster;
@@ -46,10 +46,8 @@ impl Target {
         let cluster = start_cluster(3, steady).await.unwrap();
         let mut client = RawClient::hello(cluster.broker(0).address());
         let described = client.describe_cluster();
-        let epochs = described
-            .brokers
-            .iter()
-            .map(|broker| (broker.node_id, broker.broker_epoch));
+        let brokers = described.brokers.iter();
+        let epochs = brokers.map(|broker| (broker.node_id, broker.broker_epoch));
         Self {
             id: described.cluster_id,
             epochs: epochs.collect(),
@@ -339,13 +337,16 @@ async fn who_is_no_follower_or_lies_gets_no_records_and_commits_none() {
     let follower = *replicas.iter().find(|node| **node != leader).unwrap();
     let all = target.epochs.keys();
     let outsider = *all.clone().find(|node| !replicas.contains(node)).unwrap();
+    let as_replica = |node_id: NodeId| {
+        Some(FetchReplica {
+            node_id,
+            broker_epoch: target.epochs[&node_id],
+            session: None,
+        })
+    };
     let fetch = |node: NodeId, change: &dyn Fn(&mut FetchRequest)| -> FetchPartitionResult {
         let mut request = fetch_request(topic, ZERO, Offset::ZERO, 0);
-        request.replica = Some(FetchReplica {
-            node_id: node,
-            broker_epoch: target.epochs[&node],
-            session: None,
-        });
+        request.replica = as_replica(node);
         request.bytes_max = 1 << 20;
         let asked = &mut request.topics[0].partitions[0];
         asked.leader_epoch = Some(leader_epoch);
@@ -375,18 +376,9 @@ async fn who_is_no_follower_or_lies_gets_no_records_and_commits_none() {
     assert_eq!(beyond.error, ErrorCode::OffsetOutOfRange);
     // As a client, which has not identified itself as a broker.
     let mut client = RawClient::hello(target.address(leader));
-    let stolen = FetchRequest {
-        replica: Some(FetchReplica {
-            node_id: follower,
-            broker_epoch: target.epochs[&follower],
-            session: None,
-        }),
-        wait_ms_max: 0,
-        bytes_min: 0,
-        bytes_max: 1,
-        isolation: Isolation::ReadUncommitted,
-        topics: Vec::new(),
-    };
+    let mut stolen = fetch_request(topic, ZERO, Offset::ZERO, 0);
+    (stolen.replica, stolen.bytes_max) = (as_replica(follower), 1);
+    stolen.topics.clear();
     let refused = client.call(&stolen).unwrap_err();
     assert_eq!(refused.code, ErrorCode::InvalidRequest, "{refused:?}");
     let (_, high_watermark) = client.fetch(topic, ZERO, Offset::ZERO).unwrap();

@@ -135,20 +135,15 @@ impl Attacker {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strangers_do_not_depose_the_controller() {
-    let plan = Plan {
-        partitions: 3,
-        configs: &[("durability", "synced")],
-        value_bytes: 100,
-    };
+    let plan = Plan::new(3, &[("durability", "synced")]);
     let mut scene = Scene::set_up(ClusterProcess::start(3, SETTINGS), plan).await;
     let described = RawClient::hello(scene.cluster.address(0)).describe_cluster();
     let cluster = described.cluster_id;
     let before = led(&scene).await;
     let memory = |scene: &Scene| {
         let brokers = (0..3).map(|index| scene.cluster.broker(index));
-        brokers
-            .map(|broker| broker.anonymous_bytes().unwrap())
-            .sum::<u64>()
+        let bytes = brokers.map(|broker| broker.anonymous_bytes().unwrap());
+        bytes.sum::<u64>()
     };
     let descriptors = |scene: &Scene| {
         let pids = (0..3).map(|index| scene.cluster.broker(index).pid());

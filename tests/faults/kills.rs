@@ -42,10 +42,8 @@ async fn all_brokers_killed_at_once_come_back_by_themselves() {
     for durability in ["synced", "replicated"] {
         let configs = [("durability", durability), ("segment.bytes", "2MiB")];
         health.create(durability, 2, &configs).await;
-        loads.push((
-            durability,
-            Workload::start(cluster.seeds(), durability, 2, 2).await,
-        ));
+        let load = Workload::start(cluster.seeds(), durability, 2, 2).await;
+        loads.push((durability, load));
     }
     for _ in 0..2 {
         for (_, load) in &loads {
@@ -73,11 +71,8 @@ async fn all_brokers_killed_at_once_come_back_by_themselves() {
 /// leader is running again, without waiting until it is in sync.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_of_one_partition_is_chased() {
-    let plan = Plan {
-        partitions: 3,
-        configs: &[("durability", "synced"), ("segment.bytes", "2MiB")],
-        value_bytes: 100,
-    };
+    let configs = [("durability", "synced"), ("segment.bytes", "2MiB")];
+    let plan = Plan::new(3, &configs);
     let mut scene = Scene::set_up(ClusterProcess::start(3, QUICK), plan).await;
     for _ in 0..5 * rounds() {
         let victim = scene.health.leader(TOPIC, 0).await;

@@ -80,9 +80,8 @@ async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
     let added = add_broker(&mut cluster, |config| {
         quick(3, config);
         config.node_id = None;
-    })
-    .await
-    .unwrap();
+    });
+    let added = added.await.unwrap();
     let id = cluster.broker(added).running().node_id();
     assert_eq!(id, NodeId::new(4), "the cluster chose the next id");
     let admin = client(&cluster).await.admin();
@@ -113,8 +112,7 @@ async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
     let described = admin.describe_cluster().await.unwrap();
     assert!(described.brokers.iter().all(|broker| broker.node_id != id));
 
-    let outcome = load.stop().await;
-    outcome.check(cluster.addresses()).await;
+    load.stop().await.check(cluster.addresses()).await;
     cluster.shutdown().await.unwrap();
 }
 
@@ -132,21 +130,17 @@ async fn the_quorum_grows_to_three_voters_and_can_be_changed() {
         Some(voters.map(|one| one.node_id.get()).collect::<Vec<_>>())
     };
     eventually("three voters and a learner", || async {
-        voters().await.is_some_and(|voters| voters.len() == 3)
-            && admin
-                .describe_quorum()
-                .await
-                .is_ok_and(|quorum| quorum.members.len() == 4)
+        let has_voters = voters().await.is_some_and(|voters| voters.len() == 3);
+        let quorum = admin.describe_quorum().await;
+        has_voters && quorum.is_ok_and(|quorum| quorum.members.len() == 4)
     })
     .await;
     let now = voters().await.unwrap();
     let learner = (1..=4).find(|node| !now.contains(node)).unwrap();
     let leader = admin.describe_quorum().await.unwrap().leader_id.get();
     let leaves = *now.iter().find(|node| **node != leader).unwrap();
-    admin
-        .alter_voters(&[NodeId::new(learner)], &[NodeId::new(leaves)])
-        .await
-        .unwrap();
+    let (added, removed) = ([NodeId::new(learner)], [NodeId::new(leaves)]);
+    admin.alter_voters(&added, &removed).await.unwrap();
     eventually("the vote has moved", || async {
         voters()
             .await

@@ -81,7 +81,6 @@ async fn a_leader_that_heartbeats_and_cannot_replicate_goes_on_without_that_foll
     for _ in 0..rounds() {
         let (controller, leader, follower) = roles(&scene).await;
         let before = term(&scene, controller).await;
-
         for (there, back) in [(true, false), (false, true), (true, true)] {
             let set = |link| set_directions(&scene, (leader, follower), (there, back), link);
             let epochs = |topic: &TopicDescription| -> Vec<_> {
@@ -150,10 +149,8 @@ async fn a_controller_that_is_not_heard_or_hears_nobody_is_replaced() {
         for is_heard in [false, true] {
             let (controller, one, other) = roles(&scene).await;
             let set = |link| {
-                if is_heard {
-                    set_paths(&scene, &[one, other], &[controller], link);
-                } else {
-                    set_paths(&scene, &[controller], &[one, other], link);
+                for broker in [one, other] {
+                    set_directions(&scene, (broker, controller), (is_heard, !is_heard), link);
                 }
             };
             set(Link::Cut);
@@ -202,10 +199,8 @@ async fn of_five_brokers_the_majority_goes_on_and_the_minority_acknowledges_noth
 
         set_paths(&scene, &minority, &majority, Link::Cut);
         set_paths(&scene, &majority, &minority, Link::Cut);
-        let seeds: Vec<String> = majority
-            .iter()
-            .map(|broker| scene.cluster.seeds()[*broker].clone())
-            .collect();
+        let seed = |broker: &usize| scene.cluster.seeds()[*broker].clone();
+        let seeds: Vec<_> = majority.iter().map(seed).collect();
         let there = highwater_tests::health::Health::of(&seeds, DEADLINE).await;
         there
             .until(TOPIC, "the majority leads", |topic| {

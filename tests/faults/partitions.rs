@@ -43,11 +43,7 @@ struct Scene {
 }
 
 impl Scene {
-    async fn set_up() -> Self {
-        Self::set_up_with(QUICK).await
-    }
-
-    async fn set_up_with(settings: &[&str]) -> Self {
+    async fn set_up(settings: &[&str]) -> Self {
         let cluster = ClusterProcess::start_in_namespaces(3, settings);
         let health = Health::of(cluster.seeds(), DEADLINE).await;
         let configs = [("durability", "synced"), ("segment.bytes", "2MiB")];
@@ -112,6 +108,12 @@ impl Scene {
         (victim, self.health.led_by(TOPIC, victim).await)
     }
 
+    /// Cuts or restores the link of a broker to the others, with a note in its log.
+    fn set_link(&self, broker: usize, link: Link, note: &str) {
+        self.cluster.note(broker, note);
+        self.cluster.network().set_brokers_link(broker, link);
+    }
+
     /// Waits until the other two brokers lead all partitions, and this one is in no ISR.
     async fn others_lead(&self, without: usize) {
         let elsewhere = Health::of(&self.cluster.seeds_without(without), DEADLINE).await;
@@ -135,13 +137,12 @@ impl Scene {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_only_clients_reach_acknowledges_nothing() {
     // Six election timeouts, as by default: heartbeats are then confirmed by Raft's own rounds.
-    let scene = Scene::set_up_with(&quick_but(&["cluster.session.timeout=3s"])).await;
+    let scene = Scene::set_up(&quick_but(&["cluster.session.timeout=3s"])).await;
     for _ in 0..2 {
         let (victim, partition) = scene.victim().await;
         let (cluster, at) = (&scene.cluster, PartitionId::new(partition));
         let mut raw = RawClient::hello(cluster.address(victim));
-        cluster.note(victim, "cut off from the other brokers");
-        cluster.network().set_brokers_link(victim, Link::Cut);
+        scene.set_link(victim, Link::Cut, "cut off from the other brokers");
         let cut = Instant::now();
         // The old leader cannot commit new records. It says so when its lease ends, long before the timeout of the
         // request.
@@ -164,8 +165,7 @@ async fn a_leader_that_only_clients_reach_acknowledges_nothing() {
             Err(Refused { code, .. }) => assert_eq!(code, ErrorCode::NotLeader),
             Ok(_) => panic!("it was overtaken, and answers"),
         }
-        cluster.note(victim, "connected again");
-        cluster.network().set_brokers_link(victim, Link::Up);
+        scene.set_link(victim, Link::Up, "connected again");
         scene.health.whole(TOPIC).await;
     }
     scene.wind_up().await;
@@ -173,17 +173,15 @@ async fn a_leader_that_only_clients_reach_acknowledges_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_nobody_reaches_is_replaced() {
-    let scene = Scene::set_up().await;
+    let scene = Scene::set_up(QUICK).await;
     for _ in 0..2 {
         let (victim, _) = scene.victim().await;
         let network = scene.cluster.network();
-        scene.cluster.note(victim, "cut off from everybody");
-        network.set_brokers_link(victim, Link::Cut);
+        scene.set_link(victim, Link::Cut, "cut off from everybody");
         network.set_clients_link(victim, Link::Cut);
         scene.others_lead(victim).await;
         scene.load.progress(300, DEADLINE).await;
-        scene.cluster.note(victim, "connected again");
-        network.set_brokers_link(victim, Link::Up);
+        scene.set_link(victim, Link::Up, "connected again");
         network.set_clients_link(victim, Link::Up);
         scene.health.whole(TOPIC).await;
     }
@@ -192,17 +190,14 @@ async fn a_leader_that_nobody_reaches_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_is_cut_off_holds_nobody_up_and_deposes_nobody() {
-    let scene = Scene::set_up_with(&quick_but(&[PATIENT_QUORUM])).await;
+    let scene = Scene::set_up(&quick_but(&[PATIENT_QUORUM])).await;
     for _ in 0..2 {
         let controller = scene.health.controller().await;
         let victim = (0..3).find(|broker| *broker != controller).unwrap();
-        let network = scene.cluster.network();
-        scene.cluster.note(victim, "cut off from the other brokers");
-        network.set_brokers_link(victim, Link::Cut);
+        scene.set_link(victim, Link::Cut, "cut off from the other brokers");
         scene.others_lead(victim).await;
         scene.load.progress(300, DEADLINE).await;
-        scene.cluster.note(victim, "connected again");
-        network.set_brokers_link(victim, Link::Up);
+        scene.set_link(victim, Link::Up, "connected again");
         scene.health.whole(TOPIC).await;
         // Its pre-vote has failed, because the others have a leader, so it has not started an election.
         assert_eq!(scene.health.controller().await, controller);
@@ -217,15 +212,13 @@ async fn groups_tables_and_transactions_survive_partitions() {
     let scene = Scene::set_up_with_groups().await;
     for (victim, with_clients) in [true, false, true].into_iter().enumerate() {
         let network = scene.cluster.network();
-        scene.cluster.note(victim, "cut off");
-        network.set_brokers_link(victim, Link::Cut);
+        scene.set_link(victim, Link::Cut, "cut off");
         if !with_clients {
             network.set_clients_link(victim, Link::Cut);
         }
         scene.others_lead(victim).await;
         scene.load.progress(1000, DEADLINE).await;
-        scene.cluster.note(victim, "connected again");
-        network.set_brokers_link(victim, Link::Up);
+        scene.set_link(victim, Link::Up, "connected again");
         network.set_clients_link(victim, Link::Up);
         scene.health.whole(TOPIC).await;
     }
@@ -236,11 +229,9 @@ async fn groups_tables_and_transactions_survive_partitions() {
 /// No two brokers reach each other, so nothing can be acknowledged. Afterwards, the cluster recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn brokers_that_do_not_reach_each_other_acknowledge_nothing() {
-    let scene = Scene::set_up().await;
-    let network = scene.cluster.network();
+    let scene = Scene::set_up(QUICK).await;
     for broker in 0..3 {
-        scene.cluster.note(broker, "all cut off");
-        network.set_brokers_link(broker, Link::Cut);
+        scene.set_link(broker, Link::Cut, "all cut off");
     }
     // By now, requests that were in transit when the links were cut have ended.
     tokio::time::sleep(SESSION).await;
@@ -248,8 +239,7 @@ async fn brokers_that_do_not_reach_each_other_acknowledge_nothing() {
     tokio::time::sleep(SESSION * 2).await;
     assert_eq!(scene.load.acked(), acked, "nobody can commit anything");
     for broker in 0..3 {
-        scene.cluster.note(broker, "all connected");
-        network.set_brokers_link(broker, Link::Up);
+        scene.set_link(broker, Link::Up, "all connected");
     }
     scene.load.progress(300, DEADLINE).await;
     scene.wind_up().await;
@@ -258,7 +248,7 @@ async fn brokers_that_do_not_reach_each_other_acknowledge_nothing() {
 /// Links that fail and recover faster than any timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_that_flaps_loses_nothing() {
-    let scene = Scene::set_up().await;
+    let scene = Scene::set_up(QUICK).await;
     for round in 0..12u64 {
         let broker = (round % 3) as usize;
         scene.cluster.network().set_brokers_link(broker, Link::Cut);

@@ -238,11 +238,8 @@ async fn a_client_leaves_a_leader_that_stands_still_for_its_successor() {
 /// role that it had.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_and_a_controller_that_stand_still_are_replaced_one_without_the_other() {
-    let plan = Plan {
-        partitions: PARTITIONS,
-        configs: &[("durability", "synced"), ("segment.bytes", "2MiB")],
-        value_bytes: 100,
-    };
+    let configs = [("durability", "synced"), ("segment.bytes", "2MiB")];
+    let plan = Plan::new(PARTITIONS, &configs);
     let scene = Scene::set_up(ClusterProcess::start(3, QUICK), plan).await;
     for _ in 0..rounds() {
         let controller = scene.health.controller().await;

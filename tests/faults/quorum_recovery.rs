@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use highwater_broker::{EmbeddedCluster, LostQuorum, QuorumRecoveryError};
 use highwater_client::{
     Client, Election, ErrorCode, NewTopic, NodeId, PartitionDescription, PartitionId,
-    PartitionName, ProducerRecord, TopicDescription, Until,
+    PartitionName, ProducerRecord, TopicDescription,
 };
 use highwater_config::BrokerConfig;
-use highwater_tests::embedded::{create_replicated, quick, start_cluster};
+use highwater_tests::embedded::{create_replicated, quick, read_texts, start_cluster};
 use highwater_tests::http::get;
 use highwater_tests::secured::follow_switch;
 use highwater_tests::waiting::{DEADLINE, until_topic};
@@ -58,18 +58,9 @@ async fn produce(seeds: &[String], prefix: &str) {
 
 /// The number of records with each prefix.
 async fn count(seeds: &[String], prefixes: &[&str]) -> Vec<usize> {
-    let client = connect(seeds).await;
-    let reader = client.reader(TOPIC).until(Until::End).build();
-    let mut reader = reader.await.unwrap();
-    let mut found = vec![0; prefixes.len()];
-    while let Some(record) = reader.next().await.unwrap() {
-        let value = record.value.as_deref().unwrap_or_default();
-        let value = String::from_utf8_lossy(value);
-        for (prefix, found) in prefixes.iter().zip(&mut found) {
-            *found += usize::from(value.starts_with(prefix));
-        }
-    }
-    found
+    let values = read_texts(&connect(seeds).await, TOPIC).await;
+    let count = |prefix: &str| values.iter().filter(|one| one.starts_with(prefix)).count();
+    prefixes.iter().copied().map(count).collect()
 }
 
 /// Sets the seeds of a broker for its next starts.
@@ -144,10 +135,8 @@ async fn disaster() -> EmbeddedCluster {
             .config("min.insync.replicas", "1")
     };
     let admin = client.admin();
-    admin
-        .create_topic(topic(TOPIC, PARTITIONS, 3))
-        .await
-        .unwrap();
+    let known = topic(TOPIC, PARTITIONS, 3);
+    admin.create_topic(known).await.unwrap();
     produce(cluster.addresses(), "early-").await;
     until_in_sync(&client, 3).await;
     cluster.kill(0).await.unwrap();
@@ -277,16 +266,10 @@ async fn a_quorum_that_is_not_lost_is_given_up_only_by_force_and_then_for_good()
     cluster.stop(0).await.unwrap();
     let lost = LostQuorum::read(cluster.broker(0).data_dir()).unwrap();
     let refused = lost.check_lost(&config_of_tool(1)).await.unwrap_err();
-    assert!(
-        matches!(
-            refused,
-            QuorumRecoveryError::NotLost {
-                answering: 3,
-                voters: 3
-            }
-        ),
-        "{refused}"
-    );
+    let QuorumRecoveryError::NotLost { answering, voters } = refused else {
+        panic!("{refused}");
+    };
+    assert_eq!((answering, voters), (3, 3));
 
     lost.recover().unwrap();
     cluster.restart(0).await.unwrap();

@@ -1,14 +1,14 @@
 //! The cluster repairs itself: the replicas of a lost broker are rebuilt on other brokers, and a damaged replica is
 //! rebuilt from the others.
 
-use std::fs::{DirEntry, read_dir};
+use std::fs::{DirEntry, OpenOptions, read_dir};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use highwater_client::{Admin, NewTopic};
 use highwater_protocol::ids::NodeId;
 use highwater_tests::embedded::{client, start_quick_cluster};
-use highwater_tests::rot::flip_bit;
 use highwater_tests::waiting::{DEADLINE, until_topic};
 use highwater_tests::workload::Workload;
 
@@ -28,7 +28,7 @@ async fn whole_without(admin: &Admin, topic: &str, gone: Option<NodeId>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_of_a_broker_that_is_gone_are_rebuilt_on_others() {
     let mut cluster = start_quick_cluster(4, |config| {
-        config.healing.after = Some(Duration::from_secs(2))
+        config.healing.after = Some(Duration::from_secs(2));
     })
     .await;
     let admin = client(&cluster).await.admin();
@@ -57,6 +57,15 @@ fn files(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) {
             found.push(path);
         }
     }
+}
+
+/// Flips a bit in the middle of a file.
+fn damage(path: &Path) {
+    let file = OpenOptions::new().read(true).write(true).open(path);
+    let (file, mut byte) = (file.unwrap(), [0]);
+    let at = file.metadata().unwrap().len() / 2;
+    file.read_exact_at(&mut byte, at).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], at).unwrap();
 }
 
 /// Bit rot in a sealed segment: scrubbing finds it, the replica goes offline, and is rebuilt from the others
@@ -89,7 +98,7 @@ async fn a_damaged_replica_is_found_and_rebuilt_from_its_peers() {
         load.progress(200, DEADLINE).await;
     }
     let segment = sealed().remove(0).with_extension("log");
-    flip_bit(&segment, 500);
+    damage(&segment);
     // The damaged directory is set aside, and the replica is rebuilt.
     let began = Instant::now();
     let is_aside = |entry: DirEntry| entry.file_name().to_string_lossy().contains("damaged");
@@ -98,7 +107,6 @@ async fn a_damaged_replica_is_found_and_rebuilt_from_its_peers() {
         load.progress(20, DEADLINE).await;
     }
     whole_without(&admin, "t", None).await;
-    let outcome = load.stop().await;
-    outcome.check(cluster.addresses()).await;
+    load.stop().await.check(cluster.addresses()).await;
     cluster.shutdown().await.unwrap();
 }

@@ -77,10 +77,8 @@ async fn watch(scene: &Scene) -> Changes {
             if now.isr != before.isr {
                 *changes.isr.entry(partition).or_default() += 1;
             }
-            let elected = now
-                .leader_epoch
-                .get()
-                .saturating_sub(before.leader_epoch.get());
+            let epoch = now.leader_epoch.get();
+            let elected = epoch.saturating_sub(before.leader_epoch.get());
             *changes.leader_epochs.entry(partition).or_default() += u64::from(elected);
         }
         last = topic;

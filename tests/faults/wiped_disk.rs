@@ -7,7 +7,7 @@ use highwater_client::TopicDescription;
 use highwater_tests::broker_process::refused;
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
 use highwater_tests::health::node;
-use highwater_tests::rot::{files, flip_bit};
+use highwater_tests::rot::{dir_of_topic, files, flip_bit};
 use highwater_tests::scene::{Plan, Scene, TOPIC};
 use highwater_tests::waiting::DEADLINE;
 
@@ -98,14 +98,8 @@ async fn a_node_whose_metadata_log_is_damaged_does_not_start_and_is_replaced() {
     let hurt = 1;
     // A clean shutdown, so that the whole log is before the recovery point.
     tokio::task::block_in_place(|| scene.cluster.terminate(hurt));
-    let logs = files(scene.cluster.data_dir(hurt), "-0");
-    let mut logs = logs.iter();
-    let is_metadata = |dir: &&std::path::PathBuf| {
-        let meta = std::fs::read_to_string(dir.join("partition.toml"));
-        meta.unwrap_or_default().contains("__metadata")
-    };
-    let metadata = logs.find(is_metadata).unwrap();
-    flip_bit(&files(metadata, ".log")[0], 20);
+    let metadata = dir_of_topic(scene.cluster.data_dir(hurt), "__metadata");
+    flip_bit(&files(&metadata, ".log")[0], 20);
     let said = tokio::task::block_in_place(|| scene.cluster.refused(hurt));
     assert!(said.contains("damaged"), "{said}");
     assert!(said.contains("node remove"), "{said}");

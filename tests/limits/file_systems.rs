@@ -37,16 +37,9 @@ async fn on_images(durability: &str, disks: &mut Vec<DiskImage>) -> Scene {
         disks.push(DiskImage::mount(["ext4", "xfs", "xfs"][broker], dir));
         Vec::new()
     });
-    let plan = Plan {
-        partitions: 3,
-        configs: &[
-            ("durability", durability),
-            ("segment.bytes", "2MiB"),
-            NO_TIMER,
-        ],
-        value_bytes: 100,
-    };
-    Scene::set_up(cluster, plan).await
+    let segments = ("segment.bytes", "2MiB");
+    let configs = [("durability", durability), segments, NO_TIMER];
+    Scene::set_up(cluster, Plan::new(3, &configs)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,13 +11,11 @@ use highwater_config::BrokerConfig;
 use highwater_coordination::controller::nodes::NEWCOMERS_MAX;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, DirectoryId, NodeId};
-use highwater_protocol::messages::{
-    DescribeQuorumRequest, JoinClusterRequest, Listener, MetadataVersions,
-};
+use highwater_protocol::messages::DescribeQuorumRequest;
 use highwater_rig::Launch;
 use highwater_tests::broker_process::{BrokerProcess, binary};
 use highwater_tests::raw::{RawClient, Refused};
-use highwater_tests::requests::{heartbeat_request, register_request};
+use highwater_tests::requests::{heartbeat_request, join_request, register_request};
 use highwater_tests::waiting::DEADLINE;
 use highwater_tests::workload::Workload;
 use tokio::time::timeout;
@@ -31,15 +29,6 @@ fn quick(_: usize, config: &mut BrokerConfig) {
     config.healing.disk_percent_max = 100;
 }
 
-fn join_request(directory: DirectoryId, node_id: Option<NodeId>) -> JoinClusterRequest {
-    JoinClusterRequest {
-        directory,
-        node_id,
-        listeners: vec![Listener::for_clients("127.0.0.1", 1)],
-        metadata_versions: MetadataVersions::KNOWN,
-    }
-}
-
 /// A node that exists only in messages.
 struct Invented {
     node: NodeId,
@@ -50,7 +39,7 @@ struct Invented {
 impl Invented {
     fn join(broker: SocketAddr) -> Result<Self, Refused> {
         let directory = DirectoryId::random();
-        let joined = RawClient::hello(broker).call(&join_request(directory, None))?;
+        let joined = RawClient::hello(broker).call(&join_request(directory, None, 1))?;
         let connection = RawClient::hello_as(broker, joined.node_id, Some(joined.cluster_id));
         Ok(Self {
             node: joined.node_id,
@@ -123,7 +112,7 @@ async fn nodes_that_do_not_exist_get_neither_votes_nor_replicas() {
 
     // The first of them had to make room. Its id is free for a node that is configured with it.
     let began = Instant::now();
-    let claim = || join_request(DirectoryId::random(), Some(invented[0].node));
+    let claim = || join_request(DirectoryId::random(), Some(invented[0].node), 1);
     while let Err(refused) = RawClient::hello(address).call(&claim()) {
         assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
         assert!(began.elapsed() < DEADLINE);
@@ -162,9 +151,7 @@ async fn a_real_node_that_had_to_make_room_joins_again() {
 
     let seeds = [seeds.as_str()];
     let joined = tokio::task::block_in_place(|| BrokerProcess::start(dir.path(), &seeds));
-    let client = Client::connect(&joined.address().to_string())
-        .await
-        .unwrap();
+    let client = Client::connect(joined.address().to_string()).await.unwrap();
     let described = client.admin().describe_cluster().await.unwrap();
     let brokers = described.brokers.iter().map(|broker| broker.node_id);
     assert!(brokers.into_iter().any(|node| node == NodeId::new(2)));

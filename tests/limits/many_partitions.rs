@@ -20,6 +20,12 @@ fn until_served(client: &mut RawClient, topic: TopicId, partition: PartitionId) 
     }
 }
 
+#[track_caller]
+fn assert_small(broker: &BrokerProcess) {
+    let bytes = broker.anonymous_bytes();
+    assert!(bytes < 500 << 20, "the partitions take {bytes} bytes");
+}
+
 #[test]
 fn ten_thousand_idle_partitions_start_and_run_in_little_memory() {
     let (dir, broker) = start_fresh(&[]);
@@ -29,11 +35,7 @@ fn ten_thousand_idle_partitions_start_and_run_in_little_memory() {
     until_served(&mut client, topic, one);
     let batch = batch_of([&b"hello"[..]]);
     client.append(topic, one, Acks::All, batch);
-    let bytes = broker.anonymous_bytes();
-    assert!(
-        bytes < 500 << 20,
-        "{PARTITIONS} partitions take {bytes} bytes"
-    );
+    assert_small(&broker);
     drop(client);
     broker.terminate();
 
@@ -41,11 +43,7 @@ fn ten_thousand_idle_partitions_start_and_run_in_little_memory() {
     let mut client = broker.client();
     until_served(&mut client, topic, one);
     assert_eq!(client.read_all(topic, one, Offset::ZERO).len(), 1);
-    let bytes = broker.anonymous_bytes();
-    assert!(
-        bytes < 500 << 20,
-        "{PARTITIONS} partitions take {bytes} bytes after a restart"
-    );
+    assert_small(&broker);
     broker.kill();
 
     let broker = BrokerProcess::start(dir.path(), &[]);

@@ -1,10 +1,11 @@
 //! A leader that is killed and started again at once is replaced before it has recovered its partitions, and long before
 //! its session ends.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, quick_but};
+use highwater_tests::rot::dir_of_topic;
 use highwater_tests::scene::{Plan, Scene};
 
 /// A broker whose recovery never ends: a file of one of its partitions is a pipe without a writer.
@@ -16,7 +17,8 @@ struct Recovering {
 
 impl Recovering {
     fn start(scene: &Scene, broker: usize) -> Self {
-        let file = file_of_a_partition(scene.cluster.data_dir(broker), &scene.topic_id.to_string());
+        let dir = dir_of_topic(scene.cluster.data_dir(broker), &scene.topic_id.to_string());
+        let file = dir.join("partition.toml");
         let content = std::fs::read(&file).unwrap();
         std::fs::remove_file(&file).unwrap();
         let made = Command::new("mkfifo").arg(&file).status();
@@ -39,14 +41,6 @@ impl Drop for Recovering {
     }
 }
 
-fn file_of_a_partition(data_dir: &Path, topic_id: &str) -> PathBuf {
-    let entries = std::fs::read_dir(data_dir).unwrap();
-    let mut files = entries.map(|entry| entry.unwrap().path().join("partition.toml"));
-    let is_of_topic =
-        |file: &PathBuf| std::fs::read_to_string(file).is_ok_and(|text| text.contains(topic_id));
-    files.find(is_of_topic).unwrap()
-}
-
 fn registrations(scene: &Scene) -> usize {
     let logs = (0..3).map(|broker| scene.cluster.log(broker));
     logs.map(|log| log.matches("broker registered").count())
@@ -56,11 +50,7 @@ fn registrations(scene: &Scene) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_leader_is_replaced_before_it_has_recovered() {
     let settings = quick_but(&["cluster.session.timeout=10m", PATIENT_QUORUM]);
-    let plan = Plan {
-        partitions: 3,
-        configs: &[("durability", "replicated")],
-        value_bytes: 100,
-    };
+    let plan = Plan::new(3, &[("durability", "replicated")]);
     let mut scene = Scene::set_up(ClusterProcess::start(3, &settings), plan).await;
     scene.health.voters(3).await;
     for is_controller in [false, true] {

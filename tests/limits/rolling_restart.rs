@@ -16,11 +16,8 @@ const PARTITIONS: u32 = 6;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn producers_see_no_error_when_all_brokers_are_restarted_in_turn() {
     // The default session timeout is longer than the allowed pause, so the test fails if a session has to time out.
-    let settings: Vec<&str> = QUICK
-        .iter()
-        .copied()
-        .filter(|setting| !setting.starts_with("cluster.session.timeout"))
-        .collect();
+    let mut settings = QUICK.to_vec();
+    settings.retain(|setting| !setting.starts_with("cluster.session.timeout"));
     let mut cluster = ClusterProcess::start(3, &settings);
     let health = Health::of(cluster.seeds(), DEADLINE).await;
     health.create(TOPIC, PARTITIONS, &[]).await;

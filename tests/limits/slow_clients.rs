@@ -29,6 +29,12 @@ fn connect_attacker(number: u8, broker: SocketAddr) -> RawClient {
     client.unwrap().greeted()
 }
 
+/// Connects an attacker whose buffers are full after a few unread responses.
+fn connect_deaf(broker: &BrokerProcess) -> RawClient {
+    let client = RawClient::connect_with_small_buffers(attacker(1), broker.address());
+    client.unwrap().greeted()
+}
+
 /// Connects an attacker, which sends a quarter of the largest frame.
 fn begin_frame(number: u8, broker: &BrokerProcess) -> RawClient {
     const FRAME: usize = 8 << 20;
@@ -65,12 +71,7 @@ fn unread_responses_use_no_more_than_the_memory_budget() {
     let frame = frame_of(&MetadataRequest {
         topics: Some(vec!["wide".to_owned()]),
     });
-    let mut unread: Vec<_> = (0..UNREAD)
-        .map(|_| {
-            let client = RawClient::connect_with_small_buffers(attacker(1), broker.address());
-            client.unwrap().greeted()
-        })
-        .collect();
+    let mut unread: Vec<_> = (0..UNREAD).map(|_| connect_deaf(&broker)).collect();
     for client in &mut unread {
         client.write_all(&frame.repeat(1000)).unwrap();
     }
@@ -107,7 +108,6 @@ fn unread_responses_use_no_more_than_the_memory_budget() {
 #[test]
 fn incomplete_frames_do_not_starve_other_clients() {
     let (dir, broker) = start_fresh(&LITTLE_MEMORY);
-
     let mut slow: Vec<_> = (0..40).map(|_| begin_frame(1, &broker)).collect();
     let bystander = Bystander::start(&broker, "bystander", 300 << 10);
     let mut producer = broker.client();
@@ -140,7 +140,6 @@ fn incomplete_frames_do_not_starve_other_clients() {
 fn producers_that_send_byte_by_byte_do_not_hold_the_memory_of_others() {
     let (dir, broker) = start_fresh(&LITTLE_MEMORY);
     let before = broker.anonymous_bytes();
-
     let mut slow: Vec<_> = (0..32).map(|n| begin_frame(1 + n % 4, &broker)).collect();
     let bystander = Bystander::start(&broker, "bystander", 300 << 10);
     let until = Instant::now() + Duration::from_secs(20);
@@ -248,9 +247,7 @@ fn unread_responses_do_not_keep_deleted_segments_on_a_full_disk() {
     // No disk has so much free space.
     let settings = [&settings[..], &["storage.min.free.bytes=1000TiB"]].concat();
     let broker = BrokerProcess::start(dir.path(), &settings);
-    let mut unread = RawClient::connect_with_small_buffers(attacker(1), broker.address())
-        .unwrap()
-        .greeted();
+    let mut unread = connect_deaf(&broker);
     unread.send(&fetch_all_request(topic_id, 1, 0));
     // The response is being sent.
     unread.stream().peek(&mut [0]).unwrap();

@@ -18,10 +18,6 @@ use highwater_tests::requests::{create_request, fetch_all_request, offsets_reque
 /// The address of the attackers. Every address has its own limits.
 const ATTACKER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
-fn connect_attacker(broker: &BrokerProcess) -> RawClient {
-    RawClient::connect_from(ATTACKER, broker.address()).unwrap()
-}
-
 /// More connections than file descriptors. The log still gets new segments, and other clients are
 /// served.
 #[test]
@@ -34,10 +30,8 @@ fn connections_leave_descriptors_for_the_log() {
     let prefix = ["bash", "-c", script.as_str()].map(str::to_owned);
     let broker = BrokerProcess::start_behind(&prefix, dir.path(), "127.0.0.1:0", &settings);
     let bystander = Bystander::start(&broker, "bystander", 500 << 10);
-    let mut idle = Vec::new();
-    for _ in 0..DESCRIPTORS + 100 {
-        idle.push(connect_attacker(&broker));
-    }
+    let connect = |_| RawClient::connect_from(ATTACKER, broker.address()).unwrap();
+    let _idle: Vec<_> = (0..DESCRIPTORS + 100).map(connect).collect();
     std::thread::sleep(Duration::from_secs(3));
     let open = broker.descriptors().len();
     assert!(
@@ -128,10 +122,8 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
         .call(&trim_request(large, RECORDS as u64 - 1))
         .unwrap();
     let bystander = Bystander::start(&broker, "bystander", 100);
-    let mut flood = frame_of(&offsets_of(
-        topic_id,
-        std::iter::repeat_n(OffsetSpec::MaxTimestamp, COPIES),
-    ));
+    let copies = std::iter::repeat_n(OffsetSpec::MaxTimestamp, COPIES);
+    let mut flood = frame_of(&offsets_of(topic_id, copies));
     let times = (0..16).map(|ms| OffsetSpec::At(Timestamp::from_millis(ms)));
     flood.extend(frame_of(&offsets_of(large, times)).repeat(400));
     let attackers: Vec<_> = (0..40)
@@ -149,10 +141,8 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
         let began = Instant::now();
         let now = Timestamp::from_millis(0);
         let found = client.call(&offsets_of(topic_id, std::iter::once(OffsetSpec::At(now))));
-        assert_eq!(
-            found.unwrap().topics[0].partitions[0].error,
-            ErrorCode::None
-        );
+        let found = found.unwrap();
+        assert_eq!(found.topics[0].partitions[0].error, ErrorCode::None);
         before += 1;
         let trimmed = client
             .call(&trim_request(topic_id, before.min(400)))

@@ -1,5 +1,6 @@
 //! Small requests that once needed gigabytes, or had very large responses.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use highwater_broker::free_loopback_addresses;
@@ -12,7 +13,6 @@ use highwater_kafka::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest,
 };
 use highwater_kafka::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use highwater_kafka::messages::find_coordinator::FindCoordinatorRequest;
 use highwater_kafka::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -22,19 +22,24 @@ use highwater_tests::broker_process::BrokerProcess;
 use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
+use tempfile::TempDir;
 use uuid::Uuid;
 
-use super::{TOPIC, batch, produce};
+use super::{TOPIC, batch, find_request, produce};
+
+/// A broker in a new directory, and the address of its Kafka listener.
+fn start_process(settings: &[&str]) -> (TempDir, BrokerProcess, SocketAddr) {
+    let dir = tempfile::tempdir().unwrap();
+    let address = free_loopback_addresses(1).unwrap()[0];
+    let listeners = format!("kafka.listeners={address}");
+    let settings = [&[listeners.as_str()][..], settings].concat();
+    let broker = BrokerProcess::start_on(dir.path(), &format!("{}:0", address.ip()), &settings);
+    (dir, broker, address)
+}
 
 #[test]
 fn a_long_name_is_not_copied_for_each_partition() {
-    let dir = tempfile::tempdir().unwrap();
-    let address = free_loopback_addresses(1).unwrap()[0];
-    let broker = BrokerProcess::start_on(
-        dir.path(),
-        &format!("{}:0", address.ip()),
-        &[&format!("kafka.listeners={address}")],
-    );
+    let (_dir, broker, address) = start_process(&[]);
     let mut client = KafkaConnection::open(address);
     let (topic, partitions) = ("x".repeat(30_000), (0..10_000).collect::<Vec<_>>());
     let elect = ElectLeadersRequest {
@@ -66,11 +71,8 @@ fn a_long_name_is_not_copied_for_each_partition() {
 #[tokio::test]
 async fn repeated_entries_do_not_multiply_the_work() {
     let broker = start_broker(|_| {}).await.unwrap();
-    RawClient::hello(broker.address()).create_topic_with(
-        TOPIC,
-        1,
-        &[("cleanup.policy", "compact")],
-    );
+    let configs = [("cleanup.policy", "compact")];
+    RawClient::hello(broker.address()).create_topic_with(TOPIC, 1, &configs);
     let mut client = KafkaConnection::open(broker.kafka_address());
     let offsets = OffsetFetchRequest {
         group_id: "billing".to_owned(),
@@ -116,11 +118,7 @@ async fn repeated_entries_do_not_multiply_the_work() {
 #[test]
 fn large_responses_end_the_turn_of_their_connection() {
     const REQUESTS: usize = 600;
-    let dir = tempfile::tempdir().unwrap();
-    let address = free_loopback_addresses(1).unwrap()[0];
-    let listeners = format!("kafka.listeners={address}");
-    let listen = format!("{}:0", address.ip());
-    let broker = BrokerProcess::start_on(dir.path(), &listen, &[&listeners, "network.threads=1"]);
+    let (_dir, broker, address) = start_process(&["network.threads=1"]);
     RawClient::hello(broker.address()).create_topic_with(TOPIC, 1500, &[]);
     let [mut greedy, mut modest] = [(); 2].map(|()| KafkaConnection::open(address));
     let metadata = |topics| MetadataRequest {
@@ -152,10 +150,7 @@ fn large_responses_end_the_turn_of_their_connection() {
 #[tokio::test]
 async fn too_many_coordinators_are_refused_without_a_message_for_each() {
     let broker = start_broker(|_| {}).await.unwrap();
-    let request = FindCoordinatorRequest {
-        coordinator_keys: vec![String::new(); 10_000],
-        ..FindCoordinatorRequest::default()
-    };
+    let request = find_request(0, "", 10_000);
     let response = KafkaConnection::open(broker.kafka_address()).ask(&request, 4);
     let refused = response.coordinators.iter();
     assert!(refused.clone().all(|one| one.error_code == INVALID_REQUEST));

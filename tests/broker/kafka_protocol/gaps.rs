@@ -4,7 +4,7 @@ use highwater_kafka::api::encode_request;
 use highwater_kafka::error::codes::{
     NONE, NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER, UNKNOWN_TOPIC_OR_PARTITION,
 };
-use highwater_kafka::messages::produce::{ProduceRequest, ProduceResponse};
+use highwater_kafka::messages::produce::ProduceRequest;
 use highwater_protocol::ids::ProducerId;
 use highwater_protocol::record_batch::set_producer;
 use highwater_tests::embedded::start_broker;
@@ -12,7 +12,7 @@ use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::{RawClient, stamp_of};
 use uuid::Uuid;
 
-use super::{TOPIC, batch, connected, create, produce};
+use super::{TOPIC, append, batch, connected, create, produce};
 
 fn numbered(sequence: u32) -> ProduceRequest {
     let mut records = batch(&["a"]).to_vec();
@@ -30,8 +30,9 @@ fn damaged(mut request: ProduceRequest) -> ProduceRequest {
     request
 }
 
-fn outcome(response: &ProduceResponse) -> (i16, i64) {
-    let result = &response.responses[0].partition_responses[0];
+/// The error code and the base offset.
+fn outcome(client: &mut KafkaConnection, request: &ProduceRequest) -> (i16, i64) {
+    let result = append(client, request, 12);
     (result.error_code, result.base_offset)
 }
 
@@ -39,12 +40,10 @@ fn outcome(response: &ProduceResponse) -> (i16, i64) {
 #[tokio::test]
 async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
     let (broker, mut client) = connected().await;
-    assert_eq!(
-        outcome(&client.ask(&numbered(0), 12)),
-        (UNKNOWN_TOPIC_OR_PARTITION, -1)
-    );
+    let early = outcome(&mut client, &numbered(0));
+    assert_eq!(early, (UNKNOWN_TOPIC_OR_PARTITION, -1));
     create(&mut client);
-    let outcomes = [1, 0, 1].map(|sequence| outcome(&client.ask(&numbered(sequence), 12)));
+    let outcomes = [1, 0, 1].map(|sequence| outcome(&mut client, &numbered(sequence)));
     assert_eq!(
         outcomes,
         [(NOT_LEADER_OR_FOLLOWER, -1), (NONE, 0), (NONE, 1)]
@@ -57,10 +56,10 @@ async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
 async fn a_batch_behind_a_refused_one_is_not_called_out_of_order() {
     let (broker, mut client) = connected().await;
     create(&mut client);
-    assert_eq!(outcome(&client.ask(&numbered(0), 12)), (NONE, 0));
-    assert_ne!(outcome(&client.ask(&damaged(numbered(1)), 12)).0, NONE);
+    assert_eq!(outcome(&mut client, &numbered(0)), (NONE, 0));
+    assert_ne!(outcome(&mut client, &damaged(numbered(1))).0, NONE);
     // A producer that does not go back to the gap has really skipped numbers.
-    let errors = [2, 3, 2, 1, 2, 4].map(|sequence| outcome(&client.ask(&numbered(sequence), 12)).0);
+    let errors = [2, 3, 2, 1, 2, 4].map(|sequence| outcome(&mut client, &numbered(sequence)).0);
     let (retry, skipped) = (NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER);
     assert_eq!(errors, [retry, retry, skipped, NONE, NONE, skipped]);
     broker.shutdown().await.unwrap();
@@ -73,9 +72,9 @@ async fn a_gap_that_another_connection_has_filled_holds_nothing_back() {
     let [mut client, mut other] = [(); 2].map(|()| KafkaConnection::open(broker.kafka_address()));
     client.ask(&numbered(0), 12);
     create(&mut other);
-    assert_eq!(outcome(&other.ask(&numbered(0), 12)), (NONE, 0));
-    assert_eq!(outcome(&client.ask(&numbered(1), 12)), (NONE, 1));
-    let skipped = outcome(&client.ask(&numbered(3), 12));
+    assert_eq!(outcome(&mut other, &numbered(0)), (NONE, 0));
+    assert_eq!(outcome(&mut client, &numbered(1)), (NONE, 1));
+    let skipped = outcome(&mut client, &numbered(3));
     assert_eq!(skipped.0, OUT_OF_ORDER_SEQUENCE_NUMBER);
     broker.shutdown().await.unwrap();
 }
@@ -94,7 +93,8 @@ async fn a_batch_does_not_overtake_a_refusal_that_is_not_answered_yet() {
     let frames = [(damaged(first), 1), (numbered(1), 2), (numbered(0), 3)];
     let frames = frames.map(|(request, id)| encode_request(&request, 12, id, "test").concat());
     client.write(&frames.concat());
-    let offsets = frames.map(|_| outcome(&client.receive::<ProduceRequest>(12)).1);
+    let responses = frames.map(|_| client.receive::<ProduceRequest>(12));
+    let offsets = responses.map(|one| one.responses[0].partition_responses[0].base_offset);
     assert_eq!(offsets, [-1, -1, 0]);
     broker.shutdown().await.unwrap();
 }

@@ -5,7 +5,6 @@ use highwater_kafka::error::codes::{
     GROUP_ID_NOT_FOUND, INVALID_REGULAR_EXPRESSION, INVALID_REQUEST, NONE,
 };
 use highwater_kafka::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
-use highwater_kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use highwater_kafka::messages::describe_groups::DescribeGroupsRequest;
 use highwater_kafka::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use highwater_kafka::messages::list_groups::ListGroupsRequest;
@@ -19,9 +18,6 @@ use highwater_kafka::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use highwater_kafka::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
-use highwater_kafka::messages::txn_offset_commit::{
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
 use highwater_protocol::messages as m;
@@ -29,7 +25,10 @@ use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 use highwater_tests::requests::commit_request;
 
-use super::{TOPIC, connected, create, init_transactions, with_coordinator, with_topic};
+use super::transactions::offset_commit;
+use super::{
+    TOPIC, connected, create, first_heartbeat, init_transactions, with_coordinator, with_topic,
+};
 
 const GROUP: &str = "billing";
 
@@ -114,14 +113,8 @@ async fn an_unknown_topic_has_no_offset_and_no_error() {
 async fn a_pattern_that_is_none_has_its_own_error() {
     let (broker, mut client) = connected().await;
     let mut join = |pattern: &str| {
-        let request = ConsumerGroupHeartbeatRequest {
-            group_id: GROUP.to_owned(),
-            member_id: "a".to_owned(),
-            rebalance_timeout_ms: 10_000,
-            subscribed_topic_regex: Some(pattern.to_owned()),
-            topic_partitions: Some(Vec::new()),
-            ..ConsumerGroupHeartbeatRequest::default()
-        };
+        let mut request = first_heartbeat(GROUP, "a", 10_000);
+        request.subscribed_topic_regex = Some(pattern.to_owned());
         with_coordinator(&mut client, |client| client.ask(&request, 1).error_code)
     };
     assert_eq!(join("orders-("), INVALID_REGULAR_EXPRESSION);
@@ -140,21 +133,8 @@ async fn a_group_without_a_position_has_no_offset() {
         assert_eq!(commit(&mut client, no_position), NONE);
         assert_eq!(committed(&mut client), -1);
     }
-    let (producer_id, producer_epoch) = init_transactions(&mut client, "copy");
-    let in_transaction = TxnOffsetCommitRequest {
-        transactional_id: "copy".to_owned(),
-        group_id: GROUP.to_owned(),
-        producer_id,
-        producer_epoch,
-        topics: vec![TxnOffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![TxnOffsetCommitRequestPartition {
-                committed_offset: -1,
-                ..TxnOffsetCommitRequestPartition::default()
-            }],
-        }],
-        ..TxnOffsetCommitRequest::default()
-    };
+    let producer = init_transactions(&mut client, "copy");
+    let in_transaction = offset_commit(producer, -1);
     // Version 5 adds the group to the transaction by itself.
     let refused = client.ask(&in_transaction, 5);
     let error = refused.topics[0].partitions[0].error_code;
@@ -248,12 +228,8 @@ async fn operators_see_the_partitions_of_classic_members() {
 
 /// The first request of a classic consumer that reads only the topic `other`.
 fn joining() -> JoinGroupRequest {
-    classic_join(
-        GROUP,
-        60_000,
-        ("consumer", "range"),
-        b"\0\0\0\0\0\x01\0\x05other\0\0\0\0",
-    )
+    let subscription = b"\0\0\0\0\0\x01\0\x05other\0\0\0\0";
+    classic_join(GROUP, 60_000, ("consumer", "range"), subscription)
 }
 
 #[tokio::test]
@@ -298,14 +274,8 @@ async fn a_group_with_only_commits_is_a_simple_classic_one() {
     let group = client.ask(&classic, 5).groups.remove(0);
     assert_eq!((&*group.group_state, &*group.protocol_type), ("Empty", ""));
 
-    let join = ConsumerGroupHeartbeatRequest {
-        group_id: GROUP.to_owned(),
-        member_id: "a".to_owned(),
-        rebalance_timeout_ms: 10_000,
-        subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
-        topic_partitions: Some(Vec::new()),
-        ..ConsumerGroupHeartbeatRequest::default()
-    };
+    let mut join = first_heartbeat(GROUP, "a", 10_000);
+    join.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
     assert_eq!(client.ask(&join, 1).error_code, NONE);
     assert_eq!(client.ask(&modern, 1).groups[0].error_code, NONE);
     broker.shutdown().await.unwrap();

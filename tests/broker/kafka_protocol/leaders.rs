@@ -13,6 +13,19 @@ use highwater_tests::raw::stamp_of;
 
 use super::{TOPIC, append, batch, connected, create, fetch, init_transactions, metadata, produce};
 
+pub(super) fn end_of_epoch(leader_epoch: i32) -> OffsetForLeaderEpochRequest {
+    OffsetForLeaderEpochRequest {
+        topics: vec![OffsetForLeaderTopic {
+            topic: TOPIC.to_owned(),
+            partitions: vec![OffsetForLeaderPartition {
+                leader_epoch,
+                ..OffsetForLeaderPartition::default()
+            }],
+        }],
+        ..OffsetForLeaderEpochRequest::default()
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_are_told_the_new_leader() {
     let cluster = start_cluster(3, |_, _| {}).await.unwrap();
@@ -84,13 +97,7 @@ async fn an_epoch_ends_where_the_next_one_begins() {
     broker.restart().await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
     assert_eq!(append(&mut client, &request, 13).base_offset, 2);
-    let request = OffsetForLeaderEpochRequest {
-        topics: vec![OffsetForLeaderTopic {
-            topic: TOPIC.to_owned(),
-            partitions: vec![OffsetForLeaderPartition::default()],
-        }],
-        ..OffsetForLeaderEpochRequest::default()
-    };
+    let request = end_of_epoch(0);
     for version in 2..=4 {
         let end = &client.ask(&request, version).topics[0].partitions[0];
         assert_eq!(

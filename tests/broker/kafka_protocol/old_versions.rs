@@ -70,16 +70,7 @@ async fn epochs_have_an_end_and_replicas_a_directory() {
     let (broker, mut client, id) = with_topic().await;
     client.ask(&produce(id, 9, -1, &batch(&["a", "b", "c"])), 9);
     let leader_epoch = client.ask(&super::metadata(), 12).topics[0].partitions[0].leader_epoch;
-    let request = k::offset_for_leader_epoch::OffsetForLeaderEpochRequest {
-        topics: vec![k::offset_for_leader_epoch::OffsetForLeaderTopic {
-            topic: TOPIC.to_owned(),
-            partitions: vec![k::offset_for_leader_epoch::OffsetForLeaderPartition {
-                leader_epoch,
-                ..Default::default()
-            }],
-        }],
-        ..Default::default()
-    };
+    let request = super::leaders::end_of_epoch(leader_epoch);
     for version in ApiKey::OffsetForLeaderEpoch.versions() {
         let end = client.ask(&request, version).topics[0].partitions.remove(0);
         assert_eq!((end.error_code, end.end_offset), (NONE, 3), "{version}");

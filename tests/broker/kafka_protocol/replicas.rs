@@ -1,7 +1,5 @@
 //! Requests that say which brokers hold the replicas of new partitions, as tools for moves and mirrors do.
 
-use std::time::{Duration, Instant};
-
 use highwater_broker::EmbeddedBroker;
 use highwater_kafka::error::codes::{
     INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_REQUEST, NONE,
@@ -13,17 +11,15 @@ use highwater_kafka::messages::alter_partition_reassignments::{
 use highwater_kafka::messages::create_partitions::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
-use highwater_kafka::messages::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
-};
+use highwater_kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use highwater_kafka::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use highwater_kafka::messages::metadata::MetadataRequest;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_tests::embedded::start_cluster;
 use highwater_tests::kafka_connection::KafkaConnection;
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::until;
 
-use super::{TOPIC, connected, metadata};
+use super::{TOPIC, connected, creation, metadata};
 
 /// Partitions with their replicas.
 type Named<'a> = &'a [(i32, &'a [i32])];
@@ -36,16 +32,13 @@ fn create(client: &mut KafkaConnection, assignments: Named<'_>, count: i32) -> (
                 partition_index: *partition_index,
                 broker_ids: broker_ids.to_vec(),
             });
-    let request = CreateTopicsRequest {
-        topics: vec![CreatableTopic {
-            name: TOPIC.to_owned(),
-            num_partitions: count,
-            replication_factor: -1,
-            assignments: assignments.collect(),
-            ..CreatableTopic::default()
-        }],
-        ..CreateTopicsRequest::default()
-    };
+    let request = creation(vec![CreatableTopic {
+        name: TOPIC.to_owned(),
+        num_partitions: count,
+        replication_factor: -1,
+        assignments: assignments.collect(),
+        ..CreatableTopic::default()
+    }]);
     let created = client.ask(&request, 7).topics.remove(0);
     (created.error_code, created.num_partitions)
 }
@@ -175,14 +168,6 @@ async fn a_reassignment_names_known_brokers_once_each() {
     broker.shutdown().await.unwrap();
 }
 
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < DEADLINE, "never: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn reassignments_change_the_replication_factor() {
     let cluster = start_cluster(3, |_, _| {}).await.unwrap();
@@ -200,12 +185,11 @@ async fn reassignments_change_the_replication_factor() {
     assert_eq!(raised, [NONE; 2]);
     until("a new partition gets three replicas", || {
         add(&mut client, 3, &[&[3, 1, 2]]) == NONE
-    })
-    .await;
+    });
 
     let lowered = reassign(&mut client, &[(0, &[2]), (1, &[2]), (2, &[3])], true);
     assert_eq!(lowered, [NONE; 3]);
-    until("one replica", || counts(&mut client) == [1; 3]).await;
+    until("one replica", || counts(&mut client) == [1; 3]);
     assert_eq!(add(&mut client, 4, &[&[1]]), NONE);
     assert_eq!(counts(&mut client), [1; 4]);
     cluster.shutdown().await.unwrap();

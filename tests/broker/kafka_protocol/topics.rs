@@ -9,13 +9,12 @@ use highwater_kafka::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
 use highwater_kafka::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 use highwater_tests::waiting::until;
 use uuid::Uuid;
 
-use super::{TOPIC, batch, connected, creation, new_topic, produce};
+use super::{TOPIC, batch, connected, creation, metadata_of, new_topic, produce};
 
 /// Creates topics with one partition. Returns the code of each result.
 fn create(client: &mut KafkaConnection, names: &[&str], version: i16) -> Vec<i16> {
@@ -42,14 +41,8 @@ fn grow(client: &mut KafkaConnection, totals: &[i32], version: i16) -> Vec<i16> 
 
 /// The code of a topic in Metadata, and the number of its partitions.
 fn describe(client: &mut KafkaConnection, name: &str, may_create: bool) -> (i16, usize) {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic {
-            name: Some(name.to_owned()),
-            ..MetadataRequestTopic::default()
-        }]),
-        allow_auto_topic_creation: may_create,
-        ..MetadataRequest::default()
-    };
+    let mut request = metadata_of(Uuid::nil(), Some(name));
+    request.allow_auto_topic_creation = may_create;
     let topic = client.ask(&request, 12).topics.remove(0);
     (topic.error_code, topic.partitions.len())
 }

@@ -27,23 +27,24 @@ use super::{
     with_coordinator, with_topic,
 };
 
-fn add_request(topic: &str, producer_id: i64, producer_epoch: i16) -> AddPartitionsToTxnRequest {
-    AddPartitionsToTxnRequest {
+/// The id and epoch of a producer.
+type Producer = (i64, i16);
+
+fn add_partition(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
+    add_topic(client, TOPIC, producer, version)
+}
+
+fn add_topic(client: &mut KafkaConnection, topic: &str, producer: Producer, version: i16) -> i16 {
+    let request = AddPartitionsToTxnRequest {
         transactional_id: "copy".to_owned(),
-        producer_id,
-        producer_epoch,
+        producer_id: producer.0,
+        producer_epoch: producer.1,
         topics: vec![AddPartitionsToTxnTopic {
             name: topic.to_owned(),
             partitions: vec![0],
         }],
-    }
-}
-
-/// The id and epoch of a producer.
-type Producer = (i64, i16);
-
-fn add_partition(client: &mut KafkaConnection, (id, epoch): Producer, version: i16) -> i16 {
-    let added = client.ask(&add_request(TOPIC, id, epoch), version);
+    };
+    let added = client.ask(&request, version);
     added.results_by_topic[0].results_by_partition[0].partition_error_code
 }
 
@@ -57,18 +58,25 @@ fn add_offsets(client: &mut KafkaConnection, producer: Producer, version: i16) -
     with_coordinator(client, |client| client.ask(&request, version).error_code)
 }
 
-fn commit_offset(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
-    let request = TxnOffsetCommitRequest {
+pub(super) fn offset_commit(producer: Producer, offset: i64) -> TxnOffsetCommitRequest {
+    TxnOffsetCommitRequest {
         transactional_id: "copy".to_owned(),
         group_id: "billing".to_owned(),
         producer_id: producer.0,
         producer_epoch: producer.1,
         topics: vec![TxnOffsetCommitRequestTopic {
             name: TOPIC.to_owned(),
-            partitions: vec![TxnOffsetCommitRequestPartition::default()],
+            partitions: vec![TxnOffsetCommitRequestPartition {
+                committed_offset: offset,
+                ..TxnOffsetCommitRequestPartition::default()
+            }],
         }],
         ..TxnOffsetCommitRequest::default()
-    };
+    }
+}
+
+fn commit_offset(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
+    let request = offset_commit(producer, 0);
     with_coordinator(client, |client| {
         client.ask(&request, version).topics[0].partitions[0].error_code
     })
@@ -114,10 +122,8 @@ async fn a_producer_whose_transaction_has_timed_out_is_fenced() {
         2.. => PRODUCER_FENCED,
     };
     for version in ApiKey::AddPartitionsToTxn.versions() {
-        assert_eq!(
-            add_partition(&mut client, producer, version),
-            fenced(version)
-        );
+        let code = add_partition(&mut client, producer, version);
+        assert_eq!(code, fenced(version));
     }
     for version in 0..=4 {
         assert_eq!(add_offsets(&mut client, producer, version), fenced(version));
@@ -152,10 +158,8 @@ async fn a_foreign_producer_id_has_its_own_error() {
         let code = commit_transaction(&mut client, foreign, version);
         assert_eq!(code, INVALID_PRODUCER_ID_MAPPING, "{version}");
     }
-    assert_eq!(
-        commit_transaction(&mut client, replaced, 5),
-        PRODUCER_FENCED
-    );
+    let code = commit_transaction(&mut client, replaced, 5);
+    assert_eq!(code, PRODUCER_FENCED);
     broker.shutdown().await.unwrap();
 }
 
@@ -164,18 +168,15 @@ async fn a_foreign_producer_id_has_its_own_error() {
 async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
     let (broker, mut client, _) = with_topic().await;
     for version in ApiKey::AddPartitionsToTxn.versions() {
-        let (producer_id, producer_epoch) = init_transactions(&mut client, "copy");
+        let producer = init_transactions(&mut client, "copy");
         for (topic, expected) in [
             (TOPIC, NONE),
             ("__offsets", NONE),
             ("__transactions", INVALID_TOPIC),
         ] {
-            let request = add_request(topic, producer_id, producer_epoch);
-            let added = client.ask(&request, version);
-            let result = &added.results_by_topic[0].results_by_partition[0];
-            assert_eq!(result.partition_error_code, expected, "{topic}");
+            let code = add_topic(&mut client, topic, producer, version);
+            assert_eq!(code, expected, "{topic}");
         }
-        let producer = (producer_id, producer_epoch);
         assert_eq!(commit_transaction(&mut client, producer, 3), NONE);
     }
     init_transactions(&mut client, "copy");

@@ -11,12 +11,11 @@ use highwater_protocol::api_key::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
 use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, JoinClusterRequest, Listener, MetadataVersions, RaftAppendRequest,
-    RaftBallot, RaftLogId, RaftVoteRequest,
+    BrokerHeartbeatRequest, RaftAppendRequest, RaftBallot, RaftLogId, RaftVoteRequest,
 };
 use highwater_security::pki::Holder;
 use highwater_tests::raw::{RawClient, frame_of, hello};
-use highwater_tests::requests::{heartbeat_request, register_request};
+use highwater_tests::requests::{heartbeat_request, join_request, register_request};
 use highwater_tests::secured::{Secured, admin};
 
 /// A node that does not exist.
@@ -60,14 +59,8 @@ impl Attempt<'_> {
     /// Joins a node, registers it, and claims that it has all metadata: the steps to a vote in the quorum.
     fn invent_a_node(&self, node_id: NodeId, port: u16) {
         let directory = DirectoryId::random();
-        let listeners = vec![Listener::for_clients("127.0.0.1", port)];
         for node_id in [None, Some(node_id)] {
-            self.assert_refused(&JoinClusterRequest {
-                directory,
-                node_id,
-                listeners: listeners.clone(),
-                metadata_versions: MetadataVersions::KNOWN,
-            });
+            self.assert_refused(&join_request(directory, node_id, port));
         }
         self.assert_refused(&register_request(node_id, directory, port));
     }
@@ -119,11 +112,8 @@ async fn no_credentials_of_a_client_invent_a_node_or_depose_the_controller() {
     };
     let cluster = EmbeddedCluster::start_with(3, closed).await.unwrap();
     let client = Client::builder().seeds(cluster.addresses());
-    let client = client
-        .config(secured.client(&admin()))
-        .connect()
-        .await
-        .unwrap();
+    let client = client.config(secured.client(&admin()));
+    let client = client.connect().await.unwrap();
     let operator = client.admin();
     let quorum = operator.describe_quorum().await.unwrap();
     let members = operator.describe_cluster().await.unwrap().brokers;
@@ -137,32 +127,21 @@ async fn no_credentials_of_a_client_invent_a_node_or_depose_the_controller() {
     foreign.issue(&Holder::Node(INVENTED), "");
     let trust = secured.pki.broker_files(NodeId::new(1)).node_trust;
     let foreign = foreign.pki.key_files(&Holder::Node(INVENTED));
+    let foreign = ClientTls::from_files(trust, Some(foreign)).unwrap();
+    let administrator = secured.client(&admin()).tls;
+    let other_node = secured.node_tls(NodeId::new(98));
     let ways = [
         ("plain text", None),
         ("no certificate", Some(secured.trust())),
         ("a user's certificate", secured.client(&user).tls),
-        (
-            "the administrator's certificate",
-            secured.client(&admin()).tls,
-        ),
-        (
-            "the certificate of another cluster's node",
-            Some(ClientTls::from_files(trust, Some(foreign)).unwrap()),
-        ),
-        (
-            "the certificate of another node",
-            Some(secured.node_tls(NodeId::new(98))),
-        ),
+        ("the administrator's certificate", administrator),
+        ("the certificate of another cluster's node", Some(foreign)),
+        ("the certificate of another node", Some(other_node)),
     ];
     // The controller decides about nodes, and any other voter can depose it.
-    let follower = members
-        .iter()
-        .find(|one| one.node_id != quorum.leader_id)
-        .unwrap();
-    let pairs = [
-        (quorum.leader_id, follower.node_id),
-        (follower.node_id, quorum.leader_id),
-    ];
+    let leader = quorum.leader_id;
+    let follower = members.iter().find(|one| one.node_id != leader).unwrap();
+    let pairs = [(leader, follower.node_id), (follower.node_id, leader)];
     tokio::task::block_in_place(|| {
         for (target, other) in pairs {
             let broker = cluster.broker(target.get() as usize - 1).running();

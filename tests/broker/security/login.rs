@@ -8,16 +8,13 @@ use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::{
     Client, ConnectError, Credentials, ErrorCode, NewTopic, NodeId, ScramHash, UserChange,
 };
-use highwater_config::{BrokerConfig, SecurityMode};
+use highwater_config::SecurityMode;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{AuthenticateRequest, MetadataRequest};
 use highwater_security::scram::ClientStart;
 use highwater_tests::raw::{RawClient, hello};
 use highwater_tests::secured::{PASSWORD, Secured};
 use highwater_tests::waiting::eventually;
-
-/// The password of `admin`.
-pub(crate) const FIRST: &str = PASSWORD;
 
 /// The files that brokers need to be closed.
 pub(crate) struct Files(pub(crate) Secured);
@@ -27,10 +24,6 @@ impl Files {
         Self(Secured::default())
     }
 
-    pub(crate) fn configure(&self, config: &mut BrokerConfig, mode: SecurityMode) {
-        self.0.configure(config, mode);
-    }
-
     /// A connection with TLS that has said Hello.
     fn stranger(&self, broker: &EmbeddedBroker) -> RawClient {
         let raw = RawClient::connect(broker.address()).unwrap();
@@ -38,7 +31,7 @@ impl Files {
     }
 
     pub(crate) async fn broker(&self, mode: SecurityMode) -> EmbeddedBroker {
-        let broker = EmbeddedBroker::start_with(|config| self.configure(config, mode));
+        let broker = EmbeddedBroker::start_with(|config| self.0.configure(config, mode));
         broker.await.unwrap()
     }
 
@@ -48,15 +41,12 @@ impl Files {
         credentials: Credentials,
     ) -> Result<Client, ConnectError> {
         let builder = Client::builder().seed(broker.address().to_string());
-        builder
-            .tls(self.0.trust())
-            .credentials(credentials)
-            .connect()
-            .await
+        let builder = builder.tls(self.0.trust()).credentials(credentials);
+        builder.connect().await
     }
 
     pub(crate) async fn administrator(&self, broker: &EmbeddedBroker) -> Client {
-        let credentials = Credentials::password("admin", FIRST);
+        let credentials = Credentials::password("admin", PASSWORD);
         self.connect(broker, credentials).await.unwrap()
     }
 }
@@ -107,7 +97,7 @@ async fn the_first_administrator_makes_users_who_outlast_a_restart() {
         let alice = Credentials::scram(hash, "alice", "grüße, =");
         files.connect(&broker, alice).await.unwrap();
     }
-    let old = files.connect(&broker, Credentials::password("admin", FIRST));
+    let old = files.connect(&broker, Credentials::password("admin", PASSWORD));
     let old = old.await.unwrap_err();
     assert_eq!(old.code(), "AuthenticationFailed", "the file counts once");
     assert!(!old.is_retriable());
@@ -135,7 +125,7 @@ async fn a_password_file_that_is_needed_and_missing_stops_the_start() {
 async fn a_stranger_gets_small_frames_and_little_time() {
     let files = Files::new();
     let broker = EmbeddedBroker::start_with(|config| {
-        files.configure(config, SecurityMode::On);
+        files.0.configure(config, SecurityMode::On);
         config.network.handshake_timeout = Duration::from_secs(1);
     });
     let broker = broker.await.unwrap();
@@ -157,7 +147,7 @@ async fn a_stranger_gets_small_frames_and_little_time() {
 async fn all_brokers_know_a_user_hide_an_unknown_one_and_close_when_it_is_deleted() {
     let files = Files::new();
     let cluster = EmbeddedCluster::start_with(3, |_, config| {
-        files.configure(config, SecurityMode::Permissive);
+        files.0.configure(config, SecurityMode::Permissive);
     });
     let cluster = cluster.await.unwrap();
     let admin = files.administrator(cluster.broker(0)).await.admin();
@@ -199,7 +189,7 @@ async fn strangers_and_false_brokers_are_in_the_audit_log() {
     let files = Files::new();
     let audit = files.0.dir().join("audit");
     let broker = EmbeddedBroker::start_with(|config| {
-        files.configure(config, SecurityMode::On);
+        files.0.configure(config, SecurityMode::On);
         config.audit.file = Some(audit.clone());
     });
     let broker = broker.await.unwrap();

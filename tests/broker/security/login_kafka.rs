@@ -13,8 +13,9 @@ use highwater_kafka::messages::sasl_handshake::SaslHandshakeRequest;
 use highwater_protocol::masked::Masked;
 use highwater_security::scram::ClientStart;
 use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::secured::PASSWORD;
 
-use super::login::{FIRST, Files};
+use super::login::Files;
 
 /// Logs in as `admin`, with a version of the handshake. An error of -1 is the end of the connection.
 fn log_in(kafka: &mut KafkaConnection, version: i16, password: &str) -> Result<(), i16> {
@@ -53,7 +54,7 @@ async fn both_framings_log_in_and_nothing_else_is_answered_before() {
         assert_eq!(kafka.frame(), None);
         let mut kafka = open();
         for _ in 0..2 {
-            assert_eq!(log_in(&mut kafka, version, FIRST), Ok(()));
+            assert_eq!(log_in(&mut kafka, version, PASSWORD), Ok(()));
             assert_eq!(kafka.ask(&MetadataRequest::default(), 12).brokers.len(), 1);
         }
     }
@@ -85,7 +86,7 @@ async fn passwords_are_set_described_and_removed() {
     let files = Files::new();
     let broker = files.broker(SecurityMode::Permissive).await;
     let mut kafka = KafkaConnection::open(broker.kafka_address());
-    log_in(&mut kafka, 1, FIRST).unwrap();
+    log_in(&mut kafka, 1, PASSWORD).unwrap();
     // PBKDF2 of "pencil", from Python's hashlib.
     let salted = b"\x38\x25\x13\x1f\x9e\x18\x3a\x73\x32\x1e\x03\xce\xe7\xf9\x54\xe3\x46\xac\x15\x30\x17\xb8\x85\xc7\x5b\xa2\x06\x10\xfc\xcf\x69\x2f";
     let upsertion = |name: &str, mechanism, iterations| ScramCredentialUpsertion {

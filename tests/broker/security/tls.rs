@@ -100,33 +100,20 @@ async fn a_client_is_told_what_does_not_fit() {
         config.tls = Some(ClientTls::from_files(trust, own).unwrap());
         config
     };
-    let (here, by_name) = (
-        broker.address().to_string(),
-        format!("localhost:{}", broker.address().port()),
-    );
-    for (address, config, words) in [
-        (&here, ClientConfig::default(), "this port needs TLS"),
-        (
-            &open.address().to_string(),
-            secured.client(&admin()),
-            "does not use TLS",
-        ),
-        (
-            &here,
-            other.client(&admin()),
-            "not signed by an authority in the trust file",
-        ),
-        (&by_name, secured.client(&admin()), "not valid for name"),
-        (&here, trusting(None), "demands a client certificate"),
-        (
-            &here,
-            trusting(Some(other.pki.key_files(&admin()))),
-            "does not trust the authority",
-        ),
-    ] {
+    let assert_told = async |address: &str, config: ClientConfig, words: &str| {
         let error = connect(address, config).await.unwrap_err();
         assert!(error.contains(words), "{error}");
-    }
+    };
+    let (here, plain) = (broker.address().to_string(), open.address().to_string());
+    let by_name = format!("localhost:{}", broker.address().port());
+    assert_told(&here, ClientConfig::default(), "this port needs TLS").await;
+    assert_told(&plain, secured.client(&admin()), "does not use TLS").await;
+    let unsigned = "not signed by an authority in the trust file";
+    assert_told(&here, other.client(&admin()), unsigned).await;
+    assert_told(&by_name, secured.client(&admin()), "not valid for name").await;
+    assert_told(&here, trusting(None), "demands a client certificate").await;
+    let foreign = trusting(Some(other.pki.key_files(&admin())));
+    assert_told(&here, foreign, "does not trust the authority").await;
 }
 
 #[tokio::test]
@@ -231,10 +218,8 @@ async fn a_broker_beyond_loopback_starts_only_with_a_mode() {
         })
     };
     let error = start(None).await.unwrap_err().to_string();
-    assert!(
-        error.contains("--secure") && error.contains("security.mode=off"),
-        "{error}"
-    );
+    assert!(error.contains("--secure"), "{error}");
+    assert!(error.contains("security.mode=off"), "{error}");
     let open = start(Some(SecurityMode::Off)).await.unwrap();
     assert_eq!(metric(&open, "security_mode{mode=\"off\"}").await, 1);
 }

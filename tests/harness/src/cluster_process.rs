@@ -1,5 +1,6 @@
 //! A cluster of real broker processes, to be killed, paused and restarted.
 
+use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -89,14 +90,9 @@ impl ClusterProcess {
     #[must_use]
     pub fn start_in_namespaces(brokers: usize, settings: &[&str]) -> Self {
         let namespaces = Namespaces::new(brokers);
-        let places = 0..brokers;
-        let listen: Vec<String> = places
-            .clone()
-            .map(|index| format!("{}:{PORT}", namespaces.address(index)))
-            .collect();
-        let mut prefixes = places
-            .map(|index| namespaces.enter(index))
-            .collect::<Vec<_>>();
+        let address = |index| format!("{}:{PORT}", namespaces.address(index));
+        let listen: Vec<_> = (0..brokers).map(address).collect();
+        let mut prefixes: Vec<_> = (0..brokers).map(|index| namespaces.enter(index)).collect();
         let prefix = |index: usize, _: &Path| std::mem::take(&mut prefixes[index]);
         Self::start_at(&listen, settings, Some(namespaces), prefix)
     }
@@ -107,10 +103,7 @@ impl ClusterProcess {
         namespaces: Option<Namespaces>,
         mut prepare: impl FnMut(usize, &Path) -> Vec<String>,
     ) -> Self {
-        let dir = tempfile::Builder::new()
-            .prefix("highwater-cluster-")
-            .tempdir()
-            .expect("a directory");
+        let dir = TempDir::with_prefix("highwater-cluster-").expect("a directory");
         let settings = on_any_disk(&[&[LOG], settings].concat());
         let plan = ClusterPlan {
             program: binary(),
@@ -118,16 +111,13 @@ impl ClusterProcess {
             seeds: listen,
             settings: &settings,
         };
-        let launches = plan
-            .launches()
-            .into_iter()
-            .enumerate()
-            .map(|(index, launch)| {
-                std::fs::create_dir(launch.data_dir()).expect("a directory");
-                let prefix = prepare(index, launch.data_dir());
-                let security = secured::settings(node_of(index), launch.listen(), listen);
-                launch.settings(security).behind(&prefix)
-            });
+        let launches = plan.launches().into_iter().enumerate();
+        let launches = launches.map(|(index, launch)| {
+            std::fs::create_dir(launch.data_dir()).expect("a directory");
+            let prefix = prepare(index, launch.data_dir());
+            let security = secured::settings(node_of(index), launch.listen(), listen);
+            launch.settings(security).behind(&prefix)
+        });
         let cluster = Cluster::start(launches.collect(), &Cleanup::default());
         Self {
             cluster: cluster.unwrap_or_else(|error| panic!("{error}")),
@@ -243,9 +233,7 @@ impl ClusterProcess {
     #[must_use]
     pub fn spawn(&self, index: usize) -> Child {
         assert!(self.cluster.process(index).is_none(), "it runs");
-        let log = std::fs::OpenOptions::new()
-            .append(true)
-            .open(self.log_file(index));
+        let log = self.open_log(index);
         let mut command = self.cluster.launch(index).command();
         command.stdout(Stdio::null()).stderr(log.expect("its log"));
         command.spawn().expect("it can be started")
@@ -325,11 +313,13 @@ impl ClusterProcess {
         log.expect("all brokers of a cluster have one")
     }
 
+    fn open_log(&self, index: usize) -> std::io::Result<File> {
+        File::options().append(true).open(self.log_file(index))
+    }
+
     /// Writes a note into a broker's log.
     pub fn note(&self, index: usize, what: &str) {
-        let log = std::fs::OpenOptions::new()
-            .append(true)
-            .open(self.log_file(index));
+        let log = self.open_log(index);
         // A missing note breaks no test.
         let _ = log.and_then(|mut log| writeln!(log, "---- {what}"));
     }

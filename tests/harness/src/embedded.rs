@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster, EmbeddedError};
-use highwater_client::{Client, NewTopic};
+use highwater_client::{Client, NewTopic, Until};
 use highwater_config::BrokerConfig;
 
 use crate::secured::{follow_switch, switched_on};
@@ -112,4 +112,19 @@ pub async fn create_replicated(client: &Client, name: &str, partitions: u32) {
     let topic = NewTopic::new(name).partitions(partitions).replicas(3);
     let created = client.admin().create_topic(topic).await;
     created.expect("a topic is created");
+}
+
+/// The values of all records of a topic.
+///
+/// # Panics
+/// When they cannot be read, or are not text.
+pub async fn read_texts(client: &Client, topic: &str) -> Vec<String> {
+    let reader = client.reader(topic).until(Until::End).build();
+    let mut reader = reader.await.expect("the topic exists");
+    let mut values = Vec::new();
+    while let Some(record) = reader.next().await.expect("it can be read") {
+        let value = record.value.as_deref().unwrap_or_default();
+        values.push(String::from_utf8(value.to_vec()).expect("text"));
+    }
+    values
 }

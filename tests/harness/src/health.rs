@@ -108,11 +108,8 @@ impl Health {
     /// When it gets none in time.
     pub async fn led(&self, topic: &str, partition: u32) -> PartitionDescription {
         let partition = partition as usize;
-        let described = self
-            .until(topic, "somebody leads", |topic| {
-                topic.partitions[partition].leader.is_some()
-            })
-            .await;
+        let is_led = |topic: &TopicDescription| topic.partitions[partition].leader.is_some();
+        let described = self.until(topic, "somebody leads", is_led).await;
         described.partitions[partition].clone()
     }
 
@@ -133,9 +130,7 @@ impl Health {
             led.map(|partition| partition.partition.get())
         };
         let leads = |topic: &TopicDescription| first(topic).is_some();
-        let described = self
-            .until(topic, "the broker leads a partition", leads)
-            .await;
+        let described = self.until(topic, "it leads a partition", leads).await;
         first(&described).expect("it leads one")
     }
 

@@ -74,11 +74,8 @@ pub async fn metric<T: std::str::FromStr>(admin: SocketAddr, name: &str) -> Opti
     let (_, text) = get(admin, "/metrics").await;
     let start = format!("highwater_{name} ");
     let value = text.lines().find_map(|line| line.strip_prefix(&start))?;
-    Some(
-        value
-            .parse()
-            .unwrap_or_else(|_| panic!("{name} is {value}")),
-    )
+    let parsed = value.parse();
+    Some(parsed.unwrap_or_else(|_| panic!("{name} is {value}")))
 }
 
 async fn get_from(address: SocketAddr, path: &str, host: &str) -> io::Result<(u16, String)> {

@@ -195,9 +195,8 @@ impl RawClient {
 
     /// The listener for brokers of the closed broker that has this address for clients.
     fn listener_for_brokers(&mut self, address: SocketAddr) -> io::Result<SocketAddr> {
-        let described = self.try_call(&DescribeClusterRequest {
-            include_fenced: true,
-        })?;
+        let include_fenced = true;
+        let described = self.try_call(&DescribeClusterRequest { include_fenced })?;
         let brokers = described.expect("the broker describes its cluster").brokers;
         let is_here = |one: &Listener| format!("{}:{}", one.host, one.port) == address.to_string();
         let own = brokers
@@ -205,10 +204,8 @@ impl RawClient {
             .find(|broker| broker.listeners.iter().any(is_here));
         let mut listeners = own.expect("the broker has registered").listeners.iter();
         let found = listeners.find(|one| one.name == Listener::BROKERS);
-        Ok(SocketAddr::new(
-            address.ip(),
-            found.expect("the broker is closed").port,
-        ))
+        let port = found.expect("the broker is closed").port;
+        Ok(SocketAddr::new(address.ip(), port))
     }
 
     /// Says Hello on an open connection.
@@ -390,12 +387,8 @@ impl RawClient {
         partition: PartitionId,
         wait_ms_max: u32,
     ) -> CorrelationId {
-        self.send(&fetch_request(
-            topic_id,
-            partition,
-            Offset::ZERO,
-            wait_ms_max,
-        ))
+        let request = fetch_request(topic_id, partition, Offset::ZERO, wait_ms_max);
+        self.send(&request)
     }
 
     /// All records of a partition from `offset` to the high watermark, with offset and value.

@@ -192,6 +192,21 @@ pub fn commit_request(group_id: &str, topic_id: TopicId, offset: u64) -> m::Offs
     }
 }
 
+/// Joins a node, with a port on loopback.
+#[must_use]
+pub fn join_request(
+    directory: DirectoryId,
+    node_id: Option<NodeId>,
+    port: u16,
+) -> m::JoinClusterRequest {
+    m::JoinClusterRequest {
+        directory,
+        node_id,
+        listeners: vec![m::Listener::for_clients("127.0.0.1", port)],
+        metadata_versions: m::MetadataVersions::KNOWN,
+    }
+}
+
 /// Registers the first start of a node, with a port on loopback.
 #[must_use]
 pub fn register_request(

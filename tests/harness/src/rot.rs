@@ -44,3 +44,16 @@ pub fn flip_bit(path: &Path, per_mille: u64) {
     file.set_modified(modified).expect("it can be set");
     println!("a bit of {} was flipped at {at}", path.display());
 }
+
+/// The directory of a partition whose description contains a name or an id of a topic.
+///
+/// # Panics
+/// When there is none.
+#[must_use]
+pub fn dir_of_topic(data_dir: &Path, topic: &str) -> PathBuf {
+    let found = files(data_dir, "").into_iter().find(|dir| {
+        let meta = std::fs::read_to_string(dir.join("partition.toml"));
+        meta.is_ok_and(|text| text.contains(topic))
+    });
+    found.expect("the topic has a directory")
+}

@@ -46,6 +46,18 @@ pub struct Plan<'a> {
     pub value_bytes: usize,
 }
 
+impl<'a> Plan<'a> {
+    /// A plan with values of 100 bytes.
+    #[must_use]
+    pub const fn new(partitions: u32, configs: &'a [(&'a str, &'a str)]) -> Self {
+        Self {
+            partitions,
+            configs,
+            value_bytes: 100,
+        }
+    }
+}
+
 /// A cluster under load. Faults are noted in the logs of the affected brokers.
 #[derive(Debug)]
 pub struct Scene {

@@ -34,10 +34,7 @@ pub fn admin() -> Holder {
 
 impl Default for Secured {
     fn default() -> Self {
-        let dir = tempfile::Builder::new()
-            .prefix("highwater-pki-")
-            .tempdir()
-            .expect("a directory");
+        let dir = TempDir::with_prefix("highwater-pki-").expect("a directory");
         let pki = Pki::create(dir.path(), Some("test")).expect("authorities");
         let secured = Self {
             pki,

@@ -9,16 +9,16 @@ use bytes::Bytes;
 use highwater_protocol::api_key::Request;
 use highwater_protocol::control_batch::Control;
 use highwater_protocol::error_code::ErrorCode;
-use highwater_protocol::ids::{Offset, PartitionId, ProducerEpoch, Sequence, TopicId};
+use highwater_protocol::ids::{Offset, PartitionId, ProducerEpoch, TopicId};
 use highwater_protocol::messages::{
     Acks, CoordinatorKind, DescribeTransactionsRequest, EndTransactionRequest,
     FindCoordinatorRequest, InitTransactionsRequest, MetadataRequest, ProduceRequest,
     ProducerIdentity, TransactionDescription,
 };
-use highwater_protocol::record_batch::{Batches, ProducerStamp, set_producer, set_transactional};
+use highwater_protocol::record_batch::{Batches, set_producer, set_transactional};
 use highwater_protocol::transaction_record::TransactionResult;
 
-use crate::raw::{RawClient, Refused, batch_of};
+use crate::raw::{RawClient, Refused, batch_of, stamp_of};
 use crate::requests::produce_request;
 
 /// Time limit of every request, with its repetitions.
@@ -130,10 +130,8 @@ impl Brokers {
             transactional_ids: vec![transactional_id.to_owned()],
         };
         let answer = self.ask_coordinator(CoordinatorKind::Transaction, transactional_id, &request);
-        answer
-            .expect("the coordinator answers")
-            .transactions
-            .remove(0)
+        let mut answer = answer.expect("the coordinator answers");
+        answer.transactions.remove(0)
     }
 
     /// All records and markers of a partition.
@@ -255,11 +253,8 @@ impl RawProducer {
     ) -> ProduceRequest {
         let sequence = self.sequences.entry((topic_id, partition)).or_default();
         let mut batch = batch_of([value.as_bytes()]).to_vec();
-        let stamp = ProducerStamp {
-            id: self.identity.producer_id,
-            epoch: self.identity.producer_epoch,
-            base_sequence: Some(Sequence::new(*sequence)),
-        };
+        let epoch = self.identity.producer_epoch.get();
+        let stamp = stamp_of(self.identity.producer_id, epoch, *sequence);
         *sequence += 1;
         set_producer(&mut batch, Some(stamp));
         set_transactional(&mut batch);

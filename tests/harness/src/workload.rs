@@ -36,11 +36,8 @@ impl Workload {
     pub async fn start_plan(seeds: &[String], plan: Plan) -> Self {
         if std::env::var_os("HIGHWATER_TEST_LOG").is_some() {
             // Another test in this process may have set it.
-            let _ = tracing_subscriber::fmt()
-                .with_env_filter(tracing_subscriber::EnvFilter::from_env(
-                    "HIGHWATER_TEST_LOG",
-                ))
-                .try_init();
+            let filter = tracing_subscriber::EnvFilter::from_env("HIGHWATER_TEST_LOG");
+            let _ = tracing_subscriber::fmt().with_env_filter(filter).try_init();
         }
         let started = highwater_verify::Workload::start_plan(seeds, plan);
         Self(started.await.expect("a seed answers"))
