@@ -3,41 +3,31 @@
 use highwater_tests::command_line::Broker;
 use serde_json::json;
 
+use crate::output::len;
+use crate::shell::Cli as _;
+
 #[test]
 fn rules_are_added_listed_and_deleted() {
     let broker = Broker::start();
-    let run = |line: &str| broker.run(line);
-    run("acl allow alice read,describe-configs --topic orders.* --group billing").ok();
-    run("acl deny * all --topic orders.secret").ok();
-    run("acl allow Group:operators alter --cluster").ok();
-    assert_eq!(run("acl list -o json").json().as_array().unwrap().len(), 6);
+    broker.ok("acl allow alice read,describe-configs --topic orders.* --group billing");
+    broker.ok("acl deny * all --topic orders.secret");
+    broker.ok("acl allow Group:operators alter --cluster");
+    assert_eq!(len(&broker.json("acl list -o json")), 6);
     let denied = json!([{
         "principal": "User:*", "permission": "deny", "operation": "all",
         "resource": "topic", "pattern": "literal", "name": "orders.secret",
     }]);
-    assert_eq!(run("acl list --topic orders.secret -o json").json(), denied);
-    let covering = run("acl list --topic orders.secret --covering").ok();
+    assert_eq!(
+        broker.json("acl list --topic orders.secret -o json"),
+        denied
+    );
+    let covering = broker.ok("acl list --topic orders.secret --covering");
     assert_eq!(covering.matches("orders.*").count(), 2, "{covering}");
 
-    assert!(run("acl allow alice read").fails(64).contains("--topic"));
-    assert!(
-        run("acl allow alice fly --cluster")
-            .fails(64)
-            .contains("describe-configs")
-    );
-    assert!(
-        run("acl allow ANONYMOUS read --cluster")
-            .fails(1)
-            .contains("not logged in")
-    );
-    assert_eq!(
-        run("acl delete alice -y -o json")
-            .json()
-            .as_array()
-            .unwrap()
-            .len(),
-        4
-    );
-    run("acl delete alice -y").fails(5);
-    assert_eq!(run("acl list -o json").json().as_array().unwrap().len(), 2);
+    broker.refuses("acl allow alice read", 64, "--topic");
+    broker.refuses("acl allow alice fly --cluster", 64, "describe-configs");
+    broker.refuses("acl allow ANONYMOUS read --cluster", 1, "not logged in");
+    assert_eq!(len(&broker.json("acl delete alice -y -o json")), 4);
+    broker.fails("acl delete alice -y", 5);
+    assert_eq!(len(&broker.json("acl list -o json")), 2);
 }

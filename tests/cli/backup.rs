@@ -6,57 +6,30 @@ mod transactions;
 
 use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use highwater_client::moment;
 use highwater_protocol::record_batch::Batches;
-use highwater_tests::command_line::{Broker, Run, command_at, run_command, wait};
+use highwater_tests::command_line::{Broker, wait};
 use highwater_tests::waiting::until;
 use serde_json::{Value, json};
+
+use crate::output::{Outcome as _, Text as _, json_lines, len};
+use crate::shell::{Cli as _, Shell};
 
 /// Settings with which little data needs many segments and many requests.
 const SMALL: &str = "-c segment.bytes=64KiB -c max.message.bytes=32KiB -c durability=replicated";
 
-/// Runs command lines against a cluster, in a directory for their files.
-#[derive(Clone, Copy)]
-struct Shell<'a> {
-    dir: &'a Path,
-    bootstrap: &'a str,
-}
-
-impl<'a> Shell<'a> {
-    fn new(dir: &'a tempfile::TempDir, bootstrap: &'a str) -> Self {
-        let dir = dir.path();
-        Self { dir, bootstrap }
-    }
-
-    fn command(self, line: &str) -> Command {
-        let mut command = command_at(self.bootstrap, line);
-        command.current_dir(self.dir);
-        command
-    }
-
-    #[track_caller]
-    fn run(self, line: &str) -> Run {
-        self.feed(line, "")
-    }
-
-    #[track_caller]
-    fn feed(self, line: &str, input: impl AsRef<[u8]>) -> Run {
-        run_command(&mut self.command(line), input.as_ref())
-    }
-
+impl Shell<'_> {
     /// The committed records with all their fields but the topic, by partition and offset.
     #[track_caller]
     fn records(self, topic: &str) -> Vec<Value> {
-        let text = self
-            .run(&format!("consume {topic} -o start -e --output json"))
-            .ok();
-        let mut records: Vec<Value> = text.lines().map(|line| line.parse().unwrap()).collect();
-        records
-            .iter_mut()
-            .for_each(|one| one["topic"] = Value::Null);
+        let text = self.ok(&format!("consume {topic} -o start -e --output json"));
+        let mut records = json_lines(&text);
+        for record in &mut records {
+            record["topic"] = Value::Null;
+        }
         records.sort_by_key(|one| (one["partition"].as_u64(), one["offset"].as_u64()));
         records
     }
@@ -64,30 +37,21 @@ impl<'a> Shell<'a> {
     /// `OFFSET:VALUE` of the committed records.
     #[track_caller]
     fn values(self, topic: &str) -> String {
-        self.run(&format!("consume {topic} -o start -e -f %o:%v,"))
-            .ok()
+        self.ok(&format!("consume {topic} -o start -e -f %o:%v,"))
     }
 
     /// An offset of the first partition; `None` while there is no such topic.
     fn offset(self, topic: &str, at: &str) -> Option<u64> {
         let run = self.run(&format!("topic offsets {topic} --at {at} -p 0 -o json"));
         let listed: Value = run.stdout.parse().ok()?;
-        Some(
-            listed[0]["offset"]
-                .as_u64()
-                .unwrap_or_else(|| panic!("{listed}")),
-        )
+        let offset = listed[0]["offset"].as_u64();
+        Some(offset.unwrap_or_else(|| panic!("{listed}")))
     }
 
     /// Leaves a transaction with one record open, until [`commit`].
     fn begin(self, topic: &str, value: &str) -> Child {
         let before = self.offset(topic, "latest");
-        let mut command = self.command(&format!("produce {topic} --transaction {value}"));
-        let mut child = command
-            .stdin(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
+        let mut child = self.start_reading(&format!("produce {topic} --transaction {value}"));
         writeln!(child.stdin.as_ref().unwrap(), "{value}").unwrap();
         until("the record is written", || {
             assert!(child.try_wait().unwrap().is_none());
@@ -121,70 +85,45 @@ fn another_cluster_gets_the_same_records_offsets_settings_and_positions() {
     let dir = tempfile::tempdir().unwrap();
     let source = Broker::start_in(&dir.path().join("old"), &["--set", "retention.ms=30d"]);
     let target = Broker::start();
-    let (old, new) = (
-        Shell::new(&dir, &source.address),
-        Shell::new(&dir, &target.address),
-    );
-    old.run("topic create orders -p 3 -c segment.ms=2h").ok();
-    old.run("topic create stamped -c message.timestamp.type=log-append")
-        .ok();
-    old.run("topic create payments").ok();
-    old.feed(
-        "produce orders -K : -H a=b -z zstd -p 0 --linger 1s",
-        lines(0..50, 50),
-    )
-    .ok();
-    old.feed("produce orders -K : -p 1", lines(0..5, 5)).ok();
-    old.run("topic trim orders --before 7 -p 0 -y").ok();
-    old.run("topic trim orders --before 5 -p 1 -y").ok();
-    old.run("group reset billing --topic orders -p 0 --to 48 -y")
-        .ok();
+    let old = Shell::new(&dir, &source.address);
+    let new = Shell::new(&dir, &target.address);
+    old.ok("topic create orders -p 3 -c segment.ms=2h");
+    old.ok("topic create stamped -c message.timestamp.type=log-append");
+    old.ok("topic create payments");
+    let compressed = "produce orders -K : -H a=b -z zstd -p 0 --linger 1s";
+    old.feed(compressed, lines(0..50, 50));
+    old.feed("produce orders -K : -p 1", lines(0..5, 5));
+    old.ok("topic trim orders --before 7 -p 0 -y");
+    old.ok("topic trim orders --before 5 -p 1 -y");
+    old.ok("group reset billing --topic orders -p 0 --to 48 -y");
     // Larger than the topic allows now.
-    old.feed(
-        "produce stamped -K :",
-        lines(0..9, 9).repeat(2) + &"k:".repeat(2000),
-    )
-    .ok();
-    old.run("topic config stamped set max.message.bytes=1KiB")
-        .ok();
+    let large = lines(0..9, 9).repeat(2) + &"k:".repeat(2000);
+    old.feed("produce stamped -K :", large);
+    old.ok("topic config stamped set max.message.bytes=1KiB");
     let mut aborted = old.begin("payments", "aborted");
-    old.feed("produce payments --transaction t", "a\nb\n").ok();
+    old.feed("produce payments --transaction t", "a\nb\n");
     aborted.kill().unwrap();
     aborted.wait().unwrap();
-    old.run("txn abort aborted -y").ok();
-    old.feed("produce payments --transaction t", "c\n").ok();
+    old.ok("txn abort aborted -y");
+    old.feed("produce payments --transaction t", "c\n");
 
-    let created = old.run("backup create b -o json").json();
+    let created = old.json("backup create b -o json");
     assert_eq!(created["topics"][0]["records"], 43, "{created}");
-    assert_eq!(old.run("backup verify b -o json").json(), created);
-    assert!(
-        old.run("backup create b")
-            .fails(1)
-            .contains("replaces nothing")
-    );
-    assert!(old.run("backup restore b").fails(1).contains("--as"));
-    assert!(
-        new.run("backup restore b")
-            .ok()
-            .contains("3 topics restored")
-    );
+    assert_eq!(old.json("backup verify b -o json"), created);
+    old.refuses("backup create b", 1, "replaces nothing");
+    old.refuses("backup restore b", 1, "--as");
+    new.prints("backup restore b", "3 topics restored");
     for topic in ["orders", "stamped", "payments"] {
         assert_eq!(new.records(topic), old.records(topic), "{topic}");
     }
     let offsets = "topic offsets orders -o json";
-    assert_eq!(new.run(offsets).json(), old.run(offsets).json());
-    let settings = new.run("apply --export").ok();
-    assert!(
-        settings.contains("\"2h\"") && settings.contains("\"30d\""),
-        "{settings}"
-    );
-    assert_eq!(
-        new.run("consume orders -g billing -e -f %o,").ok(),
-        "48,49,"
-    );
+    assert_eq!(new.json(offsets), old.json(offsets));
+    let settings = new.ok("apply --export");
+    settings.assert_has_all(&["\"2h\"", "\"30d\""]);
+    assert_eq!(new.ok("consume orders -g billing -e -f %o,"), "48,49,");
     // The producers of the new cluster have the ids that are in the backup.
-    new.feed("produce payments", "d\n").ok();
-    new.feed("produce payments --transaction t", "e\n").ok();
+    new.feed("produce payments", "d\n");
+    new.feed("produce payments --transaction t", "e\n");
     let all = new.run("consume payments -o start -e --read-uncommitted");
     assert_eq!(all.ok(), "a\nb\nc\nd\ne\n");
 
@@ -194,7 +133,7 @@ fn another_cluster_gets_the_same_records_offsets_settings_and_positions() {
         .output()
         .unwrap();
     assert!(tar.status.success(), "{tar:?}");
-    old.feed("backup restore - --as copy", &tar.stdout).ok();
+    old.feed("backup restore - --as copy", &tar.stdout);
     assert_eq!(old.records("copy"), old.records("orders"));
     let first = std::fs::read(dir.path().join("b/data/0/0/00000000000000000000.log")).unwrap();
     let stored = Batches::new(&first).map(|batch| batch.unwrap().0.record_count);
@@ -205,17 +144,17 @@ fn another_cluster_gets_the_same_records_offsets_settings_and_positions() {
 fn a_partition_that_needs_several_files_is_restored_whole() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create large -p 1").ok();
+    sh.ok("topic create large -p 1");
     // 20 MB; a file ends after 16 MiB.
     let values = (0..200).map(|n| format!("{n:09} ").repeat(10_000) + "\n");
     let values: String = values.collect();
-    sh.feed("produce large -z none", &values).ok();
-    sh.run("backup create b").ok();
+    sh.feed("produce large -z none", &values);
+    sh.ok("backup create b");
     let files = std::fs::read_dir(dir.path().join("b/data/0/0")).unwrap();
     assert_eq!(files.count(), 2);
-    sh.run("backup restore b --as copy").ok();
+    sh.ok("backup restore b --as copy");
     assert_eq!(sh.offset("copy", "latest"), Some(200));
-    let is_same = sh.run("consume copy -o start -e").ok() == values;
+    let is_same = sh.ok("consume copy -o start -e") == values;
     assert!(is_same, "the records differ");
 }
 
@@ -223,78 +162,62 @@ fn a_partition_that_needs_several_files_is_restored_whole() {
 fn a_point_in_time_is_the_same_at_create_and_at_restore() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create events payments").ok();
-    sh.feed("produce payments --transaction t", "whole\n").ok();
+    sh.ok("topic create events payments");
+    sh.feed("produce payments --transaction t", "whole\n");
     until("the marker is written", || {
         sh.offset("payments", "latest") == Some(2)
     });
     let open = sh.begin("payments", "open");
-    sh.feed("produce payments", "plain\n").ok();
+    sh.feed("produce payments", "plain\n");
     let time = moment::now().millis();
     let events = timed(&[time - 9, time, time + 1, time - 1]);
-    sh.feed("produce events --from-json --linger 1s", events)
-        .ok();
+    sh.feed("produce events --from-json --linger 1s", events);
     commit(open);
-    sh.run("group reset billing --topic payments --to end -y")
-        .ok();
+    sh.ok("group reset billing --topic payments --to end -y");
 
-    sh.run("backup create all.tar").ok();
-    sh.run(&format!("backup create cut --until {time}")).ok();
+    sh.ok("backup create all.tar");
+    sh.ok(&format!("backup create cut --until {time}"));
     for (topic, expected) in [("events", "0:0,1:1,"), ("payments", "0:whole,3:plain,")] {
-        sh.run(&format!("backup restore cut --topic {topic} --as {topic}1"))
-            .ok();
-        sh.run(&format!(
+        sh.ok(&format!("backup restore cut --topic {topic} --as {topic}1"));
+        sh.ok(&format!(
             "backup restore all.tar --topic {topic} --as {topic}2 --until {time}"
-        ))
-        .ok();
+        ));
         assert_eq!(sh.values(&format!("{topic}1")), expected);
         assert_eq!(sh.values(&format!("{topic}2")), expected);
     }
-    sh.run("backup restore cut --topic payments --as payments3 --with-groups")
-        .ok();
-    let group = sh.run("group describe billing").ok();
+    sh.ok("backup restore cut --topic payments --as payments3 --with-groups");
+    let group = sh.ok("group describe billing");
     assert!(
         group.contains("payments3") && !group.contains("payments1"),
         "{group}"
     );
-    sh.run("backup create future --until 1h").fails(64);
+    sh.fails("backup create future --until 1h", 64);
     let early = sh.run("backup restore all.tar --topic events --as early --until -1h");
-    assert_eq!(early.status, 2, "{early:?}");
-    assert!(early.stdout.contains("topic early is empty"), "{early:?}");
+    early.exits_with(2, "topic early is empty");
 }
 
 #[test]
 fn a_backup_waits_for_open_transactions_and_warns_if_they_do_not_end() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create t").ok();
+    sh.ok("topic create t");
     let (first, second) = (sh.begin("t", "first"), sh.begin("t", "second"));
     commit(first);
     let early = sh.run("backup create early --transaction-wait 1s");
-    assert!(
-        early.status == 2 && early.stdout.contains("t/0 ends at offset 1"),
-        "{early:?}"
-    );
+    early.exits_with(2, "t/0 ends at offset 1");
     // Consumers have read the first transaction, although its marker is behind the second.
-    sh.run("backup restore early --as early").fails(2);
+    sh.fails("backup restore early --as early", 2);
     assert_eq!(sh.values("early"), "0:first,");
 
-    let mut waiting = sh
-        .command("backup create late --topic t")
-        .stdout(Stdio::null())
-        .spawn()
-        .unwrap();
+    let mut waiting = sh.command("backup create late --topic t");
+    let mut waiting = waiting.stdout(Stdio::null()).spawn().unwrap();
     until("the backup begins", || {
         dir.path().join("late/data").exists()
     });
-    assert!(
-        sh.run("backup verify late")
-            .fails(2)
-            .contains("not a complete backup")
-    );
+    sh.refuses("backup verify late", 2, "not a complete backup");
     commit(second);
     assert!(wait(&mut waiting).success());
-    sh.run("backup restore late --as late").ok();
+    sh.ok("backup restore late --as late");
     assert_eq!(sh.values("late"), "0:first,1:second,");
 }
 
@@ -302,31 +225,28 @@ fn a_backup_waits_for_open_transactions_and_warns_if_they_do_not_end() {
 fn records_that_retention_would_delete_at_once_need_a_decision() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create old").ok();
-    sh.feed("produce old --from-json", timed(&[1_000_000_000_000]))
-        .ok();
-    sh.run("backup create b").ok();
-    let refused = sh.run("backup restore b --as copy").fails(1);
-    assert!(refused.contains("1 of the 1 offsets"), "{refused}");
-    sh.run("backup restore b --as copy -c retention.ms=unlimited")
-        .ok();
+    sh.ok("topic create old");
+    sh.feed("produce old --from-json", timed(&[1_000_000_000_000]));
+    sh.ok("backup create b");
+    sh.refuses("backup restore b --as copy", 1, "1 of the 1 offsets");
+    sh.ok("backup restore b --as copy -c retention.ms=unlimited");
     assert_eq!(sh.values("copy"), "0:0,");
-    assert!(sh.run("apply --export").ok().contains("unlimited"));
+    sh.prints("apply --export", "unlimited");
 
     let small = Broker::start_in(&dir.path().join("small"), &["--set", "retention.bytes=1"]);
     let sh = Shell::new(&dir, &small.address);
     let refused = sh.run("backup restore b -c retention.ms=unlimited");
-    assert!(refused.fails(1).contains("-c retention.bytes=unlimited"));
+    refused.fails_with(1, "-c retention.bytes=unlimited");
 }
 
 #[test]
 fn records_without_a_timestamp_are_restored_without_a_decision() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create untimed").ok();
-    sh.feed("produce untimed --from-json", timed(&[-1])).ok();
-    sh.run("backup create b").ok();
-    sh.run("backup restore b --as copy").ok();
+    sh.ok("topic create untimed");
+    sh.feed("produce untimed --from-json", timed(&[-1]));
+    sh.ok("backup create b");
+    sh.ok("backup restore b --as copy");
     assert_eq!(sh.values("copy"), "0:0,");
 }
 
@@ -337,7 +257,7 @@ fn the_documented_rights_suffice_on_a_closed_cluster() {
     let sh = Shell::new(&dir, &broker.address);
     let admin = |line: &str| {
         let line = format!("{line} --client-config security/user-admin/client.toml");
-        sh.feed(&line, "a\nb\n").ok()
+        sh.feed(&line, "a\nb\n")
     };
     let operator = |line: &str| {
         let login = "--tls-trust security/user-admin/nodes-ca.pem --user op --password-file op";
@@ -352,7 +272,7 @@ fn the_documented_rights_suffice_on_a_closed_cluster() {
     admin("acl allow op read,describe-configs --topic orders");
     admin("acl allow op describe --group *");
     let created = operator("backup create b -o json").json();
-    assert_eq!(created["topics"].as_array().unwrap().len(), 1);
+    assert_eq!(len(&created["topics"]), 1);
 
     operator("backup restore b --as copy").fails(4);
     admin("acl allow op create,read,write,delete,alter-configs --topic copy");

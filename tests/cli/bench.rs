@@ -3,6 +3,8 @@
 use highwater_tests::command_line::{run, run_args};
 use serde_json::Value;
 
+use crate::output::{Outcome as _, len};
+
 /// Runs a workload with few records, in a directory that must be empty again afterwards.
 #[track_caller]
 fn bench(line: &str) -> Value {
@@ -21,22 +23,21 @@ fn bench(line: &str) -> Value {
     let ran = run_args(&args);
     assert_eq!(ran.stderr.matches("Measuring a").count(), 1, "{ran:?}");
     let report = ran.json();
-    assert_eq!(
-        std::fs::read_dir(dir.path()).unwrap().count(),
-        0,
-        "{report}"
-    );
+    let left = std::fs::read_dir(dir.path()).unwrap();
+    assert_eq!(left.count(), 0, "{report}");
     report
+}
+
+#[track_caller]
+fn number(report: &Value, field: &str) -> f64 {
+    let value = report.pointer(field).and_then(Value::as_f64);
+    value.unwrap_or_else(|| panic!("no {field} in {report}"))
 }
 
 #[track_caller]
 fn has_numbers(report: &Value, fields: &[&str]) {
     for field in fields {
-        let value = report.pointer(field).and_then(Value::as_f64);
-        assert!(
-            value.is_some_and(|value| value >= 0.0),
-            "{field} in {report}"
-        );
+        assert!(number(report, field) >= 0.0, "{field} in {report}");
     }
 }
 
@@ -76,8 +77,7 @@ fn an_ordinary_user_is_compared_with_the_administrator() {
     has_numbers(&report["figures"][0], &["/old", "/new", "/ratio"]);
     // Only the second program gets the option, and its failure is shown.
     args[5] = "--new-with=--acls=0";
-    let error = run_args(&args).fails(1);
-    assert!(error.contains("--acls"), "{error}");
+    run_args(&args).fails_with(1, "--acls");
 }
 
 #[test]
@@ -103,14 +103,8 @@ fn records_that_retention_deletes_during_the_run_count() {
 fn produce_one_at_a_time_is_held_against_an_echo() {
     let report = bench("produce --records 300 --in-flight 1");
     assert_eq!(report["limit"], "echo");
-    has_numbers(
-        &report,
-        &[
-            "/latency_ratio/p50",
-            "/latency_ratio/p99",
-            "/limit_latency_us/p50",
-        ],
-    );
+    has_numbers(&report["latency_ratio"], &["/p50", "/p99"]);
+    has_numbers(&report, &["/limit_latency_us/p50"]);
 }
 
 #[test]
@@ -118,7 +112,7 @@ fn the_echo_of_many_producers_carries_all_their_records() {
     let line = "produce --records 300 --in-flight 1 --producers 16 --size 1000";
     let report = bench(line);
     assert_eq!(report["limit"], "echo");
-    let figure = |field| report.pointer(field).and_then(Value::as_f64).unwrap();
+    let figure = |field| number(&report, field);
     let bytes = figure("/limit_bytes_per_s") * figure("/limit_latency_us/mean") / 1e6;
     assert!((15_900.0..16_100.0).contains(&bytes), "{report}");
 }
@@ -173,15 +167,13 @@ fn e2e_measures_every_record_from_when_it_was_due() {
     assert_eq!(report["workload"], "e2e");
     assert_eq!(report["records"], 500);
     has_numbers(&report, &WORKLOAD_FIELDS);
-    let too_small = run("bench e2e --size 4").fails(1);
-    assert!(too_small.contains("--size"), "{too_small}");
+    run("bench e2e --size 4").fails_with(1, "--size");
 }
 
 #[test]
 fn first_records_that_would_fill_the_page_cache_are_refused() {
     let line = "bench produce --warm=false --records 1 --size 16MiB --partitions 129";
-    let error = run(line).fails(1);
-    assert!(error.contains("lower --size"), "{error}");
+    run(line).fails_with(1, "lower --size");
 }
 
 #[test]
@@ -200,38 +192,20 @@ fn contradictions_are_usage_errors() {
 #[test]
 fn compaction_reports_each_size_of_records() {
     let report = bench("compaction --size 8MiB --record 1KiB,100");
-    for log in ["/logs/0", "/logs/1"] {
-        let fields = ["bytes_per_s", "limit_bytes_per_s", "ratio", "cpu_s_per_gb"];
-        let fields = fields.map(|field| format!("{log}/{field}"));
-        has_numbers(&report, &fields.each_ref().map(String::as_str));
-        let left = report
-            .pointer(&format!("{log}/left"))
-            .and_then(Value::as_f64);
-        assert!(
-            left.is_some_and(|left| (0.2..0.8).contains(&left)),
-            "{report}"
-        );
+    for log in [&report["logs"][0], &report["logs"][1]] {
+        has_numbers(log, &["/bytes_per_s", "/limit_bytes_per_s"]);
+        has_numbers(log, &["/ratio", "/cpu_s_per_gb"]);
+        assert!((0.2..0.8).contains(&number(log, "/left")), "{report}");
     }
 }
 
 #[test]
 fn groups_report_commits_or_rebalances() {
     let report = bench("groups --consumers 3 --duration 1s");
-    assert_eq!(
-        report["loads"].as_array().map(Vec::len),
-        Some(2),
-        "{report}"
-    );
-    has_numbers(
-        &report,
-        &[
-            "/loads/1/per_s",
-            "/loads/1/limit_records_per_s",
-            "/loads/1/ratio",
-            "/loads/1/latency_us/p50",
-            "/loads/1/limit_latency_us/p99",
-        ],
-    );
+    assert_eq!(len(&report["loads"]), 2, "{report}");
+    let load = &report["loads"][1];
+    has_numbers(load, &["/per_s", "/limit_records_per_s", "/ratio"]);
+    has_numbers(load, &["/latency_us/p50", "/limit_latency_us/p99"]);
     let report = bench("groups --members 4 --partitions 9");
     has_numbers(&report, &["/joined_s", "/left_s"]);
 }
@@ -239,26 +213,21 @@ fn groups_report_commits_or_rebalances() {
 #[test]
 fn transactions_are_compared_with_plain_producers() {
     let report = bench("transactions --producers 3 --duration 1s");
-    for load in ["/loads/0", "/loads/1"] {
-        let fields = ["per_s", "limit_records_per_s", "ratio", "latency_us/p50"];
-        let fields = fields.map(|field| format!("{load}/{field}"));
-        has_numbers(&report, &fields.each_ref().map(String::as_str));
+    for load in [&report["loads"][0], &report["loads"][1]] {
+        has_numbers(load, &["/per_s", "/limit_records_per_s"]);
+        has_numbers(load, &["/ratio", "/latency_us/p50"]);
     }
     let report = bench("transactions --read 20000 --repeat 1");
-    for read in ["/reads/0", "/reads/1"] {
-        let fields = ["committed_per_s", "all_per_s", "ratio"];
-        let fields = fields.map(|field| format!("{read}/{field}"));
-        has_numbers(&report, &fields.each_ref().map(String::as_str));
+    for read in [&report["reads"][0], &report["reads"][1]] {
+        has_numbers(read, &["/committed_per_s", "/all_per_s", "/ratio"]);
     }
 }
 
 #[test]
 fn a_producer_is_measured_during_compaction_and_after_it() {
     let report = bench("compaction --latency --size 8MiB");
-    has_numbers(
-        &report,
-        &["/latency_us/p99", "/limit_latency_us/p99", "/p99_ratio"],
-    );
+    let fields = ["/latency_us/p99", "/limit_latency_us/p99", "/p99_ratio"];
+    has_numbers(&report, &fields);
 }
 
 #[test]

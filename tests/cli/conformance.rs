@@ -1,7 +1,7 @@
 //! `highwater conformance`: our own client passes every scenario, and each finds the clients that break its rule.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, BufReader, read_to_string};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -9,7 +9,9 @@ use highwater_client::{
     Client, ConsumeError, Offset, PartitionId, Producer, ProducerRecord, Start, TransactionError,
 };
 use highwater_tests::command_line::{command, highwater, run, run_command, wait};
+use serde_json::Value;
 
+use crate::output::Outcome as _;
 use crate::{group_client, naive_client, transaction_client};
 
 /// Longer than any scenario takes, even on a busy machine.
@@ -20,7 +22,7 @@ const TASKS: [&str; 5] = ["connect", "produce", "consume", "group", "transact"];
 /// The name and the task of every scenario.
 fn scenarios() -> Vec<(String, String)> {
     let list = run("conformance list -o json").json();
-    let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
     let scenarios = list["scenarios"].as_array().unwrap().iter();
     scenarios
         .map(|scenario| (text(&scenario["name"]), text(&scenario["task"])))
@@ -28,30 +30,20 @@ fn scenarios() -> Vec<(String, String)> {
 }
 
 /// Runs a client in a scenario. Returns the exit status and the verdict.
-fn judge(
-    scenario: &str,
-    timeout: &str,
-    client: impl FnOnce(Vec<String>),
-) -> (i32, serde_json::Value) {
-    let mut brokers = command(&format!(
-        "conformance run {scenario} -o json --timeout {timeout}"
-    ))
-    .stdout(Stdio::piped())
-    .stderr(Stdio::piped())
-    .spawn()
-    .unwrap();
+fn judge(scenario: &str, timeout: &str, client: impl FnOnce(Vec<String>)) -> (i32, Value) {
+    let line = format!("conformance run {scenario} -o json --timeout {timeout}");
+    let mut brokers = command(&line);
+    brokers.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut brokers = brokers.spawn().unwrap();
     let mut said = BufReader::new(brokers.stderr.take().unwrap());
     let mut line = String::new();
     said.read_line(&mut line).unwrap();
     let addresses = line.trim_end().rsplit(' ').next().unwrap().split(',');
     client(addresses.map(str::to_owned).collect());
-    let mut rest = String::new();
-    said.read_to_string(&mut rest).unwrap();
-    let mut verdicts = String::new();
-    let mut stdout = brokers.stdout.take().unwrap();
-    stdout.read_to_string(&mut verdicts).unwrap();
+    let rest = read_to_string(said).unwrap();
+    let verdicts = read_to_string(brokers.stdout.take().unwrap()).unwrap();
     let status = wait(&mut brokers).code().unwrap();
-    let verdicts: serde_json::Value = serde_json::from_str(&verdicts)
+    let verdicts: Value = serde_json::from_str(&verdicts)
         .unwrap_or_else(|error| panic!("{scenario}: {error}: {verdicts}{rest}"));
     (status, verdicts[0].clone())
 }
@@ -62,7 +54,7 @@ fn judge_all(
     expected: i32,
     timeout: &'static str,
     client: impl Fn(&str, Vec<String>) + Copy + Send + 'static,
-) -> Vec<serde_json::Value> {
+) -> Vec<Value> {
     let scenarios = scenarios().into_iter();
     let scenarios = scenarios.filter(|(_, task)| tasks.contains(&task.as_str()));
     let trials = scenarios.map(|(name, task)| {
@@ -114,7 +106,7 @@ fn a_naive_client_fails_every_scenario() {
 #[test]
 fn each_broken_rule_of_groups_and_transactions_is_found() {
     use group_client::Fault as Group;
-    use transaction_client::Fault as Transact;
+    use transaction_client::Fault as Txn;
     let groups = [
         ("first-position", Group::IgnoresCommitted, "report is `0`"),
         (
@@ -132,25 +124,17 @@ fn each_broken_rule_of_groups_and_transactions_is_found() {
         ("expired-session", Group::KeepsLost, "report is `5`"),
     ];
     let transactions = [
-        ("late-markers", Transact::NeverRetries, "could be delivered"),
-        ("timed-out-batch", Transact::Renumbers, "sequence number"),
-        (
-            "refused-records",
-            Transact::CommitsAnyway,
-            "asked to commit",
-        ),
-        ("lost-commit", Transact::StartsAgain, "and are committed"),
-        (
-            "moved-during-commit",
-            Transact::StartsAgain,
-            "and are committed",
-        ),
+        ("late-markers", Txn::NeverRetries, "could be delivered"),
+        ("timed-out-batch", Txn::Renumbers, "sequence number"),
+        ("refused-records", Txn::CommitsAnyway, "asked to commit"),
+        ("lost-commit", Txn::StartsAgain, "and are committed"),
+        ("moved-during-commit", Txn::StartsAgain, "and are committed"),
         (
             "expired-transaction",
-            Transact::IgnoresResult,
+            Txn::IgnoresResult,
             "neither in the log",
         ),
-        ("fenced-producer", Transact::StartsAgain, "started again"),
+        ("fenced-producer", Txn::StartsAgain, "started again"),
     ];
     let mut trials = Vec::new();
     for (scenario, fault, found) in groups {
@@ -162,7 +146,7 @@ fn each_broken_rule_of_groups_and_transactions_is_found() {
         }
     }
     for (scenario, fault, found) in transactions {
-        for (fault, found) in [(Transact::None, None), (fault, Some(found))] {
+        for (fault, found) in [(Txn::None, None), (fault, Some(found))] {
             let client = move |addresses: Vec<String>| transaction_client::write(&addresses, fault);
             trials.push(std::thread::spawn(move || {
                 check(scenario, &format!("{fault:?}"), found, client);
@@ -183,16 +167,10 @@ fn each_broken_rule_of_groups_and_transactions_is_found() {
 /// Requires that a client passes, or that the verdict names its fault.
 fn check(scenario: &str, fault: &str, found: Option<&str>, client: impl FnOnce(Vec<String>)) {
     let (status, verdict) = judge(scenario, "50s", client);
-    assert_eq!(
-        status,
-        if found.is_some() { 2 } else { 0 },
-        "{fault}: {verdict:#}"
-    );
-    let faults = verdict["faults"].to_string();
-    assert!(
-        faults.contains(found.unwrap_or_default()),
-        "{fault}: {verdict:#}"
-    );
+    let expected = if found.is_some() { 2 } else { 0 };
+    assert_eq!(status, expected, "{fault}: {verdict:#}");
+    let (faults, found) = (verdict["faults"].to_string(), found.unwrap_or_default());
+    assert!(faults.contains(found), "{fault}: {verdict:#}");
 }
 
 #[test]
@@ -227,15 +205,12 @@ fn a_command_is_started_for_each_scenario() {
     let verdict = run_command(&mut command, b"");
     assert!(verdict.stdout.starts_with("PASSED  gaps"), "{verdict:?}");
     assert_eq!(verdict.status, 0);
-    let verdict = run("conformance run gaps -- true");
-    assert!(verdict.stdout.contains("it never connected"), "{verdict:?}");
-    assert_eq!(verdict.status, 2);
+    run("conformance run gaps -- true").exits_with(2, "it never connected");
 }
 
 #[test]
 fn an_unknown_scenario_is_wrong_usage() {
-    let error = run("conformance run nonsense").fails(64);
-    assert!(error.contains("highwater conformance list"), "{error}");
+    run("conformance run nonsense").fails_with(64, "highwater conformance list");
 }
 
 async fn client(addresses: Vec<String>) -> Result<Client, highwater_client::ConnectError> {
@@ -262,6 +237,15 @@ async fn report(producer: &Producer, line: impl Into<String>) {
     producer.send(record).await.unwrap();
 }
 
+/// Reports the numbers that could not be written, and the end of the task.
+async fn finish(producer: Producer, failed: Vec<u32>) {
+    for number in failed {
+        report(&producer, format!("failed {number}")).await;
+    }
+    report(&producer, "done").await;
+    producer.close(Duration::from_secs(5)).await.unwrap();
+}
+
 async fn produce(client: &Client) {
     let producer = client.producer().batch_records(5);
     let producer = producer.delivery_timeout(PATIENCE).build();
@@ -281,11 +265,7 @@ async fn produce(client: &Client) {
             failed.push(number);
         }
     }
-    for number in failed {
-        report(&producer, format!("failed {number}")).await;
-    }
-    report(&producer, "done").await;
-    producer.close(Duration::from_secs(5)).await.unwrap();
+    finish(producer, failed).await;
 }
 
 async fn consume(client: &Client) {
@@ -296,24 +276,19 @@ async fn consume(client: &Client) {
         .start(Start::Offset(Offset::new(2)));
     let mut reader = reader.build().await.unwrap();
     loop {
-        match reader.next().await {
-            Ok(record) => {
-                let record = record.unwrap();
-                let value = String::from_utf8(record.value.as_deref().unwrap().to_vec()).unwrap();
-                let is_last = value == "end";
-                report(&producer, value).await;
-                if is_last {
-                    break;
-                }
-            }
-            Err(_) => {
-                report(&producer, "error").await;
-                break;
-            }
+        let Ok(record) = reader.next().await else {
+            report(&producer, "error").await;
+            break;
+        };
+        let record = record.unwrap();
+        let value = String::from_utf8(record.value.as_deref().unwrap().to_vec()).unwrap();
+        let is_last = value == "end";
+        report(&producer, value).await;
+        if is_last {
+            break;
         }
     }
-    report(&producer, "done").await;
-    producer.close(Duration::from_secs(5)).await.unwrap();
+    finish(producer, Vec::new()).await;
 }
 
 async fn consume_in_group(client: &Client) {
@@ -350,8 +325,7 @@ async fn consume_in_group(client: &Client) {
         }
     }
     consumer.close(Duration::from_secs(5)).await.unwrap();
-    report(&producer, "done").await;
-    producer.close(Duration::from_secs(5)).await.unwrap();
+    finish(producer, Vec::new()).await;
 }
 
 async fn transact(client: &Client) {
@@ -385,9 +359,5 @@ async fn transact(client: &Client) {
         }
     }
     let producer = client.producer().delivery_timeout(PATIENCE).build();
-    for number in failed {
-        report(&producer, format!("failed {number}")).await;
-    }
-    report(&producer, "done").await;
-    producer.close(Duration::from_secs(5)).await.unwrap();
+    finish(producer, failed).await;
 }

@@ -7,11 +7,12 @@ use std::time::Instant;
 
 use highwater_rig::{BrokerProcess, Cleanup, Launch};
 use highwater_tests::broker_process::binary;
-use highwater_tests::command_line::{
-    Broker, command, highwater, run, run_args, run_command, signal, wait,
-};
+use highwater_tests::command_line::{Broker, command, highwater, run, run_command, signal, wait};
 use highwater_tests::http::{Response, request};
 use highwater_tests::waiting::{DEADLINE, until};
+
+use crate::output::{Outcome as _, Text as _};
+use crate::shell::Cli as _;
 
 fn http(url: &str, line: &str, headers: &[(&str, &str)], body: &str) -> Response {
     request(url.strip_prefix("http://").unwrap(), line, headers, body).unwrap()
@@ -29,26 +30,18 @@ fn the_commands_that_the_console_shows_work() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = Broker::start_in(dir.path(), &["--console", "127.0.0.1:0"]);
     let url = between(&broker.ready_line, " console ", " ").to_owned();
-    assert!(
-        broker
-            .http("GET", "/", "")
-            .1
-            .contains(&format!("href=\"{url}/\""))
-    );
+    let (_, index) = broker.http("GET", "/", "");
+    index.assert_has(&format!("href=\"{url}/\""));
     let run_shown = |action: &str| {
         let page = http(&url, &format!("GET {action}"), &[], "").body;
         let line = between(&page, "data-copy=\"highwater", "\"");
         let mut shell = Command::new("sh");
-        shell.args([
-            "-c",
-            &format!("\"$0\" {line}"),
-            env!("CARGO_BIN_EXE_highwater"),
-        ]);
+        shell.args(["-c", &format!("\"$0\" {line}")]).arg(binary());
         run_command(&mut shell, b"a password\n").ok();
     };
     run_shown("/create-topic?name=t&partitions=1&replicas=1&settings=retention.ms%3D1d");
-    broker.run_with("produce t", "a\nb\nc\n").ok();
-    broker.run("group reset it's --topic t --to start").ok();
+    broker.feed("produce t", "a\nb\nc\n");
+    broker.ok("group reset it's --topic t --to start");
     for action in [
         "/topics/t/add-partitions?to=2",
         "/topics/t/configure?key=retention.ms&value=2d",
@@ -85,12 +78,8 @@ fn a_closed_broker_lends_its_console_no_rights() {
     let password = std::fs::read_to_string(admin.join("password")).unwrap();
     let logs_in = |url: &str| {
         assert_eq!(http(url, "GET /access", &[], "").status, 401);
-        let login = http(
-            url,
-            "POST /login",
-            &[],
-            &format!("user=admin&password={}", password.trim()),
-        );
+        let form = format!("user=admin&password={}", password.trim());
+        let login = http(url, "POST /login", &[], &form);
         let cookie = between(login.headers["set-cookie"].to_str().unwrap(), "", ";");
         let page = http(url, "GET /", &[("cookie", cookie)], "");
         assert!(page.body.contains("Broker 1"));
@@ -125,23 +114,14 @@ fn an_unusable_address_of_the_console_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let dir = tempfile::tempdir().unwrap();
-    let broker = [
-        "broker",
-        "--listen",
-        "127.0.0.1:0",
-        "--data-dir",
-        dir.path().to_str().unwrap(),
-        "--console",
-    ];
-    let error = run_args(&[&broker[..], &[&address]].concat()).fails(1);
-    assert!(
-        error.contains(&address) && error.contains("console.listen"),
-        "{error}"
-    );
-    let error = run_args(&[&broker[..], &["0.0.0.0:0"]].concat()).fails(1);
-    assert!(error.contains("security.mode"), "{error}");
-    let error = run("console --listen 0.0.0.0:0").fails(1);
-    assert!(error.contains("--plain-text"), "{error}");
+    let broker = |console: &str| {
+        let mut broker = command("broker --listen 127.0.0.1:0 --data-dir");
+        run_command(broker.arg(dir.path()).args(["--console", console]), b"")
+    };
+    let error = broker(&address).fails(1);
+    error.assert_has_all(&[&address, "console.listen"]);
+    broker("0.0.0.0:0").fails_with(1, "security.mode");
+    run("console --listen 0.0.0.0:0").fails_with(1, "--plain-text");
 }
 
 #[test]
@@ -162,7 +142,7 @@ fn a_broker_warns_and_starts_without_a_console_if_the_default_port_is_taken() {
         broker.stop().unwrap();
         if has_none {
             let log = std::fs::read_to_string(log).unwrap();
-            assert!(log.contains("the port of the console is in use"), "{log}");
+            log.assert_has("the port of the console is in use");
             return;
         }
         assert!(taken.is_err() && began.elapsed() < DEADLINE);

@@ -6,6 +6,8 @@ use std::process::Stdio;
 
 use highwater_tests::command_line::{command, run, run_args, run_command, signal, wait};
 
+use crate::output::Text as _;
+
 /// Enough files for every partition to get some of them.
 fn files() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
@@ -33,26 +35,17 @@ fn ms_behind(text: &str, before: &str) -> u64 {
 #[test]
 fn the_demo_survives_its_own_kill() {
     let dir = tempfile::tempdir().unwrap();
-    std::fs::write(
-        dir.path().join("poem.txt"),
-        "one line\n\nand another\n".repeat(500),
-    )
-    .unwrap();
+    let poem = "one line\n\nand another\n".repeat(500);
+    std::fs::write(dir.path().join("poem.txt"), poem).unwrap();
     let files = dir.path().to_str().unwrap();
     let demo = run_args(&["demo", "--duration", "3s", "--files", files]);
     let verdict = demo.ok();
-    assert!(verdict.contains("Killed after"), "{verdict}");
-    assert!(verdict.contains("Killed consumer 2 of 3"), "{verdict}");
-    assert!(verdict.contains("the others took over after"), "{verdict}");
-    assert!(
-        verdict.contains("one for each order:\n0 missing"),
-        "{verdict}"
-    );
-    assert!(verdict.contains("PASSED"), "{verdict}");
-    assert!(
-        verdict.contains("0 lost, 0 duplicated, 0 reordered, 0 altered"),
-        "{verdict}"
-    );
+    verdict.assert_has("Killed after");
+    verdict.assert_has("Killed consumer 2 of 3");
+    verdict.assert_has("the others took over after");
+    verdict.assert_has("one for each order:\n0 missing");
+    verdict.assert_has("PASSED");
+    verdict.assert_has("0 lost, 0 duplicated, 0 reordered, 0 altered");
 }
 
 #[test]
@@ -63,12 +56,9 @@ fn a_cluster_survives_the_death_of_a_leader() {
     let demo = run_command(&mut command, b"");
     let told = demo.stderr.clone();
     let verdict = demo.ok();
-    assert!(verdict.contains("PASSED"), "{verdict}");
-    assert!(
-        verdict.contains("0 lost, 0 duplicated, 0 reordered, 0 altered"),
-        "{verdict}"
-    );
-    assert!(verdict.contains("in sync with all partitions"), "{verdict}");
+    verdict.assert_has("PASSED");
+    verdict.assert_has("0 lost, 0 duplicated, 0 reordered, 0 altered");
+    verdict.assert_has("in sync with all partitions");
     let unavailable = ms_behind(&verdict, "Unavailable:");
     assert!(unavailable > 0, "{verdict}");
     let (_, rest) = verdict.split_once("Killed broker ").unwrap();
@@ -80,8 +70,8 @@ fn a_cluster_survives_the_death_of_a_leader() {
         let moved = format!("{partition}: leader {victim} -> ");
         assert!(told.contains(&moved), "{moved:?} is not in {told}");
     }
-    assert!(told.contains("in sync 1,2,3"), "{told}");
-    assert!(told.contains("cluster.session.timeout"), "{told}");
+    told.assert_has("in sync 1,2,3");
+    told.assert_has("cluster.session.timeout");
     assert!(is_empty(temporary.path()), "nothing is left behind");
 }
 
@@ -90,11 +80,8 @@ fn a_cluster_that_is_interrupted_leaves_nothing_behind() {
     let (files, temporary) = (files(), tempfile::tempdir().unwrap());
     let mut command = command("demo --nodes 3 --duration 10m --files");
     command.arg(files.path()).env("TMPDIR", temporary.path());
-    let mut child = command
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    command.stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
     let streams = lines.any(|line| line.unwrap().contains("Controller: broker"));
     assert!(streams, "it shows the cluster: {:?}", child.wait());
@@ -113,11 +100,8 @@ fn the_kept_directories_of_a_cluster_can_be_verified() {
     let demo = run_command(&mut command, b"");
     let told = demo.stderr.clone();
     demo.ok();
-    let kept: Vec<_> = told
-        .lines()
-        .filter_map(|line| line.split_once(" is kept in "))
-        .map(|(_, directory)| directory)
-        .collect();
+    let place = |line| Some(str::split_once(line, " is kept in ")?.1);
+    let kept: Vec<&str> = told.lines().filter_map(place).collect();
     assert_eq!(kept.len(), 3, "{told}");
     for directory in kept {
         assert!(Path::new(directory).starts_with(temporary.path()));
@@ -145,8 +129,8 @@ fn a_kept_directory_can_be_verified() {
 fn what_the_demo_cannot_do_it_refuses() {
     for nodes in ["0", "2", "4", "11"] {
         let refusal = run(&format!("demo --nodes {nodes}")).fails(64);
-        assert!(refusal.contains(&format!("--nodes {nodes}")), "{refusal}");
-        assert!(refusal.contains("1, 3, 5, 7 or 9"), "{refusal}");
+        refusal.assert_has(&format!("--nodes {nodes}"));
+        refusal.assert_has("1, 3, 5, 7 or 9");
     }
     run("demo --duration 1s").fails(64);
     run("demo --files /nowhere").fails(1);

@@ -8,9 +8,13 @@ use highwater_client::Client;
 use highwater_diagnosis::{Report, Scope, State, Subject, Surveyor};
 use highwater_rig::{BrokerProcess, Cleanup, Launch, Observer, node_of, number_of};
 use highwater_tests::broker_process::binary;
-use highwater_tests::command_line::{Broker, Run, as_user, launches, run, run_args, start_cluster};
+use highwater_tests::command_line::{
+    Broker, Run, as_user, launches, run, run_args, run_command, start_cluster,
+};
 use highwater_tests::waiting::retry;
 use serde_json::Value;
+
+use crate::output::{Outcome as _, Text as _, len};
 
 /// Repeats a run of `doctor -o json` until it has a finding with this code. Returns the finding and the report.
 #[track_caller]
@@ -43,20 +47,18 @@ fn a_low_limit_of_files_is_reported_with_its_remedy() {
     assert_eq!(report["state"], "healthy");
 
     let text = run(&format!("doctor -b {address}")).stdout;
-    for part in [
+    text.assert_has_all(&[
         "there is 1 warning",
         "warning file-limit: ",
         "may open 512 files",
         "ulimit -Hn",
         "checks found nothing",
-    ] {
-        assert!(text.contains(part), "{text}");
-    }
+    ]);
     let text = run(&format!("doctor -b {address} --skip file-limit")).ok();
     assert!(!text.contains("file-limit"), "{text}");
     run(&format!("cluster health -b {address}")).ok();
-    assert!(run("doctor --skip nonsense").fails(64).contains("--list"));
-    assert!(run("doctor --list").ok().contains("file-limit"));
+    run("doctor --skip nonsense").fails_with(64, "--list");
+    run("doctor --list").ok_with("file-limit");
 }
 
 #[test]
@@ -68,15 +70,13 @@ fn faults_of_a_closed_broker_are_found_and_missing_rights_are_named() {
     let doctor = || as_user(&admin, "doctor -o json", b"");
     as_user(&admin, "topic create orders", b"").ok();
     let (_, report) = finds("audit-incomplete", doctor);
-    assert_eq!(report["findings"].as_array().unwrap().len(), 1, "{report}");
+    assert_eq!(len(&report["findings"]), 1, "{report}");
 
     run_args(&["security", "issue", "--dir", pki_text, "--for-user", "eve"]).ok();
-    let as_eve = as_user(
-        &pki.join("user-eve"),
-        &format!("doctor -b {}", broker.address),
-        b"",
-    );
-    assert_eq!(as_eve.status, 6, "{as_eve:?}");
+    let line = format!("doctor -b {}", broker.address);
+    let as_eve = as_user(&pki.join("user-eve"), &line, b"");
+    as_eve.exits_with(6, "not checked: ");
+    as_eve.stdout.assert_has("NotAuthorized");
     assert!(
         as_eve.stdout.contains("not checked: ") && as_eve.stdout.contains("NotAuthorized"),
         "{as_eve:?}"
@@ -85,21 +85,12 @@ fn faults_of_a_closed_broker_are_found_and_missing_rights_are_named() {
     let guess = admin.join("guess.toml");
     std::fs::write(admin.join("guess"), "wrong password").unwrap();
     std::fs::set_permissions(admin.join("guess"), Permissions::from_mode(0o600)).unwrap();
-    std::fs::write(
-        &guess,
-        "tls.trust.file = 'nodes-ca.pem'\nuser = 'admin'\npassword.file = 'guess'",
-    )
-    .unwrap();
+    let config = "tls.trust.file = 'nodes-ca.pem'\nuser = 'admin'\npassword.file = 'guess'";
+    std::fs::write(&guess, config).unwrap();
     finds("logins-failing", || {
         for _ in 0..5 {
-            broker.run_args(&[
-                "topic",
-                "list",
-                "--timeout",
-                "2s",
-                "--client-config",
-                guess.to_str().unwrap(),
-            ]);
+            let mut list = broker.command("topic list --timeout 2s --client-config");
+            run_command(list.arg(&guess), b"");
         }
         doctor()
     });
@@ -107,10 +98,8 @@ fn faults_of_a_closed_broker_are_found_and_missing_rights_are_named() {
     run_args(&["security", "renew", "--dir", pki_text, "--lifetime", "10d"]).ok();
     as_user(&admin, "security reload", b"").ok();
     let (finding, _) = finds("certificate-expiring", doctor);
-    assert!(
-        finding["evidence"].as_str().unwrap().contains("expires in"),
-        "{finding}"
-    );
+    let evidence = finding["evidence"].as_str().unwrap();
+    evidence.assert_has("expires in");
 
     std::fs::write(pki.join("node-1/node.pem"), "").unwrap();
     as_user(&admin, "security reload", b"");
@@ -139,10 +128,8 @@ fn a_broker_that_hangs_blanks_nothing() {
             cluster.process(victim).unwrap().resume().unwrap();
             let report = Report::of(&survey);
             if report.verdict.state == State::Degraded && survey.readings().count() == 2 {
-                assert_eq!(
-                    report.findings[0].subjects,
-                    [Subject::Broker(node_of(victim))]
-                );
+                let hanging = Subject::Broker(node_of(victim));
+                assert_eq!(report.findings[0].subjects, [hanging]);
                 return;
             }
             assert!(began.elapsed() < within, "{report:#?}");

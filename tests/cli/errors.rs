@@ -2,6 +2,8 @@
 
 use highwater_tests::command_line::{command_at, run, run_args, run_command};
 
+use crate::output::{Outcome as _, Text as _};
+
 /// An address on which no process listens: the port was free a moment ago.
 fn closed_port() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -21,14 +23,10 @@ fn no_broker() {
         let error = run(&format!("{line} -b {address}")).fails(1);
         let lines: Vec<&str> = error.lines().collect();
         assert_eq!(lines.len(), 2, "{error}");
-        assert!(
-            lines[0].starts_with("error: ") && lines[0].contains(&address),
-            "{error}"
-        );
-        assert!(
-            lines[1].starts_with("hint: ") && lines[1].contains("highwater broker"),
-            "{error}"
-        );
+        assert!(lines[0].starts_with("error: "), "{error}");
+        lines[0].assert_has(&address);
+        assert!(lines[1].starts_with("hint: "), "{error}");
+        lines[1].assert_has("highwater broker");
     }
 }
 
@@ -44,20 +42,15 @@ fn no_broker_in_json() {
     let error = run_args(&["topic", "list", "-o", "json", "-b", &closed_port()]).fails(1);
     let error: serde_json::Value = serde_json::from_str(&error).unwrap();
     assert_eq!(error["error"]["code"], "ConnectFailed");
-    assert!(
-        error["error"]["hint"]
-            .as_str()
-            .unwrap()
-            .contains("highwater broker")
-    );
+    let hint = error["error"]["hint"].as_str().unwrap();
+    hint.assert_has("highwater broker");
 }
 
 #[test]
 fn somebody_who_does_not_answer() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let error = run(&format!("topic list -b {address} --timeout 200ms")).fails(3);
-    assert!(error.contains("hint: "), "{error}");
+    run(&format!("topic list -b {address} --timeout 200ms")).fails_with(3, "hint: ");
 }
 
 #[test]
@@ -75,8 +68,7 @@ fn usage_errors_have_their_own_status() {
         let run = run(line);
         assert_eq!(run.status, 64, "{line}: {run:?}");
     }
-    let offset = run("consume t -o sideways").fails(64);
-    assert!(offset.contains("@-1h:end"), "{offset}");
+    run("consume t -o sideways").fails_with(64, "@-1h:end");
 }
 
 #[test]
@@ -90,42 +82,23 @@ fn without_arguments_the_last_lines_are_what_to_try_first() {
 
 #[test]
 fn help_has_examples_for_every_verb() {
-    for line in [
-        "--help",
-        "broker --help",
-        "topic create --help",
-        "topic list --help",
-        "topic describe --help",
-        "topic delete --help",
-        "topic add-partitions --help",
-        "topic config --help",
-        "topic offsets --help",
-        "topic trim --help",
-        "produce --help",
-        "consume --help",
-        "cluster info --help",
-        "cluster health --help",
-        "cluster quorum --help",
-        "cluster voters --help",
-        "node list --help",
-        "node describe --help",
-        "node drain --help",
-        "node undrain --help",
-        "node remove --help",
-        "partition list --help",
-        "partition move --help",
-        "partition elect --help",
-        "balance plan --help",
-        "balance run --help",
-        "balance status --help",
-        "balance cancel --help",
-        "log dump --help",
-        "log verify --help",
-        "config check --help",
-        "config explain --help",
-        "completion --help",
-    ] {
-        let help = run(line).ok();
+    let verbs = [
+        ("", "broker produce consume completion"),
+        ("topic", "create list describe delete add-partitions config"),
+        ("topic", "offsets trim"),
+        ("cluster", "info health quorum voters"),
+        ("node", "list describe drain undrain remove"),
+        ("partition", "list move elect"),
+        ("balance", "plan run status cancel"),
+        ("log", "dump verify"),
+        ("config", "check explain"),
+    ];
+    let mut lines = vec!["--help".to_owned()];
+    for (noun, verbs) in verbs {
+        lines.extend(verbs.split(' ').map(|verb| format!("{noun} {verb} --help")));
+    }
+    for line in lines {
+        let help = run(&line).ok();
         assert!(help.contains("Examples:"), "{line}: {help}");
     }
 }

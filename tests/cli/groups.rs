@@ -1,34 +1,32 @@
 //! `highwater group`, and `highwater consume --group`.
 
 use std::io::{BufRead as _, BufReader, Lines};
-use std::process::{Child, ChildStdout, Stdio};
+use std::process::{Child, ChildStdout};
 use std::time::{Duration, Instant};
 
 use highwater_tests::command_line::{Broker, highwater, run_args, run_command, signal, wait};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::output::{Outcome as _, Text as _, len};
+use crate::shell::{Cli as _, with_topic};
+
 /// The topic `orders` with four records in two partitions.
 fn broker() -> Broker {
-    let broker = Broker::start();
-    broker.run("topic create orders -p 2").ok();
+    let broker = with_topic("orders -p 2");
     produce(&broker, "0", "a\nb\nc\n");
     produce(&broker, "1", "d\n");
     broker
 }
 
 fn produce(broker: &Broker, partition: &str, records: &str) {
-    broker
-        .run_with(&format!("produce orders -p {partition}"), records)
-        .ok();
+    broker.feed(&format!("produce orders -p {partition}"), records);
 }
 
 /// What a member reads until nothing is left.
 #[track_caller]
 fn read(broker: &Broker, more: &str) -> String {
-    let text = broker
-        .run(&format!("consume orders --group billing -e {more}"))
-        .ok();
+    let text = broker.ok(&format!("consume orders --group billing -e {more}"));
     let mut lines: Vec<_> = text.lines().collect();
     lines.sort_unstable();
     lines.concat()
@@ -36,7 +34,7 @@ fn read(broker: &Broker, more: &str) -> String {
 
 #[track_caller]
 fn describe(broker: &Broker) -> Value {
-    broker.run("group describe billing -o json").json()
+    broker.json("group describe billing -o json")
 }
 
 /// The group as soon as it has committed an offset in every partition.
@@ -62,11 +60,7 @@ struct Member {
 
 impl Member {
     fn join(broker: &Broker, options: &str) -> Self {
-        let mut child = broker
-            .command(&format!("consume {options} -g billing"))
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut child = broker.start_printing(&format!("consume {options} -g billing"));
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         Self { child, lines }
     }
@@ -98,15 +92,12 @@ fn a_group_from_its_first_record_to_its_deletion() {
 
     assert_eq!(read(&broker, ""), "abcd");
     assert_eq!(read(&broker, ""), "");
-    let internal = broker.run("topic list --internal").ok();
-    assert!(internal.contains("__offsets"), "{internal}");
-    assert!(!broker.run("topic list").ok().contains("__"));
+    broker.prints("topic list --internal", "__offsets");
+    assert!(!broker.ok("topic list").contains("__"));
     produce(&broker, "0", "e\n");
     let group = describe(&broker);
-    assert_eq!(
-        (&group["state"], &group["lag_records"]),
-        (&json!("empty"), &json!(1))
-    );
+    assert_eq!(group["state"], "empty");
+    assert_eq!(group["lag_records"], 1);
     assert!(group["lag_seconds"].as_f64() > Some(0.0), "{group}");
     let position = |n: usize| {
         let partition = &group["partitions"][n];
@@ -114,26 +105,22 @@ fn a_group_from_its_first_record_to_its_deletion() {
             .map(|name| partition[name].as_u64().unwrap())
     };
     assert_eq!([position(0), position(1)], [[0, 3, 4, 1], [1, 1, 1, 0]]);
-    let text = broker.run("group describe billing").ok();
-    assert!(
-        text.contains("1 record, ") && text.contains("orders/0"),
-        "{text}"
-    );
+    let text = broker.ok("group describe billing");
+    text.assert_has_all(&["1 record, ", "orders/0"]);
 
-    let list = |more: &str| broker.run(&format!("group list -o json {more}")).json();
+    let list = |more: &str| broker.json(&format!("group list -o json {more}"));
     let listed =
         json!([{ "name": "billing", "state": "empty", "members": 0, "protocol": "consumer" }]);
     assert_eq!(list(""), listed);
     assert_eq!(list("--state stable"), json!([]));
-    assert!(broker.run("group list").ok().contains("billing"));
+    broker.prints("group list", "billing");
 
     let delete = |more: &str| broker.run(&format!("group delete billing {more}"));
     assert_eq!(delete("--dry-run").ok(), "group billing would be deleted\n");
     assert_eq!(delete("").ok(), "group billing deleted\n");
     assert_eq!(delete("--if-exists").ok(), "group billing did not exist\n");
-    let gone = delete("").fails(5);
-    assert!(gone.contains("hint: `highwater group list`"), "{gone}");
-    broker.run("group describe billing").fails(5);
+    delete("").fails_with(5, "hint: `highwater group list`");
+    broker.fails("group describe billing", 5);
 }
 
 #[test]
@@ -154,32 +141,20 @@ fn offsets_are_reset_and_forgotten() {
     }]);
     assert_eq!(set, expected);
     assert_eq!(read(&broker, ""), "bc");
-    assert!(reset("--to start").ok().contains("are set"));
+    reset("--to start").ok_with("are set");
     assert_eq!(read(&broker, "--commit never"), "abcd");
     assert_eq!(read(&broker, "--commit end"), "abcd");
 
-    let outside = reset("--to 9").fails(1);
-    assert!(
-        outside.contains("orders/0 has the offsets 0 to 3"),
-        "{outside}"
-    );
+    reset("--to 9").fails_with(1, "orders/0 has the offsets 0 to 3");
     reset("--to 0 -p 2").fails(5);
     // A group can begin with offsets.
-    assert!(
-        broker
-            .run("group reset new --topic orders --to end -y")
-            .ok()
-            .contains("first offset")
-    );
+    broker.prints("group reset new --topic orders --to end -y", "first offset");
 
     let forget = |more: &str| broker.run(&format!("group forget billing --topic orders {more}"));
     let dry = forget("--dry-run").ok();
     assert_eq!(dry, "2 offsets of group billing would be deleted\n");
     assert_eq!(forget("-p 1").ok(), "1 offset of group billing deleted\n");
-    assert_eq!(
-        describe(&broker)["partitions"].as_array().map(Vec::len),
-        Some(1)
-    );
+    assert_eq!(len(&describe(&broker)["partitions"]), 1);
     let nothing = forget("-p 1");
     assert!(nothing.stderr.contains("nothing there"), "{nothing:?}");
 }
@@ -199,10 +174,7 @@ fn a_group_with_members_is_shown_and_protected() {
     assert_eq!(group["partitions"][1]["member"], group["members"][0]["id"]);
     let text = broker.run("group describe billing --members");
     let text = text.ok();
-    assert!(
-        text.contains("highwater-cli") && text.contains("orders/0,1"),
-        "{text}"
-    );
+    text.assert_has_all(&["highwater-cli", "orders/0,1"]);
 
     for line in [
         "reset billing --topic orders --to start",
@@ -210,26 +182,23 @@ fn a_group_with_members_is_shown_and_protected() {
         "delete billing --dry-run",
         "forget billing --topic orders",
     ] {
-        let refused = broker.run(&format!("group {line}")).fails(1);
+        let refused = broker.fails(&format!("group {line}"), 1);
         assert!(refused.contains("hint: "), "{line}: {refused}");
     }
     member.stop();
     let group = describe(&broker);
-    assert_eq!(
-        (&group["state"], &group["lag_records"]),
-        (&json!("empty"), &json!(0))
-    );
+    assert_eq!(group["state"], "empty");
+    assert_eq!(group["lag_records"], 0);
 }
 
 /// It waited for ever for partitions that the other member has.
 #[test]
 fn a_member_without_partitions_is_at_the_end() {
-    let broker = Broker::start();
-    broker.run("topic create one -p 1").ok();
-    broker.run_with("produce one", "a\n").ok();
+    let broker = with_topic("one -p 1");
+    broker.feed("produce one", "a\n");
     let mut member = Member::join(&broker, "one");
     assert_eq!(member.next(), "a");
-    assert_eq!(broker.run("consume one -g billing -e").ok(), "");
+    assert_eq!(broker.ok("consume one -g billing -e"), "");
     member.stop();
 }
 
@@ -240,9 +209,7 @@ fn a_part_of_a_batch_is_committed() {
     assert_eq!(first.len(), 1);
     assert_eq!(read(&broker, "").len(), 3);
     for range in ["1:3", "+1"] {
-        broker
-            .run(&format!("consume orders -g billing -o {range}"))
-            .fails(64);
+        broker.fails(&format!("consume orders -g billing -o {range}"), 64);
     }
 }
 
@@ -250,11 +217,7 @@ fn a_part_of_a_batch_is_committed() {
 fn a_group_is_watched_until_ctrl_c() {
     let broker = broker();
     assert_eq!(read(&broker, ""), "abcd");
-    let mut child = broker
-        .command("group describe billing --watch")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = broker.start_printing("group describe billing --watch");
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let states = lines.filter(|line| line.as_ref().unwrap().starts_with("state "));
     assert_eq!(states.take(2).count(), 2);
@@ -283,12 +246,11 @@ fn on_a_terminal_it_asks_first() {
         run_command(&mut command, answer.as_bytes())
     };
     let refused = delete("n\n", "");
-    assert_eq!(refused.status, 1, "{refused:?}");
     let question = "Delete billing and all committed offsets permanently? [y/N]";
-    assert!(refused.stdout.contains(question), "{refused:?}");
+    refused.exits_with(1, question);
     assert!(refused.stdout.contains("nothing was changed"));
     describe(&broker);
-    assert!(delete("y\n", "").ok().contains("group billing deleted"));
+    delete("y\n", "").ok_with("group billing deleted");
     let unasked = delete("", "-y --if-exists").ok();
     assert!(!unasked.contains("[y/N]"), "{unasked}");
 }
@@ -318,7 +280,7 @@ fn the_admin_endpoint_and_the_metrics_have_the_same_numbers() {
     let mut member = Member::join(&broker, "orders --commit never");
     assert_eq!(member.next(), "e");
 
-    let listed = broker.run("group list -o json").json();
+    let listed = broker.json("group list -o json");
     assert_eq!(get("/v1/groups")["groups"], listed);
     let group = get("/v1/groups/billing");
     assert_eq!(group["lag_records"], 1);
@@ -362,7 +324,7 @@ fn the_admin_endpoint_and_the_metrics_have_the_same_numbers() {
     assert_eq!(done["offsets"], expected);
     assert_eq!(read(&broker, ""), "bce");
     assert_eq!(broker.http("DELETE", "/v1/groups/billing", "").0, 204);
-    broker.run("group describe billing").fails(5);
+    broker.fails("group describe billing", 5);
 }
 
 #[test]
@@ -373,9 +335,7 @@ fn the_log_of_the_coordinators_can_be_read() {
     let directory = broker.data_dir().to_str().unwrap();
     let dump = run_args(&["log", "dump", directory, "--decode", "group"]).ok();
     let records = dump.lines().filter(|line| line.starts_with('{'));
-    let records: Vec<Value> = records
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
+    let records: Vec<Value> = records.map(|line| line.parse().unwrap()).collect();
     let committed = |record: &&Value| record["committed"]["offset"] == 3;
     let found = records.iter().find(committed);
     let found = found.unwrap_or_else(|| panic!("{dump}"));
@@ -387,15 +347,13 @@ fn the_log_of_the_coordinators_can_be_read() {
 fn partitions_without_a_commit_are_not_forgotten() {
     let broker = broker();
     let reset = "group reset g --topic orders --to end";
-    broker.run(&format!("{reset} -p 1 -y")).ok();
-    let text = broker.run("group describe g").ok();
-    for part in [
+    broker.ok(&format!("{reset} -p 1 -y"));
+    let text = broker.ok("group describe g");
+    text.assert_has_all(&[
         "≥ 0 records",
         "no committed offset in 1 partition",
         "orders/0",
-    ] {
-        assert!(text.contains(part), "{text}");
-    }
-    let plan = broker.run(&format!("{reset} --dry-run")).ok();
-    assert!(plan.contains("up to 3 records in 1 partition"), "{plan}");
+    ]);
+    let plan = broker.ok(&format!("{reset} --dry-run"));
+    plan.assert_has("up to 3 records in 1 partition");
 }

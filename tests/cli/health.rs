@@ -5,12 +5,13 @@ use std::net::TcpListener;
 
 use highwater_tests::command_line::{Broker, highwater, run, run_command};
 
+use crate::output::Outcome as _;
+
 #[test]
 fn a_broker_that_serves_is_ready() {
     let broker = Broker::start();
     let url = format!("http://{}/readyz", broker.admin);
-    let answer = run(&format!("health --url {url}")).ok();
-    assert!(answer.contains("serving"), "{answer}");
+    run(&format!("health --url {url}")).ok_with("serving");
 }
 
 #[test]
@@ -23,22 +24,19 @@ fn without_a_url_the_configuration_tells_where_to_ask() {
         .env("HIGHWATER_ADMIN_LISTEN", format!("0.0.0.0:{port}"));
     run_command(&mut health, b"").ok();
     health.env("HIGHWATER_ADMIN_LISTEN", "off");
-    let error = run_command(&mut health, b"").fails(1);
-    assert!(error.contains("admin endpoint is off"), "{error}");
+    run_command(&mut health, b"").fails_with(1, "admin endpoint is off");
 }
 
 #[test]
 fn what_is_not_ready_fails() {
     let broker = Broker::start();
     let missing = format!("http://{}/nothing", broker.admin);
-    let error = run(&format!("health --url {missing}")).fails(1);
-    assert!(error.contains("404"), "{error}");
+    run(&format!("health --url {missing}")).fails_with(1, "404");
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/readyz", listener.local_addr().unwrap());
     // The kernel accepts the connection, but no process responds.
-    let error = run(&format!("health --url {url} --timeout 100ms")).fails(3);
-    assert!(error.contains("no response"), "{error}");
+    run(&format!("health --url {url} --timeout 100ms")).fails_with(3, "no response");
 
     let recovering = std::thread::spawn(move || {
         let (_unanswered, _) = listener.accept().unwrap();
@@ -50,8 +48,7 @@ fn what_is_not_ready_fails() {
             .unwrap();
         String::from_utf8_lossy(&request[..length]).into_owned()
     });
-    let error = run(&format!("health --url {url}")).fails(1);
-    assert!(error.contains("recovering"), "{error}");
+    run(&format!("health --url {url}")).fails_with(1, "recovering");
     let request = recovering.join().unwrap();
     assert!(request.starts_with("GET /readyz HTTP/1.1\r\n"), "{request}");
 

@@ -13,15 +13,15 @@ use highwater_config::{SecurityMode, Switch};
 use highwater_protocol::ids::NodeId;
 use highwater_security::Secret;
 use highwater_security::pki::{Holder, Pki, YEAR, end_of};
-use highwater_tests::command_line::{Broker, command_at, run_command, wait};
+use highwater_tests::command_line::{Broker, wait};
 use serde_json::Value;
+
+use crate::output::{Outcome as _, json_lines};
+use crate::shell::{At, Cli as _, with_topic};
 
 /// All records of a topic without their offsets, by partition.
 fn records(printed: &str) -> Vec<Value> {
-    let mut records: Vec<Value> = printed
-        .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
+    let mut records = json_lines(printed);
     for record in &mut records {
         record.as_object_mut().unwrap().remove("offset").unwrap();
     }
@@ -33,12 +33,10 @@ fn records(printed: &str) -> Vec<Value> {
 async fn a_copy_has_every_committed_record_once() {
     let kafka = EmbeddedBroker::start().await.unwrap();
     let from = kafka.kafka_address().to_string();
-    let address = kafka.address().to_string();
-    let at_source =
-        |line: &str, input: &str| run_command(&mut command_at(&address, line), input.as_bytes());
-    at_source("topic create t -p 2", "").ok();
+    let source = At(kafka.address().to_string());
+    source.ok("topic create t -p 2");
     let produce = |input: &str, more: &str| {
-        at_source(&format!("produce t -K : --null NULL -H a=b {more}"), input)
+        source.run_with(&format!("produce t -K : --null NULL -H a=b {more}"), input)
     };
     produce("1:a\n2:b\n3:c\n1:NULL\n", "-z zstd").ok();
     // The last line has no separator, so the transaction is aborted.
@@ -47,12 +45,10 @@ async fn a_copy_has_every_committed_record_once() {
 
     let to = Broker::start();
     let import = |more: &str| to.run(&format!("import t --from {from} {more}"));
-    let missing = import("").fails(5);
-    assert!(missing.contains("topic create t -p 2"), "{missing}");
-    to.run("topic create t -p 1").ok();
-    let small = import("").fails(1);
-    assert!(small.contains("add-partitions t --to 2"), "{small}");
-    to.run("topic add-partitions t --to 2").ok();
+    import("").fails_with(5, "topic create t -p 2");
+    to.ok("topic create t -p 1");
+    import("").fails_with(1, "add-partitions t --to 2");
+    to.ok("topic add-partitions t --to 2");
 
     let read = "consume t -e --output json";
     let mut copied = 0;
@@ -63,46 +59,38 @@ async fn a_copy_has_every_committed_record_once() {
         let result = import("-o json").json();
         assert_eq!(result["records"], expected, "{result}");
         copied += expected;
-        let all = records(&to.run(read).ok());
+        let all = records(&to.ok(read));
         assert_eq!(all.len(), copied);
-        assert_eq!(all, records(&at_source(read, "").ok()));
+        assert_eq!(all, records(&source.ok(read)));
     }
 
     // A copy that follows its source is killed while it has new records to copy.
-    let mut following = to
-        .command(&format!("import t --from {from} --follow"))
-        .spawn()
-        .unwrap();
+    let follow = format!("import t --from {from} --follow");
+    let mut following = to.command(&follow).spawn().unwrap();
     produce("6:j\n", "").ok();
-    to.run("consume t -o start -n 8").ok();
+    to.ok("consume t -o start -n 8");
     produce(&"7:k\n8:l\n".repeat(5000), "").ok();
     following.kill().unwrap();
     following.wait().unwrap();
     import("").ok();
-    assert!(records(&to.run(read).ok()) == records(&at_source(read, "").ok()));
+    assert!(records(&to.ok(read)) == records(&source.ok(read)));
 
-    to.run("topic create other -p 2").ok();
-    to.run_with("produce other", "x\n").ok();
-    let refused = import("--as other").fails(1);
-    assert!(
-        refused.contains("were not copied from this source"),
-        "{refused}"
-    );
+    to.ok("topic create other -p 2");
+    to.feed("produce other", "x\n");
+    import("--as other").fails_with(1, "were not copied from this source");
 
     // The records of new partitions are not silently left out.
-    let mut following = to.command(&format!("import t --from {from} --follow"));
-    let mut following = following.stderr(Stdio::piped()).spawn().unwrap();
+    let mut following = to.command(&follow).stderr(Stdio::piped()).spawn().unwrap();
     let mut notes = BufReader::new(following.stderr.take().unwrap()).lines();
     assert!(notes.next().unwrap().unwrap().contains("caught up"));
-    at_source("topic add-partitions t --to 3", "").ok();
+    source.ok("topic add-partitions t --to 3");
     assert_eq!(wait(&mut following).code(), Some(1));
     assert!(notes.next().unwrap().unwrap().contains("more partitions"));
 
     // The positions in the old topic do not count for the new one, or its first records would be skipped.
-    at_source("topic delete t -y", "").ok();
-    at_source("topic create t -p 2", "").ok();
-    let refused = import("").fails(1);
-    assert!(refused.contains("from this source"), "{refused}");
+    source.ok("topic delete t -y");
+    source.ok("topic create t -p 2");
+    import("").fails_with(1, "from this source");
     kafka.shutdown().await.unwrap();
 }
 
@@ -111,25 +99,18 @@ async fn a_copy_has_every_committed_record_once() {
 async fn a_copy_takes_over_from_one_that_still_runs() {
     let kafka = EmbeddedBroker::start().await.unwrap();
     let source = Client::connect(kafka.address().to_string()).await.unwrap();
-    source
-        .admin()
-        .create_topic(NewTopic::new("t").partitions(1))
-        .await
-        .unwrap();
-    let to = Broker::start();
-    to.run("topic create t -p 1").ok();
+    let topic = NewTopic::new("t").partitions(1);
+    source.admin().create_topic(topic).await.unwrap();
+    let to = with_topic("t -p 1");
     let import = format!("import t --from {}", kafka.kafka_address());
-    to.run(&import).ok();
+    to.ok(&import);
     // The position is stored before any record, so that a copy can be interrupted in its first transaction.
-    assert!(to.run("group list").ok().contains("import.t."));
+    to.prints("group list", "import.t.");
 
     let producer = source.producer().build();
     let follow = || {
-        to.command(&import)
-            .arg("--follow")
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap()
+        let mut copy = to.command(&import);
+        copy.arg("--follow").stderr(Stdio::null()).spawn().unwrap()
     };
     let (mut copies, mut sent) = (vec![follow()], Vec::new());
     let deadline = Instant::now() + Duration::from_secs(120);
@@ -138,10 +119,8 @@ async fn a_copy_takes_over_from_one_that_still_runs() {
         while copies.len() > 1 {
             assert!(Instant::now() < deadline, "no copy is fenced");
             let value = sent.len().to_string();
-            producer
-                .send(ProducerRecord::new("t", value.clone()))
-                .await
-                .unwrap();
+            let record = ProducerRecord::new("t", value.clone());
+            producer.send(record).await.unwrap();
             sent.push(value);
             copies.retain_mut(|copy| copy.try_wait().unwrap().is_none());
         }
@@ -150,8 +129,8 @@ async fn a_copy_takes_over_from_one_that_still_runs() {
         copy.kill().unwrap();
         copy.wait().unwrap();
     }
-    to.run(&import).ok();
-    let copied = to.run("consume t -e").ok();
+    to.ok(&import);
+    let copied = to.ok("consume t -e");
     assert_eq!(copied.lines().collect::<Vec<_>>(), sent);
     kafka.shutdown().await.unwrap();
 }
@@ -186,64 +165,44 @@ async fn a_closed_source_needs_tls_and_a_login_or_a_certificate() {
     let at_source = |line: &str, input: &str| {
         let (address, password) = (kafka.address(), right.display());
         let line = format!("{line} --tls-trust {trust} --user admin --password-file {password}");
-        run_command(
-            &mut command_at(&address.to_string(), &line),
-            input.as_bytes(),
-        )
+        At(address.to_string()).run_with(&line, input)
     };
     at_source("topic create t -p 1", "").ok();
     at_source("produce t", "a\nb\n").ok();
 
     let to = Broker::start();
     let import = |target: &str, options: &str| {
-        let line = format!(
-            "import t --from {} --as {target} -o json {options}",
-            kafka.kafka_address()
-        );
-        to.run(&line)
+        let from = format!("--from {}", kafka.kafka_address());
+        to.run(&format!("import t {from} --as {target} -o json {options}"))
     };
     let password = |file: &Path, mechanism: &str| {
-        format!(
-            "--from-user admin --from-password-file {} --from-mechanism {mechanism}",
-            file.display()
-        )
+        let file = file.display();
+        format!("--from-user admin --from-password-file {file} --from-mechanism {mechanism}")
     };
     let certificate = |holder| {
         let own = pki.key_files(holder);
-        format!(
-            "--from-certificate {} --from-key {}",
-            own.certificate.display(),
-            own.key.display()
-        )
+        let (certificate, key) = (own.certificate.display(), own.key.display());
+        format!("--from-certificate {certificate} --from-key {key}")
     };
     let trusting = |login: String| format!("--from-trust {trust} {login}");
     let logins = ["plain", "SCRAM-SHA-256", "scram-sha-512"].map(|name| password(&right, name));
-    for (login, target) in logins
-        .into_iter()
-        .chain([certificate(&admin)])
-        .zip(["a", "b", "c", "d"])
-    {
-        to.run(&format!("topic create {target} -p 1")).ok();
+    let logins = logins.into_iter().chain([certificate(&admin)]);
+    for (login, target) in logins.zip(["a", "b", "c", "d"]) {
+        to.ok(&format!("topic create {target} -p 1"));
         assert_eq!(import(target, &trusting(login)).json()["records"], 2);
     }
     let other_authority = files.user_trust.as_ref().unwrap().display();
+    let guess = |mechanism: &str| trusting(password(&wrong, mechanism));
     for (options, status, reason) in [
-        (trusting(password(&wrong, "plain")), 4, "cannot log in"),
-        (
-            trusting(password(&wrong, "scram-sha-512")),
-            4,
-            "cannot log in",
-        ),
+        (guess("plain"), 4, "cannot log in"),
+        (guess("scram-sha-512"), 4, "cannot log in"),
         (trusting(certificate(&nobody)), 4, "does not allow"),
         (format!("--from-trust {other_authority}"), 4, "--from-trust"),
         (password(&right, "plain"), 64, "needs TLS"),
     ] {
         let run = import("a", &options);
         let said = format!("{}{}", run.stdout, run.stderr);
-        assert!(
-            run.status == status && said.contains(reason),
-            "{options}: {} {said}",
-            run.status
-        );
+        assert_eq!(run.status, status, "{options}: {said}");
+        assert!(said.contains(reason), "{options}: {said}");
     }
 }

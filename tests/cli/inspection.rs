@@ -12,6 +12,9 @@ use std::time::Duration;
 use highwater_tests::command_line::{Broker, launches, run, run_command, start_cluster, wait};
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::output::{Outcome as _, Text as _};
+use crate::shell::{Cli as _, with_topic};
+
 /// The files of a bundle, without its folder.
 fn unpacked(path: &Path) -> BTreeMap<String, String> {
     let file = std::fs::File::open(path).unwrap();
@@ -27,17 +30,16 @@ fn unpacked(path: &Path) -> BTreeMap<String, String> {
 
 #[test]
 fn without_a_terminal_top_prints_one_frame() {
-    let broker = Broker::start();
-    broker.run("topic create idle orders -p 1").ok();
-    broker.run_with("produce orders", "a\nb\nc\n").ok();
-    broker.run("consume orders -g billing -o start -n 1").ok();
-    let frame = broker.run("top -o json").json();
+    let broker = with_topic("idle orders -p 1");
+    broker.feed("produce orders", "a\nb\nc\n");
+    broker.ok("consume orders -g billing -o start -n 1");
+    let frame = broker.json("top -o json");
     assert_eq!(frame["brokers"][0]["state"], "online", "{frame}");
-    let by_size = broker.run("top --sort size -o json").json();
+    let by_size = broker.json("top --sort size -o json");
     assert_eq!(by_size["topics"][0]["name"], "orders", "{by_size}");
     assert_eq!(by_size["topics"][0]["records"], 3);
     assert_eq!(by_size["groups"][0]["lag_records"], 2, "{by_size}");
-    let text = broker.run("top --sort name -n 1").ok();
+    let text = broker.ok("top --sort name -n 1");
     for part in ["healthy: ", "\nidle ", "(1 of 2)", "\nbilling "] {
         assert!(text.contains(part), "no {part:?} in\n{text}");
     }
@@ -80,13 +82,8 @@ fn top_restores_the_terminal_after_a_key_and_after_a_signal() {
         await_text("sort: rate");
         keys.write_all(b"s").unwrap();
         let shown = await_text("sort: size");
-        let pid = shown
-            .split_once("pid ")
-            .unwrap()
-            .1
-            .split_once('.')
-            .unwrap()
-            .0;
+        let (_, rest) = shown.split_once("pid ").unwrap();
+        let (pid, _) = rest.split_once('.').unwrap();
         match signal {
             None => keys.write_all(b"q").unwrap(),
             Some(signal) => {
@@ -104,18 +101,13 @@ fn a_bundle_has_no_secret_and_no_record() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     // The most talkative log is the most likely to leak.
-    let broker = Broker::start_in(
-        &data,
-        &["--secure", "--set", "log.level=warn,highwater=trace"],
-    );
+    let flags = ["--secure", "--set", "log.level=warn,highwater=trace"];
+    let broker = Broker::start_in(&data, &flags);
     let config = data.join("security/user-admin/client.toml");
     let as_admin = |line: &str, input: &str| {
         let mut command = broker.command(line);
-        run_command(
-            command.arg("--client-config").arg(&config),
-            input.as_bytes(),
-        )
-        .ok()
+        command.arg("--client-config").arg(&config);
+        run_command(&mut command, input.as_bytes()).ok()
     };
     as_admin("topic create orders -p 1 -c retention.ms=3d", "");
     as_admin(
@@ -141,10 +133,7 @@ fn a_bundle_has_no_secret_and_no_record() {
     bundle_of_alice("planted-guess", &partial).fails(4);
     bundle_of_alice("planted-password", &partial).fails(2);
     let files = unpacked(&partial);
-    assert!(
-        files["manifest.json"].contains("alice may not Alter Cluster"),
-        "{files:?}"
-    );
+    files["manifest.json"].assert_has("alice may not Alter Cluster");
     assert!(
         files.values().all(|text| !text.contains("orders")),
         "{files:?}"
@@ -165,11 +154,8 @@ fn a_bundle_has_no_secret_and_no_record() {
         ("brokers/1/metrics.txt", "highwater_partition_log_end"),
         ("brokers/1/log.txt", "login failed"),
     ] {
-        assert!(
-            files[file].contains(part),
-            "no {part} in {file}: {}",
-            files[file]
-        );
+        let text = &files[file];
+        assert!(text.contains(part), "no {part} in {file}: {text}");
     }
     let read = |file: &str| std::fs::read_to_string(data.join(file)).unwrap();
     let secrets = [
@@ -206,25 +192,17 @@ fn brokers_that_differ_come_first_and_one_that_is_down_is_noted() {
     assert_eq!(lines[3..6], ["2 3d --set", "", "Other settings:"], "{text}");
     assert!(!text.contains("heal.moves.max"), "the default: {text}");
     ask("cluster settings --check").fails(2);
-    assert!(
-        ask("cluster settings heal. --check")
-            .ok()
-            .contains("heal.after (default: ")
-    );
+    ask("cluster settings heal. --check").ok_with("heal.after (default: ");
     ask("cluster settings nothing").fails(5);
 
     cluster.kill(2).unwrap();
     let path = dir.path().join("bundle.tar.gz");
     let line = format!("support bundle {} --timeout 5s -o json", path.display());
-    let bundled = ask(&line);
-    let result: serde_json::Value = bundled.stdout.parse().unwrap();
-    bundled.fails(2);
-    assert!(
-        result["missing"]["brokers/3/log.txt"].is_string(),
-        "{result}"
-    );
+    let result = ask(&line).json_with_status(2);
+    let missing = &result["missing"];
+    assert!(missing["brokers/3/log.txt"].is_string(), "{result}");
     let files = unpacked(&path);
     assert!(files["manifest.json"].contains("brokers/3/load.json"));
     assert!(files["brokers/2/log.txt"].contains("broker serves clients"));
-    assert!(ask(&line).fails(1).contains("never replaces"));
+    ask(&line).fails_with(1, "never replaces");
 }

@@ -4,6 +4,9 @@ use std::path::{Path, PathBuf};
 
 use highwater_tests::command_line::{Broker, highwater, run, run_args, run_command};
 
+use crate::output::{Outcome as _, Text as _, json_lines};
+use crate::shell::Cli as _;
+
 #[test]
 fn a_right_configuration_and_a_wrong_one() {
     let dir = tempfile::tempdir().unwrap();
@@ -11,63 +14,41 @@ fn a_right_configuration_and_a_wrong_one() {
     std::fs::write(&right, "retention.ms = \"3d\"\n[network]\nthreads = 2\n").unwrap();
     run_args(&["config", "check", right.to_str().unwrap()]).ok();
     let wrong = dir.path().join("wrong.toml");
-    std::fs::write(
-        &wrong,
-        "retention.msx = 5\nlisten = 7\nlog.cleaner.threads = 4\n",
-    )
-    .unwrap();
+    let text = "retention.msx = 5\nlisten = 7\nlog.cleaner.threads = 4\n";
+    std::fs::write(&wrong, text).unwrap();
     let found = run_args(&["config", "check", wrong.to_str().unwrap()]);
     assert_eq!(found.status, 2, "{found:?}");
-    assert_eq!(
-        found
-            .stdout
-            .lines()
-            .filter(|line| line.starts_with("fault: "))
-            .count(),
-        3,
-        "{found:?}"
-    );
+    let is_fault = |line: &&str| line.starts_with("fault: ");
+    let faults = found.stdout.lines().filter(is_fault);
+    assert_eq!(faults.count(), 3, "{found:?}");
     let found = run_args(&["config", "check", wrong.to_str().unwrap(), "-o", "json"]);
-    let json: serde_json::Value = serde_json::from_str(&found.stdout).unwrap();
-    assert_eq!((found.status, &json["ok"]), (2, &false.into()));
-    let missing = run("config check /nowhere.toml");
-    assert_eq!(missing.status, 2, "{missing:?}");
+    assert_eq!(found.json_with_status(2)["ok"], false);
+    run("config check /nowhere.toml").fails(2);
 }
 
 #[test]
 fn settings_are_explained() {
     let text = run("config explain retention.ms").ok();
-    assert!(
-        text.contains("HIGHWATER_RETENTION_MS") && text.contains("default"),
-        "{text}"
-    );
+    text.assert_has_all(&["HIGHWATER_RETENTION_MS", "default"]);
     let json = run("config explain retention.ms -o json").json();
-    assert_eq!(
-        (&json["key"], &json["topic"]),
-        (&"retention.ms".into(), &true.into())
-    );
+    assert_eq!(json["key"], "retention.ms");
+    assert_eq!(json["topic"], true);
     let mut command = highwater();
     command.args(["config", "explain", "retention.ms", "-o", "json"]);
     let json = run_command(command.env("HIGHWATER_RETENTION_MS", "1d"), b"").json();
-    assert_eq!(
-        (
-            &json["value"],
-            json["origin"].to_string().contains("HIGHWATER")
-        ),
-        (&"1d".into(), true)
-    );
+    assert_eq!(json["value"], "1d");
+    json["origin"].to_string().assert_has("HIGHWATER");
     assert!(run("config explain").ok().lines().count() > 30);
-    let unknown = run("config explain retention.sm").fails(5);
-    assert!(unknown.contains("did you mean `retention.ms`"), "{unknown}");
+    run("config explain retention.sm").fails_with(5, "did you mean `retention.ms`");
 }
 
 /// Stores some records in a broker, stops it, and returns its segment files.
 fn stopped_broker() -> (tempfile::TempDir, Vec<PathBuf>) {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = Broker::start_in(dir.path(), &[]);
-    broker.run("topic create t -p 1").ok();
+    broker.ok("topic create t -p 1");
     for batch in ["a\nb\nc\n", "d\ne\n"] {
-        broker.run_with("produce t -k key", batch).ok();
+        broker.feed("produce t -k key", batch);
     }
     broker.stop();
     let mut segments = Vec::new();
@@ -86,14 +67,13 @@ fn find_segments(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
+fn key_position(bytes: &[u8]) -> Option<usize> {
+    bytes.windows(3).position(|window| window == b"key")
+}
+
 /// The segment with the records of the topic, which is the only one that contains the key.
 fn segment_with_records(segments: &[PathBuf]) -> &PathBuf {
-    let holds_key = |path: &&PathBuf| {
-        std::fs::read(path)
-            .unwrap()
-            .windows(3)
-            .any(|window| window == b"key")
-    };
+    let holds_key = |path: &&PathBuf| key_position(&std::fs::read(path).unwrap()).is_some();
     segments.iter().find(holds_key).unwrap()
 }
 
@@ -101,14 +81,10 @@ fn segment_with_records(segments: &[PathBuf]) -> &PathBuf {
 fn batches_and_records_are_dumped() {
     let (_dir, segments) = stopped_broker();
     let segment = segment_with_records(&segments).to_str().unwrap().to_owned();
-    let text = run_args(&["log", "dump", &segment]).ok();
-    assert!(text.contains("BASE"), "{text}");
+    run_args(&["log", "dump", &segment]).ok_with("BASE");
     let json = run_args(&["log", "dump", &segment, "--records", "-o", "json"]).ok();
-    let values: Vec<String> = json
-        .lines()
-        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap())
-        .map(|record| record["value"].as_str().unwrap().to_owned())
-        .collect();
+    let records = json_lines(&json);
+    let values: Vec<_> = records.iter().map(|one| one["value"].clone()).collect();
     assert_eq!(values, ["a", "b", "c", "d", "e"]);
     run("log dump /nowhere").fails(5);
 }
@@ -117,28 +93,17 @@ fn batches_and_records_are_dumped() {
 fn damage_is_found_and_nothing_is_changed() {
     let (dir, segments) = stopped_broker();
     let root = dir.path().to_str().unwrap();
-    let intact = run_args(&["log", "verify", root]);
-    assert_eq!(intact.status, 0, "{intact:?}");
+    run_args(&["log", "verify", root]).ok();
     let segment = segment_with_records(&segments);
     let mut bytes = std::fs::read(segment).unwrap();
     // Damage the records of the first batch: "key" occurs only there.
-    let at = bytes
-        .windows(3)
-        .position(|window| window == b"key")
-        .unwrap();
+    let at = key_position(&bytes).unwrap();
     bytes[at] ^= 1;
     std::fs::write(segment, &bytes).unwrap();
-    let found = run_args(&["log", "verify", root]);
-    assert_eq!(found.status, 2, "{found:?}");
-    assert!(
-        found
-            .stdout
-            .contains(segment.file_name().unwrap().to_str().unwrap()),
-        "{found:?}"
-    );
+    let name = segment.file_name().unwrap().to_str().unwrap();
+    run_args(&["log", "verify", root]).exits_with(2, name);
     let json = run_args(&["log", "verify", root, "-o", "json"]);
-    assert_eq!(json.status, 2);
-    let json: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
+    let json = json.json_with_status(2);
     assert_eq!(json["ok"], false);
     assert_eq!(std::fs::read(segment).unwrap(), bytes);
 }
@@ -147,28 +112,21 @@ fn damage_is_found_and_nothing_is_changed() {
 fn seals_and_indexes_are_checked() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = Broker::start_in(dir.path(), &[]);
-    broker
-        .run("topic create t -p 1 -c segment.bytes=1MiB -c max.message.bytes=64KiB")
-        .ok();
+    broker.ok("topic create t -p 1 -c segment.bytes=1MiB -c max.message.bytes=64KiB");
     let input: String = (0..40_000)
         .map(|n| format!("{n} {}\n", "x".repeat(90)))
         .collect();
-    broker.run_with("produce t", input).ok();
+    broker.feed("produce t", input);
     broker.stop();
     let root = dir.path().to_str().unwrap();
     let intact = run_args(&["log", "verify", root, "-o", "json"]).json();
-    assert!(
-        intact["checked"]["sealed"].as_u64().unwrap() >= 3,
-        "{intact}"
-    );
+    assert!(intact["checked"]["sealed"].as_u64() >= Some(3), "{intact}");
     assert_eq!(intact["findings"], serde_json::json!([]));
 
     let mut segments = Vec::new();
     find_segments(dir.path(), &mut segments);
-    let sealed = segments
-        .iter()
-        .find(|path| path.with_extension("seal").exists())
-        .unwrap();
+    let is_sealed = |path: &&PathBuf| path.with_extension("seal").exists();
+    let sealed = segments.iter().find(is_sealed).unwrap();
     for (extension, kind) in [("index", "index"), ("timeindex", "index"), ("seal", "seal")] {
         let path = sealed.with_extension(extension);
         let before = std::fs::read(&path).unwrap();

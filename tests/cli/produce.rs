@@ -1,38 +1,30 @@
 //! `highwater produce`
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
-use std::process::Stdio;
 
 use highwater_tests::command_line::{Broker, signal, wait};
 
-/// A broker with the topic `t`.
-fn with_topic(partitions: u32) -> Broker {
-    let broker = Broker::start();
-    broker.run(&format!("topic create t -p {partitions}")).ok();
-    broker
-}
+use crate::output::{Outcome as _, Text as _};
+use crate::shell::{Cli as _, with_topic};
 
 #[test]
 fn one_record_a_line_acknowledged_and_counted() {
-    let broker = with_topic(1);
+    let broker = with_topic("t -p 1");
     let run = broker.run_with("produce t", "one\n\nthree");
     assert!(
         run.stderr.starts_with("3 records acknowledged in "),
         "{run:?}"
     );
     assert_eq!(run.ok(), "");
-    assert_eq!(broker.run("consume t -e").ok(), "one\n\nthree\n");
+    assert_eq!(broker.ok("consume t -e"), "one\n\nthree\n");
 }
 
 #[test]
 fn keys_headers_null_and_partitions() {
-    let broker = with_topic(3);
-    broker
-        .run_with(
-            "produce t -K \\t --null NULL -p 2 -H a=1 -H b=x=y",
-            "k\tv\nk\tNULL\n",
-        )
-        .ok();
+    let broker = with_topic("t -p 3");
+    let line = "produce t -K \\t --null NULL -p 2 -H a=1 -H b=x=y";
+    broker.feed(line, "k\tv\nk\tNULL\n");
     let format = "%p %o %k=%v %K %S [%h]\\n";
     let out = broker.run_args(&["consume", "t", "-e", "-f", format]).ok();
     assert_eq!(out, "2 0 k=v 1 1 [a=1,b=x=y]\n2 1 k= 1 -1 [a=1,b=x=y]\n");
@@ -40,24 +32,21 @@ fn keys_headers_null_and_partitions() {
 
 #[test]
 fn one_key_goes_to_one_partition() {
-    let broker = with_topic(4);
+    let broker = with_topic("t -p 4");
     let input: String = (0..400).map(|n| format!("key{}:{n}\n", n % 20)).collect();
-    broker.run_with("produce t -K :", &input).ok();
+    broker.feed("produce t -K :", &input);
     let out = broker
         .run_args(&["consume", "t", "-e", "-f", "%k %p %v\\n"])
         .ok();
-    let mut seen = std::collections::BTreeMap::<String, (String, i64)>::new();
-    let mut partitions = std::collections::BTreeSet::new();
+    let (mut seen, mut partitions) = (BTreeMap::new(), BTreeSet::new());
     for line in out.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         let number: i64 = words[2].parse().unwrap();
-        let entry = seen
-            .entry(words[0].to_owned())
-            .or_insert((words[1].to_owned(), -1));
+        let entry = seen.entry(words[0]).or_insert((words[1], -1_i64));
         assert_eq!(entry.0, words[1], "{line}");
         assert!(entry.1 < number, "{line}");
         entry.1 = number;
-        partitions.insert(words[1].to_owned());
+        partitions.insert(words[1]);
     }
     assert_eq!((out.lines().count(), seen.len()), (400, 20));
     assert!(partitions.len() > 1);
@@ -65,7 +54,7 @@ fn one_key_goes_to_one_partition() {
 
 #[test]
 fn files_in_order_with_every_codec() {
-    let broker = with_topic(1);
+    let broker = with_topic("t -p 1");
     let dir = tempfile::tempdir().unwrap();
     let mut expected = String::new();
     let mut files = Vec::new();
@@ -90,12 +79,12 @@ fn files_in_order_with_every_codec() {
         run.ok();
         all.push_str(&expected);
     }
-    assert_eq!(broker.run("consume t -e").ok(), all);
+    assert_eq!(broker.ok("consume t -e"), all);
 }
 
 #[test]
 fn a_large_input_arrives_whole_and_in_order() {
-    let broker = with_topic(1);
+    let broker = with_topic("t -p 1");
     let input: String = (0..300_000)
         .map(|n| format!("record number {n} of many\n"))
         .collect();
@@ -105,42 +94,37 @@ fn a_large_input_arrives_whole_and_in_order() {
         "{run:?}"
     );
     run.ok();
-    assert!(
-        broker.run("consume t -e").ok() == input,
-        "the records differ"
-    );
+    assert!(broker.ok("consume t -e") == input, "the records differ");
 }
 
 #[test]
 fn json_makes_the_round_trip() {
-    let broker = with_topic(1);
-    broker.run("topic create u -p 1").ok();
+    let broker = with_topic("t -p 1");
+    broker.ok("topic create u -p 1");
     let mut input = b"k:text\nk2:".to_vec();
     input.extend_from_slice(&[0xff, 0x00, b'\n']);
-    broker.run_with("produce t -K : -H h=1", &input).ok();
-    let lines = broker.run("consume t -e --output json").ok();
+    broker.feed("produce t -K : -H h=1", &input);
+    let lines = broker.ok("consume t -e --output json");
     let first: serde_json::Value = serde_json::from_str(lines.lines().next().unwrap()).unwrap();
-    assert_eq!(
-        (&first["key"], &first["value"]),
-        (&"k".into(), &"text".into())
-    );
+    assert_eq!(first["key"], "k");
+    assert_eq!(first["value"], "text");
     assert_eq!(first["headers"][0]["name"], "h");
-    broker.run_with("produce u --from-json", &lines).ok();
-    let copied = broker.run("consume u -e --output json").ok();
+    broker.feed("produce u --from-json", &lines);
+    let copied = broker.ok("consume u -e --output json");
     assert_eq!(copied, lines.replace("\"topic\":\"t\"", "\"topic\":\"u\""));
 }
 
 #[test]
 fn limits_and_rates() {
-    let broker = with_topic(1);
-    broker.run_with("produce t -n 2", "1\n2\n3\n").ok();
-    broker.run_with("produce t --rate 1000/s", "4\n5\n").ok();
-    broker.run_with("produce t -D ;", "6;7;").ok();
-    broker.run_with("produce t -k fixed --acks 0", "8\n").ok();
+    let broker = with_topic("t -p 1");
+    broker.feed("produce t -n 2", "1\n2\n3\n");
+    broker.feed("produce t --rate 1000/s", "4\n5\n");
+    broker.feed("produce t -D ;", "6;7;");
+    broker.feed("produce t -k fixed --acks 0", "8\n");
     let mut out = String::new();
     // The last record is not acknowledged, so it may take a moment to arrive.
     for _ in 0..200 {
-        out = broker.run("consume t -e").ok();
+        out = broker.ok("consume t -e");
         if out.ends_with("8\n") {
             break;
         }
@@ -151,24 +135,20 @@ fn limits_and_rates() {
 
 #[test]
 fn wrong_input_is_named_and_what_came_before_is_sent() {
-    let broker = with_topic(1);
+    let broker = with_topic("t -p 1");
     let run = broker.run_with("produce t -K :", "a:1\nb:2\nnokey\nc:3\n");
     assert!(run.stderr.contains("2 records acknowledged"), "{run:?}");
-    let error = run.fails(1);
-    assert!(
-        error.contains("stdin: record 3 is invalid: it has no key separator"),
-        "{error}"
-    );
-    assert_eq!(broker.run("consume t -e").ok(), "1\n2\n");
+    run.fails_with(1, "stdin: record 3 is invalid: it has no key separator");
+    assert_eq!(broker.ok("consume t -e"), "1\n2\n");
     let error = broker
         .run_with("produce t --from-json", "{\"value\":\"3\"}\nx\n")
         .fails(1);
-    assert!(error.contains("record 2"), "{error}");
+    error.assert_has("record 2");
 }
 
 #[test]
 fn only_an_explicit_null_in_json_is_a_tombstone() {
-    let broker = with_topic(1);
+    let broker = with_topic("t -p 1");
     let lines = [
         concat!("\u{feff}", r#"{"key":"a","payload":"kcat"}"#),
         r#"{"key":"b","value":{"sum":5}}"#,
@@ -176,11 +156,7 @@ fn only_an_explicit_null_in_json_is_a_tombstone() {
         r#"{"key":"d","Value":"misspelt"}"#,
     ];
     let run = broker.run_with("produce t --from-json", lines.join("\n"));
-    let error = run.fails(1);
-    assert!(
-        error.contains("record 4 is invalid: it has no field"),
-        "{error}"
-    );
+    run.fails_with(1, "record 4 is invalid: it has no field");
     let stored = broker
         .run_args(&["consume", "t", "-e", "-f", "%k%S%v "])
         .ok();
@@ -191,50 +167,38 @@ fn only_an_explicit_null_in_json_is_a_tombstone() {
 fn what_cannot_be_sent_fails() {
     let broker = Broker::start();
     let error = broker.run_with("produce nothere", "x\n").fails(5);
-    assert!(error.contains("highwater topic create nothere"), "{error}");
-    broker.run("topic create t -p 1").ok();
+    error.assert_has("highwater topic create nothere");
+    broker.ok("topic create t -p 1");
     broker.run_with("produce t -p 7", "x\n").fails(5);
-    broker.run("produce t /nowhere/file").fails(5);
-    broker.run("produce t /").fails(1);
-    broker
-        .run("topic create small -p 1 -c max.message.bytes=1KiB")
-        .ok();
+    broker.fails("produce t /nowhere/file", 5);
+    broker.fails("produce t /", 1);
+    broker.ok("topic create small -p 1 -c max.message.bytes=1KiB");
     let run = broker.run_with("produce small", format!("a\n{}\n", "x".repeat(100_000)));
     assert_ne!(run.status, 0, "{run:?}");
 }
 
 #[test]
 fn a_typed_line_does_not_wait_for_the_end_of_the_input() {
-    let broker = with_topic(1);
-    let mut child = broker
-        .command("produce t")
-        .stdin(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
+    let broker = with_topic("t -p 1");
+    let mut child = broker.start_reading("produce t");
     let mut stdin = child.stdin.take().unwrap();
     stdin.write_all(b"first\n").unwrap();
-    assert_eq!(broker.run("consume t -n 1").ok(), "first\n");
+    assert_eq!(broker.ok("consume t -n 1"), "first\n");
     stdin.write_all(b"second\n").unwrap();
     drop(stdin);
     assert_eq!(wait(&mut child).code(), Some(0));
-    assert_eq!(broker.run("consume t -e").ok(), "first\nsecond\n");
+    assert_eq!(broker.ok("consume t -e"), "first\nsecond\n");
 }
 
 #[test]
 fn ctrl_c_delivers_what_was_read() {
-    let broker = with_topic(1);
-    let mut child = broker
-        .command("produce t")
-        .stdin(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
+    let broker = with_topic("t -p 1");
+    let mut child = broker.start_reading("produce t");
     let mut stdin = child.stdin.take().unwrap();
     stdin.write_all(b"first\n").unwrap();
-    broker.run("consume t -n 1").ok();
+    broker.ok("consume t -n 1");
     signal(&child, rustix::process::Signal::INT);
     assert_eq!(wait(&mut child).code(), Some(130));
     drop(stdin);
-    assert_eq!(broker.run("consume t -e").ok(), "first\n");
+    assert_eq!(broker.ok("consume t -e"), "first\n");
 }

@@ -1,12 +1,15 @@
 //! Changes of the replication factor: `topic set-replicas`, `apply` and the admin endpoint.
 
+use std::process::Command;
+
 use highwater_rig::Cluster;
-use highwater_tests::command_line::{
-    Broker, Run, command_at, launches, run_command, start_cluster,
-};
+use highwater_tests::command_line::{Run, launches, start_cluster};
 use highwater_tests::http;
 use highwater_tests::waiting::retry;
 use serde_json::{Value, json};
+
+use crate::output::Text as _;
+use crate::shell::{Cli, Shell, with_topic};
 
 const SETTINGS: [&str; 5] = [
     "cluster.heartbeat.interval=100ms",
@@ -25,30 +28,21 @@ struct Three {
     dir: tempfile::TempDir,
 }
 
+impl Cli for Three {
+    fn command(&self, line: &str) -> Command {
+        Shell::new(&self.dir, &self.cluster.seeds().join(",")).command(line)
+    }
+}
+
 impl Three {
     fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let cluster = start_cluster(launches(dir.path(), 3, &SETTINGS));
         let three = Self { cluster, dir };
+        three.ok("cluster health --wait healthy --timeout 55s");
+        three.ok(&format!("topic create t -r 1 -p {PARTITIONS}"));
+        three.feed("produce t", "record\n".repeat(RECORDS));
         three
-            .run("cluster health --wait healthy --timeout 55s")
-            .ok();
-        three
-            .run(&format!("topic create t -r 1 -p {PARTITIONS}"))
-            .ok();
-        three
-            .run_with("produce t", &"record\n".repeat(RECORDS))
-            .ok();
-        three
-    }
-
-    fn run(&self, line: &str) -> Run {
-        self.run_with(line, "")
-    }
-
-    fn run_with(&self, line: &str, input: &str) -> Run {
-        let mut command = command_at(&self.cluster.seeds().join(","), line);
-        run_command(command.current_dir(self.dir.path()), input.as_bytes())
     }
 
     fn until(&self, line: &str, is_so: impl Fn(&Run) -> bool) {
@@ -70,7 +64,7 @@ impl Three {
     }
 
     fn has_all_records(&self) {
-        let read = self.run(&format!("consume t -o start -n {RECORDS}")).ok();
+        let read = self.ok(&format!("consume t -o start -n {RECORDS}"));
         assert_eq!(read.matches("record").count(), RECORDS);
     }
 
@@ -84,11 +78,9 @@ impl Three {
 #[test]
 fn a_raise_outlasts_its_controller_and_a_lost_replica_is_missed() {
     let mut three = Three::start();
-    let health = three.run("cluster health -o json").json();
+    let health = three.json("cluster health -o json");
     let controller = health["controller_id"].as_u64().unwrap() as usize - 1;
-    let begun = three
-        .run("topic set-replicas t --to 3 --no-wait -o json")
-        .json();
+    let begun = three.json("topic set-replicas t --to 3 --no-wait -o json");
     assert_eq!(begun["partitions_left"], PARTITIONS, "{begun}");
     three.cluster.kill(controller).unwrap();
     three.cluster.restart(controller).unwrap();
@@ -96,18 +88,16 @@ fn a_raise_outlasts_its_controller_and_a_lost_replica_is_missed() {
     three.until("topic config t get min.insync.replicas", |run| {
         run.stdout.contains("auto")
     });
-    three.run("topic add-partitions t --to 5").ok();
+    three.ok("topic add-partitions t --to 5");
     three.has(3);
 
     three.cluster.kill(2).unwrap();
     three.until("node remove 3 --force --yes", |run| run.status == 0);
     three.until("doctor", |run| run.stdout.contains("a replica missing"));
-    three.run("cluster health").fails(2);
-    let stalled = three
-        .run("topic set-replicas t --to 3 --timeout 1s")
-        .fails(3);
-    assert!(stalled.contains("0 of 5 partitions done"), "{stalled}");
-    three.run("topic set-replicas t --to 2").ok();
+    three.fails("cluster health", 2);
+    let stalled = three.fails("topic set-replicas t --to 3 --timeout 1s", 3);
+    stalled.assert_has("0 of 5 partitions done");
+    three.ok("topic set-replicas t --to 2");
     three.until("partition list t --only under-replicated -o json", |run| {
         run.stdout.trim() == "[]"
     });
@@ -118,7 +108,7 @@ fn a_raise_outlasts_its_controller_and_a_lost_replica_is_missed() {
 fn the_command_a_file_and_the_admin_endpoint_change_the_number_both_ways() {
     let three = Three::start();
     let raised = three.run("topic set-replicas t --to 2");
-    assert!(raised.stderr.contains("of 4 partitions done"), "{raised:?}");
+    raised.stderr.assert_has("of 4 partitions done");
     assert_eq!(raised.ok(), "topic t has 2 replicas (before: 1)\n");
     three.has(2);
 
@@ -127,13 +117,11 @@ fn the_command_a_file_and_the_admin_endpoint_change_the_number_both_ways() {
             "[[topic]]\nname = 't'\nreplicas = {replicas}\nsettings.min.insync.replicas = {isr_min}"
         );
         std::fs::write(three.dir.path().join("f"), text).unwrap();
-        let plan = three.run("apply f").ok();
-        assert!(plan.contains(&format!("replicas: {step}")), "{plan}");
+        three.prints("apply f", &format!("replicas: {step}"));
         three.until("apply f --dry-run", |run| run.status == 0);
         three.has(replicas);
         if isr_min > 2 {
-            let refused = three.run("topic set-replicas t --to 2").fails(1);
-            assert!(refused.contains("min.insync.replicas=2"), "{refused}");
+            three.refuses("topic set-replicas t --to 2", 1, "min.insync.replicas=2");
         }
     }
 
@@ -147,8 +135,7 @@ fn the_command_a_file_and_the_admin_endpoint_change_the_number_both_ways() {
 
 #[test]
 fn an_impossible_number_of_replicas_changes_nothing() {
-    let broker = Broker::start();
-    broker.run("topic create t").ok();
+    let broker = with_topic("t");
     for (topic, replicas, status, cause, http) in [
         ("t", "0", 64, "--to", 400),
         ("t", "70000", 64, "--to", 400),
@@ -158,9 +145,7 @@ fn an_impossible_number_of_replicas_changes_nothing() {
     ] {
         // A refusal that is repeated until this limit would outlast the test's own.
         let line = format!("topic set-replicas {topic} --to {replicas} --timeout 10m");
-        let run = broker.run(&line);
-        let error = run.fails(status);
-        assert!(error.contains(cause), "{error}");
+        broker.refuses(&line, status, cause);
         let path = format!("/v1/topics/{topic}/replicas");
         let response = broker.http("PUT", &path, &format!("{{\"replicas\": {replicas}}}"));
         assert_eq!(response.0, http, "{}", response.1);

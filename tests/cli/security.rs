@@ -1,25 +1,21 @@
 //! `highwater security`, `broker --secure` and `client.toml`.
 
-use std::time::{Duration, Instant};
-
 use highwater_broker::free_loopback_addresses;
 use highwater_rig::{Cleanup, Cluster, Launch};
 use highwater_tests::broker_process::binary;
 use highwater_tests::command_line::{Broker, as_user, highwater, run, run_args, run_command};
+use highwater_tests::waiting::until;
+
+use crate::output::{Outcome as _, Text as _};
 
 #[test]
 fn a_secure_broker_needs_one_flag_and_its_clients_one_variable() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = Broker::start_in(dir.path(), &["--secure", "--set", "tls.reload.interval=1d"]);
-    let (pki, admin) = (
-        dir.path().join("security"),
-        dir.path().join("security/user-admin"),
-    );
-    let error = broker.run("topic list").fails(4);
-    assert!(
-        error.contains("needs TLS") && error.contains("--client-config"),
-        "{error}"
-    );
+    let pki = dir.path().join("security");
+    let admin = pki.join("user-admin");
+    let error = broker.fails("topic list", 4);
+    error.assert_has_all(&["needs TLS", "--client-config"]);
     as_user(&admin, "topic create orders", b"").ok();
     as_user(&admin, "produce orders", b"hello\n").ok();
     as_user(&admin, "security check", b"").ok();
@@ -27,39 +23,26 @@ fn a_secure_broker_needs_one_flag_and_its_clients_one_variable() {
     let by_password = dir.path().join("security/user-admin/by-password.toml");
     let text = "tls.trust.file = 'nodes-ca.pem'\nuser = 'admin'\npassword.file = 'password'";
     std::fs::write(&by_password, text).unwrap();
-    broker
-        .run_args(&[
-            "topic",
-            "list",
-            "--client-config",
-            by_password.to_str().unwrap(),
-        ])
-        .ok();
+    let mut list = broker.command("topic list --client-config");
+    run_command(list.arg(&by_password), b"").ok();
 
     let pki = pki.to_str().unwrap();
     run_args(&["security", "issue", "--dir", pki, "--for-user", "eve"]).ok();
     run_args(&["security", "revoke", "--dir", pki, "--for-user", "eve"]).ok();
     broker.hang_up();
-    let (began, eve) = (Instant::now(), dir.path().join("security/user-eve"));
-    while !as_user(&eve, &format!("topic list -b {}", broker.address), b"")
-        .stderr
-        .contains("revoked")
-    {
-        assert!(
-            began.elapsed() < Duration::from_secs(60),
-            "SIGHUP has no effect"
-        );
-    }
+    let eve = dir.path().join("security/user-eve");
+    until("SIGHUP has an effect", || {
+        let listed = as_user(&eve, &format!("topic list -b {}", broker.address), b"");
+        listed.stderr.contains("revoked")
+    });
 
     broker.stop();
     let data = dir.path().to_str().unwrap();
     let forgotten = run_args(&["broker", "--data-dir", data, "--listen", "127.0.0.1:0"]);
-    assert!(forgotten.fails(64).contains("add --secure"));
+    forgotten.fails_with(64, "add --secure");
     let _broker = Broker::start_in(dir.path(), &["--secure"]);
-    assert_eq!(
-        as_user(&admin, "consume orders -o start -e", b"").ok(),
-        "hello\n"
-    );
+    let read = as_user(&admin, "consume orders -o start -e", b"");
+    assert_eq!(read.ok(), "hello\n");
 }
 
 #[test]
@@ -73,66 +56,39 @@ fn the_files_of_init_make_a_closed_cluster() {
     init.args(["security", "init", "--dir", text]);
     init.args(hosts().map(|(host, id)| format!("--node={id}={host}")));
     run_command(&mut init, b"").ok();
-    assert!(
-        run_command(&mut init, b"")
-            .fails(1)
-            .contains("has authorities already")
-    );
+    run_command(&mut init, b"").fails_with(1, "has authorities already");
 
     let launches = hosts().map(|(host, id)| {
         let config = pki.join(format!("node-{id}/highwater.toml"));
         run_args(&["security", "check", "--config", config.to_str().unwrap()]).ok();
-        Launch::new(
-            binary(),
-            &format!("{host}:7171"),
-            &dir.path().join(format!("data-{id}")),
-        )
-        .arguments(["--config".into(), config])
-        .log_to(&dir.path().join(format!("log-{id}")))
+        let data = dir.path().join(format!("data-{id}"));
+        Launch::new(binary(), &format!("{host}:7171"), &data)
+            .arguments(["--config".into(), config])
+            .log_to(&dir.path().join(format!("log-{id}")))
     });
     let _cluster = Cluster::start(launches.collect(), &Cleanup::default()).unwrap();
     as_user(&admin, "cluster health --wait healthy", b"").ok();
     as_user(&admin, "topic create orders -r 3", b"").ok();
     as_user(&admin, "produce orders", b"hello\n").ok();
-    assert_eq!(
-        as_user(&admin, "security check", b"")
-            .ok()
-            .matches("mode on")
-            .count(),
-        3
-    );
+    let checked = as_user(&admin, "security check", b"").ok();
+    assert_eq!(checked.matches("mode on").count(), 3);
 
     run_args(&["security", "check", "--dir", text]).ok();
     run_args(&["security", "renew", "--dir", text, "--lifetime", "10d"]).ok();
     assert_eq!(run_args(&["security", "check", "--dir", text]).status, 2);
-    assert_eq!(
-        as_user(&admin, "security reload", b"").ok().lines().count(),
-        3
-    );
+    let reloaded = as_user(&admin, "security reload", b"").ok();
+    assert_eq!(reloaded.lines().count(), 3);
     std::fs::write(pki.join("node-2/node.pem"), "").unwrap();
-    let reloaded = as_user(&admin, "security reload", b"");
-    assert!(
-        reloaded.status == 1 && reloaded.stdout.contains("node-2/node.pem"),
-        "{reloaded:?}"
-    );
-    assert_eq!(
-        as_user(&admin, "consume orders -o start -e", b"").ok(),
-        "hello\n"
-    );
+    as_user(&admin, "security reload", b"").exits_with(1, "node-2/node.pem");
+    let read = as_user(&admin, "consume orders -o start -e", b"");
+    assert_eq!(read.ok(), "hello\n");
 }
 
 #[test]
 fn an_open_broker_is_a_finding() {
     let checked = Broker::start().run("security check");
-    assert!(
-        checked.status == 2 && checked.stdout.contains("it is open"),
-        "{checked:?}"
-    );
-    let checked = run("config check --set listen=0.0.0.0:7171");
-    assert!(
-        checked.status == 2 && checked.stdout.contains("--secure"),
-        "{checked:?}"
-    );
+    checked.exits_with(2, "it is open");
+    run("config check --set listen=0.0.0.0:7171").exits_with(2, "--secure");
 }
 
 #[test]
@@ -156,10 +112,8 @@ fn a_user_may_do_what_the_commands_have_allowed_until_it_is_deleted() {
     assert!(as_admin("user list").contains("shop"));
     let assert_refused = |line: &str, reason: &str| {
         let refused = as_user(shop, line, b"hello\n");
-        assert!(
-            refused.status != 0 && refused.stderr.contains(reason),
-            "{refused:?}"
-        );
+        assert_ne!(refused.status, 0, "{refused:?}");
+        refused.stderr.assert_has(reason);
     };
 
     assert_refused("topic delete orders -y", "User:shop may not");
@@ -194,8 +148,8 @@ fn a_broker_does_not_start_with_a_protection_that_it_would_ignore() {
     };
     let listener = "listeners=SASL_SSL://127.0.0.1:0";
     let error = refusal(&["--set", listener]);
-    assert!(error.contains("SASL_SSL would serve plain"), "{error}");
+    error.assert_has("SASL_SSL would serve plain");
     let error = refusal(&["--secure", "--set", "tls.crl.file=lists.pem"]);
-    assert!(error.contains("would ignore tls.crl.file"), "{error}");
+    error.assert_has("would ignore tls.crl.file");
     Broker::start_in(&data, &["--secure", "--set", listener]).stop();
 }

@@ -3,74 +3,53 @@
 use std::time::{Duration, Instant};
 
 use highwater_tests::command_line::Broker;
+use serde_json::json;
+
+use crate::output::{Text as _, len};
+use crate::shell::{Cli as _, with_topic};
 
 #[test]
 fn a_topic_from_creation_to_deletion() {
     let broker = Broker::start();
-    let created = broker
-        .run("topic create orders -p 3 -c retention.ms=3d")
-        .ok();
+    let created = broker.ok("topic create orders -p 3 -c retention.ms=3d");
     assert_eq!(
         created,
         "topic orders created: 3 partitions, 1 replica each\n"
     );
 
-    let list = broker.run("topic list -o json").json();
+    let list = broker.json("topic list -o json");
     assert_eq!(list[0]["name"], "orders");
     assert_eq!(list[0]["partitions"], 3);
-    assert_eq!(list.as_array().unwrap().len(), 1);
-    assert!(broker.run("topic list").ok().contains("orders"));
-    assert_eq!(
-        broker.run("topic list x* -o json").json(),
-        serde_json::json!([])
-    );
+    assert_eq!(len(&list), 1);
+    broker.prints("topic list", "orders");
+    assert_eq!(broker.json("topic list x* -o json"), json!([]));
 
-    let described = broker.run("topic describe orders -o json").json();
-    assert_eq!(described[0]["partitions"].as_array().unwrap().len(), 3);
+    let described = broker.json("topic describe orders -o json");
+    assert_eq!(len(&described[0]["partitions"]), 3);
     assert_eq!(described[0]["partitions"][2]["end_offset"], 0);
-    let text = broker.run("topic describe orders").ok();
-    assert!(
-        text.contains("retention.ms") && text.contains("PARTITION"),
-        "{text}"
-    );
+    let text = broker.ok("topic describe orders");
+    text.assert_has_all(&["retention.ms", "PARTITION"]);
 
-    broker
-        .run("topic add-partitions orders --to 5 --dry-run")
-        .ok();
-    let refused = broker.run("topic add-partitions orders --to 3").fails(1);
-    assert!(refused.contains("has 3 partitions already"), "{refused}");
-    broker.run("topic add-partitions orders --to 5").ok();
-    let offsets = broker.run("topic offsets orders -o json").json();
-    assert_eq!(offsets.as_array().unwrap().len(), 5);
+    broker.ok("topic add-partitions orders --to 5 --dry-run");
+    let refused = broker.fails("topic add-partitions orders --to 3", 1);
+    refused.assert_has("has 3 partitions already");
+    broker.ok("topic add-partitions orders --to 5");
+    let offsets = broker.json("topic offsets orders -o json");
+    assert_eq!(len(&offsets), 5);
 
-    assert!(
-        broker
-            .run("topic delete orders --dry-run")
-            .ok()
-            .contains("would be")
-    );
-    assert_eq!(
-        broker.run("topic delete orders").ok(),
-        "topic orders deleted\n"
-    );
-    broker.run("topic delete orders --if-exists").ok();
-    let gone = broker.run("topic delete orders").fails(5);
-    assert!(gone.contains("orders"), "{gone}");
+    broker.prints("topic delete orders --dry-run", "would be");
+    assert_eq!(broker.ok("topic delete orders"), "topic orders deleted\n");
+    broker.ok("topic delete orders --if-exists");
+    broker.refuses("topic delete orders", 5, "orders");
 }
 
 #[test]
 fn creating_twice_is_an_error_unless_asked_otherwise() {
-    let broker = Broker::start();
-    broker.run("topic create a b").ok();
-    let error = broker.run("topic create b c").fails(1);
-    assert!(
-        error.contains("b") && error.contains("--if-not-exists"),
-        "{error}"
-    );
+    let broker = with_topic("a b");
+    let error = broker.fails("topic create b c", 1);
+    error.assert_has_all(&["b", "--if-not-exists"]);
     // The other topics of the same call are still created.
-    let again = broker
-        .run("topic create a c --if-not-exists -o json")
-        .json();
+    let again = broker.json("topic create a c --if-not-exists -o json");
     assert_eq!(again[0]["created"], false);
     assert_eq!(again[1]["created"], false);
 }
@@ -78,105 +57,75 @@ fn creating_twice_is_an_error_unless_asked_otherwise() {
 #[test]
 fn a_dry_run_creates_nothing() {
     let broker = Broker::start();
-    let text = broker.run("topic create a -p 2 --dry-run").ok();
-    assert!(text.contains("would be created: 2 partitions"), "{text}");
-    assert_eq!(
-        broker.run("topic list -o json").json(),
-        serde_json::json!([])
-    );
-    let wrong = broker
-        .run("topic create a -c retention.msx=1d --dry-run")
-        .fails(1);
-    assert!(wrong.contains("retention.ms"), "{wrong}");
+    let text = broker.ok("topic create a -p 2 --dry-run");
+    text.assert_has("would be created: 2 partitions");
+    assert_eq!(broker.json("topic list -o json"), json!([]));
+    let wrong = broker.fails("topic create a -c retention.msx=1d --dry-run", 1);
+    wrong.assert_has("retention.ms");
 }
 
 #[test]
 fn more_than_one_replica_is_refused_clearly() {
     let broker = Broker::start();
-    let error = broker.run("topic create a -r 2").fails(1);
-    assert!(
-        error.starts_with("error: ") && error.contains("hint: "),
-        "{error}"
-    );
-    assert!(error.contains("replica"), "{error}");
-    let json = broker.run("topic create a -r 2 -o json").fails(1);
+    let error = broker.fails("topic create a -r 2", 1);
+    assert!(error.starts_with("error: "), "{error}");
+    error.assert_has("hint: ");
+    error.assert_has("replica");
+    let json = broker.fails("topic create a -r 2 -o json", 1);
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!(json["error"]["code"], "InvalidReplicationFactor");
 }
 
 #[test]
 fn settings_of_a_topic() {
-    let broker = Broker::start();
-    broker.run("topic create a").ok();
+    let broker = with_topic("a");
     let value = |key: &str| {
-        let configs = broker
-            .run(&format!("topic config a get {key} -o json"))
-            .json();
+        let configs = broker.json(&format!("topic config a get {key} -o json"));
         (configs[0]["value"].clone(), configs[0]["source"].clone())
     };
     let (default, source) = value("retention.bytes");
     assert_eq!(source, "default");
-    broker
-        .run("topic config a set retention.bytes=1GiB --dry-run")
-        .ok();
+    broker.ok("topic config a set retention.bytes=1GiB --dry-run");
     assert_eq!(value("retention.bytes").0, default);
     // The default is stored with the topic, so the broker must not wait for the topic to have no value.
     let began = Instant::now();
-    broker.run("topic config a unset durability").ok();
+    broker.ok("topic config a unset durability");
     assert!(began.elapsed() < Duration::from_secs(8));
-    broker
-        .run("topic config a set retention.bytes=1GiB retention.ms=1d")
-        .ok();
+    broker.ok("topic config a set retention.bytes=1GiB retention.ms=1d");
     let (changed, source) = value("retention.bytes");
-    assert_eq!(
-        (changed.as_str(), source.as_str()),
-        (Some("1GiB"), Some("topic"))
-    );
-    broker.run("topic config a unset retention.bytes").ok();
+    assert_eq!(changed, "1GiB");
+    assert_eq!(source, "topic");
+    broker.ok("topic config a unset retention.bytes");
     assert_eq!(value("retention.bytes").0, default);
 
-    let error = broker
-        .run("topic config a set cleanup.policy=compost")
-        .fails(1);
-    assert!(error.contains("compost"), "{error}");
-    broker.run("topic config nothere get").fails(5);
+    broker.refuses("topic config a set cleanup.policy=compost", 1, "compost");
+    broker.fails("topic config nothere get", 5);
 }
 
 #[test]
 fn trimming_deletes_the_oldest_records() {
-    let broker = Broker::start();
-    broker.run("topic create a -p 1").ok();
-    broker.run_with("produce a", "0\n1\n2\n3\n4\n").ok();
-    let dry = broker
-        .run("topic trim a --before 2 --dry-run -o json")
-        .json();
-    assert_eq!(
-        (&dry[0]["records"], &dry[0]["trimmed"]),
-        (&2.into(), &false.into())
-    );
-    broker.run("topic trim a --before 2").ok();
-    let offsets = broker.run("topic offsets a -o json").json();
-    assert_eq!(
-        (&offsets[0]["start_offset"], &offsets[0]["end_offset"]),
-        (&2.into(), &5.into())
-    );
-    assert_eq!(broker.run("consume a -e").ok(), "2\n3\n4\n");
-    let beyond = broker.run("topic trim a --before 9").fails(1);
-    assert!(beyond.contains("ends at offset 5"), "{beyond}");
-    broker.run("topic trim a --before end").ok();
-    assert_eq!(broker.run("consume a -e").ok(), "");
+    let broker = with_topic("a -p 1");
+    broker.feed("produce a", "0\n1\n2\n3\n4\n");
+    let dry = broker.json("topic trim a --before 2 --dry-run -o json");
+    assert_eq!(dry[0]["records"], 2);
+    assert_eq!(dry[0]["trimmed"], false);
+    broker.ok("topic trim a --before 2");
+    let offsets = broker.json("topic offsets a -o json");
+    assert_eq!(offsets[0]["start_offset"], 2);
+    assert_eq!(offsets[0]["end_offset"], 5);
+    assert_eq!(broker.ok("consume a -e"), "2\n3\n4\n");
+    broker.refuses("topic trim a --before 9", 1, "ends at offset 5");
+    broker.ok("topic trim a --before end");
+    assert_eq!(broker.ok("consume a -e"), "");
 }
 
 #[test]
 fn offsets_by_time() {
-    let broker = Broker::start();
-    broker.run("topic create a -p 1").ok();
+    let broker = with_topic("a -p 1");
     let records = "{\"value\":\"x\",\"timestamp\":1767225600000}\n{\"value\":\"y\",\"timestamp\":1767225660000}\n";
-    broker.run_with("produce a --from-json", records).ok();
+    broker.feed("produce a --from-json", records);
     let at = |time: &str| {
-        let found = broker
-            .run(&format!("topic offsets a --at {time} -o json"))
-            .json();
+        let found = broker.json(&format!("topic offsets a --at {time} -o json"));
         found[0]["offset"].clone()
     };
     assert_eq!(at("earliest"), 0);
@@ -189,16 +138,12 @@ fn offsets_by_time() {
 
 #[test]
 fn the_cluster_shows_its_broker() {
-    let broker = Broker::start();
-    broker.run("topic create a -p 4").ok();
-    let info = broker.run("cluster info -o json").json();
-    assert_eq!(
-        (&info["topics"], &info["partitions"]),
-        (&1.into(), &4.into())
-    );
+    let broker = with_topic("a -p 4");
+    let info = broker.json("cluster info -o json");
+    assert_eq!(info["topics"], 1);
+    assert_eq!(info["partitions"], 4);
     let (host, port) = broker.address.rsplit_once(':').unwrap();
     assert_eq!(info["brokers"][0]["host"], host);
     assert_eq!(info["brokers"][0]["port"].to_string(), port);
-    let text = broker.run("cluster info").ok();
-    assert!(text.contains(&broker.address), "{text}");
+    broker.prints("cluster info", &broker.address);
 }

@@ -11,15 +11,17 @@ use highwater_protocol::metadata_version::TRANSACTIONS;
 use highwater_tests::command_line::{Broker, command_at, run_args, run_command, wait};
 use serde_json::{Value, json};
 
+use crate::output::{Outcome as _, Text as _};
+use crate::shell::{Cli as _, with_topic};
+
 #[test]
 fn all_records_count_or_none() {
-    let broker = Broker::start();
-    broker.run("topic create t -p 2").ok();
+    let broker = with_topic("t -p 2");
     let none = broker.run("txn list");
-    assert!(none.stderr.contains("no transactional ids yet"), "{none:?}");
+    none.stderr.assert_has("no transactional ids yet");
     let produce = |input: &str| broker.run_with("produce t -K : --transaction import", input);
     let read = |more: &str| {
-        let text = broker.run(&format!("consume t -e {more}")).ok();
+        let text = broker.ok(&format!("consume t -e {more}"));
         let mut lines: Vec<_> = text.lines().collect();
         lines.sort_unstable();
         lines.concat()
@@ -27,30 +29,25 @@ fn all_records_count_or_none() {
     produce("1:a\n2:b\n3:c\n").ok();
     assert_eq!(read(""), "abc");
     // The last line has no separator.
-    let refused = produce("1:d\n2:e\nf\n").fails(1);
-    assert!(refused.contains("no record counts"), "{refused}");
+    produce("1:d\n2:e\nf\n").fails_with(1, "no record counts");
     assert_eq!(read(""), "abc");
     assert!(read("--read-uncommitted").starts_with("abc"));
     assert_eq!(read("-g billing"), "abc");
     produce("1:g\n").ok();
     assert_eq!(read("-g billing"), "g");
 
-    let listed = broker.run("txn list -o json").json();
+    let listed = broker.json("txn list -o json");
     assert_eq!(listed[0]["transactional_id"], "import");
     assert_eq!(listed[0]["open_seconds"], Value::Null);
-    broker.run("txn describe other").fails(5);
+    broker.fails("txn describe other", 5);
 }
 
 #[test]
 fn an_open_transaction_is_shown_and_aborted() {
-    let broker = Broker::start();
-    broker.run("topic create t -p 1").ok();
-    let mut producing = broker
-        .command("produce t --transaction import")
-        .stdin(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let broker = with_topic("t -p 1");
+    let mut producing = broker.command("produce t --transaction import");
+    producing.stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut producing = producing.spawn().unwrap();
     let mut input = producing.stdin.take().unwrap();
     input.write_all(b"a\n").unwrap();
     let read = broker.run("consume t -n 1 --read-uncommitted");
@@ -59,10 +56,10 @@ fn an_open_transaction_is_shown_and_aborted() {
     assert!(committed.stderr.contains("txn list"), "{committed:?}");
     assert_eq!(committed.ok(), "");
 
-    let listed = broker.run("txn list -o json").json();
+    let listed = broker.json("txn list -o json");
     assert_eq!(listed[0]["state"], "ongoing");
-    assert_eq!(broker.run("txn list --older 1h -o json").json(), json!([]));
-    let mut described = broker.run("txn describe import -o json").json();
+    assert_eq!(broker.json("txn list --older 1h -o json"), json!([]));
+    let mut described = broker.json("txn describe import -o json");
     assert_eq!(described["partitions"], json!(["t/0"]));
     let (status, body) = broker.http("GET", "/v1/transactions/import", "");
     assert_eq!(status, 200, "{body}");
@@ -71,20 +68,19 @@ fn an_open_transaction_is_shown_and_aborted() {
         assert!(view["open_seconds"].take().as_f64() > Some(0.0));
     }
     assert_eq!(described, over_http);
-    assert_eq!(broker.run("txn hanging -o json").json(), json!([]));
+    assert_eq!(broker.json("txn hanging -o json"), json!([]));
     let (status, hanging) = broker.http("GET", "/v1/hanging-transactions", "");
     let hanging: Value = serde_json::from_str(&hanging).unwrap();
     let nothing = json!({"transactions": [], "unavailable": []});
     assert_eq!((status, hanging), (200, nothing));
 
-    let aborted = broker.run("txn abort import").ok();
-    assert!(aborted.contains("is aborted"), "{aborted}");
+    broker.prints("txn abort import", "is aborted");
     drop(input);
     assert_eq!(wait(&mut producing).code(), Some(1));
     let errors = BufReader::new(producing.stderr.take().unwrap()).lines();
     let errors: Vec<_> = errors.map(Result::unwrap).collect();
     assert!(errors.join(" ").contains("no record counts"), "{errors:?}");
-    assert_eq!(broker.run("consume t -e").ok(), "");
+    assert_eq!(broker.ok("consume t -e"), "");
 }
 
 /// The directories of the coordinators' logs.
@@ -112,8 +108,8 @@ fn a_hanging_transaction_is_found_and_aborted() {
     let dir = tempfile::tempdir().unwrap();
     let (data_dir, kept) = (dir.path().join("data"), dir.path().join("kept"));
     let mut broker = Broker::start_in(&data_dir, &[]);
-    broker.run("topic create t -p 1").ok();
-    broker.run_with("produce t --transaction first", "a\n").ok();
+    broker.ok("topic create t -p 1");
+    broker.feed("produce t --transaction first", "a\n");
     broker.stop();
     let logs = coordinator_logs(&data_dir);
     assert!(!logs.is_empty());
@@ -122,12 +118,7 @@ fn a_hanging_transaction_is_found_and_aborted() {
     }
 
     let broker = Broker::start_in(&data_dir, &[]);
-    let mut producing = broker
-        .command("produce t --transaction import")
-        .stdin(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
+    let mut producing = broker.start_reading("produce t --transaction import");
     let mut input = producing.stdin.take().unwrap();
     input.write_all(b"b\n").unwrap();
     let read = broker.run("consume t -n 2 --read-uncommitted");
@@ -141,49 +132,36 @@ fn a_hanging_transaction_is_found_and_aborted() {
     }
 
     let broker = Broker::start_in(&data_dir, &[]);
-    broker.run("txn describe import").fails(5);
-    broker.run_with("produce t", "c\n").ok();
-    let mut reading = broker
-        .command("consume t -n 2")
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    broker.fails("txn describe import", 5);
+    broker.feed("produce t", "c\n");
+    let mut reading = broker.start_printing("consume t -n 2");
     let mut lines = BufReader::new(reading.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "a");
-    assert_eq!(broker.run("consume t -e").ok(), "a\n");
+    assert_eq!(broker.ok("consume t -e"), "a\n");
 
     let found = broker.run("txn hanging -o json");
-    assert_eq!(found.status, 2, "{found:?}");
-    let found: Value = serde_json::from_str(&found.stdout).unwrap();
-    assert_eq!(
-        (&found[0]["topic"], &found[0]["partition"]),
-        (&json!("t"), &json!(0))
-    );
+    let found = found.json_with_status(2);
+    assert_eq!(found[0]["topic"], "t");
+    assert_eq!(found[0]["partition"], 0);
     let producer = found[0]["producer_id"].to_string();
     let abort = || broker.run(&format!("txn abort --partition t/0 --producer {producer}"));
-    let aborted = abort().ok();
-    assert!(aborted.contains("is aborted"), "{aborted}");
+    abort().ok_with("is aborted");
     assert_eq!(lines.next().unwrap().unwrap(), "c");
     assert_eq!(wait(&mut reading).code(), Some(0));
-    assert_eq!(broker.run("consume t -e").ok(), "a\nc\n");
-    assert!(broker.run("txn hanging").ok().is_empty());
+    assert_eq!(broker.ok("consume t -e"), "a\nc\n");
+    assert!(broker.ok("txn hanging").is_empty());
     abort().fails(5);
 }
 
 #[test]
 fn the_log_of_the_coordinators_can_be_read() {
-    let mut broker = Broker::start();
-    broker.run("topic create t -p 1").ok();
-    broker
-        .run_with("produce t --transaction import", "a\n")
-        .ok();
+    let mut broker = with_topic("t -p 1");
+    broker.feed("produce t --transaction import", "a\n");
     broker.stop();
     let directory = broker.data_dir().to_str().unwrap();
     let dump = run_args(&["log", "dump", directory, "--decode", "transaction"]).ok();
     let records = dump.lines().filter(|line| line.starts_with('{'));
-    let records: Vec<Value> = records
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect();
+    let records: Vec<Value> = records.map(|line| line.parse().unwrap()).collect();
     let of_import = records.iter().filter(|r| r["transactional_id"] == "import");
     let states = of_import.map(|record| record["transaction"]["state"].as_str().unwrap());
     let states: Vec<_> = states.collect();
@@ -204,8 +182,7 @@ async fn transactions_need_an_upgrade_of_the_cluster() {
     };
     run("topic create t -p 1", "").ok();
     let produce = || run("produce t --transaction import", "a\n");
-    let refused = produce().fails(1);
-    assert!(refused.contains("`highwater cluster upgrade`"), "{refused}");
+    produce().fails_with(1, "`highwater cluster upgrade`");
     run("cluster upgrade", "").ok();
     produce().ok();
     assert_eq!(run("consume t -e", "").ok(), "a\n");

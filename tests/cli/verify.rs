@@ -11,6 +11,9 @@ use highwater_tests::command_line::{
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::output::{Outcome as _, Text as _, len};
+use crate::shell::Cli as _;
+
 /// Recovery may take long on a busy machine.
 const DEADLINE: Duration = Duration::from_secs(300);
 
@@ -32,9 +35,7 @@ fn falsified(history: &Path, mut change: impl FnMut(&mut Value)) -> Value {
     });
     let other = history.with_extension("falsified");
     std::fs::write(&other, lines.collect::<String>()).unwrap();
-    let run = check(&other);
-    assert_eq!(run.status, 2, "{run:?}");
-    serde_json::from_str(&run.stdout).unwrap()
+    check(&other).json_with_status(2)
 }
 
 fn found(verdict: &Value) -> Vec<&str> {
@@ -80,12 +81,8 @@ fn brokers_of_its_own_are_killed_and_paused_and_a_falsified_history_is_refused()
     let finding = &lost["findings"][0];
     assert_eq!(finding["partition"].as_u64(), at);
     assert_eq!(finding["offset"], 1_000_000);
-    assert!(
-        finding["evidence"][0]["what"]
-            .as_str()
-            .unwrap()
-            .contains("acknowledged")
-    );
+    let evidence = finding["evidence"][0]["what"].as_str().unwrap();
+    evidence.assert_has("acknowledged");
 
     // A log end from the past, as a deposed leader could return it.
     let stale = falsified(&history, |event| {
@@ -105,13 +102,13 @@ fn a_cluster_of_somebody_else_is_left_as_it_was() {
     let address = broker.address.as_str();
     let run = verify(&format!("run -b {address} -d 2s -p 2 --rate 400"));
     let (said, verdict) = (run.stderr.clone(), run.ok());
-    assert!(verdict.contains("VALID"), "{verdict}");
-    assert!(said.contains("topic verify-"), "{said}");
-    let topics = broker.run("topic list -o json").json();
-    assert_eq!(topics.as_array().map(Vec::len), Some(0), "{topics}");
+    verdict.assert_has("VALID");
+    said.assert_has("topic verify-");
+    let topics = broker.json("topic list -o json");
+    assert_eq!(len(&topics), 0, "{topics}");
 
     verify(&format!("run -b {address} -d 1s --topic mine --keep"));
-    let topics = broker.run("topic list -o json").json();
+    let topics = broker.json("topic list -o json");
     assert_eq!(topics[0]["name"], "mine", "{topics}");
     // Records of other producers would be reported as corruption.
     let again = verify(&format!("run -b {address} -d 1s --topic mine"));
@@ -125,8 +122,7 @@ fn a_run_in_which_too_little_happened_does_not_pass() {
     let few = verify(&format!(
         "run -b {address} -d 500ms --rate 10 --with nothing"
     ));
-    assert!(few.stdout.contains("INSUFFICIENT"), "{few:?}");
-    few.fails(6);
+    few.exits_with(6, "INSUFFICIENT");
     let mut child = highwater()
         .args(["verify", "run", "-b", address, "-d", "1h"])
         .args(["--fault-command", "false", "--fault-every", "100ms"])
@@ -146,10 +142,8 @@ fn a_run_in_which_too_little_happened_does_not_pass() {
     // The command checks the history even if it is stopped early.
     signal(&child, Signal::TERM);
     assert_eq!(wait(&mut child).code(), Some(6));
-    let mut verdict = String::new();
-    let mut stdout = child.stdout.take().unwrap();
-    stdout.read_to_string(&mut verdict).unwrap();
-    assert!(verdict.contains("\"command\" never happened"), "{verdict}");
+    let verdict = std::io::read_to_string(child.stdout.take().unwrap()).unwrap();
+    verdict.assert_has("\"command\" never happened");
 }
 
 #[test]
@@ -159,6 +153,5 @@ fn what_is_no_history_is_refused() {
     check(&missing).fails(5);
     let other = dir.path().join("other");
     std::fs::write(&other, "{\"history\":1}\n").unwrap();
-    let said = check(&other).fails(1);
-    assert!(said.contains("line 1"), "{said}");
+    check(&other).fails_with(1, "line 1");
 }

@@ -32,15 +32,15 @@ fn manifest_of(backup: &Path) -> Value {
 fn a_damaged_or_forged_backup_is_refused_before_anything_is_created() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create t").ok();
-    sh.feed("produce t", "hello\n").ok();
-    sh.run("backup create b").ok();
-    sh.run("backup create b.tar").ok();
-    sh.run("topic delete t -y").ok();
+    sh.ok("topic create t");
+    sh.feed("produce t", "hello\n");
+    sh.ok("backup create b");
+    sh.ok("backup create b.tar");
+    sh.ok("topic delete t -y");
     let refused = |backup: &str, words: &str| {
-        let verdict = sh.run(&format!("backup verify {backup}")).fails(2);
+        let verdict = sh.fails(&format!("backup verify {backup}"), 2);
         assert!(verdict.contains(words), "{words}: {verdict}");
-        sh.run(&format!("backup restore {backup}")).fails(1);
+        sh.fails(&format!("backup restore {backup}"), 1);
     };
 
     let backup = dir.path().join("b");
@@ -98,8 +98,8 @@ fn a_damaged_or_forged_backup_is_refused_before_anything_is_created() {
         fs::write(dir.path().join("x.tar"), bytes).unwrap();
         refused("x.tar", words);
     }
-    assert_eq!(sh.run("topic list -o json").json(), json!([]));
-    sh.run("backup restore b.tar").ok();
+    assert_eq!(sh.json("topic list -o json"), json!([]));
+    sh.ok("backup restore b.tar");
     assert_eq!(sh.values("t"), "0:hello,");
 }
 
@@ -110,9 +110,9 @@ fn a_log_may_start_beyond_the_offsets_of_one_segment() {
     let (data, backup) = (dir.path().join("data"), dir.path().join("b"));
     let mut broker = Broker::start_in(&data, &[]);
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create t -c cleanup.policy=compact").ok();
-    sh.feed("produce t -k k", "hello\n").ok();
-    sh.run("backup create b").ok();
+    sh.ok("topic create t -c cleanup.policy=compact");
+    sh.feed("produce t -k k", "hello\n");
+    sh.ok("backup create b");
     let mut batch = fs::read(backup.join(DATA)).unwrap();
     stamp(&mut batch, Offset::new(START), LeaderEpoch::new(77));
     fs::write(backup.join(format!("data/0/0/{START:020}.log")), &batch).unwrap();
@@ -122,8 +122,8 @@ fn a_log_may_start_beyond_the_offsets_of_one_segment() {
         "files": [{ "base": START, "bytes": batch.len(), "sha256": sha256(&batch) }],
     });
     forge(&backup, &manifest);
-    sh.run("backup restore b --as far").ok();
-    sh.feed("produce far -k k", "again\n").ok();
+    sh.ok("backup restore b --as far");
+    sh.feed("produce far -k k", "again\n");
 
     broker.stop();
     let broker = Broker::start_in(&data, &[]);
@@ -139,11 +139,11 @@ fn a_log_may_start_beyond_the_offsets_of_one_segment() {
 fn a_topic_that_differs_from_its_backup_stays_locked() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create t").ok();
-    sh.feed("produce t --from-json", timed(&[1])).ok();
-    sh.run("backup create b").ok();
+    sh.ok("topic create t");
+    sh.feed("produce t --from-json", timed(&[1]));
+    sh.ok("backup create b");
     // It stops after it has created the topic, because the record has expired.
-    sh.run("backup restore b --as copy").fails(1);
+    sh.fails("backup restore b --as copy", 1);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let client = highwater_client::Client::connect(&broker.address).await;
         let admin = client.unwrap().admin();
@@ -154,11 +154,8 @@ fn a_topic_that_differs_from_its_backup_stays_locked() {
         let planted = admin.restore_batches(&topic, PartitionId::ZERO, id, other.into(), None);
         planted.await.unwrap();
     });
-    let error = sh
-        .run("backup restore b --as copy -c retention.ms=unlimited")
-        .fails(1);
-    assert!(error.contains("copy/0 differs from the backup"), "{error}");
-    assert!(sh.run("topic config copy").ok().contains("restore.id"));
-    let error = sh.run("topic trim copy --before end -y").fails(1);
-    assert!(error.contains("is being restored"), "{error}");
+    let error = sh.fails("backup restore b --as copy -c retention.ms=unlimited", 1);
+    error.assert_has("copy/0 differs from the backup");
+    sh.prints("topic config copy", "restore.id");
+    sh.refuses("topic trim copy --before end -y", 1, "is being restored");
 }

@@ -11,10 +11,9 @@ use highwater_tests::http;
 impl Shell<'_> {
     /// Starts a command at 100 KiB/s, for `produce-bytes` or `fetch-bytes`.
     pub(super) fn start_slowly(self, limit: &str, line: &str) -> Child {
-        self.run(&format!(
+        self.ok(&format!(
             "quota set --for-client highwater-cli {limit}=100KiB"
-        ))
-        .ok();
+        ));
         self.command(line).stdout(Stdio::null()).spawn().unwrap()
     }
 
@@ -22,17 +21,15 @@ impl Shell<'_> {
     #[track_caller]
     pub(super) fn finish(self, mut child: Child) -> Option<i32> {
         until("the quota is gone", || {
-            matches!(
-                self.run("quota delete --for-client highwater-cli").status,
-                0 | 5
-            )
+            let deleted = self.run("quota delete --for-client highwater-cli");
+            matches!(deleted.status, 0 | 5)
         });
         wait(&mut child).code()
     }
 
     /// The number of the broker that leads the first partition.
     fn leader(self, topic: &str) -> usize {
-        let listed = self.run(&format!("partition list {topic} -o json")).json();
+        let listed = self.json(&format!("partition list {topic} -o json"));
         listed[0]["leader"].as_u64().unwrap() as usize - 1
     }
 }
@@ -45,9 +42,8 @@ pub(super) fn assert_runs(child: &mut Child) {
 /// The bytes that a broker has sent to consumers.
 pub(super) fn fetched_bytes(admin: &str) -> u64 {
     let text = http::request(admin, "GET /metrics", &[], "").unwrap().body;
-    let mut values = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("highwater_fetched_bytes_total "));
+    let prefix = "highwater_fetched_bytes_total ";
+    let mut values = text.lines().filter_map(|line| line.strip_prefix(prefix));
     values.next().unwrap().parse().unwrap()
 }
 
@@ -57,12 +53,12 @@ fn failovers_and_interruptions_lose_and_double_nothing() {
     let mut cluster = start_cluster(launches(dir.path(), 3, &["cluster.session.timeout=3s"]));
     let bootstrap = cluster.seeds().join(",");
     let sh = Shell::new(&dir, &bootstrap);
-    let healthy = || sh.run("cluster health --wait healthy --timeout 55s").ok();
+    let healthy = || sh.ok("cluster health --wait healthy --timeout 55s");
     healthy();
-    sh.run(&format!("topic create t -r 3 {SMALL}")).ok();
-    sh.feed("produce t -K :", lines(0..4000, 4000)).ok();
-    sh.run("topic trim t --before 3 -y").ok();
-    sh.run("group reset billing --topic t --to 3998 -y").ok();
+    sh.ok(&format!("topic create t -r 3 {SMALL}"));
+    sh.feed("produce t -K :", lines(0..4000, 4000));
+    sh.ok("topic trim t --before 3 -y");
+    sh.ok("group reset billing --topic t --to 3998 -y");
 
     let leader = sh.leader("t");
     let admin = cluster.process(leader).unwrap().admin_address().to_string();
@@ -81,14 +77,12 @@ fn failovers_and_interruptions_lose_and_double_nothing() {
     });
     signal(&interrupted, Signal::INT);
     assert_eq!(wait(&mut interrupted).code(), Some(130));
-    let other = sh.run(&format!("{restore} --until -1h")).fails(1);
-    assert!(other.contains("another time"), "{other}");
+    sh.refuses(&format!("{restore} --until -1h"), 1, "another time");
     let closed = sh.run("backup create c --topic copy");
-    assert!(closed.stdout.contains("it is being restored"), "{closed:?}");
+    closed.stdout.assert_has("it is being restored");
 
     // A consumer that comes early waits at its restored position.
-    let mut consumer = sh.command("consume copy -g billing -n 2 -f %o, --timeout 2m");
-    let mut consumer = consumer.stdout(Stdio::piped()).spawn().unwrap();
+    let mut consumer = sh.start_printing("consume copy -g billing -n 2 -f %o, --timeout 2m");
     let (leader, reached) = (sh.leader("copy"), sh.offset("copy", "latest"));
     let mut restoring = sh.start_slowly("produce-bytes", restore);
     until("the restore continues", || {
@@ -104,8 +98,7 @@ fn failovers_and_interruptions_lose_and_double_nothing() {
     // The replica that was killed gets the rest from the others.
     cluster.restart(leader).unwrap();
     healthy();
-    sh.run(&format!("partition elect copy/0 --to {}", leader + 1))
-        .ok();
+    sh.ok(&format!("partition elect copy/0 --to {}", leader + 1));
     let (restored, original) = (sh.records("copy"), sh.records("t"));
     assert_eq!((restored.len(), original.len()), (3997, 3997));
     assert!(restored == original);
@@ -115,13 +108,13 @@ fn failovers_and_interruptions_lose_and_double_nothing() {
 fn a_backup_that_retention_overtakes_has_no_hole() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run(&format!("topic create t {SMALL}")).ok();
-    sh.feed("produce t -K :", lines(0..4000, 4000)).ok();
+    sh.ok(&format!("topic create t {SMALL}"));
+    sh.feed("produce t -K :", lines(0..4000, 4000));
     let creating = sh.start_slowly("fetch-bytes", "backup create b");
     until("records are read", || fetched_bytes(&broker.admin) > 0);
-    sh.run("topic trim t --before 3990 -y").ok();
+    sh.ok("topic trim t --before 3990 -y");
     assert_eq!(sh.finish(creating), Some(0));
-    sh.run("backup restore b --as copy").ok();
+    sh.ok("backup restore b --as copy");
     assert_eq!(sh.offset("copy", "earliest"), Some(3990));
     assert_eq!(sh.records("copy"), sh.records("t"));
 }
@@ -131,25 +124,18 @@ fn a_backup_that_compaction_overtakes_has_every_key() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let compacts = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0";
-    sh.run(&format!("topic create t {SMALL} {compacts}")).ok();
-    sh.feed("produce t -K :", lines(0..4000, 4000)).ok();
+    sh.ok(&format!("topic create t {SMALL} {compacts}"));
+    sh.feed("produce t -K :", lines(0..4000, 4000));
     let mut creating = sh.start_slowly("fetch-bytes", "backup create b");
     until("records are read", || fetched_bytes(&broker.admin) > 0);
     // New values for the keys that the backup reads last, and enough behind them to finish their segment.
-    sh.feed(
-        "produce t -K :",
-        lines(7900..8000, 4000) + &lines(0..200, 1),
-    )
-    .ok();
-    let is_compacted = || {
-        !sh.run("consume t -o 3950 -n 1 -f %o")
-            .ok()
-            .starts_with("39")
-    };
+    let newer = lines(7900..8000, 4000) + &lines(0..200, 1);
+    sh.feed("produce t -K :", newer);
+    let is_compacted = || !sh.ok("consume t -o 3950 -n 1 -f %o").starts_with("39");
     until("the old values are removed", is_compacted);
     assert_runs(&mut creating);
     assert_eq!(sh.finish(creating), Some(0));
-    sh.run("backup restore b --as copy").ok();
+    sh.ok("backup restore b --as copy");
     let table = |topic| -> BTreeMap<_, _> {
         let records = sh.records(topic).into_iter();
         records.map(|one| (one["key"].to_string(), one)).collect()

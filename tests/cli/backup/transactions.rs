@@ -30,13 +30,13 @@ impl Shell<'_> {
         BufReader::new(child.stderr.as_mut().unwrap())
             .read_line(&mut note)
             .unwrap();
-        assert!(note.contains("waiting for"), "{note}");
+        note.assert_has("waiting for");
         child
     }
 
     /// The offset of the group `billing` in a backup.
     fn position_in(self, name: &str) -> Value {
-        let shown = self.run(&format!("backup show {name} -o json")).json();
+        let shown = self.json(&format!("backup show {name} -o json"));
         let mut topics = shown["topics"].as_array().unwrap().iter();
         let orders = topics.find(|topic| topic["name"] == "orders").unwrap();
         orders["groups"]["billing"][0]["offset"].clone()
@@ -47,8 +47,8 @@ impl Shell<'_> {
 async fn a_transaction_that_began_before_the_backup_has_all_its_partitions_and_offsets() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create accounts orders -p 2").ok();
-    sh.feed("produce orders -p 0", "a\nb\n").ok();
+    sh.ok("topic create accounts orders -p 2");
+    sh.feed("produce orders -p 0", "a\nb\n");
     let client = Client::connect(broker.address.clone()).await.unwrap();
     let mut producer = client.transactional("bank").build().await.unwrap();
 
@@ -56,38 +56,30 @@ async fn a_transaction_that_began_before_the_backup_has_all_its_partitions_and_o
     transaction.send(entry(0, "debit")).await.unwrap();
     let mut backup = sh.waiting_backup("first");
     transaction.send(entry(1, "credit")).await.unwrap();
-    transaction
-        .commit_positions("billing", &position(1))
-        .await
-        .unwrap();
+    let read = position(1);
+    let committed = transaction.commit_positions("billing", &read);
+    committed.await.unwrap();
     transaction.commit().await.unwrap();
     assert!(wait(&mut backup).success());
     assert_eq!(sh.position_in("first"), 1);
-    sh.run("backup restore first --topic accounts --as copy")
-        .ok();
+    sh.ok("backup restore first --topic accounts --as copy");
     let restored = sh.records("copy");
-    assert!(
-        restored.len() == 2 && restored == sh.records("accounts"),
-        "{restored:?}"
-    );
+    assert_eq!(restored.len(), 2, "{restored:?}");
+    assert_eq!(restored, sh.records("accounts"));
 
     // This one begins with its offsets, which no partition shows.
     let transaction = producer.begin().await.unwrap();
-    transaction
-        .commit_positions("billing", &position(2))
-        .await
-        .unwrap();
+    let read = position(2);
+    let committed = transaction.commit_positions("billing", &read);
+    committed.await.unwrap();
     let early = sh.run("backup create early --transaction-wait 200ms");
-    assert!(
-        early.status == 2 && early.stdout.contains("billing"),
-        "{early:?}"
-    );
+    early.exits_with(2, "billing");
     let mut backup = sh.waiting_backup("second");
     transaction.send(entry(1, "fee")).await.unwrap();
     transaction.commit().await.unwrap();
     assert!(wait(&mut backup).success());
     assert_eq!(sh.position_in("second"), 2);
-    let shown = sh.run("backup show second -o json").json();
+    let shown = sh.json("backup show second -o json");
     assert_eq!(shown["topics"][0]["records"], 3);
 }
 
@@ -95,7 +87,7 @@ async fn a_transaction_that_began_before_the_backup_has_all_its_partitions_and_o
 async fn a_point_in_time_that_divides_a_transaction_is_a_warning() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create accounts -p 2").ok();
+    sh.ok("topic create accounts -p 2");
     let client = Client::connect(broker.address.clone()).await.unwrap();
     let mut producer = client.transactional("bank").build().await.unwrap();
     let transaction = producer.begin().await.unwrap();
@@ -103,24 +95,17 @@ async fn a_point_in_time_that_divides_a_transaction_is_a_warning() {
     transaction.send(entry(1, "credit")).await.unwrap();
     // A clock that is ahead ends the second partition before the marker.
     let ahead = timed(&[moment::now().millis() + 600_000]);
-    sh.feed("produce accounts -p 1 --from-json", ahead).ok();
+    sh.feed("produce accounts -p 1 --from-json", ahead);
     transaction.commit().await.unwrap();
-    sh.run("backup create all").ok();
+    sh.ok("backup create all");
 
     let time = moment::now().millis();
     let created = sh.run(&format!("backup create cut --until {time}"));
     let restored = sh.run(&format!("backup restore all --as copy --until {time}"));
-    assert!(
-        restored
-            .stdout
-            .contains("copy/1 lacks its part of 1 committed"),
-        "{restored:?}"
-    );
+    let lack = "copy/1 lacks its part of 1 committed";
+    restored.stdout.assert_has(lack);
     for run in [created, restored] {
-        assert!(
-            run.status == 2 && run.stdout.contains("/1 may lack its part"),
-            "{run:?}"
-        );
+        run.exits_with(2, "/1 may lack its part");
     }
 }
 
@@ -128,7 +113,7 @@ async fn a_point_in_time_that_divides_a_transaction_is_a_warning() {
 async fn transactions_that_never_pause_are_whole_or_there_is_a_warning() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create accounts -p 2").ok();
+    sh.ok("topic create accounts -p 2");
     let client = Client::connect(broker.address.clone()).await.unwrap();
     let (is_over, mut tellers) = (Arc::new(AtomicBool::new(false)), Vec::new());
     for id in ["a", "b", "c"] {
@@ -170,14 +155,12 @@ async fn a_compacted_topic_that_is_read_further_divides_no_transaction() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
     let compacts = "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0";
-    sh.run(&format!("topic create table {SMALL} {compacts}"))
-        .ok();
-    sh.run("topic create accounts").ok();
-    sh.run("topic create orders").ok();
-    sh.feed("produce orders", "order\n").ok();
-    sh.feed("produce table -K :", lines(0..2, 1) + &lines(2..4000, 4000))
-        .ok();
-    let first_offset = || sh.run("consume table -o start -n 1 -f %o").ok();
+    sh.ok(&format!("topic create table {SMALL} {compacts}"));
+    sh.ok("topic create accounts");
+    sh.ok("topic create orders");
+    sh.feed("produce orders", "order\n");
+    sh.feed("produce table -K :", lines(0..2, 1) + &lines(2..4000, 4000));
+    let first_offset = || sh.ok("consume table -o start -n 1 -f %o");
     until("there is a gap", || first_offset() != "0");
 
     let before = faults::fetched_bytes(&broker.admin);
@@ -185,36 +168,28 @@ async fn a_compacted_topic_that_is_read_further_divides_no_transaction() {
     until("records are read", || {
         faults::fetched_bytes(&broker.admin) > before
     });
-    sh.run("topic create ledger").ok();
+    sh.ok("topic create ledger");
     let client = Client::connect(broker.address.clone()).await.unwrap();
     let mut producer = client.transactional("teller").build().await.unwrap();
     let transaction = producer.begin().await.unwrap();
     transaction.send(entry(0, "debit")).await.unwrap();
-    transaction
-        .send(ProducerRecord::new("ledger", "note"))
-        .await
-        .unwrap();
-    transaction
-        .send(ProducerRecord::new("table", "credit").key("late"))
-        .await
-        .unwrap();
+    let note = ProducerRecord::new("ledger", "note");
+    transaction.send(note).await.unwrap();
+    let credit = ProducerRecord::new("table", "credit").key("late");
+    transaction.send(credit).await.unwrap();
     transaction.commit().await.unwrap();
-    sh.run("group reset billing --topic orders --to end -y")
-        .ok();
+    sh.ok("group reset billing --topic orders --to end -y");
     faults::assert_runs(&mut creating);
     assert_eq!(sh.finish(creating), Some(0));
 
-    let shown = sh.run("backup show b -o json").json();
+    let shown = sh.json("backup show b -o json");
     for (at, name) in [(0, "accounts"), (3, "ledger")] {
         let topic = &shown["topics"][at];
-        assert!(
-            topic["name"] == name && topic["partitions"][0]["records"] == 1,
-            "{shown}"
-        );
+        assert_eq!(topic["name"], name, "{shown}");
+        assert_eq!(topic["partitions"][0]["records"], 1, "{shown}");
     }
     assert_eq!(sh.position_in("b"), 1);
-    sh.run("backup restore b --topic table --as copy --no-groups")
-        .ok();
+    sh.ok("backup restore b --topic table --as copy --no-groups");
     assert!(sh.values("copy").ends_with(":credit,"));
 }
 
@@ -222,12 +197,12 @@ async fn a_compacted_topic_that_is_read_further_divides_no_transaction() {
 fn a_topic_that_is_created_again_ends_the_backup() {
     let (broker, dir) = (Broker::start(), tempfile::tempdir().unwrap());
     let sh = Shell::new(&dir, &broker.address);
-    sh.run("topic create orders").ok();
+    sh.ok("topic create orders");
     let mut open = sh.begin("orders", "open");
     let mut creating = sh.waiting_backup("b");
     signal(&creating, Signal::STOP);
-    sh.run("topic delete orders -y").ok();
-    sh.run("topic create orders").ok();
+    sh.ok("topic delete orders -y");
+    sh.ok("topic create orders");
     signal(&creating, Signal::CONT);
     assert_eq!(wait(&mut creating).code(), Some(5));
     assert!(!dir.path().join("b/manifest.json").exists());

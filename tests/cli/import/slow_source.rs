@@ -28,6 +28,9 @@ use highwater_tests::command_line::{Broker, Run};
 use parking_lot::Mutex;
 use serde_json::Value;
 
+use crate::output::{Outcome as _, Text as _};
+use crate::shell::{Cli as _, with_topic};
+
 /// The high watermark of the only partition. The value of each record is its offset.
 const END: i64 = 4;
 
@@ -93,10 +96,8 @@ impl Script {
     }
 
     fn fetch(&mut self, request: &FetchRequest) -> FetchResponse {
-        if self
-            .quota_bytes
-            .is_some_and(|most| request.max_bytes > most)
-        {
+        let is_exceeded = |most| request.max_bytes > most;
+        if self.quota_bytes.is_some_and(is_exceeded) {
             return FetchResponse {
                 throttle_time_ms: 300,
                 ..FetchResponse::default()
@@ -195,8 +196,7 @@ impl Stage {
                 std::thread::spawn(move || serve(stream, &script));
             }
         });
-        let to = Broker::start();
-        to.run("topic create t -p 1").ok();
+        let to = with_topic("t -p 1");
         Self { script, from, to }
     }
 
@@ -207,7 +207,7 @@ impl Stage {
     }
 
     fn copied(&self) -> String {
-        self.to.run("consume t -e -f %v").ok()
+        self.to.ok("consume t -e -f %v")
     }
 }
 
@@ -228,7 +228,7 @@ fn records_that_never_come_are_an_error_unless_compaction_has_removed_them() {
         ..Script::default()
     });
     let error = stage.import("--timeout 3s").fails(3);
-    assert!(error.contains("no records from offset 2"), "{error}");
+    error.assert_has("no records from offset 2");
     stage.script.lock().is_compacted = true;
     assert_eq!(stage.import("--timeout 3s").json()["is_complete"], true);
     assert_eq!(stage.copied(), "01");
@@ -244,11 +244,8 @@ fn a_copy_that_an_open_transaction_holds_back_is_not_complete() {
     let result: Value = held.stdout.parse().unwrap();
     assert_eq!(result["is_complete"], false);
     let error = held.fails(3);
-    assert!(
-        error.contains("waiting for a transaction that is open at offset 1"),
-        "{error}"
-    );
-    assert!(error.contains("OpenTransaction"), "{error}");
+    error.assert_has("waiting for a transaction that is open at offset 1");
+    error.assert_has("OpenTransaction");
     stage.script.lock().open_at = None;
     assert_eq!(stage.import("").json()["is_complete"], true);
     assert_eq!(stage.copied(), "0123");
@@ -269,7 +266,7 @@ fn records_that_the_source_deleted_before_they_were_copied_are_reported_once() {
     let result: Value = late.stdout.parse().unwrap();
     assert_eq!(result["is_complete"], false);
     assert_eq!(result["missed_offsets"], 3);
-    assert!(late.fails(2).contains("from offset 1 to 4"));
+    late.fails_with(2, "from offset 1 to 4");
     stage.import("").ok();
 }
 
