@@ -43,18 +43,12 @@ pub(crate) fn faults(browser: &Browser) -> Vec<String> {
     let source = browser
         .eval("fetch(location.href, {headers: {accept: 'text/html'}}).then(page => page.text())");
     let mut faults = tidy(source.as_str().unwrap());
-    let in_page = browser.eval(
+    let in_page = browser.strings(
         "[...$$('[id]').filter(element => document.getElementById(element.id) !== element).map(({id}) => `the id ${id} is used twice`),
           $$('h1').length !== 1 && 'there is not exactly one h1',
           document.documentElement.scrollWidth > innerWidth && 'the page is wider than the window'].filter(Boolean)",
     );
-    faults.extend(
-        in_page
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|fault| fault.as_str().unwrap().to_owned()),
-    );
+    faults.extend(in_page);
 
     let tree = browser.devtools("Accessibility.getFullAXTree", &json!({}));
     for node in tree["nodes"].as_array().unwrap() {
@@ -65,7 +59,7 @@ pub(crate) fn faults(browser: &Browser) -> Vec<String> {
         }
     }
 
-    let count = browser.eval(&format!(
+    let count = browser.number(&format!(
         "window.missed = new Set({CONTROLS}), missed.delete(document.activeElement),
          document.addEventListener('focusin', ({{target}}) => {{
             // The arrow keys move within a group of radio buttons.
@@ -73,31 +67,21 @@ pub(crate) fn faults(browser: &Browser) -> Vec<String> {
          }}), missed.size"
     ));
     // Tables that scroll, and the browser itself, take the focus too.
-    browser.press(&TAB.repeat(count.as_u64().unwrap() as usize + 8));
-    let missed = browser.eval(
+    browser.press(&TAB.repeat(count as usize + 8));
+    let missed = browser.strings(
         "[...missed].filter(control => control.isConnected).map(control => control.outerHTML)",
     );
-    faults.extend(
-        missed
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|control| format!("Tab does not reach {}", control.as_str().unwrap())),
-    );
+    for control in missed {
+        faults.push(format!("Tab does not reach {control}"));
+    }
     browser.eval("document.activeElement.blur(), scrollTo(0, 0)");
     faults
 }
 
 fn tidy(source: &str) -> Vec<String> {
     let mut tidy = Command::new("tidy")
-        .args([
-            "-quiet",
-            "-errors",
-            "--drop-empty-elements",
-            "no",
-            "--show-errors",
-            "100",
-        ])
+        .args(["-quiet", "-errors", "--drop-empty-elements", "no"])
+        .args(["--show-errors", "100"])
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -109,11 +93,8 @@ fn tidy(source: &str) -> Vec<String> {
     });
     let is_too_new = |line: &str| NEWER_THAN_TIDY.iter().any(|name| line.contains(name));
     let report = String::from_utf8(output.stderr).unwrap();
-    report
-        .lines()
-        .filter(|line| !is_too_new(line))
-        .map(str::to_owned)
-        .collect()
+    let faults = report.lines().filter(|line| !is_too_new(line));
+    faults.map(str::to_owned).collect()
 }
 
 /// Shows that the checks can fail.

@@ -29,9 +29,8 @@ fn cpu_time(dir: &Path) -> Duration {
     let stat = fs::read_to_string(dir.join("stat")).unwrap();
     let (_, fields) = stat.rsplit_once(')').unwrap();
     let ticks = fields.split_whitespace().skip(11).take(2);
-    TICK * ticks
-        .map(|ticks| ticks.parse::<u32>().unwrap())
-        .sum::<u32>()
+    let ticks = ticks.map(|ticks| ticks.parse::<u32>().unwrap());
+    TICK * ticks.sum::<u32>()
 }
 
 fn console_thread(process: &Path) -> PathBuf {
@@ -88,10 +87,7 @@ pub(crate) fn a_small_cluster_with_and_without_a_viewer(browser: &Browser) {
     for topic in ["orders", "payments", "invoices"] {
         site.create(NewTopic::new(topic).partitions(4));
     }
-    report(
-        "the consoles' threads without a viewer, per second",
-        measure(&site).consoles,
-        Duration::ZERO,
-    );
+    let what = "the consoles' threads without a viewer, per second";
+    report(what, measure(&site).consoles, Duration::ZERO);
     of_a_viewer(browser, &site);
 }

@@ -35,17 +35,14 @@ pub(crate) fn a_leader_is_killed(browser: &Browser) {
 
     // The first broker serves the console, so another one dies.
     let victim_in = |topic: &TopicDescription| {
-        let mut leaders = topic
-            .partitions
-            .iter()
-            .filter_map(|partition| partition.leader);
+        let mut leaders = topic.partitions.iter().filter_map(|one| one.leader);
         leaders.rfind(|leader| number_of(*leader) > 0)
     };
     let observer = site.observer();
     let orders = observer.topic("orders", "another broker leads", |topic| {
         victim_in(topic).is_some()
     });
-    let victim = victim_in(&site.runtime.block_on(orders).unwrap()).unwrap();
+    let victim = victim_in(&site.complete(orders)).unwrap();
     site.cluster.kill(number_of(victim)).unwrap();
     let killed = Instant::now();
     browser.wait(&format!(
@@ -53,26 +50,17 @@ pub(crate) fn a_leader_is_killed(browser: &Browser) {
     ));
     report("the page says so", killed.elapsed(), Duration::from_secs(5));
     let has_new_leaders = |topic: &TopicDescription| {
-        topic
-            .partitions
-            .iter()
-            .all(|partition| partition.leader.is_some_and(|leader| leader != victim))
+        let mut leaders = topic.partitions.iter().map(|one| one.leader);
+        leaders.all(|leader| leader.is_some_and(|leader| leader != victim))
     };
-    site.runtime
-        .block_on(
-            site.observer()
-                .topic("orders", "new leaders", has_new_leaders),
-        )
-        .unwrap();
+    let observer = site.observer();
+    site.complete(observer.topic("orders", "new leaders", has_new_leaders));
     browser.wait_for_text("h1", "Degraded");
     browser.keep_pictures("failover");
     if is_blessing {
         std::thread::sleep(Duration::from_secs(25));
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/console.png");
-        let height = browser
-            .eval("Math.ceil($('main').getBoundingClientRect().bottom) - 48")
-            .as_u64()
-            .unwrap();
+        let height = browser.number("Math.ceil($('main').getBoundingClientRect().bottom) - 48");
         browser.eval("document.documentElement.style.scrollbarGutter = 'auto'");
         browser.resize(1200, height as u32, 1.5);
         browser.screenshot(&file);
@@ -97,10 +85,7 @@ pub(crate) fn a_leader_is_killed(browser: &Browser) {
         return [...values.values()].map(row => Number(row.match(/(\\d{9}),/)[1])).sort((a, b) => a - b);
     })()";
     browser.wait(&format!("$('#list').ariaRowCount > {orders}"));
-    assert_eq!(
-        browser.eval(numbers),
-        json!((0..orders).collect::<Vec<_>>())
-    );
+    assert_eq!(browser.eval(numbers), json!(Vec::from_iter(0..orders)));
     assert_eq!(
         browser.eval("[isFirstLoad, text('#followed').includes('left out')]"),
         json!([true, false])

@@ -1,11 +1,12 @@
 //! What a new user does first, with the mouse and with the keyboard alone.
 
 use highwater_client::{NewTopic, ProducerRecord};
+use highwater_tests::waiting::until;
 use serde_json::json;
 
+use crate::http;
 use crate::site::Site;
 use crate::webdriver::{Browser, ENTER, ESCAPE};
-use crate::{eventually, http};
 
 pub(crate) fn create_send_and_follow(browser: &Browser, site: &Site) {
     browser.go(&site.url("/"));
@@ -49,13 +50,8 @@ pub(crate) fn deleting_needs_the_name_and_the_permission(browser: &Browser, site
         ("records", "value=x"),
     ] {
         let path = format!("/topics/precious/{path}");
-        let (status, _) = http::request(
-            &reading,
-            "POST",
-            &path,
-            "application/x-www-form-urlencoded",
-            form,
-        );
+        let kind = "application/x-www-form-urlencoded";
+        let (status, _) = http::request(&reading, "POST", &path, kind, form);
         assert_eq!(status, 403, "{path}");
     }
 
@@ -70,9 +66,7 @@ pub(crate) fn deleting_needs_the_name_and_the_permission(browser: &Browser, site
     browser.fill("confirm", "precious");
     browser.click_text("Delete topic");
     browser.wait("location.pathname === '/topics'");
-    eventually("the deletion", || {
-        (!site.has_topic("precious")).then_some(())
-    });
+    until("the deletion", || !site.has_topic("precious"));
 }
 
 pub(crate) fn the_keyboard_is_enough(browser: &Browser, site: &Site) {
@@ -124,5 +118,5 @@ pub(crate) fn the_keyboard_is_enough(browser: &Browser, site: &Site) {
     browser.tab_to("This cannot be undone");
     browser.press("typed");
     enter("/topics");
-    eventually("the deletion", || (!site.has_topic("typed")).then_some(()));
+    until("the deletion", || !site.has_topic("typed"));
 }

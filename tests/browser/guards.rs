@@ -77,11 +77,8 @@ pub(crate) fn a_closed_cluster_needs_a_login(browser: &Browser) {
     let dir = tempfile::tempdir().unwrap();
     let launch = Launch::new(binary(), "127.0.0.1:0", dir.path())
         .arguments(["--secure", "--console", "127.0.0.1:0"])
-        .settings([
-            "log.level=error",
-            "groups.partitions=1",
-            "transactions.partitions=1",
-        ]);
+        .settings(["log.level=error"])
+        .settings(["groups.partitions=1", "transactions.partitions=1"]);
     let broker = BrokerProcess::start(&launch, &Cleanup::default()).unwrap();
     let console = console_in(broker.ready_line());
     let admin = dir.path().join("security/user-admin");
@@ -93,22 +90,15 @@ pub(crate) fn a_closed_cluster_needs_a_login(browser: &Browser) {
         "acl allow guest read --topic menu",
     ] {
         let mut command = Command::new(binary());
-        command
-            .args(line.split(' '))
-            .env_clear()
-            .env("HIGHWATER_CLIENT_CONFIG", admin.join("client.toml"));
+        command.args(line.split(' ')).env_clear();
+        command.env("HIGHWATER_CLIENT_CONFIG", admin.join("client.toml"));
         let output = command.output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
     }
     let log_in = |user: &str, password: &Path| {
         browser.fill("user", user);
-        browser.fill(
-            "password",
-            &format!(
-                "{}{ENTER}",
-                std::fs::read_to_string(password).unwrap().trim()
-            ),
-        );
+        let password = std::fs::read_to_string(password).unwrap();
+        browser.fill("password", &format!("{}{ENTER}", password.trim()));
     };
     let status_of = |path: &str| {
         browser.eval(&format!(
@@ -152,10 +142,8 @@ pub(crate) fn a_closed_cluster_needs_a_login(browser: &Browser) {
         "/topics/salaries/0/0",
         "/topics/salaries/0/0/value",
     ] {
-        assert!(
-            [json!(403), json!(404)].contains(&status_of(path)),
-            "{path}"
-        );
+        let status = status_of(path);
+        assert!(status == 403 || status == 404, "{path}");
     }
     browser.go(&format!("{console}/topics/menu/send"));
     browser.click_text("Send record");

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use highwater_tests::waiting::{DEADLINE, retry};
+use highwater_tests::waiting::DEADLINE;
 use site::Site;
 use webdriver::{Browser, pictures};
 
@@ -63,16 +63,12 @@ const SCENARIOS: &[(&str, Scenario)] = scenarios![
 ];
 
 fn main() -> ExitCode {
-    let filters: Vec<_> = std::env::args()
-        .skip(1)
-        .filter(|word| !word.starts_with('-'))
-        .collect();
+    let words = std::env::args().skip(1);
+    let filters: Vec<_> = words.filter(|word| !word.starts_with('-')).collect();
     let is_chosen =
         |name: &str| filters.is_empty() || filters.iter().any(|part| name.contains(part));
-    let chosen: Vec<_> = SCENARIOS
-        .iter()
-        .filter(|(name, _)| is_chosen(name))
-        .collect();
+    let mut chosen = SCENARIOS.iter().collect::<Vec<_>>();
+    chosen.retain(|(name, _)| is_chosen(name));
     assert!(!chosen.is_empty(), "no scenario has such a name");
     std::fs::create_dir_all(pictures()).unwrap();
     let browser = Browser::start();
@@ -114,10 +110,4 @@ fn is_full() -> bool {
 fn report(what: &str, time: Duration, limit: Duration) {
     println!("    {what}: {time:.2?} (the aim is {limit:?})");
     IS_TOO_SLOW.fetch_or(time > limit && is_full(), Ordering::Relaxed);
-}
-
-/// Waits until there is a value.
-#[track_caller]
-fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    retry(what, || look().ok_or("nothing"))
 }

@@ -3,11 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use highwater_client::{NewTopic, ProducerRecord};
+use highwater_tests::waiting::until;
 use serde_json::json;
 
 use crate::site::Site;
 use crate::webdriver::Browser;
-use crate::{audit, shop};
+use crate::{audit, http, shop};
 
 pub(crate) fn a_refresh_keeps_the_readers_place(browser: &Browser, site: &Site) {
     for number in 0..30 {
@@ -23,9 +24,7 @@ pub(crate) fn a_refresh_keeps_the_readers_place(browser: &Browser, site: &Site) 
         format!("[document.activeElement === {row}, String(getSelection()), scrollY >= 250]");
     // One row comes and one goes, above the reader.
     site.create(NewTopic::new("place-0"));
-    site.runtime
-        .block_on(site.client.admin().delete_topic("place-10"))
-        .unwrap();
+    site.complete(site.client.admin().delete_topic("place-10"));
     browser.wait("$('tr[data-key=\"place-0\"]') && !$('tr[data-key=\"place-10\"]')");
     assert_eq!(browser.eval(&place), json!([true, "place-20", true]));
 
@@ -42,13 +41,8 @@ pub(crate) fn a_refresh_keeps_the_readers_place(browser: &Browser, site: &Site) 
 
 /// Pages of one kind have the same shape: their address without names, numbers and parameters.
 fn shape(address: &str) -> String {
-    let segments: Vec<_> = address
-        .split('?')
-        .next()
-        .unwrap()
-        .split('/')
-        .skip(1)
-        .collect();
+    let path = address.split('?').next().unwrap();
+    let segments: Vec<_> = path.split('/').skip(1).collect();
     let kinds = segments
         .iter()
         .enumerate()
@@ -64,13 +58,10 @@ fn shape(address: &str) -> String {
 /// Follows the links to one page of each kind, checks it, and keeps its pictures.
 pub(crate) fn every_page_is_valid_named_and_reachable(browser: &Browser) {
     let (site, _load) = shop::open(20);
-    let mut producer = site
-        .runtime
-        .block_on(site.client.transactional("import-1").build())
-        .unwrap();
-    let transaction = site.runtime.block_on(producer.begin()).unwrap();
+    let mut producer = site.complete(site.client.transactional("import-1").build());
+    let transaction = site.complete(producer.begin());
     let customer = ProducerRecord::new("customers", "Ada").key("c7");
-    site.runtime.block_on(transaction.send(customer)).unwrap();
+    site.complete(transaction.send(customer));
 
     browser.go(&site.url("/topics/orders/send"));
     audit::assert_faults_are_found(browser);
@@ -82,8 +73,8 @@ pub(crate) fn every_page_is_valid_named_and_reachable(browser: &Browser) {
     ];
     let mut queue = VecDeque::from(starts.map(str::to_owned));
     let (mut seen, mut faults) = (BTreeSet::new(), Vec::new());
-    crate::eventually("a record", || {
-        (crate::http::get(&site.console, "/topics/orders/0/0").0 == 200).then_some(())
+    until("a record", || {
+        http::get(&site.console, "/topics/orders/0/0").0 == 200
     });
     while let Some(address) = queue.pop_front() {
         let name = shape(&address);
@@ -92,15 +83,8 @@ pub(crate) fn every_page_is_valid_named_and_reachable(browser: &Browser) {
         }
         browser.go(&site.url(&address));
         browser.wait("!$('#list') || $('#stop').hidden && (!location.search.includes('open') || $('#record'))");
-        let links = browser
-            .eval("$$('a[href^=\"/\"]:not([download])').map(link => link.pathname + link.search)");
-        queue.extend(
-            links
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|link| link.as_str().unwrap().to_owned()),
-        );
+        let links = "$$('a[href^=\"/\"]:not([download])').map(link => link.pathname + link.search)";
+        queue.extend(browser.strings(links));
         browser.keep_pictures(&name);
         let found = audit::faults(browser)
             .into_iter()

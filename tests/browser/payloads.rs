@@ -62,10 +62,8 @@ pub(crate) fn large_numbers_keep_their_digits(browser: &Browser, site: &Site) {
     let indented =
         "{\n  \"id\": 9223372036854775807,\n  \"order\": 202201180000000014,\n  \"price\": 1.10\n}";
     site.create(NewTopic::new("numbers"));
-    site.send(
-        [value.to_owned(), value.replace("014", "015")]
-            .map(|value| ProducerRecord::new("numbers", value)),
-    );
+    let values = [value.to_owned(), value.replace("014", "015")];
+    site.send(values.map(|value| ProducerRecord::new("numbers", value)));
     browser.go(&site.url("/topics/numbers"));
     browser.fill("where", &format!("$.order = 202201180000000014{ENTER}"));
     browser.wait_for_text("#searched", "1 match · read 100 %");
@@ -73,11 +71,11 @@ pub(crate) fn large_numbers_keep_their_digits(browser: &Browser, site: &Site) {
     browser.click("#rows .row");
     for (view, expected) in [("JSON", indented), ("Text", value)] {
         browser.click_text(view);
-        browser.wait(&format!("$('#value').textContent === {}", json!(expected)));
+        let expected = json!(expected);
+        browser.wait(&format!("$('#value').textContent === {expected}"));
         browser.click("#copy");
         browser.wait(&format!(
-            "await navigator.clipboard.readText() === {}",
-            json!(expected)
+            "await navigator.clipboard.readText() === {expected}"
         ));
     }
     browser.click_text("Download");
@@ -110,29 +108,18 @@ pub(crate) fn times_are_in_one_zone(browser: &Browser, site: &Site) {
     // 2026-01-01T00:00:00.005Z, and midnight in Berlin an hour earlier.
     let instants = [1_767_222_000_000, 1_767_225_600_005];
     site.create(NewTopic::new("times").config("retention.ms", "unlimited"));
-    site.send(
-        instants.map(|millis| {
-            ProducerRecord::new("times", "x").timestamp(Timestamp::from_millis(millis))
-        }),
-    );
+    let instants = instants.map(Timestamp::from_millis);
+    site.send(instants.map(|time| ProducerRecord::new("times", "x").timestamp(time)));
     let in_utc = ["2026-01-01 00:00:00.005", "2025-12-31 23:00:00.000"];
+    let in_berlin = ["2026-01-01 01:00:00.005", "2026-01-01 00:00:00.000"];
+    let in_los_angeles = ["2025-12-31 16:00:00.005", "2025-12-31 15:00:00.000"];
     for (zone, name, times) in [
-        (
-            "Europe/Berlin",
-            "UTC+0",
-            ["2026-01-01 01:00:00.005", "2026-01-01 00:00:00.000"],
-        ),
-        (
-            "America/Los_Angeles",
-            "UTC-0",
-            ["2025-12-31 16:00:00.005", "2025-12-31 15:00:00.000"],
-        ),
+        ("Europe/Berlin", "UTC+0", in_berlin),
+        ("America/Los_Angeles", "UTC-0", in_los_angeles),
         ("UTC", "UTC", in_utc),
     ] {
-        browser.devtools(
-            "Emulation.setTimezoneOverride",
-            &json!({"timezoneId": zone}),
-        );
+        let emulated = json!({"timezoneId": zone});
+        browser.devtools("Emulation.setTimezoneOverride", &emulated);
         browser.go(&site.url("/topics/times/browse?open=0/1"));
         let assert_shown = |times: [&str; 2]| {
             browser.wait(&format!("column(2).join() === '{}'", times.join(",")));

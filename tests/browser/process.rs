@@ -16,14 +16,11 @@ pub(crate) struct Process(Child);
 impl Process {
     /// Starts the command, and returns the text behind `mark` in its output.
     pub(crate) fn start(command: &mut Command, mark: &'static str) -> (Self, String) {
-        let child = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .process_group(0)
-            .spawn();
-        let mut process = Self(
-            child.unwrap_or_else(|error| panic!("{command:?}: {error}; .ci/browser installs it")),
-        );
+        command.stdin(Stdio::null()).stdout(Stdio::piped());
+        let child = command.process_group(0).spawn();
+        let child =
+            child.unwrap_or_else(|error| panic!("{command:?}: {error}; .ci/browser installs it"));
+        let mut process = Self(child);
         let lines = BufReader::new(process.0.stdout.take().unwrap()).lines();
         let (sender, found) = mpsc::channel();
         std::thread::spawn(move || {
@@ -34,10 +31,8 @@ impl Process {
             }
         });
         let rest = found.recv_timeout(DEADLINE);
-        (
-            process,
-            rest.unwrap_or_else(|_| panic!("{command:?} did not print {mark:?}")),
-        )
+        let rest = rest.unwrap_or_else(|_| panic!("{command:?} did not print {mark:?}"));
+        (process, rest)
     }
 }
 

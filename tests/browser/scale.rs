@@ -3,32 +3,24 @@
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
-use highwater_client::{NewTopic, PartitionId};
+use highwater_client::{NewTopic, PartitionId, Producer};
 use serde_json::json;
 
 use crate::site::Site;
 use crate::webdriver::{Browser, ENTER};
 use crate::{cost, http, is_full, report};
 
-/// Writes orders with these ids to a partition.
-async fn write(
-    producer: &highwater_client::Producer,
-    topic: &str,
-    partition: u32,
-    ids: std::ops::Range<u64>,
-) {
-    let values = ids.map(|id| {
-        format!(
-            r#"{{"id":{id},"customer":"c{}","note":"three apples"}}"#,
-            id % 997
-        )
+const PAGE_TIME_MAX: Duration = Duration::from_millis(300);
+
+/// Writes a chunk of orders with consecutive ids. The chunks take turns in four partitions.
+async fn write(producer: &Producer, topic: &str, chunk: u64, size: u64) {
+    let values = (chunk * size..(chunk + 1) * size).map(|id| {
+        let customer = id % 997;
+        format!(r#"{{"id":{id},"customer":"c{customer}","note":"three apples"}}"#)
     });
     let values: Vec<_> = values.collect();
-    let pending = producer.enqueue_many(
-        topic,
-        Some(PartitionId::new(partition)),
-        values.iter().map(String::as_str),
-    );
+    let partition = Some(PartitionId::new(chunk as u32 % 4));
+    let pending = producer.enqueue_many(topic, partition, values.iter().map(String::as_str));
     drop(pending.await.unwrap());
 }
 
@@ -54,13 +46,7 @@ pub(crate) fn following_counts_every_record(browser: &Browser, site: &Site) {
             let mut clock = tokio::time::interval(Duration::from_millis(20));
             for tick in ticks {
                 clock.tick().await;
-                write(
-                    &producer,
-                    "busy",
-                    tick as u32 % 4,
-                    tick * 200..(tick + 1) * 200,
-                )
-                .await;
+                write(&producer, "busy", tick, 200).await;
             }
             producer.flush().await;
         });
@@ -70,17 +56,11 @@ pub(crate) fn following_counts_every_record(browser: &Browser, site: &Site) {
         heap(browser)
     };
     let (early, late) = (write_ticks(0..100), write_ticks(100..500));
-    let (counts, rows_max) = (
-        browser.eval(COUNTS),
-        browser.eval("rowsMax").as_u64().unwrap(),
-    );
+    let (counts, rows_max) = (browser.eval(COUNTS), browser.number("rowsMax"));
     println!(
         "    shown and left out: {counts}; {rows_max} rows; the heap went from {early} to {late} bytes"
     );
-    let kept = browser
-        .eval("$('#list').ariaRowCount - 1")
-        .as_u64()
-        .unwrap();
+    let kept = browser.number("$('#list').ariaRowCount - 1");
     assert_eq!(kept, counts[0].as_u64().unwrap().min(10_000));
     assert!((10..=300).contains(&rows_max) && late < early + 6e6);
     assert!(counts[0] == 100_000 || !is_full(), "records are left out");
@@ -98,13 +78,7 @@ pub(crate) fn a_search_is_stopped_and_continued(browser: &Browser, site: &Site) 
     let producer = site.client.producer().build();
     site.runtime.block_on(async {
         for chunk in 0..200 {
-            write(
-                &producer,
-                "haystack",
-                chunk as u32 % 4,
-                chunk * 5000..(chunk + 1) * 5000,
-            )
-            .await;
+            write(&producer, "haystack", chunk, 5000).await;
         }
         producer.flush().await;
     });
@@ -125,10 +99,8 @@ pub(crate) fn a_search_is_stopped_and_continued(browser: &Browser, site: &Site) 
     browser.fill("where", &format!("$.id = 1234{ENTER}"));
     browser.wait_for_text("#searched", "stopped");
     let stopped = browser.eval("text('#searched')");
-    assert!(
-        stopped.as_str().unwrap().starts_with("0 matches"),
-        "{stopped}"
-    );
+    let stopped = stopped.as_str().unwrap();
+    assert!(stopped.starts_with("0 matches"), "{stopped}");
     browser.keep_pictures("records-stopped");
     browser.click("#continue");
     // The time limit is for progress, and not for the whole search.
@@ -140,11 +112,8 @@ pub(crate) fn a_search_is_stopped_and_continued(browser: &Browser, site: &Site) 
         std::thread::sleep(Duration::from_millis(200));
     }
     browser.wait_for_text("#searched", "1 match · read 100 % of 1,000,000 records");
-    report(
-        "a field in a million records",
-        began.elapsed(),
-        Duration::from_secs(5),
-    );
+    let limit = Duration::from_secs(5);
+    report("a field in a million records", began.elapsed(), limit);
     assert_eq!(
         browser.eval("[column(0), column(1), $('#continue').hidden]"),
         json!([["0"], ["1234"], true])
@@ -172,19 +141,12 @@ pub(crate) fn thousands_of_topics(browser: &Browser) {
     for path in ["/", "/topics"] {
         let began = Instant::now();
         assert_eq!(http::get(&site.console, path).0, 200);
-        report(
-            &format!("GET {path}"),
-            began.elapsed(),
-            Duration::from_millis(300),
-        );
+        report(&format!("GET {path}"), began.elapsed(), PAGE_TIME_MAX);
     }
     browser.go(&site.url("/topics"));
     let loaded = browser.eval("performance.getEntriesByType('navigation')[0].domInteractive");
-    report(
-        "the page in the browser",
-        Duration::from_secs_f64(loaded.as_f64().unwrap() / 1e3),
-        Duration::from_millis(300),
-    );
+    let loaded = Duration::from_secs_f64(loaded.as_f64().unwrap() / 1e3);
+    report("the page in the browser", loaded, PAGE_TIME_MAX);
     browser.wait_for_text("main", &format!("100 of {total}"));
     assert_eq!(browser.eval("$$('tbody tr').length"), 100);
     browser.click_text("Next");

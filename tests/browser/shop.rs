@@ -32,24 +32,14 @@ pub(crate) fn open(clicks: u32) -> (Site, Load) {
     let site = Site::start(3, &[]);
     for (name, partitions) in [("orders", 3), ("clicks", 6)] {
         site.create(NewTopic::new(name).partitions(partitions).replicas(3));
-        site.runtime
-            .block_on(site.observer().whole(name, 3))
-            .unwrap();
+        site.complete(site.observer().whole(name, 3));
     }
-    site.create(
-        NewTopic::new("customers")
-            .partitions(3)
-            .replicas(3)
-            .config("cleanup.policy", "compact"),
-    );
+    let customers = NewTopic::new("customers").partitions(3).replicas(3);
+    site.create(customers.config("cleanup.policy", "compact"));
     for (group, topic) in [("billing", "orders"), ("analytics", "clicks")] {
-        let consumer = site
-            .client
-            .consumer(group)
-            .topics([topic])
-            .start(Start::Beginning)
-            .commit(Commit::Handled);
-        let mut consumer = site.runtime.block_on(consumer.build()).unwrap();
+        let consumer = site.client.consumer(group).topics([topic]);
+        let consumer = consumer.start(Start::Beginning).commit(Commit::Handled);
+        let mut consumer = site.complete(consumer.build());
         site.runtime.spawn(async move {
             loop {
                 if consumer.next_batch().await.is_err() {
@@ -80,12 +70,8 @@ async fn write(client: Client, clicks: u32, mut stopped: oneshot::Receiver<()>) 
             1.0 + 0.25 * (f64::from(tick) / 170.0).sin() + 0.1 * (f64::from(tick) / 47.0).sin();
         let records =
             std::iter::repeat_n(click.as_str(), (f64::from(clicks) / 10.0 * wave) as usize);
-        drop(
-            producer
-                .enqueue_many("clicks", None, records)
-                .await
-                .unwrap(),
-        );
+        let pending = producer.enqueue_many("clicks", None, records);
+        drop(pending.await.unwrap());
     }
     let orders = acks.len() as u64;
     for ack in acks {
@@ -95,10 +81,8 @@ async fn write(client: Client, clicks: u32, mut stopped: oneshot::Receiver<()>) 
 }
 
 fn order(number: u32) -> ProducerRecord {
-    let (customer, item) = (
-        format!("c{}", number * 7 % 23),
-        ITEMS[number as usize % ITEMS.len()],
-    );
+    let customer = format!("c{}", number * 7 % 23);
+    let item = ITEMS[number as usize % ITEMS.len()];
     let value = format!(
         r#"{{"id":{},"customer":"{customer}","items":[{{"name":"{item}","count":{},"price":{}.90}}],"paid":{}}}"#,
         202_601_180_000_000_000 + u64::from(number),

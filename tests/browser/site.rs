@@ -1,5 +1,6 @@
 //! Broker processes with a console, and a client that prepares and checks their data.
 
+use std::fmt::Debug;
 use std::process::Command;
 
 use highwater_client::{Client, NewTopic, ProducerRecord};
@@ -48,10 +49,14 @@ impl Site {
             cluster,
             _dir: dir,
         };
-        site.runtime
-            .block_on(site.observer().voters(brokers))
-            .unwrap();
+        site.complete(site.observer().voters(brokers));
         site
+    }
+
+    /// Waits for a call that must succeed.
+    #[track_caller]
+    pub(crate) fn complete<T, E: Debug>(&self, call: impl Future<Output = Result<T, E>>) -> T {
+        self.runtime.block_on(call).unwrap()
     }
 
     pub(crate) fn observer(&self) -> Observer {
@@ -63,16 +68,11 @@ impl Site {
     }
 
     pub(crate) fn create(&self, topic: NewTopic) {
-        self.runtime
-            .block_on(self.client.admin().create_topic(topic))
-            .unwrap();
+        self.complete(self.client.admin().create_topic(topic));
     }
 
     pub(crate) fn has_topic(&self, name: &str) -> bool {
-        let topics = self
-            .runtime
-            .block_on(self.client.admin().list_topics())
-            .unwrap();
+        let topics = self.complete(self.client.admin().list_topics());
         topics.iter().any(|topic| topic.name == name)
     }
 
@@ -86,18 +86,10 @@ impl Site {
     /// Runs `highwater console` for this cluster. Returns `HOST:PORT`.
     pub(crate) fn console_apart(&self, arguments: &[&str]) -> (Process, String) {
         let mut command = Command::new(binary());
-        command.args([
-            "console",
-            "--listen",
-            "127.0.0.1:0",
-            "-b",
-            &self.cluster.seeds().join(","),
-        ]);
+        command.args(["console", "--listen", "127.0.0.1:0", "-b"]);
+        command.arg(self.cluster.seeds().join(",")).args(arguments);
         // Not the `client.toml` of the person who runs the tests.
-        command
-            .args(arguments)
-            .env_clear()
-            .env("XDG_CONFIG_HOME", "/nonexistent");
+        command.env_clear().env("XDG_CONFIG_HOME", "/nonexistent");
         let (process, rest) = Process::start(&mut command, "ready: http://");
         (process, rest.split([' ', '/']).next().unwrap().to_owned())
     }

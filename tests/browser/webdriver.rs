@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use highwater_tests::waiting::retry;
 use serde_json::{Value, json};
 
 use crate::process::Process;
@@ -47,11 +48,9 @@ impl Browser {
         let fonts = dir.path().join("fonts.conf");
         std::fs::write(&fonts, FONTS).unwrap();
         let mut command = Command::new("chromedriver");
+        command.arg("--port=0").stderr(Stdio::null());
         command.env("FONTCONFIG_FILE", fonts);
-        command
-            .arg("--port=0")
-            .env("TMPDIR", dir.path())
-            .stderr(Stdio::null());
+        command.env("TMPDIR", dir.path());
         let (driver, port) = Process::start(&mut command, "started successfully on port ");
         let mut browser = Self {
             address: format!("127.0.0.1:{}", port.trim_end_matches('.')),
@@ -108,10 +107,8 @@ impl Browser {
     /// Sends a command of Chromium's DevTools protocol.
     #[track_caller]
     pub(crate) fn devtools(&self, command: &str, parameters: &Value) -> Value {
-        self.post(
-            "/goog/cdp/execute",
-            &json!({"cmd": command, "params": parameters}),
-        )
+        let call = json!({"cmd": command, "params": parameters});
+        self.post("/goog/cdp/execute", &call)
     }
 
     pub(crate) fn resize(&self, width: u32, height: u32, scale: f64) {
@@ -161,6 +158,18 @@ impl Browser {
         }
     }
 
+    /// The value of an expression that is a whole number.
+    #[track_caller]
+    pub(crate) fn number(&self, expression: &str) -> u64 {
+        self.eval(expression).as_u64().unwrap()
+    }
+
+    /// The value of an expression that is a list of strings.
+    #[track_caller]
+    pub(crate) fn strings(&self, expression: &str) -> Vec<String> {
+        serde_json::from_value(self.eval(expression)).unwrap()
+    }
+
     /// Waits until an expression is true, and returns its value. It may fail meanwhile, for example while a page loads.
     #[track_caller]
     pub(crate) fn wait(&self, expression: &str) -> Value {
@@ -169,10 +178,8 @@ impl Browser {
             match self.try_eval(&format!("({expression}) || null")) {
                 Ok(value) if !value.is_null() => return value,
                 last if began.elapsed() > DEADLINE => {
-                    panic!(
-                        "not true: {expression}\n{last:?}\n{}",
-                        self.eval("text('body').slice(0, 1500)")
-                    )
+                    let page = self.eval("text('body').slice(0, 1500)");
+                    panic!("not true: {expression}\n{last:?}\n{page}")
                 }
                 _ => std::thread::sleep(Duration::from_millis(40)),
             }
@@ -197,10 +204,8 @@ impl Browser {
     /// Clicks with the mouse.
     #[track_caller]
     pub(crate) fn click(&self, css: &str) {
-        self.post(
-            &format!("{}/click", self.element(&format!("$({})", json!(css)))),
-            &json!({}),
-        );
+        let element = self.element(&format!("$({})", json!(css)));
+        self.post(&format!("{element}/click"), &json!({}));
     }
 
     /// Clicks the link or button with this text.
@@ -238,9 +243,8 @@ impl Browser {
         let mut passed = Vec::new();
         for _ in 0..80 {
             let focused = self.element("document.activeElement");
-            let label = self
-                .call("GET", &format!("{focused}/computedlabel"), "")
-                .unwrap();
+            let path = format!("{focused}/computedlabel");
+            let label = self.call("GET", &path, "").unwrap();
             if label.as_str().unwrap().starts_with(name) {
                 return;
             }
@@ -265,19 +269,14 @@ impl Browser {
     #[track_caller]
     pub(crate) fn downloaded(&self, name: &str) -> Vec<u8> {
         // Chromium gives the file its name when it is complete.
-        crate::eventually(name, || std::fs::read(self.dir.path().join(name)).ok())
+        retry(name, || std::fs::read(self.dir.path().join(name)))
     }
 
     /// Writes the visible part of the page to a PNG file.
     pub(crate) fn screenshot(&self, file: &Path) {
         let shot = self.devtools("Page.captureScreenshot", &json!({}));
-        std::fs::write(
-            file,
-            BASE64_STANDARD
-                .decode(shot["data"].as_str().unwrap())
-                .unwrap(),
-        )
-        .unwrap();
+        let png = BASE64_STANDARD.decode(shot["data"].as_str().unwrap());
+        std::fs::write(file, png.unwrap()).unwrap();
     }
 
     /// Keeps pictures of the page in both colour schemes.

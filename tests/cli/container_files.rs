@@ -27,11 +27,8 @@ fn the_image_gets_every_file_that_the_binary_is_compiled_from() {
     files.retain(|file| file.exists());
     assert!(files.len() > 100, "{files:?}");
     for file in files {
-        assert!(
-            is_in_docker_context(&file),
-            "the Dockerfile does not get {}",
-            file.display()
-        );
+        let is_there = is_in_docker_context(&file);
+        assert!(is_there, "the Dockerfile does not get {}", file.display());
     }
 }
 
@@ -40,11 +37,8 @@ fn environments() -> BTreeMap<String, Vec<(String, String)>> {
     let of_image: Vec<(String, String)> = read("Dockerfile")
         .lines()
         .filter_map(|line| {
-            let line = line
-                .trim()
-                .trim_start_matches("ENV ")
-                .trim_end_matches(" \\");
-            let (name, value) = line.split_once('=')?;
+            let line = line.trim().trim_start_matches("ENV ");
+            let (name, value) = line.trim_end_matches(" \\").split_once('=')?;
             name.starts_with("HIGHWATER_")
                 .then(|| (name.to_owned(), value.to_owned()))
         })

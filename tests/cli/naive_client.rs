@@ -90,11 +90,8 @@ pub(crate) fn produce(addresses: &[String]) {
         if waiting.is_empty() {
             break;
         }
-        if sent.is_err()
-            || connection
-                .call(&m::MetadataRequest { topics: None })
-                .is_err()
-        {
+        let probe = m::MetadataRequest { topics: None };
+        if sent.is_err() || connection.call(&probe).is_err() {
             // Perhaps the connection has failed: try another one.
             let Ok(another) = open() else { break };
             connection = another;

@@ -7,6 +7,7 @@ use highwater_tests::command_line::{Broker, as_user, highwater, run, run_args, r
 use highwater_tests::waiting::until;
 
 use crate::output::{Outcome as _, Text as _};
+use crate::shell::Cli as _;
 
 #[test]
 fn a_secure_broker_needs_one_flag_and_its_clients_one_variable() {

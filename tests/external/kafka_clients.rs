@@ -50,15 +50,12 @@ enum Runtime {
 fn driver(runtime: Runtime, words: &str, cluster: &EmbeddedCluster) -> Command {
     let mut command = Command::new("timeout");
     command.arg("300").env("PYTHONDONTWRITEBYTECODE", "1");
+    let class_path = |version: u8| variable(&format!("KAFKA_{version}_CLASSPATH"));
     match runtime {
         Runtime::Python => command.arg(variable("KAFKA_PYTHON")),
         Runtime::OldPython => command.arg(variable("KAFKA_OLD_PYTHON")),
-        Runtime::Java4 => command
-            .arg("java")
-            .env("CLASSPATH", variable("KAFKA_4_CLASSPATH")),
-        Runtime::Java3 => command
-            .arg("java")
-            .env("CLASSPATH", variable("KAFKA_3_CLASSPATH")),
+        Runtime::Java4 => command.arg("java").env("CLASSPATH", class_path(4)),
+        Runtime::Java3 => command.arg("java").env("CLASSPATH", class_path(3)),
         Runtime::Shell => command.arg("bash"),
         Runtime::Rskafka => command.arg(variable("KAFKA_RSKAFKA")),
     };
@@ -92,10 +89,8 @@ async fn requests(cluster: &EmbeddedCluster, api: &str) -> BTreeMap<u32, u64> {
     let mut counts = BTreeMap::new();
     for index in 0..BROKERS {
         let (_, metrics) = http::get(cluster.broker(index).admin_address(), "/metrics").await;
-        for line in metrics
-            .lines()
-            .filter_map(|line| line.strip_prefix(&prefix))
-        {
+        let samples = metrics.lines();
+        for line in samples.filter_map(|line| line.strip_prefix(&prefix)) {
             let (version, count) = line.split_once("\"} ").unwrap();
             *counts.entry(version.parse().unwrap()).or_default() += count.parse::<u64>().unwrap();
         }
@@ -197,10 +192,8 @@ async fn restart_each_broker(is_killed: bool) {
     let running = tokio::spawn(finish(scenario(Runtime::Python, "failover.py", &cluster)));
     let client = embedded::client(&cluster).await;
     highwater_tests::waiting::eventually("Java's producer works", || async {
-        let ends = client
-            .admin()
-            .list_offsets("failover", OffsetSpec::Latest)
-            .await;
+        let admin = client.admin();
+        let ends = admin.list_offsets("failover", OffsetSpec::Latest).await;
         ends.is_ok_and(|ends| ends.iter().any(|end| end.offset > Some(Offset::ZERO)))
     })
     .await;

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use highwater_rig::{BrokerProcess, Cleanup};
+use highwater_rig::BrokerProcess;
 use serde_json::Value;
 
 use super::surface::{Surface, facts, holds, parts};
-use super::workdir::{Workdir, http, patiently};
+use super::workdir::{Workdir, http, patiently, start};
 use super::{items, members, releases_dir, text};
 
 /// Routes whose schemas refer to themselves are followed this deep.
@@ -17,8 +17,7 @@ pub(crate) fn observe(earlier: &Surface) -> Surface {
     let work = Workdir::new();
     let launch = work.launch("data", "127.0.0.1:0");
     let launch = launch.settings(["groups.partitions=2", "transactions.partitions=2"]);
-    let broker = BrokerProcess::start(&launch, &Cleanup::default());
-    let broker = broker.unwrap_or_else(|error| panic!("{error}"));
+    let broker = start(&launch);
     let get = |request: &str| http(broker.admin_address(), request, "", None).1;
 
     let mut surface = routes(&serde_json::from_str(&get("GET /openapi.json")).unwrap());
@@ -26,10 +25,8 @@ pub(crate) fn observe(earlier: &Surface) -> Surface {
     let names = pairs.split(' ').step_by(2).map(str::to_owned);
     surface.insert("ready line".to_owned(), names.collect());
     let steps = std::fs::read_to_string(releases_dir().join("steps.txt")).unwrap();
-    for step in steps
-        .lines()
-        .filter(|line| !line.is_empty() && !line.starts_with('#'))
-    {
+    let is_step = |line: &&str| !line.is_empty() && !line.starts_with('#');
+    for step in steps.lines().filter(is_step) {
         let (line, input) = step.split_once(" < ").unwrap_or((step, ""));
         let facts = perform(&work, &broker, line, &input.replace("\\n", "\n"));
         surface.insert(format!("output {}", line.trim_start_matches('!')), facts);
@@ -55,15 +52,10 @@ fn perform(work: &Workdir, broker: &BrokerProcess, line: &str, input: &str) -> B
             Some(offline) => work.run(offline, input),
             None => work.run(&format!("{line} -b {}", broker.address()), input),
         };
-        let is_silent = ended.stdout.trim().is_empty();
-        (
-            ended.status,
-            if is_silent {
-                ended.stderr
-            } else {
-                ended.stdout
-            },
-        )
+        match ended.stdout.trim().is_empty() {
+            true => (ended.status, ended.stderr),
+            false => (ended.status, ended.stdout),
+        }
     };
     let last_line = output.lines().last().unwrap_or_default();
     let json = serde_json::from_str::<Value>(&output).or_else(|_| serde_json::from_str(last_line));
@@ -107,10 +99,8 @@ fn routes(openapi: &Value) -> Surface {
     let mut surface = Surface::new();
     for (path, methods) in members(&openapi["paths"]) {
         for (method, route) in members(methods).filter(|(name, _)| *name != "parameters") {
-            let facts = facts(
-                &mut surface,
-                format!("route {} {path}", method.to_uppercase()),
-            );
+            let part = format!("route {} {path}", method.to_uppercase());
+            let facts = facts(&mut surface, part);
             for parameter in items(&route["parameters"]) {
                 facts.insert(format!("?{}", text(&resolved(openapi, parameter)["name"])));
             }
@@ -145,10 +135,8 @@ fn properties(
         return;
     }
     let schema = resolved(openapi, schema);
-    for part in ["allOf", "oneOf", "anyOf"]
-        .into_iter()
-        .flat_map(|key| items(&schema[key]))
-    {
+    let combined = ["allOf", "oneOf", "anyOf"].map(|key| items(&schema[key]));
+    for part in combined.into_iter().flatten() {
         properties(openapi, part, at, depth + 1, facts);
     }
     if let Some(item) = schema.get("items") {
@@ -168,11 +156,8 @@ fn metrics(page: &str) -> Surface {
         let (name, kind) = family.lines().next().unwrap().split_once(' ').unwrap();
         let facts = facts(&mut surface, format!("metric {name}"));
         facts.insert(format!("type {kind}"));
-        let samples: Vec<_> = family
-            .lines()
-            .skip(1)
-            .filter(|line| !line.starts_with('#'))
-            .collect();
+        let lines = family.lines().skip(1);
+        let samples: Vec<_> = lines.filter(|line| !line.starts_with('#')).collect();
         // A counter or histogram with labels has no sample before its first event.
         if samples.is_empty() && kind != "gauge" {
             facts.insert("label null".to_owned());

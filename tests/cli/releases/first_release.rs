@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_rig::{BrokerProcess, Cleanup, Cluster, Launch};
+use highwater_rig::Cluster;
 use highwater_storage::disk::FsDisk;
 use highwater_storage::durable_file;
 use highwater_tests::broker_process::refused;
@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::fixtures::{Fixture, files};
 use super::record::fill_metadata_log;
-use super::workdir::{http, reach};
+use super::workdir::{http, reach, start};
 use super::{items, releases_dir, text};
 
 fn fixture(name: &str) -> Fixture {
@@ -39,10 +39,8 @@ fn upgrade_and_grow(fixture: &Fixture, mut cluster: Cluster) {
         let admin = cluster.process(at).unwrap().admin_address();
         let (_, body) = http(admin, "GET /v1/topics/orders", "", None);
         let topic: Value = serde_json::from_str(&body).unwrap();
-        (
-            topic["id"].as_str().unwrap().to_owned(),
-            topic["configs"].clone(),
-        )
+        let id = topic["id"].as_str().unwrap().to_owned();
+        (id, topic["configs"].clone())
     };
     assert_eq!(topics(&cluster, new), topics(&cluster, 0));
     work.restart(&mut cluster);
@@ -84,9 +82,6 @@ fn old_metadata_outlasts_a_new_snapshot() {
 fn a_directory_stays_open_to_its_network_until_it_was_closed() {
     let fixture = fixture("bounds");
     let work = &fixture.work;
-    let start = |launch: &Launch| {
-        BrokerProcess::start(launch, &Cleanup::default()).unwrap_or_else(|error| panic!("{error}"))
-    };
     let open = work.launch("node-1", "0.0.0.0:0");
     let check = |dir: &str, key: &str| {
         let line = format!("config check --set data.dir={dir} --set {key}=0.0.0.0:7000");
@@ -100,11 +95,7 @@ fn a_directory_stays_open_to_its_network_until_it_was_closed() {
         assert_eq!(log.matches("`security.mode` is not set").count(), starts);
         let port = broker.address().port();
         let findings = work.run(&format!("doctor -o json -b 127.0.0.1:{port}"), "");
-        assert!(
-            findings.stdout.contains("cluster-open"),
-            "{}",
-            findings.stdout
-        );
+        assert!(findings.stdout.contains("cluster-open"), "{findings:?}");
         broker.stop().unwrap();
     }
     let closed = work.launch("node-1", &free_addresses(1)[0]);

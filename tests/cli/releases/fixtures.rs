@@ -38,7 +38,7 @@ pub(crate) struct Fixture {
 impl Fixture {
     pub(crate) fn unpack(release: &Path, name: &str) -> Self {
         let work = Workdir::new();
-        work.tar(&["-xzf"], &release.join(format!("{name}.tar.gz")), &[]);
+        work.tar("-xzf", &release.join(format!("{name}.tar.gz")), &[]);
         Self {
             work,
             expected: read_json(&release.join(format!("{name}.json"))),
@@ -111,11 +111,9 @@ impl Fixture {
             std::fs::write(&password, text(&user["password"])).unwrap();
             std::fs::set_permissions(&password, std::fs::Permissions::from_mode(0o600)).unwrap();
             let name = text(&user["name"]);
-            let reach = format!(
-                "-b {} --tls-trust {} --user {name} --password-file password",
-                broker.address(),
-                trust.display()
-            );
+            let (address, trust) = (broker.address(), trust.display());
+            let login = format!("--user {name} --password-file password");
+            let reach = format!("-b {address} --tls-trust {trust} {login}");
             self.assert(&format!("as {name}"), &user["checks"], &reach);
         }
         for token in items(&self.expected["tokens"]) {
@@ -210,11 +208,9 @@ pub(crate) fn names(release: &Path) -> Vec<String> {
 fn every_fixture_opens_whole_and_takes_new_records() {
     let mut waiting = Vec::new();
     for release in releases() {
-        waiting.extend(
-            names(&release)
-                .into_iter()
-                .map(|name| (release.clone(), name)),
-        );
+        for name in names(&release) {
+            waiting.push((release.clone(), name));
+        }
     }
     // The clusters take longest, so they come first.
     waiting.sort_by_key(|(_, name)| name == "cluster");

@@ -81,10 +81,8 @@ fn write_json(path: &Path, object: &Value) {
         if !value[0].is_object() {
             return format!(" {name}: {value}");
         }
-        let lines: Vec<_> = items(value)
-            .iter()
-            .map(|item| format!("  {item}"))
-            .collect();
+        let lines = items(value).iter().map(|item| format!("  {item}"));
+        let lines: Vec<_> = lines.collect();
         format!(" {name}: [\n{}\n ]", lines.join(",\n"))
     };
     let lines: Vec<_> = members(object).map(member).collect();
@@ -117,9 +115,8 @@ impl Story {
     }
 
     fn feed(&self, line: &str, stdin: &str) -> String {
-        let ended = self
-            .work
-            .run(&format!("{line} {}", reach(&self.cluster)), stdin);
+        let reach = reach(&self.cluster);
+        let ended = self.work.run(&format!("{line} {reach}"), stdin);
         assert_eq!(ended.status, 0, "`{line}`: {}", ended.stderr);
         ended.stdout
     }
@@ -139,10 +136,8 @@ impl Story {
     }
 
     fn produce(&self, topic: &str, options: &str, records: &str) {
-        self.feed(
-            &format!("produce {topic} --from-json --batch 8KiB {options}"),
-            records,
-        );
+        let line = format!("produce {topic} --from-json --batch 8KiB {options}");
+        self.feed(&line, records);
     }
 
     fn count(&self, topic: &str) -> usize {
@@ -177,10 +172,8 @@ impl Story {
         self.produce("orders", "-p 0", &records(1200, 1200));
         self.produce("orders", "-p 1", &records(900, 900));
         self.run("topic trim orders -p 1 --before 450 -y");
-        self.create(
-            "packed",
-            "-c durability=replicated -c segment.ms=1ms -c index.interval.bytes=256",
-        );
+        let options = "-c durability=replicated -c segment.ms=1ms -c index.interval.bytes=256";
+        self.create("packed", options);
         for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
             self.produce("packed", &format!("-z {codec}"), &records(60, 60));
         }
@@ -192,10 +185,8 @@ impl Story {
         self.abort_transaction();
         self.await_file(".aborted");
 
-        self.create(
-            "table",
-            &format!("{SMALL_SEGMENTS} -c delete.retention.ms=365000d"),
-        );
+        let options = format!("{SMALL_SEGMENTS} -c delete.retention.ms=365000d");
+        self.create("table", &options);
         // The last segments have keys that occur once, so that no later pass removes anything.
         let once = records(500, 500).replace("key-", "once-");
         self.produce("table", "", &(records(800, 40) + &once));
@@ -239,10 +230,8 @@ impl Story {
     fn expected(&self, about: &str, is_backup: bool) -> Value {
         let check = |line: &str, fields: &str| json!({"run": format!("{line} -o json"), "json": only(&self.json(line), fields)});
         let read = |line: String| json!({"records": digest(&self.run(&line)), "run": line});
-        let (mut checks, mut then) = (
-            vec![check("topic list", "name partitions replicas")],
-            Vec::new(),
-        );
+        let mut checks = vec![check("topic list", "name partitions replicas")];
+        let mut then = Vec::new();
         for topic in items(&self.json("topic list")) {
             let name = text(&topic["name"]);
             let offsets = format!("topic offsets {name}");
@@ -252,10 +241,8 @@ impl Story {
                 .iter()
                 .filter(|one| one["source"] == "topic");
             let keys: Vec<_> = own.map(|one| text(&one["key"])).collect();
-            checks.push(check(
-                &format!("topic config {name} get {}", keys.join(" ")),
-                "key value",
-            ));
+            let get = format!("topic config {name} get {}", keys.join(" "));
+            checks.push(check(&get, "key value"));
             checks.push(read(format!("consume {name} -e --output json")));
             let end = self.json(&offsets)[0]["end_offset"].clone();
             then.push(json!({"run": format!("produce {name} -p 0 -k new"), "stdin": "later\n"}));
@@ -283,16 +270,9 @@ impl Story {
     }
 
     fn pack(&self, release: &Path, name: &str, content: &[String], expected: &Value) {
-        let options = [
-            "--sparse",
-            "--sort=name",
-            "--owner=0",
-            "--group=0",
-            "--numeric-owner",
-            "-czf",
-        ];
-        self.work
-            .tar(&options, &release.join(format!("{name}.tar.gz")), content);
+        let options = "--sparse --sort=name --owner=0 --group=0 --numeric-owner -czf";
+        let archive = release.join(format!("{name}.tar.gz"));
+        self.work.tar(options, &archive, content);
         write_json(&release.join(format!("{name}.json")), expected);
     }
 }
@@ -334,10 +314,8 @@ fn record_cluster(release: &Path) {
         story.cluster.restart(at).unwrap();
         story.work.await_health(&story.cluster);
     }
-    let expected = story.expected(
-        "Three brokers, stopped cleanly. Each was killed once.",
-        false,
-    );
+    let about = "Three brokers, stopped cleanly. Each was killed once.";
+    let expected = story.expected(about, false);
     stop_cleanly(&mut story.cluster);
     story.pack(release, "cluster", &story.nodes, &expected);
 }

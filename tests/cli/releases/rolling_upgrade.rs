@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 use std::process::Child;
 
-use highwater_rig::{BrokerProcess, Cleanup, Launch};
+use highwater_rig::{BrokerProcess, Launch};
 use highwater_tests::broker_process::binary;
 use highwater_tests::cluster_process::free_addresses;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::items;
 use super::record::fill_metadata_log;
-use super::workdir::{Workdir, until};
+use super::workdir::{Workdir, start, until};
 
 /// `highwater verify run`: producers with `acks=all`, a group, a compacted table and transactions. Killed when dropped.
 struct Checker<'a> {
@@ -44,11 +44,8 @@ impl<'a> Checker<'a> {
             let topic = format!("{}{suffix}", self.topic);
             let mut first = None;
             until(&format!("{topic} grows"), || {
-                assert!(
-                    self.child.try_wait().unwrap().is_none(),
-                    "{}",
-                    self.report()
-                );
+                let runs = self.child.try_wait().unwrap().is_none();
+                assert!(runs, "{}", self.report());
                 let line = format!("topic offsets {topic} -o json {}", self.reach);
                 let ended = self.work.run(&line, "");
                 if ended.status != 0 {
@@ -66,11 +63,8 @@ impl<'a> Checker<'a> {
         kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
         let status = self.child.wait().unwrap();
         println!("{}", self.report());
-        assert!(
-            status.success(),
-            "the verdict of `{}`: {status}",
-            self.topic
-        );
+        let topic = self.topic;
+        assert!(status.success(), "the verdict of `{topic}`: {status}");
     }
 }
 
@@ -86,10 +80,6 @@ fn previous() -> PathBuf {
     PathBuf::from(std::env::var_os("PREVIOUS_BINARY").expect("PREVIOUS_BINARY"))
 }
 
-fn start(launch: &Launch) -> BrokerProcess {
-    BrokerProcess::start(launch, &Cleanup::default()).unwrap_or_else(|error| panic!("{error}"))
-}
-
 #[test]
 #[ignore = "needs the previous release in PREVIOUS_BINARY; .ci/rolling-upgrade runs it"]
 fn a_rolling_upgrade_under_load_loses_nothing() {
@@ -102,11 +92,8 @@ fn a_rolling_upgrade_under_load_loses_nothing() {
         let program = if is_new { binary() } else { previous.as_path() };
         let dir = old.path().join(format!("node-{at}"));
         Launch::new(program, &addresses[at], &dir)
-            .settings([
-                seeds.as_str(),
-                "kafka.listeners=off",
-                "storage.min.free.bytes=0",
-            ])
+            .settings([seeds.as_str()])
+            .settings(["kafka.listeners=off", "storage.min.free.bytes=0"])
             .log_to(&dir.with_extension("log"))
     };
     let mut brokers: Vec<BrokerProcess> = std::thread::scope(|scope| {

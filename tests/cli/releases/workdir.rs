@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use highwater_rig::{Cleanup, Cluster, Launch};
+use highwater_rig::{BrokerProcess, Cleanup, Cluster, Launch};
 use highwater_tests::broker_process::binary;
 use highwater_tests::cluster_process::free_addresses;
 use highwater_tests::command_line::{Run, run_command_within};
@@ -67,9 +67,9 @@ impl Workdir {
         serde_json::from_str(&self.ok(&format!("{line} -o json"))).unwrap()
     }
 
-    pub(crate) fn tar(&self, options: &[&str], archive: &Path, members: &[String]) {
+    pub(crate) fn tar(&self, options: &str, archive: &Path, members: &[String]) {
         let mut tar = Command::new("tar");
-        tar.args(options).arg(archive).args(members);
+        tar.args(options.split(' ')).arg(archive).args(members);
         let status = tar.current_dir(self.path()).status().unwrap();
         assert!(status.success(), "{tar:?}: {status}");
     }
@@ -112,6 +112,11 @@ impl Workdir {
             "cluster health --wait healthy --timeout {limit}s {reach}"
         ));
     }
+}
+
+/// Starts one broker, and waits until it serves.
+pub(crate) fn start(launch: &Launch) -> BrokerProcess {
+    BrokerProcess::start(launch, &Cleanup::default()).unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// The words that make a command use this cluster.

@@ -141,14 +141,9 @@ fn assert_kafka_listeners(project: &Project) {
     for address in &on_host {
         assert_names(address, &on_host);
     }
-    let inside = project.inspect(
-        1,
-        "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}:9092",
-    );
-    assert_names(
-        &inside,
-        &BROKERS.map(|broker| format!("broker{broker}:9092")),
-    );
+    let ip = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}:9092";
+    let inside = BROKERS.map(|broker| format!("broker{broker}:9092"));
+    assert_names(&project.inspect(1, ip), &inside);
 }
 
 #[test]
@@ -213,10 +208,7 @@ fn a_cluster_survives_a_kill_and_a_cut_network() {
     assert_eq!(text.lines().count() as u64, sent);
 
     let stranger = project.on_the_host(&["topic", "list", "-b", "broker1:7171"]);
-    assert!(
-        !stranger.ok && stranger.stderr.contains("TLS"),
-        "{stranger:?}"
-    );
+    stranger.fails_with("TLS");
     let mounts = project.inspect(1, "{{range .Mounts}}{{.Name}} {{end}}");
     assert!(!mounts.contains("authorities"), "{mounts}");
 

@@ -38,6 +38,12 @@ impl Run {
         );
         self.stdout
     }
+
+    /// Asserts that the command failed for this reason.
+    #[track_caller]
+    pub(crate) fn fails_with(self, reason: &str) {
+        assert!(!self.ok && self.stderr.contains(reason), "{self:?}");
+    }
 }
 
 /// A running command, whose output is read all the time.
@@ -58,13 +64,11 @@ impl Running {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap_or_else(|error| panic!("{shown}: {error}"));
-        let stdout = child.stdout.take().unwrap();
-        let stderr = child.stderr.take().unwrap();
         Self {
             command: shown,
+            stdout: read_all(child.stdout.take().unwrap()),
+            stderr: read_all(child.stderr.take().unwrap()),
             child,
-            stdout: read_all(stdout),
-            stderr: read_all(stderr),
         }
     }
 

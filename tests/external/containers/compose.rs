@@ -140,29 +140,16 @@ impl Project {
     /// Cuts a broker off from all brokers and clients.
     #[track_caller]
     pub(crate) fn disconnect(&self, broker: u32) {
-        docker(&[
-            "network",
-            "disconnect",
-            &self.network(),
-            &self.container(broker),
-        ])
-        .ok();
+        let container = self.container(broker);
+        docker(&["network", "disconnect", &self.network(), &container]).ok();
     }
 
     /// Reconnects a broker under the name that the other brokers use.
     #[track_caller]
     pub(crate) fn connect(&self, broker: u32) {
         let alias = format!("broker{broker}");
-        let container = self.container(broker);
-        docker(&[
-            "network",
-            "connect",
-            "--alias",
-            &alias,
-            &self.network(),
-            &container,
-        ])
-        .ok();
+        let (name, id) = (self.network(), self.container(broker));
+        docker(&["network", "connect", "--alias", &alias, &name, &id]).ok();
     }
 
     /// The partitions of a topic, or the reason why they cannot be described.

@@ -18,7 +18,7 @@ impl Container {
         Self::start_with(&[])
     }
 
-    /// Starts a container with further options of `docker run`.
+    /// Starts a container with further options of `docker run`, and waits until it is healthy.
     fn start_with(options: &[&str]) -> Self {
         let (name, _) = unique();
         let container = Self { name };
@@ -28,6 +28,7 @@ impl Container {
         args.extend(options);
         args.push(image());
         docker(&args).ok();
+        container.wait_until_healthy();
         container
     }
 
@@ -44,16 +45,14 @@ impl Container {
         );
     }
 
-    fn exec(&self, args: &[&str], input: &str) -> Run {
+    fn exec(&self, line: &str, input: &str) -> Run {
         let mut command = Command::new("docker");
-        command
-            .args(["exec", "--interactive", &self.name, "highwater"])
-            .args(args);
-        run(&mut command, input)
+        command.args(["exec", "--interactive", &self.name, "highwater"]);
+        run(command.args(line.split(' ')), input)
     }
 
     fn records(&self) -> String {
-        self.exec(&["consume", "t", "-e"], "").ok()
+        self.exec("consume t -e", "").ok()
     }
 }
 
@@ -71,18 +70,15 @@ impl Drop for Container {
 #[test]
 fn one_container_is_a_broker_that_keeps_its_data() {
     let container = Container::start();
-    container.wait_until_healthy();
-    container
-        .exec(&["topic", "create", "t", "-p", "1", "-r", "1"], "")
-        .ok();
-    container.exec(&["produce", "t"], "one\ntwo\n").ok();
+    container.exec("topic create t -p 1 -r 1", "").ok();
+    container.exec("produce t", "one\ntwo\n").ok();
 
     // The shutdown is clean only if SIGTERM reaches the broker, not a shell.
     docker(&["stop", "--time", "60", &container.name]).ok();
     assert_eq!(container.inspect("{{.State.ExitCode}}"), "0");
     docker(&["start", &container.name]).ok();
     container.wait_until_healthy();
-    container.exec(&["produce", "t"], "three\n").ok();
+    container.exec("produce t", "three\n").ok();
     assert_eq!(container.records(), "one\ntwo\nthree\n");
 
     docker(&["kill", &container.name]).ok();
@@ -96,7 +92,6 @@ fn one_container_is_a_broker_that_keeps_its_data() {
 fn clients_of_kafka_on_the_host_are_served() {
     let (_, host) = unique();
     let container = Container::start_with(&["--publish", &format!("{host}:9092:9092")]);
-    container.wait_until_healthy();
     let address = format!("{host}:9092").parse().unwrap();
     let (tls, _files) = administrator(|name| {
         let path = format!("/var/lib/highwater/security/user-admin/{name}");
@@ -114,43 +109,29 @@ fn clients_of_kafka_on_the_host_are_served() {
 #[test]
 fn a_broker_that_does_not_answer_is_unhealthy() {
     let container = Container::start();
-    container.wait_until_healthy();
     // The broker process is suspended; the container keeps running.
     docker(&["kill", "--signal", "STOP", &container.name]).ok();
-    let health = container.exec(&["health", "--timeout", "500ms"], "");
+    let health = container.exec("health --timeout 500ms", "");
     docker(&["kill", "--signal", "CONT", &container.name]).ok();
-    assert!(
-        !health.ok && health.stderr.contains("no response"),
-        "{health:?}"
-    );
-    wait_until(
-        "it answers again",
-        || container.exec(&["health"], "").ok,
-        |ok| *ok,
-    );
+    health.fails_with("no response");
+    let health = || container.exec("health", "");
+    wait_until("it answers again", health, |health| health.ok);
 }
 
 #[test]
 fn the_broker_is_nobody_special() {
     let container = Container::start();
-    container.wait_until_healthy();
     assert_eq!(container.inspect("{{.Config.User}}"), "7171:7171");
     let status = docker(&["exec", &container.name, "cat", "/proc/1/status"]).ok();
     let line = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name));
-        line.unwrap_or_else(|| panic!("no {name} in {status}"))
-            .split_whitespace()
-            .map(str::to_owned)
-            .collect::<Vec<_>>()
+        let line = line.unwrap_or_else(|| panic!("no {name} in {status}"));
+        line.split_whitespace().collect::<Vec<_>>()
     };
     assert_eq!(line("Name:"), ["highwater"]);
     assert_eq!(line("Uid:"), ["7171"; 4]);
     assert_eq!(line("CapEff:"), ["0000000000000000"]);
     // 2 means that a filter is active: the engine's default seccomp profile.
     assert_eq!(line("Seccomp:"), ["2"]);
-    let written = docker(&["exec", &container.name, "touch", "/usr/local/bin/x"]);
-    assert!(
-        !written.ok && written.stderr.contains("Read-only"),
-        "{written:?}"
-    );
+    docker(&["exec", &container.name, "touch", "/usr/local/bin/x"]).fails_with("Read-only");
 }

@@ -84,10 +84,8 @@ async fn every_client_reads_what_every_client_has_written() {
     let cluster = start().await;
     let native = embedded::client(&cluster).await;
     let admin = native.admin();
-    admin
-        .create_topic(NewTopic::new(TOPIC).partitions(1))
-        .await
-        .unwrap();
+    let topic = NewTopic::new(TOPIC).partitions(1);
+    admin.create_topic(topic).await.unwrap();
     let topic_id = admin.describe_topic(TOPIC).await.unwrap().topic_id;
 
     let (mut records, mut codecs) = (Vec::new(), Vec::new());
@@ -133,10 +131,8 @@ async fn every_client_reads_what_every_client_has_written() {
         }
         if !matches!(runtime, Rskafka) {
             let positions = admin.group_positions(&group).await.unwrap();
-            assert_eq!(
-                positions[0].committed,
-                Some(Offset::new(printed.len() as u64))
-            );
+            let end = Offset::new(printed.len() as u64);
+            assert_eq!(positions[0].committed, Some(end));
         }
     }
     cluster.shutdown().await.unwrap();

@@ -47,25 +47,12 @@ async fn every_client_logs_in() {
         let [first, second] = [0, 1].map(|next| MECHANISMS[(number + next) % MECHANISMS.len()]);
         println!("{runtime:?} {words} logs in with {first} and {second}");
         let produce = ["produce", &format!("key:{number}"), "none"];
-        finish(as_user(
-            runtime,
-            words,
-            &format!("{first} shop secret"),
-            produce,
-        ))
-        .await;
+        let login = format!("{first} shop secret");
+        finish(as_user(runtime, words, &login, produce)).await;
         expected.push_str(&format!("{number} key {number} codec=none\n"));
-        let consume = [
-            "consume",
-            &format!("client-{number}"),
-            &format!("{}", number + 1),
-        ];
-        let read = finish(as_user(
-            runtime,
-            words,
-            &format!("{second} shop secret"),
-            consume,
-        ));
+        let (group, count) = (format!("client-{number}"), (number + 1).to_string());
+        let login = format!("{second} shop secret");
+        let read = finish(as_user(runtime, words, &login, ["consume", &group, &count]));
         assert_eq!(read.await, expected);
     }
 

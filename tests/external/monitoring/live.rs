@@ -11,7 +11,7 @@ use highwater_broker::free_loopback_addresses;
 use highwater_diagnosis::checks;
 use highwater_rig::{Cleanup, Cluster, Launch};
 use highwater_tests::broker_process::binary;
-use highwater_tests::command_line::{as_user, highwater, run, run_args, run_command};
+use highwater_tests::command_line::{as_user, command, highwater, run, run_args, run_command};
 use highwater_tests::http;
 use serde_json::Value;
 
@@ -39,20 +39,15 @@ impl Prometheus {
         let (_, config) = document.split_once("```yaml\n").unwrap();
         let mut config = config.split_once("```").unwrap().0.replace("15s", "1s");
         for (broker, id) in cluster.processes().zip(1..) {
-            config = config.replace(
-                &format!("db{id}.example:7180"),
-                &broker.admin_address().to_string(),
-            );
+            let admin = broker.admin_address().to_string();
+            config = config.replace(&format!("db{id}.example:7180"), &admin);
         }
         std::fs::write(dir.join("prometheus.yml"), config).unwrap();
         let address = free_loopback_addresses(1).unwrap()[0];
         let process = Command::new("prometheus")
             .current_dir(dir)
-            .args([
-                "--config.file=prometheus.yml",
-                "--storage.tsdb.path=series",
-                "--log.level=warn",
-            ])
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"])
+            .arg("--log.level=warn")
             .arg(format!("--web.listen-address={address}"))
             .spawn();
         Self {
@@ -80,18 +75,14 @@ impl Prometheus {
         let response = self.get(&format!("query?query={encoded}"));
         assert_ne!(response["status"], "error", "{expression}: {response}");
         let series = response["data"]["result"].as_array().into_iter().flatten();
-        series
-            .filter(|one| one["value"][1] != "NaN")
-            .cloned()
-            .collect()
+        let numbers = series.filter(|one| one["value"][1] != "NaN");
+        numbers.cloned().collect()
     }
 
     fn firing(&self) -> BTreeSet<String> {
         let alerts = self.query("ALERTS{alertstate='firing'}");
-        let codes = alerts
-            .iter()
-            .map(|alert| alert["metric"]["code"].as_str().unwrap());
-        codes.map(str::to_owned).collect()
+        let code = |alert: &Value| alert["metric"]["code"].as_str().unwrap().to_owned();
+        alerts.iter().map(code).collect()
     }
 
     #[track_caller]
@@ -165,18 +156,13 @@ fn closed_cluster(dir: &Path) -> (Cluster, String) {
     init.args(hosts().map(|(host, id)| format!("--node={id}={host},127.0.0.1")));
     run_command(&mut init, b"").ok();
     let launches = hosts().map(|(host, id)| {
-        Launch::new(
-            binary(),
-            &format!("{host}:7171"),
-            &dir.join(format!("data-{id}")),
-        )
-        .arguments([
-            "--config".into(),
-            pki.join(format!("node-{id}/highwater.toml")),
-        ])
-        .settings(["groups.partitions=3", "transactions.partitions=3"])
-        .settings([format!("kafka.listeners=kafka://{host}:9092")])
-        .log_to(&dir.join(format!("log-{id}")))
+        let config = pki.join(format!("node-{id}/highwater.toml"));
+        let data = dir.join(format!("data-{id}"));
+        Launch::new(binary(), &format!("{host}:7171"), &data)
+            .arguments(["--config".into(), config])
+            .settings(["groups.partitions=3", "transactions.partitions=3"])
+            .settings([format!("kafka.listeners=kafka://{host}:9092")])
+            .log_to(&dir.join(format!("log-{id}")))
     });
     let cluster = Cluster::start(launches.collect(), &Cleanup::default()).unwrap();
     (cluster, format!("{}:9092", hosts().next().unwrap().0))
@@ -205,17 +191,10 @@ fn every_expression_has_a_value_and_real_faults_fire_their_alerts() {
     admin("topic create single -p 3 -r 1");
     as_user(&user, "produce orders -K :", b"a:1\nb:2\nc:3\n").ok();
     let in_background = |line: &str| {
-        let mut command = highwater();
-        command
-            .args(line.split(' '))
-            .env("HIGHWATER_CLIENT_CONFIG", user.join("client.toml"));
-        Running(
-            command
-                .stdin(Stdio::piped())
-                .stdout(Stdio::null())
-                .spawn()
-                .unwrap(),
-        )
+        let mut command = command(line);
+        command.env("HIGHWATER_CLIENT_CONFIG", user.join("client.toml"));
+        command.stdin(Stdio::piped()).stdout(Stdio::null());
+        Running(command.spawn().unwrap())
     };
     let _member = in_background("consume orders --group billing -o start --commit each");
     let mut transaction = in_background("produce orders -K : --transaction import");
@@ -261,11 +240,8 @@ fn every_expression_has_a_value_and_real_faults_fire_their_alerts() {
         "below-min-isr",
         "partition-offline",
     ]);
-    let _refused = {
-        let mut producer = in_background("produce strict");
-        writeln!(producer.0.stdin.as_mut().unwrap(), "refused").unwrap();
-        producer
-    };
+    let mut refused = in_background("produce strict");
+    writeln!(refused.0.stdin.as_mut().unwrap(), "refused").unwrap();
     until(evaluate);
     cluster.kill(1).unwrap();
     prometheus.fires(&["no-controller", "broker-cut-off"]);

@@ -56,23 +56,14 @@ const CASES: &[(&str, &str, &str)] = &[
 fn series(text: &str, minutes: u64) -> Value {
     let (selector, values) = text.split_once(' ').unwrap();
     let (name, labels) = selector.split_once('{').unwrap_or((selector, "}"));
-    let prefix = if name == "up" || name.starts_with("process_") {
-        ""
-    } else {
-        "highwater_"
-    };
-    let instance = if labels.contains("instance") {
-        ""
-    } else {
-        "instance='a',"
-    };
+    let is_foreign = name == "up" || name.starts_with("process_");
+    let prefix = if is_foreign { "" } else { "highwater_" };
+    let has_instance = labels.contains("instance");
+    let instance = if has_instance { "" } else { "instance='a'," };
     // This `promtool` wants the step in every repetition.
     let last = values.rsplit(' ').next().unwrap();
-    let step = if last[1..].contains(['+', '-']) {
-        ""
-    } else {
-        "+0"
-    };
+    let has_step = last[1..].contains(['+', '-']);
+    let step = if has_step { "" } else { "+0" };
     json!({
         "series": format!("{prefix}{name}{{job='j',{instance}{labels}"),
         "values": values.replace('x', &format!("{step}x{minutes}")),
@@ -108,20 +99,14 @@ fn every_rule_is_valid_fires_for_its_fault_and_is_quiet_otherwise() {
     let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
     let promtool = |arguments: &[&str], files: &[String]| {
         let mut command = Command::new("promtool");
-        run_command_within(
-            command.current_dir(dir.path()).args(arguments).args(files),
-            b"",
-            Duration::from_secs(300),
-        )
-        .ok()
+        command.current_dir(dir.path()).args(arguments).args(files);
+        run_command_within(&mut command, b"", Duration::from_secs(300)).ok()
     };
     let all = run("monitoring alerts").ok();
     write("all.yml", &all);
     let checked = promtool(&["check", "rules", "--lint-fatal", "all.yml"], &[]);
-    assert!(
-        checked.contains(&format!("SUCCESS: {} rules", CASES.len())),
-        "{checked}"
-    );
+    let success = format!("SUCCESS: {} rules", CASES.len());
+    assert!(checked.contains(&success), "{checked}");
 
     const START: &str = "      - alert: ";
     let mut parts = all.split(START);
@@ -131,11 +116,9 @@ fn every_rule_is_valid_fires_for_its_fault_and_is_quiet_otherwise() {
     for ((code, alert), rule) in alerts.zip(parts) {
         let (rule_file, file) = (format!("{code}.yml"), format!("test-{code}.yml"));
         write(&rule_file, &[head, START, rule].concat());
+        let tests = test_file(&rule_file, code, alert.pending.as_secs() / 60);
         // JSON is YAML.
-        write(
-            &file,
-            &test_file(&rule_file, code, alert.pending.as_secs() / 60).to_string(),
-        );
+        write(&file, &tests.to_string());
         files.push(file);
     }
     let tested = promtool(&["test", "rules"], &files);
