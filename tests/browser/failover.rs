@@ -70,7 +70,7 @@ pub(crate) fn a_leader_is_killed(browser: &Browser) {
         assert!(reduce.arg(&file).status().unwrap().success());
         assert!(file.metadata().unwrap().len() < PICTURE_BYTES_MAX);
     }
-    assert_eq!(browser.eval("isFirstLoad"), true);
+    browser.assert("isFirstLoad");
     browser.close_window_for(&records);
 
     // The list has every order once.
@@ -86,9 +86,7 @@ pub(crate) fn a_leader_is_killed(browser: &Browser) {
     })()";
     browser.wait(&format!("$('#list').ariaRowCount > {orders}"));
     assert_eq!(browser.eval(numbers), json!(Vec::from_iter(0..orders)));
-    assert_eq!(
-        browser.eval("[isFirstLoad, text('#followed').includes('left out')]"),
-        json!([true, false])
-    );
+    let seen = browser.eval("[isFirstLoad, text('#followed').includes('left out')]");
+    assert_eq!(seen, json!([true, false]));
     browser.go("about:blank");
 }

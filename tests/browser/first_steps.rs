@@ -106,10 +106,8 @@ pub(crate) fn the_keyboard_is_enough(browser: &Browser, site: &Site) {
     browser.press(ENTER);
     browser.wait_for_text("#value", "73 65 63");
     browser.press(ESCAPE);
-    assert_eq!(
-        browser.eval("[$('#detail').hidden, document.activeElement.id]"),
-        json!([true, "list"])
-    );
+    let seen = browser.eval("[$('#detail').hidden, document.activeElement.id]");
+    assert_eq!(seen, json!([true, "list"]));
     browser.press(&format!("/first{ENTER}"));
     browser.wait_for_text("#searched", "1 match · read 100 % of 2 records");
 

@@ -66,10 +66,8 @@ pub(crate) fn other_sites_are_refused(browser: &Browser, site: &Site) {
     browser.wait_for_text("#searched", "1 record");
 
     browser.go(&format!("{topic}/0/0").replace("127.0.0.1", "evil.test"));
-    assert_eq!(
-        browser.eval(&format!("[{STATUS}, text('body').includes('swordfish')]")),
-        json!([403, false])
-    );
+    let seen = browser.eval(&format!("[{STATUS}, text('body').includes('swordfish')]"));
+    assert_eq!(seen, json!([403, false]));
     browser.complaints();
 }
 

@@ -33,10 +33,8 @@ pub(crate) fn a_refresh_keeps_the_readers_place(browser: &Browser, site: &Site) 
     // A refresh removes what the server did not send.
     browser.eval("$('h1').dataset.stale = 1");
     browser.wait("!$('h1').dataset.stale");
-    assert_eq!(
-        browser.eval("[$('#more').open, document.activeElement.tagName]"),
-        json!([true, "SUMMARY"])
-    );
+    let seen = browser.eval("[$('#more').open, document.activeElement.tagName]");
+    assert_eq!(seen, json!([true, "SUMMARY"]));
 }
 
 /// Pages of one kind have the same shape: their address without names, numbers and parameters.

@@ -23,10 +23,8 @@ pub(crate) fn markup_stays_text(browser: &Browser, site: &Site) {
     browser.go(&site.url("/topics/attacks"));
     browser.fill("where", &format!("{}{ENTER}", json!(attack)));
     browser.wait_for_text("#searched", "2 matches");
-    assert_eq!(
-        browser.eval("[column(3)[0], column(4)[0]]"),
-        json!([attack, attack])
-    );
+    let seen = browser.eval("[column(3)[0], column(4)[0]]");
+    assert_eq!(seen, json!([attack, attack]));
     browser.click("#rows .row:last-child");
     browser.wait(&format!(
         "JSON.stringify(JSON.parse($('#value').textContent)) === {}",
@@ -40,10 +38,8 @@ pub(crate) fn markup_stays_text(browser: &Browser, site: &Site) {
     // The address has the filter and the open record.
     browser.go(browser.eval("location.href").as_str().unwrap());
     browser.wait_for_text("#value", attack);
-    assert_eq!(
-        browser.eval("$('[name=where]').value"),
-        json!(attack).to_string()
-    );
+    let seen = browser.eval("$('[name=where]').value");
+    assert_eq!(seen, json!(attack).to_string());
     assert_harmless();
     browser.click_text("Send again…");
     browser.wait(&format!("$('[name=value]').value === {}", json!(attack)));
@@ -95,10 +91,7 @@ pub(crate) fn a_record_of_20_megabytes(browser: &Browser, site: &Site) {
     report("the list", began.elapsed(), Duration::from_secs(1));
     browser.click("#rows .row");
     browser.wait_for_text("#record", "This is the first 256.0 KiB of 19.1 MiB");
-    assert_eq!(
-        browser.eval("document.body.textContent.length < 400000"),
-        true
-    );
+    browser.assert("document.body.textContent.length < 400000");
     browser.keep_pictures("records-large");
     browser.click_text("Download");
     assert!(browser.downloaded("large-0-0.bin") == value.as_bytes());
@@ -124,10 +117,7 @@ pub(crate) fn times_are_in_one_zone(browser: &Browser, site: &Site) {
         let assert_shown = |times: [&str; 2]| {
             browser.wait(&format!("column(2).join() === '{}'", times.join(",")));
             browser.wait_for_text("#record time", times[0]);
-            assert_eq!(
-                browser.eval("text('#time-heading') === `Time (${text('#zone')})`"),
-                true
-            );
+            browser.assert("text('#time-heading') === `Time (${text('#zone')})`");
         };
         assert_shown(times);
         browser.wait(&format!(

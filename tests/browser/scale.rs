@@ -114,10 +114,8 @@ pub(crate) fn a_search_is_stopped_and_continued(browser: &Browser, site: &Site) 
     browser.wait_for_text("#searched", "1 match · read 100 % of 1,000,000 records");
     let limit = Duration::from_secs(5);
     report("a field in a million records", began.elapsed(), limit);
-    assert_eq!(
-        browser.eval("[column(0), column(1), $('#continue').hidden]"),
-        json!([["0"], ["1234"], true])
-    );
+    let seen = browser.eval("[column(0), column(1), $('#continue').hidden]");
+    assert_eq!(seen, json!([["0"], ["1234"], true]));
 }
 
 pub(crate) fn thousands_of_topics(browser: &Browser) {

@@ -158,6 +158,12 @@ impl Browser {
         }
     }
 
+    /// Asserts that an expression is true now.
+    #[track_caller]
+    pub(crate) fn assert(&self, expression: &str) {
+        assert_eq!(self.eval(expression), true, "{expression}");
+    }
+
     /// The value of an expression that is a whole number.
     #[track_caller]
     pub(crate) fn number(&self, expression: &str) -> u64 {

@@ -128,10 +128,8 @@ fn another_cluster_gets_the_same_records_offsets_settings_and_positions() {
     assert_eq!(all.ok(), "a\nb\nc\nd\ne\n");
 
     // Through pipes, and under another name. The deleted records are not in the backup.
-    let tar = old
-        .command("backup create - --topic orders")
-        .output()
-        .unwrap();
+    let mut create = old.command("backup create - --topic orders");
+    let tar = create.output().unwrap();
     assert!(tar.status.success(), "{tar:?}");
     old.feed("backup restore - --as copy", &tar.stdout);
     assert_eq!(old.records("copy"), old.records("orders"));
@@ -187,10 +185,8 @@ fn a_point_in_time_is_the_same_at_create_and_at_restore() {
     }
     sh.ok("backup restore cut --topic payments --as payments3 --with-groups");
     let group = sh.ok("group describe billing");
-    assert!(
-        group.contains("payments3") && !group.contains("payments1"),
-        "{group}"
-    );
+    group.assert_has("payments3");
+    assert!(!group.contains("payments1"), "{group}");
     sh.fails("backup create future --until 1h", 64);
     let early = sh.run("backup restore all.tar --topic events --as early --until -1h");
     early.exits_with(2, "topic early is empty");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use highwater_client::{
     Client, ConsumeError, Offset, PartitionId, Producer, ProducerRecord, Start, TransactionError,
 };
-use highwater_tests::command_line::{command, highwater, run, run_command, wait};
+use highwater_tests::command_line::{command, run, run_command, wait};
 use serde_json::Value;
 
 use crate::output::Outcome as _;
@@ -69,10 +69,8 @@ fn judge_all(
 #[test]
 fn our_client_passes_every_scenario() {
     let failed = judge_all(&TASKS, 0, "50s", |task, addresses| {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .unwrap();
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().build().unwrap();
         runtime.block_on(async {
             match task {
                 "connect" => {
@@ -198,10 +196,8 @@ fn a_command_is_started_for_each_scenario() {
         "$0" consume numbers -p 0 -o 2 -n 8 | "$0" produce report -p 0
         echo done | "$0" produce report -p 0
     "#;
-    let mut command = highwater();
-    command
-        .args(["conformance", "run", "gaps", "--", "sh", "-c", script])
-        .arg(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = command("conformance run gaps -- sh -c");
+    command.args([script, env!("CARGO_BIN_EXE_highwater")]);
     let verdict = run_command(&mut command, b"");
     assert!(verdict.stdout.starts_with("PASSED  gaps"), "{verdict:?}");
     assert_eq!(verdict.status, 0);
@@ -214,11 +210,9 @@ fn an_unknown_scenario_is_wrong_usage() {
 }
 
 async fn client(addresses: Vec<String>) -> Result<Client, highwater_client::ConnectError> {
-    Client::builder()
-        .seeds(addresses)
-        .request_timeout(Duration::from_secs(3))
-        .connect()
-        .await
+    let client = Client::builder().seeds(addresses);
+    let client = client.request_timeout(Duration::from_secs(3));
+    client.connect().await
 }
 
 /// Connects, and retries after every retriable error.
@@ -270,10 +264,8 @@ async fn produce(client: &Client) {
 
 async fn consume(client: &Client) {
     let producer = client.producer().delivery_timeout(PATIENCE).build();
-    let reader = client
-        .reader("numbers")
-        .partitions([PartitionId::new(0)])
-        .start(Start::Offset(Offset::new(2)));
+    let reader = client.reader("numbers").partitions([PartitionId::new(0)]);
+    let reader = reader.start(Start::Offset(Offset::new(2)));
     let mut reader = reader.build().await.unwrap();
     loop {
         let Ok(record) = reader.next().await else {

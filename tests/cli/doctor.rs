@@ -77,10 +77,6 @@ fn faults_of_a_closed_broker_are_found_and_missing_rights_are_named() {
     let as_eve = as_user(&pki.join("user-eve"), &line, b"");
     as_eve.exits_with(6, "not checked: ");
     as_eve.stdout.assert_has("NotAuthorized");
-    assert!(
-        as_eve.stdout.contains("not checked: ") && as_eve.stdout.contains("NotAuthorized"),
-        "{as_eve:?}"
-    );
 
     let guess = admin.join("guess.toml");
     std::fs::write(admin.join("guess"), "wrong password").unwrap();

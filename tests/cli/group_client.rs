@@ -158,12 +158,8 @@ impl Member {
     }
 
     fn react(&mut self, error: Failed) {
-        let is_over = matches!(
-            error,
-            Failed(Some(
-                ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch
-            ))
-        );
+        let ends = [ErrorCode::UnknownMember, ErrorCode::FencedMemberEpoch];
+        let is_over = error.0.is_some_and(|code| ends.contains(&code));
         if is_over || self.fault == Fault::JoinsAfterErrors {
             self.lose();
         }

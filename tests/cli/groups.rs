@@ -129,10 +129,8 @@ fn offsets_are_reset_and_forgotten() {
     assert_eq!(read(&broker, ""), "abcd");
     let reset = |more: &str| broker.run(&format!("group reset billing --topic orders {more}"));
     let plan = reset("--to start --dry-run").ok();
-    assert!(
-        plan.contains("3 records again") && !plan.contains("are set"),
-        "{plan}"
-    );
+    plan.assert_has("3 records again");
+    assert!(!plan.contains("are set"), "{plan}");
     assert_eq!(read(&broker, ""), "");
     let set = reset("--to -2 -p 0 -o json").json();
     let expected = json!([{

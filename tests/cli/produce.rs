@@ -3,19 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
-use highwater_tests::command_line::{Broker, signal, wait};
+use highwater_tests::command_line::{Broker, Run, signal, wait};
 
 use crate::output::{Outcome as _, Text as _};
 use crate::shell::{Cli as _, with_topic};
+
+/// All records of the topic `t` in this format.
+fn read_as(broker: &Broker, format: &str) -> String {
+    broker.run_args(&["consume", "t", "-e", "-f", format]).ok()
+}
+
+#[track_caller]
+fn assert_acknowledged(run: &Run, records: u32) {
+    let summary = format!("{records} records acknowledged in ");
+    assert!(run.stderr.starts_with(&summary), "{run:?}");
+}
 
 #[test]
 fn one_record_a_line_acknowledged_and_counted() {
     let broker = with_topic("t -p 1");
     let run = broker.run_with("produce t", "one\n\nthree");
-    assert!(
-        run.stderr.starts_with("3 records acknowledged in "),
-        "{run:?}"
-    );
+    assert_acknowledged(&run, 3);
     assert_eq!(run.ok(), "");
     assert_eq!(broker.ok("consume t -e"), "one\n\nthree\n");
 }
@@ -25,8 +33,7 @@ fn keys_headers_null_and_partitions() {
     let broker = with_topic("t -p 3");
     let line = "produce t -K \\t --null NULL -p 2 -H a=1 -H b=x=y";
     broker.feed(line, "k\tv\nk\tNULL\n");
-    let format = "%p %o %k=%v %K %S [%h]\\n";
-    let out = broker.run_args(&["consume", "t", "-e", "-f", format]).ok();
+    let out = read_as(&broker, "%p %o %k=%v %K %S [%h]\\n");
     assert_eq!(out, "2 0 k=v 1 1 [a=1,b=x=y]\n2 1 k= 1 -1 [a=1,b=x=y]\n");
 }
 
@@ -35,9 +42,7 @@ fn one_key_goes_to_one_partition() {
     let broker = with_topic("t -p 4");
     let input: String = (0..400).map(|n| format!("key{}:{n}\n", n % 20)).collect();
     broker.feed("produce t -K :", &input);
-    let out = broker
-        .run_args(&["consume", "t", "-e", "-f", "%k %p %v\\n"])
-        .ok();
+    let out = read_as(&broker, "%k %p %v\\n");
     let (mut seen, mut partitions) = (BTreeMap::new(), BTreeSet::new());
     for line in out.lines() {
         let words: Vec<&str> = line.split(' ').collect();
@@ -72,10 +77,7 @@ fn files_in_order_with_every_codec() {
         let mut args = vec!["produce", "t", "-z", codec, "--acks", "1"];
         args.extend(files.iter().map(String::as_str));
         let run = broker.run_args(&args);
-        assert!(
-            run.stderr.starts_with("15000 records acknowledged"),
-            "{codec}: {run:?}"
-        );
+        assert_acknowledged(&run, 15_000);
         run.ok();
         all.push_str(&expected);
     }
@@ -89,10 +91,7 @@ fn a_large_input_arrives_whole_and_in_order() {
         .map(|n| format!("record number {n} of many\n"))
         .collect();
     let run = broker.run_with("produce t", &input);
-    assert!(
-        run.stderr.starts_with("300000 records acknowledged"),
-        "{run:?}"
-    );
+    assert_acknowledged(&run, 300_000);
     run.ok();
     assert!(broker.ok("consume t -e") == input, "the records differ");
 }
@@ -140,10 +139,8 @@ fn wrong_input_is_named_and_what_came_before_is_sent() {
     assert!(run.stderr.contains("2 records acknowledged"), "{run:?}");
     run.fails_with(1, "stdin: record 3 is invalid: it has no key separator");
     assert_eq!(broker.ok("consume t -e"), "1\n2\n");
-    let error = broker
-        .run_with("produce t --from-json", "{\"value\":\"3\"}\nx\n")
-        .fails(1);
-    error.assert_has("record 2");
+    let run = broker.run_with("produce t --from-json", "{\"value\":\"3\"}\nx\n");
+    run.fails_with(1, "record 2");
 }
 
 #[test]
@@ -157,9 +154,7 @@ fn only_an_explicit_null_in_json_is_a_tombstone() {
     ];
     let run = broker.run_with("produce t --from-json", lines.join("\n"));
     run.fails_with(1, "record 4 is invalid: it has no field");
-    let stored = broker
-        .run_args(&["consume", "t", "-e", "-f", "%k%S%v "])
-        .ok();
+    let stored = read_as(&broker, "%k%S%v ");
     assert_eq!(stored, r#"a4kcat b9{"sum":5} c-1 "#);
 }
 

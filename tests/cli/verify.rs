@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use highwater_tests::command_line::{
-    Broker, Run, command, highwater, run_args, run_command_within, signal, wait,
+    Broker, Run, command, run_args, run_command_within, signal, wait,
 };
 use rustix::process::Signal;
 use serde_json::Value;
@@ -123,14 +123,10 @@ fn a_run_in_which_too_little_happened_does_not_pass() {
         "run -b {address} -d 500ms --rate 10 --with nothing"
     ));
     few.exits_with(6, "INSUFFICIENT");
-    let mut child = highwater()
-        .args(["verify", "run", "-b", address, "-d", "1h"])
-        .args(["--fault-command", "false", "--fault-every", "100ms"])
-        .args(["--fault-for", "1s"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let faults = "--fault-command false --fault-every 100ms --fault-for 1s";
+    let mut command = command(&format!("verify run -b {address} -d 1h {faults}"));
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
     let mut said = String::new();
     let mut stderr = child.stderr.take().unwrap();
     while !said.contains("exit status: 1") {
