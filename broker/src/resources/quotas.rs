@@ -4,7 +4,7 @@
 //! has used its allowance. A request that comes earlier waits (`connection/throttle.rs`), so it is slowed down and never refused.
 //! A connection without quotas has no accounts, and pays one comparison for each request.
 //!
-//! Storage is measured by the controller (`controller/quotas.rs`), and memory is limited in `admission/quotas.rs`.
+//! Storage is measured by the controller (`tasks/storage_quotas.rs`), and memory is limited in `admission/quotas.rs`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -266,7 +266,7 @@ impl EmbeddedCluster {
         Ok(stopped.into_iter().collect::<Result<_, _>>()?)
     }
 
-    /// Shuts all brokers down cleanly, one after the other, and removes their data.
+    /// Shuts all brokers down cleanly, at the same time, and removes their data.
     ///
     /// # Errors
     /// [`EmbeddedError`] of the first broker that failed to stop cleanly. The others are stopped
