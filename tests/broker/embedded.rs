@@ -61,7 +61,7 @@ fn values(client: &mut RawClient, topic: TopicId) -> Vec<String> {
 
 #[tokio::test]
 async fn a_log_stays_near_its_retention_size_between_two_checks() {
-    let (broker, mut client) = connected().await;
+    let (_broker, mut client) = connected().await;
     let settings = [("segment.bytes", "2MiB"), ("retention.bytes", "1MiB")];
     let topic = client.create_topic_with("t", 1, &settings);
     append(&mut client, topic, &[&*"x".repeat(1_500_000); 5]);

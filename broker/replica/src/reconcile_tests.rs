@@ -361,7 +361,7 @@ fn a_partition_that_is_created_again_does_not_adopt_the_log_of_the_earlier_one()
 
 #[test]
 fn with_old_metadata_nothing_is_led_and_nothing_is_removed() {
-    let mut broker = Broker::holding(partition(5, ME, &[ME, OTHER], &[ME]));
+    let broker = Broker::holding(partition(5, ME, &[ME, OTHER], &[ME]));
     broker.append();
     let mut broker = broker.restart(false);
     let held = broker.held().unwrap();
