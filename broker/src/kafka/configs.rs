@@ -15,7 +15,6 @@ use highwater_kafka::messages::describe_configs::{
 use highwater_kafka::messages::{alter_configs as replace, incremental_alter_configs as change};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
-use highwater_replica::refusal::Refusal;
 
 use super::topics::Refused;
 use super::{Deferred, Handlers};
@@ -213,16 +212,14 @@ pub(super) async fn describe(
     with_synonyms: bool,
 ) -> DescribeConfigsResult {
     let shared = &handlers.shared;
+    let name = &resource.resource_name;
     let configs = match resource.resource_type {
-        TOPIC => topic_configs(handlers, &resource.resource_name)
-            .await
-            .map(|configs| {
-                let image = shared.metadata.image();
-                let topic = image.topic(&resource.resource_name);
-                let isr_min = topic.map_or(1, |topic| topic.isr_min);
-                let configs = configs.into_iter();
-                configs.map(|config| described(config, isr_min)).collect()
-            }),
+        TOPIC => topic_configs(handlers, name).await.map(|configs| {
+            let image = shared.metadata.image();
+            let isr_min = image.topic(name).map_or(1, |topic| topic.isr_min);
+            let configs = configs.into_iter();
+            configs.map(|config| described(config, isr_min)).collect()
+        }),
         BROKER if resource.resource_name == shared.node_id.to_string() => {
             let allowed = handlers
                 .rights()
@@ -269,18 +266,12 @@ async fn topic_configs(
         topics: vec![topic.to_owned()],
         keys: None,
     };
-    let refused = |refusal: Refusal| {
-        let code = handlers.to.code::<DescribeConfigsRequest>(refusal.code);
-        (code, refusal.message)
-    };
-    let found = handlers.ask(request).await.map_err(refused)?;
-    let topic = found.topics.into_iter().next();
-    match topic {
+    let refused = |error, message| (handlers.to.code::<DescribeConfigsRequest>(error), message);
+    let found = handlers.ask(request).await;
+    let found = found.map_err(|refusal| refused(refusal.code, refusal.message))?;
+    match found.topics.into_iter().next() {
         Some(topic) if topic.error == ErrorCode::None => Ok(topic.configs),
-        Some(topic) => Err(refused(Refusal {
-            code: topic.error,
-            message: topic.message.unwrap_or_default(),
-        })),
+        Some(topic) => Err(refused(topic.error, topic.message.unwrap_or_default())),
         None => Ok(Vec::new()),
     }
 }

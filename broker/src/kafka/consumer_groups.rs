@@ -105,21 +105,15 @@ impl Translate for ConsumerGroupHeartbeatRequest {
             });
             owned.collect()
         });
+        let timeout_ms = known(self.rebalance_timeout_ms).unwrap_or(REBALANCE_TIMEOUT_MS);
         let request = m::GroupHeartbeatRequest {
-            group_id: self.group_id,
-            member_id: member_id.clone(),
-            number: 0,
-            intent,
             member_epoch: GroupEpoch::new(known(self.member_epoch).unwrap_or(0)),
             instance_id: self.instance_id,
             rack: self.rack_id,
-            session_timeout_ms: SESSION_TIMEOUT_MS,
-            rebalance_timeout_ms: rebalance_timeout(
-                known(self.rebalance_timeout_ms).unwrap_or(REBALANCE_TIMEOUT_MS),
-            ),
-            subscription: None,
+            rebalance_timeout_ms: rebalance_timeout(timeout_ms),
             owned,
-            wait_ms_max: 0,
+            intent,
+            ..leaving(&self.group_id, &member_id)
         };
         let left = self.member_epoch;
         let handlers = call.handlers();
@@ -168,28 +162,20 @@ impl Translate for ConsumerGroupDescribeRequest {
         let handlers = call.handlers();
         let groups = self.group_ids.clone();
         call.translated::<Self, _>(m::DescribeGroupsRequest { groups }, move |result| {
+            let describe = |group: m::GroupDescription| {
+                // Kafka counts groups that never had members among the classic ones.
+                let is_other =
+                    group.engine != m::GroupEngine::Consumer || group.epoch == GroupEpoch::ZERO;
+                let error = match group.error {
+                    // Clients then describe it as a classic group.
+                    ErrorCode::None if is_other => ErrorCode::GroupNotFound,
+                    ErrorCode::None => return described_group(&handlers.shared, group),
+                    error => error,
+                };
+                failed(group.group_id, to.code::<Self>(error), group.message)
+            };
             let mut groups: Vec<DescribedGroup> = match result {
-                Ok(described) => {
-                    let groups = described.groups.into_iter();
-                    groups
-                        .map(|group| {
-                            // Kafka counts groups that never had members among the classic ones.
-                            let is_other = group.engine != m::GroupEngine::Consumer
-                                || group.epoch == GroupEpoch::ZERO;
-                            let error = match group.error {
-                                // Clients then describe it as a classic group.
-                                ErrorCode::None if is_other => ErrorCode::GroupNotFound,
-                                error => error,
-                            };
-                            match error {
-                                ErrorCode::None => described_group(&handlers.shared, group),
-                                error => {
-                                    failed(group.group_id, to.code::<Self>(error), group.message)
-                                }
-                            }
-                        })
-                        .collect()
-                }
+                Ok(described) => described.groups.into_iter().map(describe).collect(),
                 Err(refusal) => {
                     let groups = self.group_ids.into_iter();
                     let code = to.code::<Self>(refusal.code);

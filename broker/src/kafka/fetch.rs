@@ -14,7 +14,7 @@ use highwater_replica::refusal::Refusal;
 
 use super::cluster::Entrance;
 use super::leader_hints::{Moved, has_moved, name_leaders};
-use super::partitions::{Plan, Topic, Use};
+use super::partitions::{Plan, Topic, Use, by_topic};
 use super::{Call, Recipient, Translate, known, offset_number, throttle_time};
 use crate::api::{Answer, Repeatable, Response, translated};
 
@@ -55,11 +55,7 @@ impl Translate for FetchRequest {
                 };
                 (asked.partition, asked_for)
             });
-            let named = Topic {
-                name: topic.topic,
-                id: topic.topic_id,
-            };
-            (named, partitions)
+            (Topic::new(topic.topic, topic.topic_id), partitions)
         });
         let plan = call
             .plan(Use::Translated(m::AclOperation::Read), topics)
@@ -141,10 +137,7 @@ fn moved(topics: &mut [FetchableTopicResponse]) -> impl Iterator<Item = Moved<'_
         let partitions = of_topic.partitions.iter_mut();
         let moved = partitions.filter(|partition| has_moved(partition.error_code));
         moved.map(move |partition| Moved {
-            topic: Topic {
-                name: name.clone(),
-                id,
-            },
+            topic: Topic::new(name.clone(), id),
             partition: partition.partition_index,
             error: partition.error_code,
             leader: &mut partition.current_leader,
@@ -158,15 +151,8 @@ fn translate(
     isolation: m::Isolation,
     result: Result<m::FetchResponse, Refusal>,
 ) -> Vec<FetchableTopicResponse> {
-    let results = match result {
-        Ok(response) => {
-            let topics = response.topics.into_iter();
-            Ok(topics.map(|topic| topic.partitions))
-        }
-        Err(refusal) => Err(refusal.code),
-    };
     plan.respond(
-        results,
+        by_topic(result.map(|found| found.topics), |topic| topic.partitions),
         |partition_index, _, result: Result<m::FetchPartitionResult, ErrorCode>| {
             let result = match result {
                 Ok(result) if result.error == ErrorCode::None => result,

@@ -20,12 +20,12 @@ use highwater_kafka::messages::offset_fetch::{
 };
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::group_record::TopicPartition;
-use highwater_protocol::ids::{GroupEpoch, LeaderEpoch, Offset, TopicId};
+use highwater_protocol::ids::{GroupEpoch, LeaderEpoch, Offset};
 use highwater_protocol::messages as m;
 
 use super::consumer_groups::indexes;
 use super::groups::{GROUPS_MAX, RESPONSE_BYTES_MAX, WRONG_REPLY};
-use super::partitions::{Plan, Topic, Use};
+use super::partitions::{Plan, Topic, Use, by_topic};
 use super::{Call, Deferred, Handlers, Translate, epoch_number, known, offset_number, uuid};
 use crate::api::Answer;
 use crate::api::coordinated::ask_one_in_transaction;
@@ -68,17 +68,16 @@ pub(super) async fn commit(
     plan: &Plan<Committed>,
 ) -> Result<Vec<Vec<m::GroupPartitionResult>>, ErrorCode> {
     let removed = plan.request(
-        |partition, committed| (partition, committed.offset < 0),
-        |topic_id, partitions| (topic_id, partitions),
+        |partition, committed| (committed.offset < 0).then_some(partition),
+        |topic_id, partitions| {
+            let removed = partitions.into_iter().flatten();
+            removed.map(move |partition| TopicPartition {
+                topic_id,
+                partition,
+            })
+        },
     );
-    let removed = removed.into_iter().flat_map(|(topic_id, partitions)| {
-        let removed = partitions.into_iter().filter(|(_, is_removed)| *is_removed);
-        removed.map(move |(partition, _)| TopicPartition {
-            topic_id,
-            partition,
-        })
-    });
-    let removed: BTreeSet<_> = removed.collect();
+    let removed: BTreeSet<_> = removed.into_iter().flatten().collect();
     let topics = plan.request(
         |partition, committed| m::OffsetCommitPartition {
             partition,
@@ -153,11 +152,7 @@ impl Deferred for OffsetCommitRequest {
                 };
                 (partition.partition_index, committed)
             });
-            let named = Topic {
-                name: topic.name,
-                id: topic.topic_id,
-            };
-            (named, partitions)
+            (Topic::new(topic.name, topic.topic_id), partitions)
         });
         let plan = handlers.plan(Use::Direct(m::AclOperation::Read), topics);
         let committer = Committer {
@@ -285,11 +280,10 @@ async fn fetch(
     let plan = group.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| {
             let partitions = topic.partition_indexes.into_iter();
-            let named = Topic {
-                name: topic.name,
-                id: topic.topic_id,
-            };
-            (named, partitions.map(|index| (index, ())))
+            (
+                Topic::new(topic.name, topic.topic_id),
+                partitions.map(|index| (index, ())),
+            )
         });
         let used = Use::Translated(m::AclOperation::Describe);
         Plan::new(&image, (&handlers.rights(), used), topics).once()
@@ -313,10 +307,7 @@ async fn fetch(
         error => Err(error),
     });
     let code = |error| handlers.to.code::<OffsetFetchRequest>(error);
-    let error_code = match &found {
-        Ok(_) => NONE,
-        Err(error) => code(*error),
-    };
+    let error_code = found.as_ref().map_or_else(|error| code(*error), |_| NONE);
     let partition = |partition_index: i32, found: Result<m::OffsetFetchPartition, ErrorCode>| {
         let (error, committed) = match found {
             Ok(found) => (found.error, found.committed),
@@ -327,17 +318,13 @@ async fn fetch(
             Err(error) => (error, None),
         };
         let committed = committed.as_ref();
+        let leader_epoch = committed.and_then(|found| found.leader_epoch);
+        let metadata = committed.and_then(|found| found.metadata.clone());
         OffsetFetchResponsePartitions {
             partition_index,
             committed_offset: committed.map_or(NO_OFFSET, |found| offset_number(found.offset)),
-            committed_leader_epoch: committed
-                .and_then(|found| found.leader_epoch)
-                .map_or(-1, epoch_number),
-            metadata: Some(
-                committed
-                    .and_then(|found| found.metadata.clone())
-                    .unwrap_or_default(),
-            ),
+            committed_leader_epoch: leader_epoch.map_or(-1, epoch_number),
+            metadata: Some(metadata.unwrap_or_default()),
             error_code: match error {
                 ErrorCode::NotAuthorized if error_code == NONE => TOPIC_AUTHORIZATION_FAILED,
                 error => code(error),
@@ -355,19 +342,14 @@ async fn fetch(
             plan.respond(results, |index, (), found| partition(index, found), named)
         }
         None => {
-            let name = |id: TopicId| {
-                let topic = image.topic_by_id(id)?;
-                Some(Topic {
-                    name: topic.name.as_str().to_owned(),
-                    id: uuid(id),
-                })
-            };
             let topics = found.unwrap_or_default().into_iter().filter_map(|topic| {
                 let partitions = topic.partitions.into_iter().map(|found| {
                     let index = indexes(&[found.partition])[0];
                     partition(index, Ok(found))
                 });
-                Some(named(name(topic.topic_id)?, partitions.collect()))
+                let name = image.topic_by_id(topic.topic_id)?.name.as_str().to_owned();
+                let topic = Topic::new(name, uuid(topic.topic_id));
+                Some(named(topic, partitions.collect()))
             });
             topics.collect()
         }
@@ -417,11 +399,7 @@ impl Translate for OffsetDeleteRequest {
             topics: plan.partitions(),
         };
         call.translated::<Self, _>(request, move |result| {
-            let results = result.map(|response| {
-                let topics = response.topics.into_iter();
-                topics.map(|topic| topic.partitions)
-            });
-            let results = results.map_err(|refusal| refusal.code);
+            let results = by_topic(result.map(|found| found.topics), |topic| topic.partitions);
             let error = results.as_ref().err().copied();
             let error = error.unwrap_or(ErrorCode::None);
             let topics = plan.respond(

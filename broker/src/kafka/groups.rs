@@ -101,10 +101,10 @@ impl Deferred for FindCoordinatorRequest {
                 let ids = keys.clone();
                 handlers.ask(m::FindCoordinatorRequest { kind, ids }).await
             }
-            None => Err(Refusal {
-                code: ErrorCode::InvalidRequest,
-                message: "only groups and transactional ids have coordinators".to_owned(),
-            }),
+            None => Err(refusal(
+                ErrorCode::InvalidRequest,
+                "only groups and transactional ids have coordinators",
+            )),
         };
         let brokers = endpoints(&handlers.shared, &Entrance::of(&handlers.peer)).into_iter();
         let brokers: HashMap<i32, _> = brokers.map(|broker| (broker.node_id, broker)).collect();
@@ -142,14 +142,12 @@ impl Deferred for FindCoordinatorRequest {
         };
         let mut coordinators: Vec<_> = match found {
             Ok(found) => {
-                let found = found.coordinators.into_iter();
-                found
-                    .map(|found| {
-                        let error = (code(found.error), found.message);
-                        let node = found.broker.map(|broker| broker.node_id);
-                        coordinator(found.id, node.ok_or(error))
-                    })
-                    .collect()
+                let found = found.coordinators.into_iter().map(|found| {
+                    let error = (code(found.error), found.message);
+                    let node = found.broker.map(|broker| broker.node_id);
+                    coordinator(found.id, node.ok_or(error))
+                });
+                found.collect()
             }
             Err(refusal) => {
                 // A message for each key would make the response fifty times as large as the request.
@@ -379,10 +377,8 @@ impl Deferred for LeaveGroupRequest {
                 .collect(),
         };
         let leaving = GroupRequest::LeaveClassic(leaving);
-        let left = handlers
-            .ask_group(&self.group_id, leaving, Duration::ZERO)
-            .await;
-        let results = match left {
+        let left = handlers.ask_group(&self.group_id, leaving, Duration::ZERO);
+        let results = match left.await {
             Err(refusal) if refusal.code == ErrorCode::InconsistentGroupProtocol => {
                 remove_consumers(handlers, &self.group_id, &members).await
             }
@@ -510,16 +506,14 @@ async fn describe(handlers: &Handlers, group_id: String) -> DescribedGroup {
             let protocol = &group.value.assignor;
             let is_stable = group.state == ClassicState::Stable;
             let members = group.members.into_iter().map(|(member_id, member)| {
-                let chosen = member.protocols.into_iter();
-                let mut chosen = chosen.filter(|offered| is_stable && offered.name == *protocol);
+                let mut offered = member.protocols.into_iter();
+                let chosen = offered.find(|offered| is_stable && offered.name == *protocol);
                 DescribedGroupMember {
                     member_id,
                     group_instance_id: member.instance_id,
                     client_id: member.client_name,
                     client_host: member.client_host,
-                    member_metadata: chosen
-                        .next()
-                        .map_or_else(Default::default, |one| one.metadata),
+                    member_metadata: chosen.map_or_else(Bytes::new, |one| one.metadata),
                     member_assignment: member.assignment,
                 }
             });

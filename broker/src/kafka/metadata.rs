@@ -85,11 +85,8 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
             Some(name) if topic.topic_id.is_nil() => Asked::Name(name),
             _ => {
                 let id = TopicId::from_bytes(topic.topic_id.into_bytes());
-                let found = image.topic_by_id(id);
-                Asked::Id(
-                    topic.topic_id,
-                    found.map(|topic| topic.name.as_str().to_owned()),
-                )
+                let name = image.topic_by_id(id).map(|topic| topic.name.as_str());
+                Asked::Id(topic.topic_id, name.map(str::to_owned))
             }
         });
         asked.collect::<Vec<_>>()
@@ -117,10 +114,8 @@ async fn respond(handlers: &Handlers, request: MetadataRequest) -> MetadataRespo
     let found = handlers.ask(m::MetadataRequest { topics: names }).await;
     let topics = match found {
         Ok(mut found) => {
-            let missing = found
-                .topics
-                .iter_mut()
-                .filter(|topic| topic.topic_id.is_none());
+            let all = found.topics.iter_mut();
+            let missing = all.filter(|topic| topic.topic_id.is_none());
             for topic in missing.filter(|topic| not_allowed.contains(&topic.name)) {
                 topic.error = ErrorCode::NotAuthorized;
             }
@@ -177,15 +172,13 @@ async fn create_missing(handlers: &Handlers, names: &[String]) -> Vec<String> {
         return Vec::new();
     }
     let image = shared.metadata.image();
-    let missing = names
-        .iter()
-        .filter(|name| image.topic(name).is_none() && TopicName::new(name).is_ok())
-        .filter(|name| !KAFKAS_OWN_TOPICS.contains(&name.as_str()))
-        .filter(|name| {
-            handlers
-                .rights()
-                .may(m::AclOperation::Describe, (m::ResourceKind::Topic, name))
-        });
+    let missing = names.iter().filter(|name| {
+        let resource = (m::ResourceKind::Topic, name.as_str());
+        image.topic(name).is_none()
+            && TopicName::new(name).is_ok()
+            && !KAFKAS_OWN_TOPICS.contains(&name.as_str())
+            && handlers.rights().may(m::AclOperation::Describe, resource)
+    });
     let missing = missing.map(|name| m::NewTopic {
         name: name.clone(),
         partitions: None,
@@ -202,10 +195,8 @@ async fn create_missing(handlers: &Handlers, names: &[String]) -> Vec<String> {
         let created = timeout(CREATION_MAX, handlers.ask(request)).await;
         match created {
             Ok(Ok(created)) => {
-                let refused = created
-                    .topics
-                    .into_iter()
-                    .filter(|topic| topic.error == ErrorCode::NotAuthorized);
+                let topics = created.topics.into_iter();
+                let refused = topics.filter(|topic| topic.error == ErrorCode::NotAuthorized);
                 return refused.map(|topic| topic.name).collect();
             }
             Ok(Err(Refusal { message, .. })) => {
@@ -223,10 +214,8 @@ fn topics(
     nodes: &HashSet<i32>,
 ) -> Vec<MetadataResponseTopic> {
     let Some(asked) = asked else {
-        return found
-            .into_iter()
-            .map(|topic| described(topic, nodes))
-            .collect();
+        let all = found.into_iter();
+        return all.map(|topic| described(topic, nodes)).collect();
     };
     let refused = found
         .iter()

@@ -16,7 +16,7 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages as m;
 
-use super::partitions::{Topic, Use};
+use super::partitions::{Topic, Use, by_topic};
 use super::{Call, Translate, epoch_number, known, offset_number};
 use crate::api::Answer;
 
@@ -124,31 +124,25 @@ impl Translate for ListOffsetsRequest {
             ),
         };
         call.translated::<Self, _>(request, move |result| {
-            let results = result.map(|response| {
-                let topics = response.topics.into_iter();
-                topics.map(|topic| match is_bounded {
-                    true => below_last_stable(topic.partitions),
-                    false => topic.partitions,
-                })
+            let results = by_topic(result.map(|found| found.topics), |topic| match is_bounded {
+                true => below_last_stable(topic.partitions),
+                false => topic.partitions,
             });
-            let results = results.map_err(|refusal| refusal.code);
             let topics = plan.respond(
                 results,
                 |partition_index, asked, found: Result<m::ListOffsetsPartitionResult, _>| {
-                    let found = found.and_then(|found| match found.error {
-                        ErrorCode::None if to.version == 0 && asked.spec.is_none() => {
-                            Err(ErrorCode::UnsupportedVersion)
+                    let error = match found {
+                        Ok(found) if found.error != ErrorCode::None => found.error,
+                        Ok(_) if to.version == 0 && asked.spec.is_none() => {
+                            ErrorCode::UnsupportedVersion
                         }
-                        ErrorCode::None => Ok(found),
-                        error => Err(error),
-                    });
-                    match found {
-                        Ok(found) => asked.response(partition_index, &found),
-                        Err(error) => ListOffsetsPartitionResponse {
-                            partition_index,
-                            error_code: to.code::<Self>(error),
-                            ..ListOffsetsPartitionResponse::default()
-                        },
+                        Ok(found) => return asked.response(partition_index, &found),
+                        Err(error) => error,
+                    };
+                    ListOffsetsPartitionResponse {
+                        partition_index,
+                        error_code: to.code::<Self>(error),
+                        ..ListOffsetsPartitionResponse::default()
                     }
                 },
                 |topic, partitions| ListOffsetsTopicResponse {
@@ -190,36 +184,25 @@ impl Translate for OffsetForLeaderEpochRequest {
             ),
         };
         call.translated::<Self, _>(request, move |result| {
-            let results = result.map(|response| {
-                let topics = response.topics.into_iter();
-                topics.map(|topic| topic.partitions)
-            });
-            let results = results.map_err(|refusal| refusal.code);
+            let results = by_topic(result.map(|found| found.topics), |topic| topic.partitions);
             let topics = plan.respond(
                 results,
-                |partition, (_, epoch), found: Result<m::EndOfEpochPartitionResult, _>| {
-                    let found = found.and_then(|found| match found.error {
-                        ErrorCode::None => Ok(found.end),
-                        error => Err(error),
-                    });
-                    match found {
-                        Ok(end) => {
-                            let end = end.filter(|_| epoch.is_some());
-                            EpochEndOffset {
-                                error_code: NONE,
-                                partition,
-                                leader_epoch: end
-                                    .as_ref()
-                                    .map_or(-1, |end| epoch_number(end.epoch)),
-                                end_offset: end.map_or(-1, |end| offset_number(end.end)),
-                            }
-                        }
-                        Err(error) => EpochEndOffset {
-                            error_code: to.code::<Self>(error),
+                |partition, (_, epoch), found: Result<m::EndOfEpochPartitionResult, _>| match found
+                {
+                    Ok(found) if found.error == ErrorCode::None => {
+                        let end = found.end.as_ref().filter(|_| epoch.is_some());
+                        EpochEndOffset {
+                            error_code: NONE,
                             partition,
-                            ..EpochEndOffset::default()
-                        },
+                            leader_epoch: end.map_or(-1, |end| epoch_number(end.epoch)),
+                            end_offset: end.map_or(-1, |end| offset_number(end.end)),
+                        }
                     }
+                    Ok(m::EndOfEpochPartitionResult { error, .. }) | Err(error) => EpochEndOffset {
+                        error_code: to.code::<Self>(error),
+                        partition,
+                        ..EpochEndOffset::default()
+                    },
                 },
                 |topic, partitions| OffsetForLeaderTopicResult {
                     topic: topic.name,
@@ -261,11 +244,7 @@ impl Translate for DeleteRecordsRequest {
             ),
         };
         call.translated::<Self, _>(request, move |result| {
-            let results = result.map(|response| {
-                let topics = response.topics.into_iter();
-                topics.map(|topic| topic.partitions)
-            });
-            let results = results.map_err(|refusal| refusal.code);
+            let results = by_topic(result.map(|found| found.topics), |topic| topic.partitions);
             let topics = plan.respond(
                 results,
                 |partition_index, _, found: Result<m::DeleteRecordsPartitionResult, _>| {

@@ -7,6 +7,7 @@ use highwater_coordination::cluster_image::ClusterImage;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
 use highwater_protocol::messages::{AclOperation, PartitionsOfTopic, ResourceKind};
+use highwater_replica::refusal::Refusal;
 use uuid::Uuid;
 
 use super::{Call, Handlers};
@@ -25,11 +26,12 @@ impl Topic {
         (&self.name, self.id)
     }
 
+    pub(super) const fn new(name: String, id: Uuid) -> Self {
+        Self { name, id }
+    }
+
     pub(super) const fn named(name: String) -> Self {
-        Self {
-            name,
-            id: Uuid::nil(),
-        }
+        Self::new(name, Uuid::nil())
     }
 
     pub(super) fn find(&self, image: &ClusterImage) -> Result<TopicId, ErrorCode> {
@@ -96,6 +98,15 @@ struct PlannedTopic<P> {
 /// A partition's number. No partition has a negative one.
 fn number(index: i32) -> Option<PartitionId> {
     u32::try_from(index).ok().map(PartitionId::new)
+}
+
+/// The results of each topic, as [`Plan::respond`] takes them.
+pub(super) fn by_topic<T, N>(
+    topics: Result<Vec<T>, Refusal>,
+    partitions: impl Fn(T) -> Vec<N>,
+) -> Result<impl Iterator<Item = Vec<N>>, ErrorCode> {
+    let topics = topics.map_err(|refusal| refusal.code)?;
+    Ok(topics.into_iter().map(partitions))
 }
 
 impl Call<'_> {
@@ -268,37 +279,40 @@ impl<P> Plan<P> {
 mod tests {
     use super::*;
 
-    /// Two topics that do not exist, and partitions that cannot.
-    /// Repeating a partition in a small request must not keep a network thread busy.
-    #[test]
-    fn a_partition_counts_once() {
-        let planned = |id, partitions: &[i32]| PlannedTopic {
-            topic: Topic::named("a".to_owned()),
-            found: Ok(TopicId::from_bytes([id; 16])),
-            partitions: partitions.iter().map(|index| (*index, ())).collect(),
-        };
-        let plan = Plan {
-            topics: vec![
-                planned(1, &[2, 0, 2]),
-                planned(2, &[2]),
-                planned(1, &[0, 1]),
-            ],
-        };
-        let request = plan.once().request(
-            |partition, ()| partition.get(),
-            |id, partitions| (id.into_bytes()[0], partitions),
-        );
-        assert_eq!(request, [(1, vec![2, 0]), (2, vec![2]), (1, vec![1])]);
-    }
-
-    #[test]
-    fn results_have_the_order_of_the_request() {
-        let found = |bytes| Ok(TopicId::from_bytes([bytes; 16]));
-        let planned = |name: &str, found, partitions: &[i32]| PlannedTopic {
+    fn planned(
+        name: &str,
+        found: Result<TopicId, ErrorCode>,
+        partitions: &[i32],
+    ) -> PlannedTopic<()> {
+        PlannedTopic {
             topic: Topic::named(name.to_owned()),
             found,
             partitions: partitions.iter().map(|index| (*index, ())).collect(),
-        };
+        }
+    }
+
+    /// The first byte of the id, and the partitions, of each topic in the request.
+    fn requested(plan: &Plan<()>) -> Vec<(u8, Vec<u32>)> {
+        plan.request(
+            |partition, ()| partition.get(),
+            |id, partitions| (id.into_bytes()[0], partitions),
+        )
+    }
+
+    /// Repeating a partition in a small request must not keep a network thread busy.
+    #[test]
+    fn a_partition_counts_once() {
+        let of =
+            |id, partitions: &[i32]| planned("a", Ok(TopicId::from_bytes([id; 16])), partitions);
+        let topics = vec![of(1, &[2, 0, 2]), of(2, &[2]), of(1, &[0, 1])];
+        let request = requested(&Plan { topics }.once());
+        assert_eq!(request, [(1, vec![2, 0]), (2, vec![2]), (1, vec![1])]);
+    }
+
+    /// Two topics that do not exist, and partitions that cannot.
+    #[test]
+    fn results_have_the_order_of_the_request() {
+        let found = |bytes| Ok(TopicId::from_bytes([bytes; 16]));
         let unknown = Err(ErrorCode::UnknownTopicOrPartition);
         let plan = || Plan {
             topics: vec![
@@ -308,11 +322,7 @@ mod tests {
                 planned("b", found(2), &[1]),
             ],
         };
-        let request = plan().request(
-            |partition, ()| partition.get(),
-            |id, partitions| (id.into_bytes()[0], partitions),
-        );
-        assert_eq!(request, [(1, vec![2, 0]), (2, vec![1])]);
+        assert_eq!(requested(&plan()), [(1, vec![2, 0]), (2, vec![1])]);
 
         let respond = |results| {
             plan().respond(

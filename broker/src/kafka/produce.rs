@@ -38,32 +38,23 @@ const VERSION_TWO_FROM: i16 = 12;
 impl Translate for ProduceRequest {
     fn answer(self, call: Call<'_>) -> Answer {
         let to = call.to;
-        let acks = match self.acks {
-            -1 => Ok(m::Acks::All),
-            1 => Ok(m::Acks::Leader),
-            // There is no response, but an error closes the connection: nothing else makes such a client look for the
-            // new leader.
-            0 => Ok(m::Acks::Leader),
-            _ => Err(INVALID_REQUIRED_ACKS),
-        };
         let is_silent = self.acks == 0;
         let topics = self.topic_data.into_iter().map(|topic| {
             let partitions = topic.partition_data.into_iter();
             let partitions =
                 partitions.map(|asked| (asked.index, asked.records.unwrap_or_default()));
-            let topic = Topic {
-                name: topic.name,
-                id: topic.topic_id,
-            };
-            (topic, partitions)
+            (Topic::new(topic.name, topic.topic_id), partitions)
         });
         let mut plan = call.plan(Use::Translated(m::AclOperation::Write), topics);
-        let acks = match acks {
-            Ok(acks) => acks,
-            Err(code) => {
+        let acks = match self.acks {
+            -1 => m::Acks::All,
+            // With 0 there is no response, but an error closes the connection: nothing else makes such a client look for
+            // the new leader.
+            0 | 1 => m::Acks::Leader,
+            _ => {
                 let refused = plan.respond(
                     Err::<Vec<Vec<()>>, _>(ErrorCode::InvalidRequest),
-                    |index, _, _| failed(index, code, None),
+                    |index, _, _| failed(index, INVALID_REQUIRED_ACKS, None),
                     of_topic,
                 );
                 return call.now::<Self>(&response(refused));
@@ -146,10 +137,7 @@ fn tell_append_times(shared: &Shared, times: &AppendTimes, topics: &mut [TopicPr
     }
     let image = shared.metadata.image();
     for of_topic in topics {
-        let topic = Topic {
-            name: of_topic.name.clone(),
-            id: of_topic.topic_id,
-        };
+        let topic = Topic::new(of_topic.name.clone(), of_topic.topic_id);
         let Ok(topic_id) = topic.find(&image) else {
             continue;
         };
@@ -203,10 +191,7 @@ fn moved(topics: &mut [TopicProduceResponse]) -> impl Iterator<Item = Moved<'_>>
         let partitions = of_topic.partition_responses.iter_mut();
         let moved = partitions.filter(|partition| has_moved(partition.error_code));
         moved.map(move |partition| Moved {
-            topic: Topic {
-                name: name.clone(),
-                id,
-            },
+            topic: Topic::new(name.clone(), id),
             partition: partition.index,
             error: partition.error_code,
             leader: &mut partition.current_leader,

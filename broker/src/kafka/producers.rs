@@ -9,7 +9,7 @@ use highwater_kafka::messages::describe_producers::{
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::messages as m;
 
-use super::partitions::{Topic, Use};
+use super::partitions::{Topic, Use, by_topic};
 use super::transactions::id_number;
 use super::{Call, Translate, offset_number};
 use crate::api::Answer;
@@ -38,13 +38,8 @@ impl Translate for DescribeProducersRequest {
             topics: plan.partitions(),
         };
         call.translated::<Self, _>(request, move |result| {
-            let (results, message) = match result {
-                Ok(response) => {
-                    let topics = response.topics.into_iter();
-                    (Ok(topics.map(|topic| topic.partitions)), None)
-                }
-                Err(refusal) => (Err(refusal.code), Some(refusal.message)),
-            };
+            let message = result.as_ref().err().map(|refusal| refusal.message.clone());
+            let results = by_topic(result.map(|found| found.topics), |topic| topic.partitions);
             let failed = |partition_index, error, error_message| PartitionResponse {
                 partition_index,
                 error_code: to.code::<Self>(error),

@@ -26,7 +26,7 @@ use highwater_replica::refusal::Refusal;
 use uuid::Uuid;
 
 use super::cluster::node_ids;
-use super::{Call, Deferred, Handlers, Recipient, Translate, configs, known, uuid};
+use super::{Call, Deferred, Handlers, Translate, configs, known, uuid};
 use crate::api::Answer;
 
 /// Why this broker cannot carry out a part of a request: Kafka's code and a message.
@@ -169,8 +169,10 @@ async fn create_one(
             };
             let result = handlers.ask(request).await;
             let (mut results, error) = split(result.map(|response| response.topics));
-            let refused =
-                |error, message| refused::<CreateTopicsRequest>(handlers.to, error, message);
+            let refused = |error: ErrorCode, message: Option<String>| {
+                let message = message.unwrap_or_else(|| error.to_string());
+                (handlers.to.code::<CreateTopicsRequest>(error), message)
+            };
             match results.next() {
                 Some(created) if created.error == ErrorCode::None && is_reserved => {
                     let message = "this is the name of an internal topic of Kafka, which Highwater does not have";
@@ -245,15 +247,6 @@ fn split<T>(
             (refusal.code, Some(refusal.message)),
         ),
     }
-}
-
-fn refused<R: highwater_kafka::api::Request>(
-    to: Recipient,
-    error: ErrorCode,
-    message: Option<String>,
-) -> Refused {
-    let message = message.unwrap_or_else(|| error.to_string());
-    (to.code::<R>(error), message)
 }
 
 impl Translate for DeleteTopicsRequest {

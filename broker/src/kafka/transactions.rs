@@ -184,15 +184,14 @@ async fn add(
     identity: m::ProducerIdentity,
     partitions: Vec<highwater_coordination::transactions::TopicPartition>,
 ) -> Result<(), Refusal> {
+    let (identity, version) = (native::identity(&identity), TransactionVersion::One);
     let add = ProducerRequest::Add {
-        identity: native::identity(&identity),
-        version: TransactionVersion::One,
+        identity,
+        version,
         partitions,
     };
-    handlers
-        .ask_transaction(transactional_id, TransactionVersion::One, add)
-        .await?;
-    Ok(())
+    let added = handlers.ask_transaction(transactional_id, version, add);
+    added.await.map(drop)
 }
 
 impl Translate for AddPartitionsToTxnRequest {

@@ -20,11 +20,9 @@ use highwater_protocol::messages::{
 };
 use highwater_security::scram::SaltedPassword;
 
+use super::topics::Refused;
 use super::{Call, Deferred, Handlers, Translate};
 use crate::api::Answer;
-
-/// Kafka's error code, and the message.
-type Refused = (i16, String);
 
 const fn mechanism_number(hash: ScramHash) -> i8 {
     match hash {
