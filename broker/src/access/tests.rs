@@ -51,6 +51,11 @@ const ABSENT: Names = Names {
 };
 
 impl Names {
+    /// The topic, the group and the transactional id.
+    fn owned(self) -> [String; 3] {
+        [self.topic, self.group, self.transaction].map(str::to_owned)
+    }
+
     fn of(self, kind: ResourceKind) -> &'static str {
         match kind {
             ResourceKind::Cluster => Acl::ANY,
@@ -256,6 +261,15 @@ impl World {
         self.insist(&m::CreateAclsRequest { acls }).await;
     }
 
+    async fn allow(&self, user: &str, operation: AclOperation, kind: ResourceKind, name: &str) {
+        let rule = Acl::allow(user, operation, kind, name);
+        self.add(vec![rule]).await;
+    }
+
+    fn rule_count(&self) -> usize {
+        self.shared().metadata.image().security().acls().count()
+    }
+
     fn batch(&self) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::None, None);
         builder.push(self.shared().clock.now(), None, Some(b"secret"), &[]);
@@ -341,6 +355,11 @@ pub(crate) fn audit_of(broker: &EmbeddedBroker) -> Vec<serde_json::Value> {
         .collect()
 }
 
+/// One part of each entry of a list.
+fn each<'a, T, P>(list: &'a [T], part: impl Fn(&'a T) -> P) -> Vec<P> {
+    list.iter().map(part).collect()
+}
+
 fn initialize(names: Names) -> m::InitTransactionsRequest {
     m::InitTransactionsRequest {
         transactional_id: names.transaction.to_owned(),
@@ -369,12 +388,8 @@ trait Protocol {
 fn rules_of(case: &str, needs: &[Need]) -> Vec<Acl> {
     use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let allow = |user: &str, (operation, kind): Need| {
-        Acl::allow(
-            &format!("User:{case}-{user}"),
-            operation,
-            kind,
-            PRESENT.of(kind),
-        )
+        let principal = format!("User:{case}-{user}");
+        Acl::allow(&principal, operation, kind, PRESENT.of(kind))
     };
     let mut acls: Vec<_> = needs.iter().map(|need| allow("exact", *need)).collect();
     for (at, &(needed, kind)) in needs.iter().enumerate() {
@@ -427,10 +442,9 @@ fn assert_documented<P: Protocol>(api: P::Api, rule: &Rule) {
         Rule::Everybody => vec!["nothing".to_owned()],
         Rule::LoggedIn => vec!["a login".to_owned()],
         Rule::Node(_) => vec!["the node's certificate".to_owned()],
-        Rule::Needs(needs) => needs
-            .iter()
-            .map(|(operation, kind)| format!(" {operation:?} on {kind:?}"))
-            .collect(),
+        Rule::Needs(needs) => each(needs, |(operation, kind)| {
+            format!(" {operation:?} on {kind:?}")
+        }),
     };
     for phrase in phrases {
         assert!(
@@ -495,28 +509,17 @@ async fn check_every_api<P: Protocol>() {
     let before = world.state();
     for (case, api, rule, frame, of_absent) in &cases {
         for (caller, link, kind) in refused_by(case, rule) {
-            let response = shown(*api, caller.clone(), link, frame).await;
-            assert!(
-                P::refuses(&response, kind),
-                "{case}, {caller:?}: {response}"
-            );
-            assert!(
-                !response.contains("secret"),
-                "{case}, {caller:?}: {response}"
-            );
-            assert!(
-                world.state() == before,
-                "{case}, {caller:?} has changed something"
-            );
+            let who = format!("{case}, {caller:?}");
+            let response = shown(*api, caller, link, frame).await;
+            assert!(P::refuses(&response, kind), "{who}: {response}");
+            assert!(!response.contains("secret"), "{who}: {response}");
+            assert!(world.state() == before, "{who} has changed something");
         }
         if matches!(rule, Rule::Needs(_)) {
             let present = shown(*api, user("no-rule"), None, frame).await;
             let absent = shown(*api, user("no-rule"), None, of_absent).await;
-            assert_eq!(
-                present,
-                absent.replace("absent-", "present-"),
-                "{case} tells what exists"
-            );
+            let absent = absent.replace("absent-", "present-");
+            assert_eq!(present, absent, "{case} tells what exists");
         }
     }
 

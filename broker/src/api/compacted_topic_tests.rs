@@ -163,12 +163,10 @@ async fn a_log_that_cannot_be_compacted_does_not_keep_the_others_from_it() {
     })
     .await;
     assert!(damaged.offline_reason().is_some());
-    let size = healthy.log().size_bytes();
+    let log = healthy.log();
+    let size = log.size_bytes();
     assert!(size < 3 * 18_100, "{size}");
-    let kept = healthy
-        .log()
-        .read(Offset::ZERO, healthy.log().end(), 1 << 20)
-        .unwrap();
+    let kept = log.read(Offset::ZERO, log.end(), 1 << 20).unwrap();
     let records: Vec<_> = Batches::new(&kept.records)
         .map(|batch| batch.unwrap().0.record_count)
         .filter(|records| *records > 0)
@@ -192,10 +190,7 @@ async fn a_pass_is_no_faster_than_its_rate() {
     log.roll().unwrap();
     until("the log is compacted", || log.last_compacted().is_some()).await;
     // A pass reads these 1.5 MiB twice: for the keys, and for the copy.
-    assert!(
-        began.elapsed() > Duration::from_secs(2),
-        "{:?}",
-        began.elapsed()
-    );
+    let elapsed = began.elapsed();
+    assert!(elapsed > Duration::from_secs(2), "{elapsed:?}");
     broker.shutdown().await.unwrap();
 }

@@ -14,7 +14,7 @@ use highwater_protocol::messages::{
     Acks, FetchPartitionResult, FetchReplica, FetchRequest, FetchResponse, FetchSession, Isolation,
     JoinClusterRequest, ListOffsetsPartitionResult, Listener, OffsetSpec, OpenTransactionsRequest,
     PartitionsOfTopic, ProducePartitionResult, RegisterBrokerRequest, SessionEnd,
-    WriteMarkersRequest,
+    TransactionMarker, WriteMarkersRequest,
 };
 use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
@@ -148,6 +148,17 @@ impl Broker {
         answer.topics[0].partitions.remove(0)
     }
 
+    async fn write_markers(&self, markers: Vec<TransactionMarker>) -> Vec<ErrorCode> {
+        let request = WriteMarkersRequest {
+            coordinator: PartitionId::ZERO,
+            markers,
+        };
+        let written = call(self.shared(), &request).await.markers.into_iter();
+        written
+            .map(|one| one.topics[0].partitions[0].error)
+            .collect()
+    }
+
     fn consumer(&self, offset: u64) -> FetchRequest {
         requests::fetch(self.topic_id, offset, 1 << 20)
     }
@@ -233,15 +244,11 @@ async fn what_is_not_committed_is_for_followers_only() {
     let mut report = broker.follower(3);
     report.bytes_max = 0;
     let reported = broker.fetch(report).await;
-    assert_eq!(
-        (reported.error, reported.records.len()),
-        (ErrorCode::None, 0)
-    );
+    assert_eq!(reported.error, ErrorCode::None);
+    assert_eq!(reported.records.len(), 0);
     assert_eq!(partition.high_watermark(), Offset::new(3));
-    assert_eq!(
-        broker.list(OffsetSpec::Latest).await.offset,
-        Some(Offset::new(3))
-    );
+    let listed = broker.list(OffsetSpec::Latest).await;
+    assert_eq!(listed.offset, Some(Offset::new(3)));
     broker.broker.shutdown().await.unwrap();
 }
 
@@ -254,11 +261,8 @@ async fn a_follower_that_waits_is_woken_by_an_append_and_counts_as_it_was_when_i
     let (polled, appended) = tokio::join!(broker.fetch(poll), broker.produce(Acks::Leader, 1000));
     assert_eq!(appended.error, ErrorCode::None);
     assert!(!polled.records.is_empty());
-    assert_eq!(
-        partition.high_watermark(),
-        Offset::ZERO,
-        "it has not said that it has it"
-    );
+    let committed = partition.high_watermark();
+    assert_eq!(committed, Offset::ZERO, "it has not said that it has it");
     broker.broker.shutdown().await.unwrap();
 }
 
@@ -322,15 +326,12 @@ async fn in_a_session_only_what_changed_is_told_and_only_news_are_heard() {
     let partition = broker.lead_with_follower();
     let fetch = async |request: FetchRequest, round| {
         let request = in_session(request, epoch, 1, round);
-        call_as(Some(FOLLOWER), broker.shared(), &request)
-            .await
-            .map(news)
+        let answer = call_as(Some(FOLLOWER), broker.shared(), &request).await;
+        answer.map(news)
     };
     let first = fetch(broker.follower(0), 0).await.unwrap().unwrap();
-    assert_eq!(
-        (first.error, first.high_watermark),
-        (ErrorCode::None, Offset::ZERO)
-    );
+    assert_eq!(first.error, ErrorCode::None);
+    assert_eq!(first.high_watermark, Offset::ZERO);
     assert_eq!(fetch(as_before(broker.follower(0)), 1).await, Ok(None));
 
     let mut poll = as_before(broker.follower(0));
@@ -338,20 +339,15 @@ async fn in_a_session_only_what_changed_is_told_and_only_news_are_heard() {
     let appended = broker.produce(Acks::Leader, 1000);
     let (polled, _) = tokio::join!(fetch(poll, 2), appended);
     assert!(!polled.unwrap().unwrap().records.is_empty());
-    assert_eq!(
-        partition.high_watermark(),
-        Offset::ZERO,
-        "it has not said that it has it"
-    );
+    let committed = partition.high_watermark();
+    assert_eq!(committed, Offset::ZERO, "it has not said that it has it");
     // The follower has not reported its progress since.
     let again = fetch(as_before(broker.follower(0)), 3).await.unwrap();
     assert!(again.is_none_or(|again| again.high_watermark == Offset::ZERO));
 
     let told = fetch(broker.follower(1), 4).await.unwrap().unwrap();
-    assert_eq!(
-        (told.records.len(), told.high_watermark),
-        (0, Offset::new(1))
-    );
+    assert_eq!(told.records.len(), 0);
+    assert_eq!(told.high_watermark, Offset::new(1));
     assert_eq!(partition.high_watermark(), Offset::new(1));
     assert_eq!(fetch(as_before(broker.follower(1)), 5).await, Ok(None));
 
@@ -372,9 +368,8 @@ async fn a_fetch_that_is_not_the_next_of_its_session_is_refused() {
     broker.lead_with_follower();
     let fetch = async |epoch, id, round| {
         let request = in_session(broker.follower(0), epoch, id, round);
-        call_as(Some(FOLLOWER), broker.shared(), &request)
-            .await
-            .map(|_| ())
+        let answer = call_as(Some(FOLLOWER), broker.shared(), &request).await;
+        answer.map(|_| ())
     };
     let refused = Err(ErrorCode::PreconditionFailed);
     assert_eq!(fetch(epoch, 1, 1).await, refused, "there is none");
@@ -437,10 +432,8 @@ async fn the_end_of_a_transaction_wakes_readers_of_committed_records() {
     let batch = transactional(7, 0, 100);
     let guard = guard_for(&partition, &batch);
     begin_transaction(&partition, &batch, guard).unwrap();
-    assert_eq!(
-        broker.list(OffsetSpec::LastStable).await.offset,
-        Some(Offset::ZERO)
-    );
+    let listed = broker.list(OffsetSpec::LastStable).await;
+    assert_eq!(listed.offset, Some(Offset::ZERO));
     let mut poll = broker.consumer(0);
     poll.isolation = Isolation::ReadCommitted;
     poll.wait_ms_max = 60_000;
@@ -476,10 +469,8 @@ async fn open_transactions_are_listed() {
     };
     let listed = call(broker.shared(), &request).await;
     let listed = &listed.topics[0].partitions[0];
-    assert_eq!(
-        (listed.error, listed.transactions.len()),
-        (ErrorCode::None, 1)
-    );
+    assert_eq!(listed.error, ErrorCode::None);
+    assert_eq!(listed.transactions.len(), 1);
     assert_eq!(listed.transactions[0].identity.producer_id.get(), 8);
     assert_eq!(listed.transactions[0].first_offset, Offset::new(1));
     broker.broker.shutdown().await.unwrap();
@@ -494,15 +485,11 @@ async fn a_marker_that_is_not_committed_is_reported_soon() {
     let guard = guard_for(&partition, &batch);
     begin_transaction(&partition, &batch, guard).unwrap();
     let (version, result) = (TransactionVersion::Two, TransactionResult::Commit);
-    let request = WriteMarkersRequest {
-        coordinator: PartitionId::ZERO,
-        markers: vec![requests::marker(broker.topic_id, 7, EPOCH, version, result)],
-    };
+    let marker = requests::marker(broker.topic_id, 7, EPOCH, version, result);
     let began = Instant::now();
     for _ in 0..2 {
-        let written = call(broker.shared(), &request).await;
-        let result = &written.markers[0].topics[0].partitions[0];
-        assert_eq!(result.error, ErrorCode::RequestTimedOut);
+        let errors = broker.write_markers(vec![marker.clone()]).await;
+        assert_eq!(errors, [ErrorCode::RequestTimedOut]);
     }
     assert!(began.elapsed() < Duration::from_secs(5));
     assert_eq!(partition.log().end(), Offset::new(2), "one marker");
@@ -520,10 +507,6 @@ async fn a_marker_of_version_one_waits_for_a_slow_follower() {
         marker.identity.producer_epoch = ProducerEpoch::ZERO;
         marker
     });
-    let request = WriteMarkersRequest {
-        coordinator: PartitionId::ZERO,
-        markers: markers.to_vec(),
-    };
     let fetch_first_marker = async {
         tokio::time::sleep(Duration::from_millis(600)).await;
         let fetch = FollowerFetch {
@@ -540,8 +523,7 @@ async fn a_marker_of_version_one_waits_for_a_slow_follower() {
         assert!(fetched.is_ok());
     };
     let began = Instant::now();
-    let (written, ()) = tokio::join!(call(broker.shared(), &request), fetch_first_marker);
-    let errors = [0, 1].map(|index: usize| written.markers[index].topics[0].partitions[0].error);
+    let (errors, ()) = tokio::join!(broker.write_markers(markers.to_vec()), fetch_first_marker);
     assert_eq!(errors, [ErrorCode::None, ErrorCode::RequestTimedOut]);
     assert!(began.elapsed() < Duration::from_secs(5));
     broker.broker.shutdown().await.unwrap();
@@ -555,13 +537,8 @@ async fn a_marker_of_an_invented_coordinator_is_refused() {
     let invented = LeaderEpoch::new(1 << 31);
     let (version, result) = (TransactionVersion::Two, TransactionResult::Abort);
     let marker = requests::marker(broker.topic_id, 7, invented, version, result);
-    let request = WriteMarkersRequest {
-        coordinator: PartitionId::ZERO,
-        markers: vec![marker],
-    };
-    let written = call(broker.shared(), &request).await;
-    let result = &written.markers[0].topics[0].partitions[0];
-    assert_eq!(result.error, ErrorCode::NotCoordinator);
+    let errors = broker.write_markers(vec![marker]).await;
+    assert_eq!(errors, [ErrorCode::NotCoordinator]);
     assert_eq!(partition.log().end(), Offset::ZERO);
     broker.broker.shutdown().await.unwrap();
 }

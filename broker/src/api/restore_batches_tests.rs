@@ -135,10 +135,8 @@ async fn a_marker_waits_for_the_end_of_a_restore() {
     assert_eq!(restore(shared, (topic_id, ID), at(shared, 0)).await, Ok(1));
 
     assert_eq!(set_id(shared, None).await, ErrorCode::None);
-    until("the topic is live", || {
-        partition.config().restore_id.is_none()
-    })
-    .await;
+    let is_live = || partition.config().restore_id.is_none();
+    until("the topic is live", is_live).await;
     assert_ne!(write().await, ErrorCode::Busy);
     assert_eq!(partition.log().end(), Offset::new(2));
 }
@@ -186,10 +184,8 @@ async fn a_topic_is_either_restored_or_live() {
     assert_eq!(removes_records(), [false; 2]);
 
     assert_eq!(set_id(shared, None).await, ErrorCode::None);
-    until("the topic is live", || {
-        partition.config().restore_id.is_none()
-    })
-    .await;
+    let is_live = || partition.config().restore_id.is_none();
+    until("the topic is live", is_live).await;
     assert_eq!(restore(shared, (topic_id, ID), gap(0, 9)).await, refused);
     assert_eq!(set_id(shared, Some("7")).await, ErrorCode::InvalidConfig);
     assert_eq!(of_clients().await, [ErrorCode::None; 2]);

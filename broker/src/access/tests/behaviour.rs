@@ -32,9 +32,7 @@ async fn lists_have_only_what_the_caller_may_see() {
     let rules = [Topic, Group, TransactionalId]
         .map(|kind| Acl::allow("Group:team", Describe, kind, "own-").prefixed());
     world.add(rules.into()).await;
-    world
-        .add(vec![Acl::allow("User:watcher", Describe, Cluster, "*")])
-        .await;
+    world.allow("User:watcher", Describe, Cluster, "*").await;
 
     let all_groups = m::ListGroupsRequest { states: Vec::new() };
     let all_ids = m::ListTransactionsRequest {
@@ -73,11 +71,8 @@ async fn lists_have_only_what_the_caller_may_see() {
     for list in &seen {
         assert!(!has_others(list) && list.contains("own-"), "{list}");
     }
-    assert!(
-        seen[3].contains(&format!("{:?}", own_id.unwrap())),
-        "{}",
-        seen[3]
-    );
+    let own_id = format!("{:?}", own_id.unwrap());
+    assert!(seen[3].contains(&own_id), "{}", seen[3]);
 
     // Describe on the cluster shows the load, but no name of a topic or a group that the caller may not describe.
     let load = m::DescribeLoadRequest {
@@ -97,23 +92,13 @@ async fn lists_have_only_what_the_caller_may_see() {
 
 #[tokio::test]
 async fn the_parts_that_are_allowed_are_carried_out_and_no_rule_denies_an_administrator() {
-    let world = World::start(SecurityMode::On, |_| {}).await;
-    let shared = world.shared();
+    let allowed = Acl::allow("User:alice", Create, Cluster, "*");
     let forbidden = Acl::allow("User:*", All, Topic, "b").prefixed().denying();
-    world
-        .add(vec![
-            Acl::allow("User:alice", Create, Cluster, "*"),
-            forbidden,
-        ])
-        .await;
-    let created = ask(shared, user("alice"), &new_topics(&["b1", "a", "b2", "c"]))
-        .await
-        .unwrap();
-    let results: Vec<_> = created
-        .topics
-        .iter()
-        .map(|topic| (&*topic.name, topic.error))
-        .collect();
+    let world = World::with_rules(vec![allowed, forbidden]).await;
+    let shared = world.shared();
+    let request = new_topics(&["b1", "a", "b2", "c"]);
+    let created = ask(shared, user("alice"), &request).await.unwrap();
+    let results = each(&created.topics, |topic| (&*topic.name, topic.error));
     let (no, yes) = (ErrorCode::NotAuthorized, ErrorCode::None);
     assert_eq!(results, [("b1", no), ("a", yes), ("b2", no), ("c", yes)]);
     let message = created.topics[0].message.as_ref().unwrap();
@@ -122,10 +107,8 @@ async fn the_parts_that_are_allowed_are_carried_out_and_no_rule_denies_an_admini
         "{message}"
     );
     assert!(shared.metadata.image().topic("b1").is_none());
-    let created = ask(shared, administrator(), &new_topics(&["b1"]))
-        .await
-        .unwrap();
-    assert_eq!(created.topics[0].error, yes);
+    let created = ask(shared, administrator(), &new_topics(&["b1"])).await;
+    assert_eq!(created.unwrap().topics[0].error, yes);
 
     let silent = m::ProduceRequest {
         acks: m::Acks::None,
@@ -145,19 +128,14 @@ async fn a_fetch_that_has_waited_looks_again() {
         assert!(matches!(answer, Answer::Later(..)));
         tokio::spawn(awaited(answer))
     });
-    world
-        .insist(&m::DeleteAclsRequest {
-            filters: vec![rule("User:leaves").into()],
-        })
-        .await;
+    let filters = vec![rule("User:leaves").into()];
+    world.insist(&m::DeleteAclsRequest { filters }).await;
     world.insist(&world.produce(None)).await;
     for (response, error) in [(stays, ErrorCode::None), (leaves, ErrorCode::NotAuthorized)] {
         let response = decoded::<m::FetchRequest>(response.await.unwrap()).unwrap();
         let result = &response.topics[0].partitions[0];
-        assert_eq!(
-            (result.error, result.records.is_empty()),
-            (error, error != ErrorCode::None)
-        );
+        assert_eq!(result.error, error);
+        assert_eq!(result.records.is_empty(), error != ErrorCode::None);
     }
     world.broker.shutdown().await.unwrap();
 }
@@ -199,12 +177,8 @@ async fn refusals_that_wait_for_other_parts_count_as_memory_of_the_connection() 
     };
     // The decoded request counts as four times its size.
     let for_refusals = held - 4 * (request.len() - 8);
-    let response = awaited(answer).await;
-    assert!(
-        for_refusals > response.len(),
-        "{for_refusals} for {}",
-        response.len()
-    );
+    let bytes = awaited(answer).await.len();
+    assert!(for_refusals > bytes, "{for_refusals} for {bytes}");
     world.broker.shutdown().await.unwrap();
 }
 
@@ -243,7 +217,7 @@ async fn a_forwarded_request_has_the_rights_of_its_client() {
     assert_eq!(bare.err().map(|(code, _)| code), refused);
     let of_guest = forward("User:mallory", &["guests"], false, frame(&change)).await;
     assert_eq!(of_guest, refused);
-    assert_eq!(world.shared().metadata.image().security().acls().count(), 1);
+    assert_eq!(world.rule_count(), 1);
     let logs = frame(&m::ReplicaLogsRequest { topics: Vec::new() });
     let of_node = forward("Node:1", &[], false, logs).await;
     assert_eq!(of_node, Some(ErrorCode::InvalidRequest));
@@ -271,15 +245,10 @@ async fn the_controller_learns_whose_request_it_is() {
     let invalid = ask(relay, administrator(), &m::CreateAclsRequest { acls }).await;
     assert_eq!(invalid.unwrap_err().0, ErrorCode::InvalidRequest);
 
-    let line = || {
-        audit_of(cluster.broker(controller))
-            .into_iter()
-            .find(|line| line["api"] == "CreateTopics")
-    };
-    eventually("the controller records the change", async || {
-        line().is_some()
-    })
-    .await;
+    let lines = || audit_of(cluster.broker(controller)).into_iter();
+    let line = || lines().find(|line| line["api"] == "CreateTopics");
+    let is_recorded = async || line().is_some();
+    eventually("the controller records the change", is_recorded).await;
     let line = line().unwrap();
     let said = json!([line["principal"], line["address"], line["reason"]]);
     assert_eq!(said, json!(["User:alice", "10.0.0.9", rule.to_string()]));
@@ -289,15 +258,11 @@ async fn the_controller_learns_whose_request_it_is() {
 #[tokio::test]
 async fn permissive_refuses_nothing_and_counts_who_would_be_refused() {
     let world = World::start(SecurityMode::Permissive, |_| {}).await;
-    world
-        .add(vec![Acl::allow("User:alice", Write, Topic, "*")])
-        .await;
+    world.allow("User:alice", Write, Topic, "*").await;
     for caller in [user("alice"), user("b\"ob"), Caller::default()] {
         let produced = ask(world.shared(), caller.clone(), &world.produce(None)).await;
-        assert_eq!(
-            produced.unwrap().topics[0].partitions[0].error,
-            ErrorCode::None
-        );
+        let error = produced.unwrap().topics[0].partitions[0].error;
+        assert_eq!(error, ErrorCode::None);
         let listed = ask(world.shared(), caller, &m::MetadataRequest { topics: None }).await;
         assert_eq!(listed.unwrap().topics.len(), 1);
     }
@@ -328,19 +293,12 @@ async fn refusals_and_changes_are_recorded_and_rules_survive_a_restart() {
             .unwrap();
     }
     world.broker.restart().await.unwrap();
-    assert_eq!(world.shared().metadata.image().security().acls().count(), 1);
-    let of = |api: &'static str| {
-        world
-            .audit()
-            .into_iter()
-            .filter(move |line| line["api"] == api)
-    };
-    let count = || {
-        of("Produce")
-            .map(|line| line["count"].as_u64().unwrap())
-            .sum::<u64>()
-    };
-    eventually("all refusals are written at the end", async || count() == 3).await;
+    assert_eq!(world.rule_count(), 1);
+    let lines = || world.audit().into_iter();
+    let of = |api: &'static str| lines().filter(move |line| line["api"] == api);
+    let counts = || of("Produce").map(|line| line["count"].as_u64().unwrap());
+    let is_complete = async || counts().sum::<u64>() == 3;
+    eventually("all refusals are written at the end", is_complete).await;
     for line in of("Produce") {
         let said =
             ["principal", "outcome", "operation", "resource", "reason"].map(|key| &line[key]);
@@ -348,10 +306,8 @@ async fn refusals_and_changes_are_recorded_and_rules_survive_a_restart() {
         assert_eq!(said, ["User:bob", "refused", "Write", topic, "no rule"]);
     }
     let change = of("CreateAcls").next().unwrap();
-    assert_eq!(
-        json!([change["principal"], change["outcome"]]),
-        json!(["admin.token", "allowed"])
-    );
+    let said = json!([change["principal"], change["outcome"]]);
+    assert_eq!(said, json!(["admin.token", "allowed"]));
     assert!(change["detail"].as_str().unwrap().contains("User:alice"));
     assert!(!json!(world.audit()).to_string().contains("secret"));
     world.broker.shutdown().await.unwrap();
@@ -359,10 +315,8 @@ async fn refusals_and_changes_are_recorded_and_rules_survive_a_restart() {
 
 #[tokio::test]
 async fn changes_wait_for_an_audit_log_that_is_required() {
-    let world = World::start(SecurityMode::On, |config| {
-        config.audit.is_required = Switch::On;
-    })
-    .await;
+    let required = |config: &mut BrokerConfig| config.audit.is_required = Switch::On;
+    let world = World::start(SecurityMode::On, required).await;
     let path = world.broker.data_dir().join("audit.log");
     eventually("the file is out of use", async || {
         std::fs::remove_file(&path).is_ok() && std::fs::create_dir(&path).is_ok()
@@ -383,16 +337,11 @@ async fn changes_wait_for_an_audit_log_that_is_required() {
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert_eq!(
-        world.shared().metadata.image().security().acls().count(),
-        made.len()
-    );
+    assert_eq!(world.rule_count(), made.len());
     world.insist(&world.produce(None)).await;
 
     std::fs::remove_dir(&path).unwrap();
-    world
-        .add(vec![Acl::allow("User:last", Read, Topic, "a")])
-        .await;
+    world.allow("User:last", Read, Topic, "a").await;
     made.push("last".to_owned());
     eventually("no change is missing", async || {
         let written = json!(world.audit()).to_string();
@@ -466,6 +415,7 @@ async fn users_change_only_their_own_passwords_and_logins_are_recorded() {
 #[tokio::test]
 async fn quotas_are_managed_with_the_admin_apis_of_kafka() {
     use highwater_kafka::messages as k;
+    use highwater_protocol::messages::QuotaLimit::{NewPartitions, ProduceBytes};
 
     use super::kafka::{ask_kafka, quotas};
 
@@ -477,32 +427,14 @@ async fn quotas_are_managed_with_the_admin_apis_of_kafka() {
         ("consumer_byte_rate", f64::NAN),
     ]);
     let altered = ask_kafka(&world, user("any"), &wanted).await;
-    let codes: Vec<_> = altered
-        .entries
-        .iter()
-        .map(|entry| entry.error_code)
-        .collect();
+    let codes = each(&altered.entries, |entry| entry.error_code);
     assert_eq!(codes, [0, 0, 42, 42]);
-    let stored = world
-        .insist(&m::DescribeQuotasRequest { reserved: false })
-        .await
-        .quotas;
-    let stored: Vec<_> = stored
-        .iter()
-        .map(|quota| (quota.limit, quota.value.unwrap()))
-        .collect();
-    assert_eq!(
-        stored,
-        [
-            (m::QuotaLimit::ProduceBytes, 1024),
-            (m::QuotaLimit::NewPartitions, 30)
-        ]
-    );
-    for (match_type, expected) in [
-        (0, vec![1024.0, 0.5]),
-        (1, Vec::new()),
-        (2, vec![1024.0, 0.5]),
-    ] {
+    let all = m::DescribeQuotasRequest { reserved: false };
+    let stored = world.insist(&all).await.quotas;
+    let stored = each(&stored, |quota| (quota.limit, quota.value.unwrap()));
+    assert_eq!(stored, [(ProduceBytes, 1024), (NewPartitions, 30)]);
+    let both = [1024.0, 0.5];
+    for (match_type, expected) in [(0, &both[..]), (1, &[][..]), (2, &both[..])] {
         let components = vec![k::describe_client_quotas::ComponentData {
             entity_type: "user".to_owned(),
             match_type,
@@ -513,15 +445,9 @@ async fn quotas_are_managed_with_the_admin_apis_of_kafka() {
             strict: true,
         };
         let listed = ask_kafka(&world, user("any"), &request).await;
-        let values = listed
-            .entries
-            .iter()
-            .flatten()
-            .flat_map(|entry| &entry.values);
-        assert_eq!(
-            values.map(|value| value.value).collect::<Vec<_>>(),
-            expected
-        );
+        let entries = listed.entries.iter().flatten();
+        let values = entries.flat_map(|entry| each(&entry.values, |one| one.value));
+        assert_eq!(values.collect::<Vec<_>>(), expected);
     }
     world.broker.shutdown().await.unwrap();
 }

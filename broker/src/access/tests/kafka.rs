@@ -81,34 +81,25 @@ macro_rules! for_types {
 }
 highwater_kafka::for_each_kafka_api!(for_types);
 
-fn metadata(name: &str, allow_auto_topic_creation: bool) -> MetadataRequest {
-    let topics = Some(vec![k::metadata::MetadataRequestTopic {
-        name: Some(name.to_owned()),
-        ..Default::default()
-    }]);
-    MetadataRequest {
-        topics,
+pub(super) fn metadata(name: &str, allow_auto_topic_creation: bool) -> MetadataRequest {
+    let mut request = MetadataRequest {
         allow_auto_topic_creation,
         ..Default::default()
-    }
+    };
+    only(request.topics.insert(Vec::new())).name = Some(name.to_owned());
+    request
 }
 
 pub(super) fn produce(name: String, records: Bytes) -> ProduceRequest {
-    let partition_data = vec![k::produce::PartitionProduceData {
-        index: 0,
-        records: Some(records),
-    }];
-    let topic_data = vec![k::produce::TopicProduceData {
-        name,
-        partition_data,
-        ..Default::default()
-    }];
-    ProduceRequest {
+    let mut request = ProduceRequest {
         acks: -1,
         timeout_ms: 30_000,
-        topic_data,
         ..Default::default()
-    }
+    };
+    let topic = only(&mut request.topic_data);
+    topic.name = name;
+    only(&mut topic.partition_data).records = Some(records);
+    request
 }
 
 fn creation(principal: &str, resource_type: i8, name: &str) -> k::create_acls::AclCreation {
@@ -146,11 +137,8 @@ impl Protocol for Kafka {
             (Cluster, 31),
             (TransactionalId, 53),
         ];
-        let has = |code: i16| {
-            [',', ' ']
-                .iter()
-                .any(|end| shown.contains(&format!("error_code: {code}{end}")))
-        };
+        let ends = |code: i16| [',', ' '].map(|end| format!("error_code: {code}{end}"));
+        let has = |code| ends(code).iter().any(|text| shown.contains(text.as_str()));
         let mut codes = codes
             .into_iter()
             .filter(|(of, _)| kind.is_none_or(|kind| kind == *of));
@@ -158,11 +146,7 @@ impl Protocol for Kafka {
     }
 
     fn cases(api: ApiKey, world: &World, names: Names) -> Vec<(Rule, Bytes)> {
-        let (name, group_id, transactional_id) = (
-            names.topic.to_owned(),
-            names.group.to_owned(),
-            names.transaction.to_owned(),
-        );
+        let [name, group_id, transactional_id] = names.owned();
         let producer_id = i64::try_from(world.producer.producer_id.get()).unwrap();
         let member = [(Read, Group)];
         vec![match api {
@@ -187,10 +171,8 @@ impl Protocol for Kafka {
                 let mut request = produce(name, world.batch());
                 let plain = needs(&[(Write, Topic)], &request);
                 request.transactional_id = Some(transactional_id);
-                return vec![
-                    plain,
-                    needs(&[(Write, Topic), (Write, TransactionalId)], &request),
-                ];
+                let both = [(Write, Topic), (Write, TransactionalId)];
+                return vec![plain, needs(&both, &request)];
             }
             ApiKey::Fetch => case::<FetchRequest>(&[(Read, Topic)], |request| {
                 // Naming a replica gives no rights.
@@ -235,19 +217,14 @@ impl Protocol for Kafka {
                 })
             }
             ApiKey::DescribeConfigs => {
-                let of = |resource_type, resource_name| DescribeConfigsRequest {
-                    resources: vec![k::describe_configs::DescribeConfigsResource {
-                        resource_type,
-                        resource_name,
-                        ..Default::default()
-                    }],
-                    ..Default::default()
+                let of = |kind, resource_type, name| {
+                    case::<DescribeConfigsRequest>(&[(DescribeConfigs, kind)], |request| {
+                        let resource = only(&mut request.resources);
+                        (resource.resource_type, resource.resource_name) = (resource_type, name);
+                    })
                 };
                 let broker = world.shared().node_id.to_string();
-                return vec![
-                    needs(&[(DescribeConfigs, Topic)], &of(2, name)),
-                    needs(&[(DescribeConfigs, Cluster)], &of(4, broker)),
-                ];
+                return vec![of(Topic, 2, name), of(Cluster, 4, broker)];
             }
             ApiKey::AlterConfigs => {
                 case::<AlterConfigsRequest>(&[(AlterConfigs, Topic)], |request| {
@@ -269,15 +246,13 @@ impl Protocol for Kafka {
             }
 
             ApiKey::FindCoordinator => {
-                let find = |key_type, key| FindCoordinatorRequest {
-                    key_type,
-                    coordinator_keys: vec![key],
-                    ..Default::default()
+                let find = |kind, key_type, key| {
+                    case::<FindCoordinatorRequest>(&[(Describe, kind)], |request| {
+                        (request.key_type, request.coordinator_keys) = (key_type, vec![key]);
+                    })
                 };
-                return vec![
-                    needs(&[(Describe, Group)], &find(0, group_id)),
-                    needs(&[(Describe, TransactionalId)], &find(1, transactional_id)),
-                ];
+                let of_group = find(Group, 0, group_id);
+                return vec![of_group, find(TransactionalId, 1, transactional_id)];
             }
             ApiKey::JoinGroup => case::<JoinGroupRequest>(&member, |request| {
                 request.group_id = group_id;
@@ -448,21 +423,13 @@ async fn topics_are_created_by_use_only_with_create_and_ids_tell_no_names() {
     .await;
 
     let topic_id = Uuid::from_bytes(world.topic_id.into_bytes());
-    let by_id = MetadataRequest {
-        topics: Some(vec![k::metadata::MetadataRequestTopic {
-            topic_id,
-            name: None,
-        }]),
-        ..Default::default()
-    };
+    let mut by_id = MetadataRequest::default();
+    let topic = only(by_id.topics.insert(Vec::new()));
+    (topic.topic_id, topic.name) = (topic_id, None);
     let described = ask_kafka(&world, user("writer"), &by_id).await;
-    let by_id = DeleteTopicsRequest {
-        topics: vec![k::delete_topics::DeleteTopicState {
-            topic_id,
-            name: None,
-        }],
-        ..Default::default()
-    };
+    let mut by_id = DeleteTopicsRequest::default();
+    let topic = only(&mut by_id.topics);
+    (topic.topic_id, topic.name) = (topic_id, None);
     let deleted = ask_kafka(&world, user("writer"), &by_id).await;
     let fetched = ask(world.shared(), user("writer"), &world.fetch(0, 0)).await;
     assert_eq!(described.topics[0].error_code, 29);
@@ -481,19 +448,12 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
         creation("User:alice", 2, "a"),
         creation("User:alice", 6, "token"),
     ];
-    (
-        creations[1].resource_pattern_type,
-        creations[1].operation,
-        creations[1].permission_type,
-    ) = (4, 4, 2);
+    creations[1].resource_pattern_type = 4;
+    (creations[1].operation, creations[1].permission_type) = (4, 2);
     creations[2].host = "10.0.0.1".to_owned();
     let request = CreateAclsRequest { creations };
     let created = ask_kafka(&world, administrator(), &request).await;
-    let codes: Vec<_> = created
-        .results
-        .iter()
-        .map(|result| result.error_code)
-        .collect();
+    let codes = each(&created.results, |result| result.error_code);
     assert_eq!(codes, [0, 0, 42, 42]);
     let stored = || {
         let image = world.shared().metadata.image();
@@ -511,17 +471,10 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
         ..Default::default()
     };
     let listed = ask_kafka(&world, user("alice"), &all).await.resources;
-    let listed: Vec<_> = listed
-        .iter()
-        .map(|one| {
-            (
-                one.resource_type,
-                &*one.resource_name,
-                one.pattern_type,
-                one.acls[0].operation,
-            )
-        })
-        .collect();
+    let listed = each(&listed, |one| {
+        let (name, operation) = (&*one.resource_name, one.acls[0].operation);
+        (one.resource_type, name, one.pattern_type, operation)
+    });
     assert_eq!(listed, [(2, "or", 4, 4), (4, "kafka-cluster", 3, 8)]);
 
     let matching = k::delete_acls::DeleteAclsFilter {
@@ -539,11 +492,7 @@ async fn rules_are_managed_with_the_admin_apis_of_kafka() {
     let filters = vec![of_host, matching];
     let request = DeleteAclsRequest { filters };
     let deleted = ask_kafka(&world, administrator(), &request).await;
-    let counts: Vec<_> = deleted
-        .filter_results
-        .iter()
-        .map(|result| result.matching_acls.len())
-        .collect();
+    let counts = each(&deleted.filter_results, |result| result.matching_acls.len());
     assert_eq!((counts, stored()), (vec![0, 1], vec![cluster]));
     world.broker.shutdown().await.unwrap();
 }

@@ -76,13 +76,9 @@ fn bits(numbers: &[u8]) -> i32 {
 
 fn metadata(is_asked: bool) -> k::metadata::MetadataRequest {
     k::metadata::MetadataRequest {
-        topics: Some(vec![k::metadata::MetadataRequestTopic {
-            name: Some(PRESENT.topic.to_owned()),
-            ..Default::default()
-        }]),
-        allow_auto_topic_creation: false,
         include_cluster_authorized_operations: is_asked,
         include_topic_authorized_operations: is_asked,
+        ..super::kafka::metadata(PRESENT.topic, false)
     }
 }
 

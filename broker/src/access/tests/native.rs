@@ -85,11 +85,7 @@ impl Protocol for Native {
     fn cases(api: ApiKey, world: &World, names: Names) -> Vec<(Rule, Bytes)> {
         let (example, sender) = example(api);
         let (topic_id, partition) = (world.topic_id, PartitionId::ZERO);
-        let (name, group_id, transactional_id) = (
-            names.topic.to_owned(),
-            names.group.to_owned(),
-            names.transaction.to_owned(),
-        );
+        let [name, group_id, transactional_id] = names.owned();
         let identity = world.producer.clone();
         let partitions = vec![m::PartitionsOfTopic {
             topic_id,
@@ -169,13 +165,10 @@ impl Protocol for Native {
                     needs(&[(Create, Cluster)], &new_topics(&["new"])),
                 ];
             }
-            ApiKey::DeleteTopics => needs(
-                &[(Delete, Topic)],
-                &m::DeleteTopicsRequest {
-                    topics: vec![name],
-                    ids: Vec::new(),
-                },
-            ),
+            ApiKey::DeleteTopics => {
+                let (topics, ids) = (vec![name], Vec::new());
+                needs(&[(Delete, Topic)], &m::DeleteTopicsRequest { topics, ids })
+            }
             ApiKey::CreatePartitions => {
                 let topics = vec![m::MorePartitions {
                     name,
@@ -188,31 +181,30 @@ impl Protocol for Native {
                 };
                 needs(&[(Alter, Topic)], &request)
             }
-            ApiKey::DescribeConfigs => needs(
-                &[(DescribeConfigs, Topic)],
-                &m::DescribeConfigsRequest {
-                    topics: vec![name],
-                    keys: None,
-                },
-            ),
+            ApiKey::DescribeConfigs => {
+                let (topics, keys) = (vec![name], None);
+                let request = m::DescribeConfigsRequest { topics, keys };
+                needs(&[(DescribeConfigs, Topic)], &request)
+            }
             ApiKey::AlterConfigs => {
                 let request = requests::alter_config(&name, "retention.ms", Some("9d"));
                 needs(&[(AlterConfigs, Topic)], &request)
             }
 
             ApiKey::FindCoordinator => {
-                let find = |kind, id| m::FindCoordinatorRequest {
-                    kind,
-                    ids: vec![id],
+                let find = |resource, kind, id| {
+                    let request = m::FindCoordinatorRequest {
+                        kind,
+                        ids: vec![id],
+                    };
+                    needs(&[(Describe, resource)], &request)
                 };
                 return vec![
-                    needs(
-                        &[(Describe, Group)],
-                        &find(m::CoordinatorKind::Group, group_id),
-                    ),
-                    needs(
-                        &[(Describe, TransactionalId)],
-                        &find(m::CoordinatorKind::Transaction, transactional_id),
+                    find(Group, m::CoordinatorKind::Group, group_id),
+                    find(
+                        TransactionalId,
+                        m::CoordinatorKind::Transaction,
+                        transactional_id,
                     ),
                 ];
             }
@@ -239,18 +231,14 @@ impl Protocol for Native {
                 };
                 needs(&[(Describe, Group), (Describe, Topic)], &request)
             }
-            ApiKey::DescribeGroups => needs(
-                &[(Describe, Group)],
-                &m::DescribeGroupsRequest {
-                    groups: vec![group_id],
-                },
-            ),
-            ApiKey::DeleteGroups => needs(
-                &[(Delete, Group)],
-                &m::DeleteGroupsRequest {
-                    groups: vec![group_id],
-                },
-            ),
+            ApiKey::DescribeGroups => {
+                let groups = vec![group_id];
+                needs(&[(Describe, Group)], &m::DescribeGroupsRequest { groups })
+            }
+            ApiKey::DeleteGroups => {
+                let groups = vec![group_id];
+                needs(&[(Delete, Group)], &m::DeleteGroupsRequest { groups })
+            }
             ApiKey::OffsetDelete => needs(
                 &[(Delete, Group), (Read, Topic)],
                 &m::OffsetDeleteRequest {
@@ -297,32 +285,20 @@ impl Protocol for Native {
             ApiKey::DescribeSettings => (of_cluster(DescribeConfigs), example),
             ApiKey::Balance => {
                 use m::BalanceAction::{Cancel, Plan, Run, Status};
-                let actions = [
-                    (Describe, Plan),
-                    (Describe, Status),
-                    (Alter, Run),
-                    (Alter, Cancel),
-                ];
-                return actions
-                    .map(|(operation, action)| {
-                        needs(&[(operation, Cluster)], &m::BalanceRequest { action })
-                    })
-                    .into();
+                let of = |operation, action| {
+                    needs(&[(operation, Cluster)], &m::BalanceRequest { action })
+                };
+                let looks = [Plan, Status].map(|action| of(Describe, action));
+                return [looks, [Run, Cancel].map(|action| of(Alter, action))].concat();
             }
-            ApiKey::DrainNode => needs(
-                &[(Alter, Cluster)],
-                &m::DrainNodeRequest {
-                    node_id: world.shared().node_id,
-                    drain: true,
-                },
-            ),
-            ApiKey::AlterVoters => needs(
-                &[(Alter, Cluster)],
-                &m::AlterVotersRequest {
-                    add: Vec::new(),
-                    remove: Vec::new(),
-                },
-            ),
+            ApiKey::DrainNode => {
+                let (node_id, drain) = (world.shared().node_id, true);
+                needs(&[(Alter, Cluster)], &m::DrainNodeRequest { node_id, drain })
+            }
+            ApiKey::AlterVoters => {
+                let (add, remove) = (Vec::new(), Vec::new());
+                needs(&[(Alter, Cluster)], &m::AlterVotersRequest { add, remove })
+            }
             ApiKey::AbortHangingTransaction
             | ApiKey::RemoveNode
             | ApiKey::MoveReplicas

@@ -24,11 +24,8 @@ async fn a_node_may_describe_and_nothing_else() {
                     .all(|need| matches!(need.0, Describe | DescribeConfigs));
             let answer = Native::dispatch(&world, peer(node(NodeId::new(2)), None), frame);
             let response = Native::shown(*api, awaited(answer).await);
-            assert_eq!(
-                Native::refuses(&response, None),
-                !only_looks,
-                "{api:?}: {response}"
-            );
+            let is_refused = Native::refuses(&response, None);
+            assert_eq!(is_refused, !only_looks, "{api:?}: {response}");
         }
     }
     assert!(world.state() == before);
@@ -74,20 +71,14 @@ async fn a_node_joins_only_with_its_own_certificate_also_through_an_open_broker(
     for node_id in [Some(new), Some(relay.node_id), None] {
         for caller in [Caller::default(), user("mallory")] {
             let refused = ask(relay, caller, &joining(node_id)).await.unwrap_err();
-            assert!(
-                Native::refuses(&format!("{refused:?}"), None),
-                "{refused:?}"
-            );
+            let refused = format!("{refused:?}");
+            assert!(Native::refuses(&refused, None), "{refused}");
         }
     }
     // As a build that does not name the caller would relay it.
     let mut link = peer(node(relay.node_id), Some(relay.node_id));
-    let bare = dispatch(
-        controller,
-        &mut link,
-        frame(&joining(Some(new))),
-        Instant::now(),
-    );
+    let request = frame(&joining(Some(new)));
+    let bare = dispatch(controller, &mut link, request, Instant::now());
     let refused = decoded::<m::JoinClusterRequest>(awaited(bare).await);
     assert_eq!(refused.unwrap_err().0, ErrorCode::NotAuthorized);
     assert_eq!(controller.quorum.applied().image.brokers().count(), 2);
