@@ -23,7 +23,7 @@ use crate::leaders::Leaders;
 use crate::partition::Partition;
 use crate::refusal::Refusal;
 
-mod look;
+pub(crate) mod look;
 mod session;
 #[cfg(test)]
 mod tests;

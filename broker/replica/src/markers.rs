@@ -370,9 +370,8 @@ fn written(response: &WriteMarkersResponse, index: usize) -> BTreeSet<TopicParti
 
 #[cfg(test)]
 mod tests {
-    use highwater_coordination::cluster_image::PartitionImage;
     use highwater_coordination::transactions::Identity;
-    use highwater_protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId, TopicId, TopicName};
+    use highwater_protocol::ids::{LeaderEpoch, ProducerEpoch, ProducerId, TopicId};
     use highwater_protocol::messages::{
         GroupPartitionResult, GroupTopicResult, TransactionMarkerResult,
     };
@@ -380,14 +379,13 @@ mod tests {
     use highwater_protocol::transaction_record::TransactionResult;
 
     use super::*;
+    use crate::test_replica::{led_by, new_topic};
 
     const TWO: TransactionVersion = TransactionVersion::Two;
 
     fn at(topic: u8, partition: u32) -> TopicPartition {
-        (
-            TopicId::from_bytes([topic; 16]),
-            PartitionId::new(partition),
-        )
+        let topic = TopicId::from_bytes([topic; 16]);
+        (topic, PartitionId::new(partition))
     }
 
     fn moment(ms: u64) -> Moment {
@@ -398,27 +396,10 @@ mod tests {
     fn cluster() -> ClusterImage {
         let mut cluster = ClusterImage::default();
         for topic in [1, 2] {
-            let created = MetadataRecord::TopicCreated {
-                id: at(topic, 0).0,
-                name: TopicName::new(&format!("topic-{topic}")).unwrap(),
-                partitions: 3,
-                replicas: 1,
-                isr_min: 1,
-                configs: Vec::new(),
-            };
+            let created = new_topic(at(topic, 0).0, &format!("topic-{topic}"), 3, 1);
             cluster.apply(&created).unwrap();
-            for partition in [1, 2] {
-                let node = NodeId::new(partition);
-                let led = PartitionImage {
-                    partition_epoch: 1,
-                    leader: Some(node),
-                    leader_epoch: LeaderEpoch::new(1),
-                    replicas: vec![node],
-                    isr: vec![node],
-                    ..PartitionImage::default()
-                };
-                let led = led.record(at(topic, 0).0, PartitionId::new(partition));
-                cluster.apply(&led).unwrap();
+            for node in [1, 2] {
+                cluster.apply(&led_by(node, at(topic, node), 1, 1)).unwrap();
             }
         }
         cluster
@@ -503,11 +484,8 @@ mod tests {
         for delivery in &again {
             sender.on_answer(delivery, &answer(delivery, &[]), moment(200));
         }
-        assert_eq!(
-            sender.transactions.keys().copied().collect::<Vec<_>>(),
-            [2],
-            "only the partition without a leader is left"
-        );
+        let left: Vec<_> = sender.transactions.keys().copied().collect();
+        assert_eq!(left, [2], "only the partition without a leader is left");
     }
 
     #[test]

@@ -425,10 +425,8 @@ impl Reconcile {
         now: Now<'_>,
     ) {
         let key = (topic.id, index);
-        let (Some(held), Some(partition)) = (
-            self.deps.partitions.online_one(key),
-            partition_of(topic, index),
-        ) else {
+        let held = self.deps.partitions.online_one(key);
+        let (Some(held), Some(partition)) = (held, topic.partition(index)) else {
             self.deps.following.unfollow(key);
             return;
         };
@@ -535,7 +533,8 @@ impl Reconcile {
         topic: &TopicImage,
         partition: PartitionId,
     ) -> bool {
-        let is_required = partition_of(topic, partition)
+        let is_required = topic
+            .partition(partition)
             .is_none_or(|partition| is_required(partition, self.deps.node));
         let is_new =
             self.deps.engine.never_had_log(topic.id, partition) || is_on(Mutant::MissingLogIsNew);
@@ -664,9 +663,7 @@ impl Reconcile {
 
     /// Returns whether the directory is to be deleted. Otherwise it stays, or was set aside.
     fn give_up_stray(&self, image: &ClusterImage, meta: &PartitionMeta) -> bool {
-        let moved_away = image
-            .topic_by_id(meta.topic_id)
-            .and_then(|topic| partition_of(topic, meta.partition))
+        let moved_away = partition_at(image, (meta.topic_id, meta.partition))
             .is_some_and(|partition| !partition.replicas.contains(&self.deps.node));
         let reason = if image.was_deleted(meta.topic_id) {
             "its topic was deleted"
@@ -694,12 +691,7 @@ impl Reconcile {
 }
 
 fn partition_at(image: &ClusterImage, key: Key) -> Option<&PartitionImage> {
-    let topic = image.topic_by_id(key.0)?;
-    partition_of(topic, key.1)
-}
-
-fn partition_of(topic: &TopicImage, partition: PartitionId) -> Option<&PartitionImage> {
-    topic.partitions.get(partition.get() as usize)
+    image.topic_by_id(key.0)?.partition(key.1)
 }
 
 /// Whether the log of this replica is required: the metadata has it as complete, or, while the partition has

@@ -4,18 +4,17 @@ use highwater_config::BrokerConfig;
 use highwater_coordination::cluster_image::BrokerImage;
 use highwater_coordination::partition_leader::FollowerFetch;
 use highwater_protocol::ids::{
-    BrokerEpoch, DirectoryId, LeaderEpoch, Offset, StartNumber, Timestamp, TopicId, TopicName,
+    BrokerEpoch, DirectoryId, LeaderEpoch, Offset, StartNumber, Timestamp, TopicId,
 };
-use highwater_protocol::messages::{Acks, ConfigChange, Listener};
+use highwater_protocol::messages::{Acks, ConfigChange};
 use highwater_protocol::metadata_record::MetadataRecord;
-use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_storage::sim_disk::SimDisk;
 use highwater_storage::{Background, Durability, EngineOptions, LogOptions};
 use tempfile::TempDir;
 
 use super::*;
 use crate::partition::{Appended, PartitionAppendError};
-use crate::test_replica::batch;
+use crate::test_replica::{batch, key, new_topic, registration};
 
 const ME: NodeId = NodeId::new(1);
 const OTHER: NodeId = NodeId::new(2);
@@ -51,17 +50,8 @@ fn deps(engine: &Arc<Engine>, incarnation: IncarnationId) -> ReconcileDeps {
 }
 
 fn registered(node_id: NodeId, epoch: u64, incarnation: IncarnationId) -> [MetadataRecord; 2] {
-    let life = MetadataRecord::BrokerRegistered {
-        node_id,
-        broker_epoch: BrokerEpoch::new(epoch),
-        directory: DirectoryId::from_bytes([1; 16]),
-        incarnation,
-        start: StartNumber::FIRST,
-        listeners: vec![Listener::for_clients("localhost", 1)],
-        metadata_versions: MetadataVersions::KNOWN,
-        rack: None,
-        version: String::new(),
-    };
+    let directory = DirectoryId::from_bytes([1; 16]);
+    let life = registration(node_id, BrokerEpoch::new(epoch), directory, incarnation);
     let active = MetadataRecord::BrokerChanged {
         node_id,
         broker_epoch: BrokerEpoch::new(epoch),
@@ -74,14 +64,7 @@ fn registered(node_id: NodeId, epoch: u64, incarnation: IncarnationId) -> [Metad
 }
 
 fn topic() -> MetadataRecord {
-    MetadataRecord::TopicCreated {
-        id: TOPIC,
-        name: TopicName::new("orders").unwrap(),
-        partitions: 1,
-        replicas: 2,
-        isr_min: 1,
-        configs: Vec::new(),
-    }
+    new_topic(TOPIC, "orders", 1, 2)
 }
 
 fn partition(epoch: u32, leader: NodeId, replicas: &[NodeId], isr: &[NodeId]) -> MetadataRecord {
@@ -94,10 +77,6 @@ fn partition(epoch: u32, leader: NodeId, replicas: &[NodeId], isr: &[NodeId]) ->
         ..PartitionImage::default()
     }
     .record(TOPIC, PartitionId::new(0))
-}
-
-fn key() -> Key {
-    (TOPIC, PartitionId::new(0))
 }
 
 fn append_to(held: &Partition, acks: Acks) -> Result<Appended, PartitionAppendError> {
@@ -169,17 +148,9 @@ impl Broker {
     }
 
     /// As [`Self::restart`]; `registering` happens between the opening of the logs and the registration.
-    fn restart_after(self, is_registered: bool, registering: impl FnOnce(&Engine)) -> Self {
-        let Self {
-            dir,
-            options,
-            engine,
-            mut image,
-            reconcile,
-            ..
-        } = self;
-        drop((reconcile, engine));
-        let engine = Engine::open(dir.path(), options.clone()).unwrap();
+    fn restart_after(mut self, is_registered: bool, registering: impl FnOnce(&Engine)) -> Self {
+        drop((self.reconcile, self.engine));
+        let engine = Engine::open(self.dir.path(), self.options.clone()).unwrap();
         let opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
         let opened = opened.into_iter().map(|found| OpenedPartition {
             meta: found.meta.unwrap(),
@@ -191,21 +162,19 @@ impl Broker {
         registering(&engine);
         let incarnation = IncarnationId::random();
         if is_registered {
-            let before = image.broker(ME).and_then(BrokerImage::epoch);
+            let before = self.image.broker(ME).and_then(BrokerImage::epoch);
             let epoch = before.map_or(0, BrokerEpoch::get) + 20;
             for record in registered(ME, epoch, incarnation) {
-                image.apply(&record).unwrap();
+                self.image.apply(&record).unwrap();
             }
         }
         let reconcile = Reconcile::new(deps(&engine, incarnation));
-        reconcile.start(&image, opened.collect(), &now);
+        reconcile.start(&self.image, opened.collect(), &now);
         Self {
-            dir,
-            options,
             incarnation,
             engine,
             reconcile,
-            image,
+            ..self
         }
     }
 
@@ -268,10 +237,8 @@ fn settings_that_changed_while_a_broker_was_down_reach_its_logs() {
     let options = held.log().options();
     assert_eq!(options.durability, Durability::Replicated);
     assert_eq!(options.retention_ms, Some(123_456_000));
-    assert_eq!(
-        held.config().retention_ms,
-        Some(Duration::from_secs(123_456))
-    );
+    let retention = held.config().retention_ms;
+    assert_eq!(retention, Some(Duration::from_secs(123_456)));
 }
 
 /// The minimum is lowered at the moment in which a replica leaves the ISR, and the leader learns of both at
@@ -467,13 +434,10 @@ fn a_replica_that_cannot_be_used_is_set_aside_once_nobody_counts_on_it() {
     assert_eq!(rebuilt.log().end(), Offset::ZERO);
     assert!(broker.is_followed());
     assert!(broker.reconcile.deps.partitions.offline().is_empty());
-    let kept = std::fs::read_dir(broker.dir.path()).unwrap();
-    let kept = kept.map(|entry| entry.unwrap().file_name());
-    assert!(
-        kept.into_iter()
-            .any(|name| name.to_string_lossy().contains(".damaged-")),
-        "every byte is kept"
-    );
+    let entries = std::fs::read_dir(broker.dir.path()).unwrap();
+    let mut names = entries.map(|entry| entry.unwrap().file_name());
+    let is_kept = names.any(|name| name.to_string_lossy().contains(".damaged-"));
+    assert!(is_kept, "every byte is kept");
     drop(broker.engine);
 }
 
@@ -487,8 +451,7 @@ fn a_full_disk_at_a_change_of_leaders_costs_no_replica() {
     broker.append();
     let log = Arc::clone(broker.held().unwrap().log());
     log.settle_at(Offset::new(5)).unwrap();
-    let fill = || disk.set_capacity(Some(disk.used_bytes()));
-    fill();
+    disk.set_capacity(Some(disk.used_bytes()));
     broker.change(&[partition(2, ME, &[ME, OTHER], &[ME])]);
     let held = broker.held().unwrap();
     let append = || append_to(&held, Acks::Leader);

@@ -91,28 +91,66 @@ pub(crate) fn views(count: u32, active: u32) -> BTreeMap<NodeId, ReplicaView> {
     nodes.map(|node| (node, view(node))).collect()
 }
 
+/// The record with which a life of a broker begins.
+pub(crate) fn registration(
+    node_id: NodeId,
+    broker_epoch: BrokerEpoch,
+    directory: DirectoryId,
+    incarnation: IncarnationId,
+) -> MetadataRecord {
+    MetadataRecord::BrokerRegistered {
+        node_id,
+        broker_epoch,
+        directory,
+        incarnation,
+        start: StartNumber::FIRST,
+        listeners: vec![Listener::for_clients("localhost", 1)],
+        rack: None,
+        version: String::new(),
+        metadata_versions: MetadataVersions::KNOWN,
+    }
+}
+
+/// The record of a new topic without settings of its own.
+#[cfg(test)]
+pub(crate) fn new_topic(id: TopicId, name: &str, partitions: u32, replicas: u16) -> MetadataRecord {
+    MetadataRecord::TopicCreated {
+        id,
+        name: TopicName::new(name).unwrap(),
+        partitions,
+        replicas,
+        isr_min: 1,
+        configs: Vec::new(),
+    }
+}
+
+/// The record of a partition whose only replica is its leader.
+#[cfg(test)]
+pub(crate) fn led_by(node: u32, key: Key, partition_epoch: u32, epoch: u32) -> MetadataRecord {
+    let node = NodeId::new(node);
+    let led = highwater_coordination::cluster_image::PartitionImage {
+        partition_epoch,
+        leader: Some(node),
+        leader_epoch: LeaderEpoch::new(epoch),
+        replicas: vec![node],
+        isr: vec![node],
+        ..Default::default()
+    };
+    led.record(key.0, key.1)
+}
+
 fn three_brokers() -> ClusterImage {
     let mut image = ClusterImage::default();
     for node_id in (1..=3).map(NodeId::new) {
         let directory = DirectoryId::from_bytes([node_id.get() as u8; 16]);
-        let listeners = vec![Listener::for_clients("localhost", 1)];
         let joined = MetadataRecord::NodeJoined {
             node_id,
             directory,
-            listeners: listeners.clone(),
+            listeners: vec![Listener::for_clients("localhost", 1)],
             metadata_versions: MetadataVersions::KNOWN,
         };
-        let registered = MetadataRecord::BrokerRegistered {
-            node_id,
-            broker_epoch: broker_epoch(node_id),
-            directory,
-            incarnation: IncarnationId::from_bytes([node_id.get() as u8; 16]),
-            start: StartNumber::FIRST,
-            listeners,
-            rack: None,
-            version: String::new(),
-            metadata_versions: MetadataVersions::KNOWN,
-        };
+        let incarnation = IncarnationId::from_bytes([node_id.get() as u8; 16]);
+        let registered = registration(node_id, broker_epoch(node_id), directory, incarnation);
         image.apply(&joined).unwrap();
         image.apply(&registered).unwrap();
     }
@@ -279,7 +317,19 @@ impl Replica {
         isr_min: usize,
         replicas: BTreeMap<NodeId, ReplicaView>,
     ) {
-        let lead = Lead {
+        let lead = self.leadership(epoch, isr, isr_min, replicas);
+        self.partition.become_leader(lead, (self.now)()).unwrap();
+    }
+
+    /// The role that [`Self::lead_with`] takes.
+    pub(crate) fn leadership(
+        &self,
+        epoch: u32,
+        isr: &[u32],
+        isr_min: usize,
+        replicas: BTreeMap<NodeId, ReplicaView>,
+    ) -> Lead {
+        Lead {
             node: self.node,
             epoch: LeaderEpoch::new(epoch),
             view: PartitionView {
@@ -293,8 +343,7 @@ impl Replica {
             },
             lag_ms_max: LAG_MS,
             session_ms: 0,
-        };
-        self.partition.become_leader(lead, (self.now)()).unwrap();
+        }
     }
 
     /// Follows another replica in this epoch.
@@ -458,8 +507,7 @@ impl Replica {
     /// The leader of epoch 1 and its follower.
     pub(crate) fn pair(isr: &[u32], isr_min: usize) -> [Self; 2] {
         let [leader, follower] = Self::two();
-        leader.lead(1, isr, isr_min);
-        follower.follow(&leader, 1, false);
+        leader.lead_over(&[&follower], 1, isr, isr_min);
         [leader, follower]
     }
 
@@ -467,6 +515,33 @@ impl Replica {
     pub(crate) fn lead_among(&self, epoch: u32, isr: &[u32], replicas: &[u32]) {
         let unknown = |id: &u32| (NodeId::new(*id), ReplicaView::default());
         self.lead_with(epoch, isr, 1, replicas.iter().map(unknown).collect());
+    }
+
+    /// Leads three replicas in this epoch, and lets these follow after a clean election.
+    pub(crate) fn lead_over(&self, followers: &[&Self], epoch: u32, isr: &[u32], isr_min: usize) {
+        self.lead(epoch, isr, isr_min);
+        for follower in followers {
+            follower.follow(self, epoch, false);
+        }
+    }
+
+    /// Appends batches as the leader, which must accept them.
+    pub(crate) fn write(&self, batches: &[u8], acks: Acks, now: Timestamp) -> Appended {
+        self.partition.append_as_leader(batches, acks, now).unwrap()
+    }
+
+    /// Finishes the active segment and compacts the log. Returns whether a pass was due.
+    pub(crate) fn compact(&self, now: Timestamp) -> bool {
+        self.log().roll().unwrap();
+        self.engine.run_pending();
+        let Some(mut pass) = self.partition.begin_compaction(now, 1 << 20).unwrap() else {
+            return false;
+        };
+        while let highwater_storage::CompactionStep::Working { .. } =
+            pass.step(1 << 20, now).unwrap()
+        {}
+        self.partition.on_compacted();
+        true
     }
 
     /// Appends the first batch of a transaction as the leader.

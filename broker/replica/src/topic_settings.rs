@@ -422,6 +422,7 @@ fn readable(own: &BTreeMap<String, String>) -> (TopicOverrides, bool) {
 mod tests {
     use highwater_protocol::metadata_version::{COMPACTION, MetadataVersions};
 
+    use super::TopicSettingsError::{TooManyEntries, ValueTooLong};
     use super::*;
 
     const NEWEST: MetadataVersion = MetadataVersions::KNOWN.highest;
@@ -447,10 +448,8 @@ mod tests {
     }
 
     fn own(entries: &[ConfigEntry]) -> BTreeMap<String, String> {
-        let pairs = entries
-            .iter()
-            .map(|entry| (entry.key.clone(), entry.value.clone()));
-        pairs.collect()
+        let pair = |entry: &ConfigEntry| (entry.key.clone(), entry.value.clone());
+        entries.iter().map(pair).collect()
     }
 
     #[test]
@@ -491,10 +490,8 @@ mod tests {
             settings.log_options(&settings.in_force(&own))
         };
         let compact = options("compact");
-        assert_eq!(
-            (compact.retention_ms, compact.retention_bytes),
-            (None, None)
-        );
+        assert_eq!(compact.retention_ms, None);
+        assert_eq!(compact.retention_bytes, None);
         assert!(compact.compaction.is_some());
         let both = options("compact,delete");
         assert!(both.retention_ms.is_some() && both.retention_bytes.is_some());
@@ -503,10 +500,8 @@ mod tests {
         // Settings that this build cannot read may be those of a compacted topic.
         let unknown =
             settings.options_at_start(&ClusterImage::default(), TopicId::from_bytes([1; 16]));
-        assert_eq!(
-            (unknown.retention_ms, unknown.retention_bytes),
-            (None, None)
-        );
+        assert_eq!(unknown.retention_ms, None);
+        assert_eq!(unknown.retention_bytes, None);
     }
 
     /// An older build ignores the settings of a topic that it cannot read, and would apply its retention to it.
@@ -563,22 +558,13 @@ mod tests {
         let none = BTreeMap::new();
         let mut many = vec![change("segment.ms", Some("600000")); 120_000];
         let refused = settings.complete_changes(&none, &mut many, NEWEST);
-        assert!(matches!(
-            refused,
-            Err(TopicSettingsError::TooManyEntries { .. })
-        ));
+        assert!(matches!(refused, Err(TooManyEntries { .. })));
         let padded = format!("{:0>2000}", 600_000);
         let mut long = vec![change("segment.ms", Some(&padded))];
         let refused = settings.complete_changes(&none, &mut long, NEWEST);
-        assert!(matches!(
-            refused,
-            Err(TopicSettingsError::ValueTooLong { bytes: 2000 })
-        ));
+        assert!(matches!(refused, Err(ValueTooLong { bytes: 2000 })));
         let refused = settings.complete_new(&mut vec![entry("segment.ms", &padded)], NEWEST);
-        assert!(matches!(
-            refused,
-            Err(TopicSettingsError::ValueTooLong { .. })
-        ));
+        assert!(matches!(refused, Err(ValueTooLong { .. })));
     }
 
     #[test]

@@ -412,7 +412,7 @@ fn refused(fetches: &Fetches<'_>, key: Key, refusal: Refusal) -> FetchPartitionR
     result
 }
 
-fn without_records(
+pub(crate) fn without_records(
     partition: PartitionId,
     high_watermark: Offset,
     last_stable: Offset,

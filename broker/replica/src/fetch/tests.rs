@@ -10,7 +10,7 @@ use highwater_protocol::ids::{BrokerEpoch, Offset, Timestamp};
 use highwater_protocol::messages::{Acks, FetchPartition, FetchRequest, FetchResponse, Isolation};
 use highwater_protocol::record_batch::Batches;
 use highwater_protocol::transaction_record::TransactionResult;
-use highwater_storage::{CompactionStep, Durability};
+use highwater_storage::Durability;
 
 use crate::fetcher::{Fetcher, Next, Sent, Situation};
 use crate::following::{Following, Source};
@@ -30,8 +30,7 @@ struct Pair {
 impl Pair {
     fn new(durability: Durability) -> Self {
         let [leader, follower] = [1, 2].map(|node| Replica::manual(node, durability));
-        leader.lead(1, &[1, 2], 2);
-        follower.follow(&leader, 1, false);
+        leader.lead_over(&[&follower], 1, &[1, 2], 2);
         Self::of(leader, follower, true)
     }
 
@@ -104,10 +103,8 @@ impl Pair {
         let requested = request.topics.len();
         let received = self.answer(request).unwrap();
         let received = self.fetcher.on_answer(sent, received).unwrap();
-        let applied = received
-            .iter()
-            .map(|one| one.apply(Timestamp::from_millis(2)));
-        let applied: Vec<_> = applied.collect();
+        let now = Timestamp::from_millis(2);
+        let applied: Vec<_> = received.iter().map(|one| one.apply(now)).collect();
         self.fetcher.on_applied(&applied, NOW, 0);
         (requested, applied.len())
     }
@@ -207,14 +204,7 @@ fn a_session_does_not_take_a_report_back() {
     let clean_end = |pair: &Pair| pair.known().unwrap().clean_end;
     assert_eq!(clean_end(&pair), Some(Offset::ZERO));
 
-    let follower = &pair.follower;
-    follower.log().roll().unwrap();
-    follower.engine.run_pending();
-    let now = Timestamp::from_millis(5);
-    let begun = follower.partition.begin_compaction(now, 1 << 20);
-    let mut pass = begun.unwrap().unwrap();
-    while let CompactionStep::Working { .. } = pass.step(1 << 20, now).unwrap() {}
-    follower.partition.on_compacted();
+    assert!(pair.follower.compact(Timestamp::from_millis(5)));
     let keys = pair.source.reports().take();
     let report = pair.source.report(&keys, &pair.situation()).unwrap();
     pair.answer(report).unwrap();
@@ -324,12 +314,9 @@ fn readers_of_committed_records_get_ended_transactions_and_learn_which_were_abor
         (result.last_stable.get(), offsets, aborted)
     };
     let (committed, uncommitted) = (Isolation::ReadCommitted, Isolation::ReadUncommitted);
-    let begin = |producer| {
-        leader.begin(&transactional(producer, 0, 2));
-    };
     leader.append(1, "x", Acks::All).unwrap();
-    begin(7);
-    begin(8);
+    leader.begin(&transactional(7, 0, 2));
+    leader.begin(&transactional(8, 0, 2));
     leader.append(1, "x", Acks::All).unwrap();
     assert_eq!(fetch(0, committed), (1, vec![0], vec![]));
     assert_eq!(fetch(0, uncommitted), (1, vec![0, 1, 3, 5], vec![]));

@@ -106,12 +106,9 @@ fn check_epoch(found: LeaderEpoch, present: Option<LeaderEpoch>) -> Result<(), R
     }
     match present {
         Some(present) if found < present && !is_on(Mutant::MarkerOfFormerCoordinator) => {
-            Err(Refusal {
-                code: ErrorCode::CoordinatorFenced,
-                message: format!(
-                    "coordinator epoch {found} is outdated: the present one is {present}"
-                ),
-            })
+            let message =
+                format!("coordinator epoch {found} is outdated: the present one is {present}");
+            Err(Refusal::new(ErrorCode::CoordinatorFenced, message))
         }
         _ => Ok(()),
     }
@@ -159,44 +156,22 @@ pub fn fail_all(response: &mut WriteMarkersResponse, refusal: &Refusal) {
 
 #[cfg(test)]
 mod tests {
-    use highwater_coordination::cluster_image::PartitionImage;
-    use highwater_protocol::ids::{
-        NodeId, PartitionId, ProducerEpoch, ProducerId, TopicId, TopicName,
-    };
+    use highwater_protocol::ids::{PartitionId, ProducerEpoch, ProducerId, TopicId};
     use highwater_protocol::messages::{FencedPartition, MarkerFence, ProducerIdentity};
-    use highwater_protocol::metadata_record::MetadataRecord;
     use highwater_protocol::transaction_record::{TransactionResult, TransactionTopic};
 
     use super::*;
+    use crate::test_replica::{led_by, new_topic};
 
-    const COORDINATORS: TopicId = TopicId::from_bytes([9; 16]);
+    const COORDINATOR: Key = (TopicId::from_bytes([9; 16]), PartitionId::ZERO);
     const KEY: Key = (TopicId::from_bytes([1; 16]), PartitionId::ZERO);
-
-    fn led(partition_epoch: u32, leader_epoch: u32) -> MetadataRecord {
-        PartitionImage {
-            partition_epoch,
-            leader: Some(NodeId::new(1)),
-            leader_epoch: LeaderEpoch::new(leader_epoch),
-            replicas: vec![NodeId::new(1)],
-            isr: vec![NodeId::new(1)],
-            ..PartitionImage::default()
-        }
-        .record(COORDINATORS, PartitionId::ZERO)
-    }
 
     /// The only coordinator has epoch 5.
     fn cluster() -> ClusterImage {
         let mut image = ClusterImage::default();
-        let created = MetadataRecord::TopicCreated {
-            id: COORDINATORS,
-            name: TopicName::new(CoordinatorKind::Transaction.topic()).unwrap(),
-            partitions: 1,
-            replicas: 1,
-            isr_min: 1,
-            configs: Vec::new(),
-        };
+        let created = new_topic(COORDINATOR.0, CoordinatorKind::Transaction.topic(), 1, 1);
         image.apply(&created).unwrap();
-        image.apply(&led(1, 5)).unwrap();
+        image.apply(&led_by(1, COORDINATOR, 1, 5)).unwrap();
         image
     }
 
@@ -227,13 +202,11 @@ mod tests {
             partition: KEY.1,
             leader_epoch: LeaderEpoch::new(3),
         }];
-        request(
-            5,
-            Some(MarkerFence {
-                sent_ms,
-                partitions,
-            }),
-        )
+        let fence = MarkerFence {
+            sent_ms,
+            partitions,
+        };
+        request(5, Some(fence))
     }
 
     /// The leader epoch in which the marker is written, or why it is not.
@@ -280,7 +253,7 @@ mod tests {
         let mut next = fenced(1);
         next.markers[0].coordinator_epoch = LeaderEpoch::new(6);
         let mut later = cluster();
-        later.apply(&led(2, 6)).unwrap();
+        later.apply(&led_by(1, COORDINATOR, 2, 6)).unwrap();
         assert_eq!(written(&next, &later, &arrivals), Ok(Some(3)));
         let late = written(&fenced(300), &image, &arrivals);
         assert_eq!(late, Err(ErrorCode::CoordinatorFenced));

@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use highwater_config::CleanupPolicy;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{Offset, Timestamp};
+use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::messages::Acks;
 use highwater_protocol::record::RecordIter;
 use highwater_protocol::record_batch::{BatchHeader, Batches, set_transactional};
 use highwater_protocol::transaction_record::TransactionResult;
-use highwater_storage::{CompactionStep, Durability};
+use highwater_storage::Durability;
 
 use super::Followed;
 use crate::test_replica::{Replica, end_transaction, stamped, transactional, views};
@@ -32,24 +32,14 @@ fn put(leader: &Replica, key: &str, value: Option<&str>) {
     let mut builder = BatchBuilder::new(Compression::None, None);
     let value = value.map(str::as_bytes);
     builder.push(NOW, Some(key.as_bytes()), value, &[]);
-    let batch = builder.build();
-    leader
-        .partition
-        .append_as_leader(&batch, Acks::Leader, NOW)
-        .unwrap();
+    leader.write(&builder.build(), Acks::Leader, NOW);
 }
 
 /// Finishes the active segment and compacts the log, each time a bit later.
 fn compact(replica: &Replica) {
     static PASSES: AtomicI64 = AtomicI64::new(0);
     let now = Timestamp::from_millis(NOW.millis() + PASSES.fetch_add(1, Ordering::Relaxed));
-    replica.log().roll().unwrap();
-    replica.engine.run_pending();
-    let Some(mut pass) = replica.partition.begin_compaction(now, 1 << 20).unwrap() else {
-        return;
-    };
-    while let CompactionStep::Working { .. } = pass.step(1 << 20, now).unwrap() {}
-    replica.partition.on_compacted();
+    replica.compact(now);
 }
 
 /// The leader of epoch 1 and two followers. The broker of the third replica is down.
@@ -67,13 +57,6 @@ fn two_and_a_new_one() -> [Replica; 3] {
     a.lead_among(1, &[1, 2], &[1, 2]);
     b.follow(&a, 1, false);
     [a, b, c]
-}
-
-/// `a` leads three replicas in this epoch, and `b` and `c` follow. Only `c` is not in sync.
-fn lead_both(a: &Replica, epoch: u32, b: &Replica, c: &Replica) {
-    a.lead(epoch, &[1, 2], 1);
-    b.follow(a, epoch, false);
-    c.follow(a, epoch, false);
 }
 
 /// Rounds in which a leader gives a key the number of the round, and compacts.
@@ -232,7 +215,7 @@ fn a_replica_that_did_not_count_is_filled_anew() {
 
 fn a_replica_that_did_not_count_comes_back(policy: CleanupPolicy) {
     let [a, b, c] = [1, 2, 3].map(compacted);
-    lead_both(&a, 1, &b, &c);
+    a.lead_over(&[&b, &c], 1, &[1, 2], 1);
     put(&a, "k", Some("v"));
     c.catch_up(&a);
     assert!(map(&c).contains_key("k"));
@@ -244,7 +227,7 @@ fn a_replica_that_did_not_count_comes_back(policy: CleanupPolicy) {
     for replica in [&a, &b, &c] {
         replica.set_policy(policy);
     }
-    lead_both(&a, 3, &b, &c);
+    a.lead_over(&[&b, &c], 3, &[1, 2], 1);
     assert!(matches!(c.pull(&a), Followed::Cut));
     assert_eq!(c.catch_up(&a), 0, "once is enough");
     assert!(!map(&c).contains_key("k"));
@@ -259,19 +242,16 @@ fn a_new_replica_that_two_leaders_fill_gets_no_value_without_its_tombstone() {
         let [a, stale] = one_without_a_tombstone();
         stale.set_policy(policy);
         let new = compacted(3);
-        a.lead(2, &[1], 1);
-        new.follow(&a, 2, false);
+        a.lead_over(&[&new], 2, &[1], 1);
         let pulled = pull_batches(&new, &a, batches_of_first);
         assert!(matches!(pulled, Followed::Took));
         assert_eq!(new.log().end().get(), batches_of_first as u64);
-        stale.lead(3, &[2], 1);
-        new.follow(&stale, 3, false);
+        stale.lead_over(&[&new], 3, &[2], 1);
         while new.log().end() < Offset::new(2) {
             assert!(matches!(pull_batches(&new, &stale, 1), Followed::Took));
         }
         assert!(map(&new).contains_key("k"));
-        a.lead(4, &[1], 1);
-        new.follow(&a, 4, false);
+        a.lead_over(&[&new], 4, &[1], 1);
         assert_eq!(new.catch_up(&a), 1, "it is filled anew, once");
         assert_eq!(map(&new), map(&a));
     }
@@ -282,11 +262,9 @@ fn a_new_replica_that_two_leaders_fill_gets_no_value_without_its_tombstone() {
 fn a_new_replica_keeps_its_records_when_the_leader_changes() {
     let [a, stale] = one_without_a_tombstone();
     let new = compacted(3);
-    a.lead(2, &[1], 1);
-    new.follow(&a, 2, false);
+    a.lead_over(&[&new], 2, &[1], 1);
     assert!(matches!(pull_batches(&new, &a, 1), Followed::Took));
-    stale.lead(3, &[2], 1);
-    new.follow(&stale, 3, false);
+    stale.lead_over(&[&new], 3, &[2], 1);
     assert_eq!(new.catch_up(&stale), 0, "nothing is cut");
     assert_eq!(map(&new), map(&stale));
     // It lacks no tombstone beyond the records of the first leader.
@@ -299,8 +277,7 @@ fn a_new_replica_keeps_its_records_when_the_leader_changes() {
 fn a_leader_that_was_being_filled_keeps_its_new_tombstones() {
     let [a, _] = one_without_a_tombstone();
     let [new, follower] = [2, 3].map(compacted);
-    a.lead(2, &[1], 1);
-    new.follow(&a, 2, false);
+    a.lead_over(&[&new], 2, &[1], 1);
     assert!(matches!(pull_batches(&new, &a, 1), Followed::Took));
     assert!(new.log().settled_end() > Offset::new(3));
 
@@ -323,7 +300,7 @@ fn a_new_replica_is_filled_from_a_compacted_log() {
     after_passes(&a, &b, None);
     let settled = a.log().settled_end();
     assert!(settled > Offset::ZERO);
-    lead_both(&a, 2, &b, &c);
+    a.lead_over(&[&b, &c], 2, &[1, 2], 1);
     assert_eq!(c.catch_up(&a), 0);
     assert_eq!(c.log().settled_end(), settled);
     assert_eq!((map(&c), records(&c)), (map(&a), records(&a)));
@@ -338,15 +315,11 @@ fn a_new_replica_is_filled_from_a_compacted_log_that_starts_within_a_batch() {
     for key in ["x", "y", "z"] {
         first.push(NOW, Some(key.as_bytes()), Some(b"1"), &[]);
     }
-    let appended = a
-        .partition
-        .append_as_leader(&first.build(), Acks::Leader, NOW);
-    appended.unwrap();
+    a.write(&first.build(), Acks::Leader, NOW);
     after_passes(&a, &b, None);
     assert!(a.log().settled_end() > Offset::new(5));
     a.log().trim_prefix(Offset::new(1)).unwrap();
-    a.lead(2, &[1, 2], 1);
-    c.follow(&a, 2, false);
+    a.lead_over(&[&c], 2, &[1, 2], 1);
     let mut cuts = 0;
     while c.log().end() < a.log().end() {
         let pulled = pull_batches(&c, &a, 1);
@@ -376,7 +349,7 @@ fn a_marker_waits_for_a_new_replica_that_has_the_batch() {
     assert!(a.log().settled_end() > Offset::new(2));
     assert!(is_kept(&a, 1), "the marker is not gone");
 
-    lead_both(&a, 2, &b, &c);
+    a.lead_over(&[&b, &c], 2, &[1, 2], 1);
     assert!(matches!(pull_batches(&c, &a, 1), Followed::Took));
     assert_eq!(c.log().open_transactions(2).len(), 1);
 
@@ -405,8 +378,7 @@ fn a_new_replica_does_not_wait_for_a_marker_that_is_gone() {
     overwrite_and_compact(&a, "t", 8);
     assert!(!is_kept(&a, 1), "the marker is gone");
 
-    other.lead(2, &[2], 1);
-    new.follow(&other, 2, false);
+    other.lead_over(&[&new], 2, &[2], 1);
     assert!(matches!(pull_batches(&new, &other, 1), Followed::Took));
     assert_eq!(new.log().open_transactions(2).len(), 1);
     a.lead(3, &[1], 1);
@@ -423,7 +395,7 @@ fn a_new_replica_does_not_wait_for_a_marker_that_is_gone() {
 #[test]
 fn a_new_replica_keeps_open_transactions() {
     let [a, b, c] = [1, 2, 3].map(compacted);
-    lead_both(&a, 1, &b, &c);
+    a.lead_over(&[&b, &c], 1, &[1, 2], 1);
     for producer in 1..=3 {
         a.begin(&transactional(producer, 0, 1));
     }
@@ -437,8 +409,7 @@ fn a_new_replica_keeps_open_transactions() {
         assert!(matches!(pull_batches(&c, &a, 1), Followed::Took));
     }
     assert_eq!(c.catch_up(&a), 0);
-    let open = a.log().open_transactions(2);
-    assert_eq!(open.len(), 1);
+    assert_eq!(a.log().open_transactions(2).len(), 1);
     assert_eq!(c.log().open_transactions(2).len(), 1);
 }
 
@@ -482,8 +453,7 @@ fn a_compacted_log_that_must_be_cut_deeply_is_filled_anew() {
     b.follow(&a, 1, false);
     put(&a, "k", Some("1"));
     put(&a, "other", Some("1"));
-    b.partition
-        .become_idle(highwater_protocol::ids::LeaderEpoch::new(1));
+    b.partition.become_idle(LeaderEpoch::new(1));
     // B has the first records from a time when it followed.
     copy_log(&a, &b);
     for n in 2..6 {

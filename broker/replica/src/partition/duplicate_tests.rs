@@ -28,11 +28,7 @@ fn leader() -> Replica {
 fn a_duplicate_is_acknowledged_no_sooner_than_its_first_attempt() {
     let leader = leader();
     let partition = &leader.partition;
-    let append = |sequence, acks| {
-        partition
-            .append_as_leader(&batch(sequence), acks, NOW)
-            .unwrap()
-    };
+    let append = |sequence, acks| leader.write(&batch(sequence), acks, NOW);
     for (n, acks) in [Acks::All, Acks::Leader].into_iter().enumerate() {
         let sequence = n as u32 * 4;
         let first = append(sequence, acks);
@@ -61,12 +57,7 @@ fn a_duplicate_is_acknowledged_no_sooner_than_its_first_attempt() {
 #[test]
 fn a_duplicate_whose_offset_is_forgotten_waits_for_all_that_is_there() {
     let leader = leader();
-    let partition = &leader.partition;
-    let append = |sequence| {
-        partition
-            .append_as_leader(&batch(sequence), Acks::All, NOW)
-            .unwrap()
-    };
+    let append = |sequence| leader.write(&batch(sequence), Acks::All, NOW);
     for n in 0..8 {
         append(n * 2);
     }
@@ -74,5 +65,5 @@ fn a_duplicate_whose_offset_is_forgotten_waits_for_all_that_is_there() {
     assert!(again.is_duplicate);
     assert_eq!(again.base_offset, None);
     assert_eq!(again.ack, AckWhen::Committed(Offset::new(16)));
-    assert_eq!(partition.log().end(), Offset::new(16));
+    assert_eq!(leader.log().end(), Offset::new(16));
 }

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use highwater_coordination::partition_leader::AckWhen;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
-use highwater_protocol::messages::Acks;
+use highwater_protocol::messages::{Acks, FetchPartitionResult};
 use highwater_storage::{Durability, LogOptions};
 use tokio::sync::Notify;
 
+use super::Acknowledgement::{Done, NotLeader, Waiting};
 use super::follow::FollowError;
-use super::{Acknowledgement, Followed, PartitionAppendError};
-use crate::test_replica::{Replica, wait_for};
+use super::{Followed, PartitionAppendError};
+use crate::fetch::look::without_records;
+use crate::test_replica::{Replica, key, wait_for};
 
 fn at(offset: u64) -> Offset {
     Offset::new(offset)
@@ -32,13 +34,9 @@ fn followers_have_what_the_leader_has_and_learn_what_is_committed() {
     assert_eq!(appended.ack, AckWhen::Committed(at(3)));
     b.catch_up(&a);
     let waits = || a.partition.acknowledgement(appended.epoch, appended.ack);
-    assert_eq!(
-        waits(),
-        Acknowledgement::Waiting,
-        "the third is in sync too"
-    );
+    assert_eq!(waits(), Waiting, "the third is in sync too");
     c.catch_up(&a);
-    assert_eq!(waits(), Acknowledgement::Done);
+    assert_eq!(waits(), Done);
     b.catch_up(&a);
     assert_eq!(b.bytes(), a.bytes());
     assert_eq!(c.bytes(), a.bytes());
@@ -77,15 +75,12 @@ fn after_a_failover_the_old_leader_cuts_what_was_never_committed() {
     // No other replica ever gets this record.
     a.append(3, "lost", Acks::Leader).unwrap();
 
-    b.lead(2, &[2, 3], 2);
-    c.follow(&b, 2, false);
+    b.lead_over(&[&c], 2, &[2, 3], 2);
     b.append(1, "new", Acks::Leader).unwrap();
     b.append(1, "newer", Acks::Leader).unwrap();
     a.follow(&b, 2, false);
-    assert!(matches!(
-        a.append(1, "late", Acks::Leader),
-        Err(PartitionAppendError::NotLeader)
-    ));
+    let late = a.append(1, "late", Acks::Leader);
+    assert!(matches!(late, Err(PartitionAppendError::NotLeader)));
     assert_eq!(a.catch_up(&b), 1, "one cut is enough");
     c.catch_up(&b);
     a.catch_up(&b);
@@ -106,11 +101,8 @@ fn two_quick_failovers_are_survived_as_well() {
     c.lead(3, &[2, 3], 1);
     c.append(5, "c", Acks::Leader).unwrap();
     b.follow(&c, 3, false);
-    assert_eq!(
-        b.catch_up(&c),
-        1,
-        "its own epoch without records is forgotten"
-    );
+    let cuts = b.catch_up(&c);
+    assert_eq!(cuts, 1, "its own epoch without records is forgotten");
     a.follow(&c, 3, false);
     a.catch_up(&c);
     assert_eq!(a.bytes(), c.bytes());
@@ -146,8 +138,7 @@ fn a_leader_of_an_earlier_time_is_not_followed() {
     let [a, b] = Replica::two();
     a.lead(9, &[1], 1);
     a.append(1, "later", Acks::Leader).unwrap();
-    b.lead(10, &[2], 1);
-    a.follow(&b, 10, false);
+    b.lead_over(&[&a], 10, &[2], 1);
     // The answer of a leader whose log was rolled back.
     let followed = a.pull_changed(&b, |result| result.error = ErrorCode::EpochAhead);
     assert!(matches!(followed, Followed::Quarantined));
@@ -157,16 +148,15 @@ fn a_leader_of_an_earlier_time_is_not_followed() {
 #[test]
 fn in_synced_mode_an_acknowledgement_waits_for_the_followers_disk() {
     let [a, b] = [1, 2].map(|node| Replica::new(node, Durability::Synced));
-    a.lead(1, &[1, 2], 2);
-    b.follow(&a, 1, false);
+    a.lead_over(&[&b], 1, &[1, 2], 2);
     let appended = a.append(1, "x", Acks::All).unwrap();
     wait_for("the leader's own disk", || a.log().durable_end() == at(1));
     assert!(matches!(b.pull(&a), Followed::Took));
     let outcome = || a.partition.acknowledgement(appended.epoch, appended.ack);
-    assert_eq!(outcome(), Acknowledgement::Waiting);
+    assert_eq!(outcome(), Waiting);
     wait_for("the follower's disk", || b.log().durable_end() == at(1));
     b.pull(&a);
-    assert_eq!(outcome(), Acknowledgement::Done);
+    assert_eq!(outcome(), Done);
 }
 
 #[test]
@@ -176,16 +166,11 @@ fn whoever_waits_learns_that_another_leads_even_if_the_same_broker_leads_again()
     let appended = a.append(1, "mine", Acks::All).unwrap();
     a.follow(&b, 2, false);
     let outcome = || a.partition.acknowledgement(appended.epoch, appended.ack);
-    assert_eq!(outcome(), Acknowledgement::NotLeader);
-    a.lead(3, &[1, 2], 1);
-    b.follow(&a, 3, false);
+    assert_eq!(outcome(), NotLeader);
+    a.lead_over(&[&b], 3, &[1, 2], 1);
     b.catch_up(&a);
     assert_eq!(a.partition.high_watermark(), at(1));
-    assert_eq!(
-        outcome(),
-        Acknowledgement::NotLeader,
-        "it counts in its own epoch only"
-    );
+    assert_eq!(outcome(), NotLeader, "it counts in its own epoch only");
 }
 
 #[test]
@@ -200,24 +185,15 @@ fn an_epoch_that_is_over_changes_nothing() {
     // An answer of the earlier leader is ignored, too.
     b.lead(6, &[1, 2], 1);
     b.append(1, "x", Acks::Leader).unwrap();
-    let followed = {
-        let (ask, _) = a.partition.ask().unwrap();
-        a.follow(&b, 7, false);
-        let result = highwater_protocol::messages::FetchPartitionResult {
-            aborted: Vec::new(),
-            partition: crate::test_replica::key().1,
-            error: ErrorCode::None,
-            message: None,
-            high_watermark: at(1),
-            last_stable: at(1),
-            log_start: at(0),
-            diverging: None,
-            records: b.bytes().into(),
-            settled_end: None,
-        };
-        a.partition
-            .on_followed(&ask, &result, Timestamp::from_millis(1))
+    let (ask, _) = a.partition.ask().unwrap();
+    a.follow(&b, 7, false);
+    let result = FetchPartitionResult {
+        records: b.bytes().into(),
+        ..without_records(key().1, at(1), at(1), at(0))
     };
+    let followed = a
+        .partition
+        .on_followed(&ask, &result, Timestamp::from_millis(1));
     assert!(matches!(followed, Followed::Dropped));
     assert_eq!(a.log().end(), at(0));
 }

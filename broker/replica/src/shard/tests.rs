@@ -1,10 +1,10 @@
 //! The host with a small machine, on replicas without a network.
 
+use std::sync::LazyLock;
+
 use highwater_config::TopicConfig;
 use highwater_coordination::cluster_image::ClusterImage;
-use highwater_coordination::partition_leader::{
-    Departure, PartitionView, ReplicaView, WrittenMeans,
-};
+use highwater_coordination::partition_leader::ReplicaView;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::messages::Acks;
@@ -13,18 +13,19 @@ use highwater_storage::LogOptions;
 
 use super::*;
 use crate::counters::{Count, CounterReply, CounterRequest, Counters, PANICS_AT};
-use crate::partition::Lead;
-use crate::test_replica::{LAG_MS, Replica};
+use crate::test_replica::Replica;
 
 type Receiver = oneshot::Receiver<Outcome<Counters>>;
 
+const UNAVAILABLE: Option<Result<u64, ErrorCode>> = Some(Err(ErrorCode::CoordinatorUnavailable));
 const NOT_COORDINATOR: Option<Result<u64, ErrorCode>> = Some(Err(ErrorCode::NotCoordinator));
 
-fn at(image: &ClusterImage, now_ms: u64) -> At<'_> {
+fn at(now_ms: u64) -> At<'static> {
+    static EMPTY: LazyLock<ClusterImage> = LazyLock::new(ClusterImage::default);
     At {
         now: Moment::from_millis(now_ms),
         wall: Timestamp::from_millis(1),
-        cluster: image,
+        cluster: &EMPTY,
         cluster_index: 0,
         epoch: LeaderEpoch::ZERO,
         fresh_id: None,
@@ -40,7 +41,7 @@ fn new_shard(replica: &Replica, epoch: u32) -> Shard<Counters> {
 
 fn load(shard: &Shard<Counters>) -> LoadStep {
     loop {
-        match shard.load_step(100, &at(&ClusterImage::default(), 0)) {
+        match shard.load_step(100, &at(0)) {
             LoadStep::More => {}
             other => return other,
         }
@@ -54,7 +55,7 @@ fn loaded(replica: &Replica, epoch: u32) -> Shard<Counters> {
 }
 
 fn ask(shard: &Shard<Counters>, request: CounterRequest) -> Result<Receiver, ErrorCode> {
-    let accepted = shard.request(request, &at(&ClusterImage::default(), 0));
+    let accepted = shard.request(request, &at(0));
     accepted
         .map(|accepted| accepted.outcome)
         .map_err(|refusal| refusal.code)
@@ -72,10 +73,6 @@ fn read_request() -> CounterRequest {
 
 fn read(shard: &Shard<Counters>) -> Receiver {
     ask(shard, read_request()).unwrap()
-}
-
-fn tick(shard: &Shard<Counters>, now_ms: u64) {
-    shard.tick(&at(&ClusterImage::default(), now_ms));
 }
 
 fn wait_above(shard: &Shard<Counters>, above: u64) -> Receiver {
@@ -101,32 +98,17 @@ fn count(receiver: &mut Receiver) -> Option<Result<u64, ErrorCode>> {
 
 fn pair() -> (Replica, Replica) {
     let [leader, follower] = Replica::two();
-    leader.lead(5, &[1, 2], 2);
-    follower.follow(&leader, 5, false);
+    leader.lead_over(&[&follower], 5, &[1, 2], 2);
     follower.catch_up(&leader);
     (leader, follower)
 }
 
 /// The controller changes the in-sync replicas within leader epoch 5.
 fn change_isr(leader: &Replica, change: u32, isr: &[u32], isr_min: usize) {
-    let lead = Lead {
-        node: leader.node,
-        epoch: LeaderEpoch::new(5),
-        view: PartitionView {
-            partition_epoch: 500 + change,
-            recovering: false,
-            departure: Departure::default(),
-            isr: isr.iter().map(|node| NodeId::new(*node)).collect(),
-            isr_min,
-            written_means: WrittenMeans::Appended,
-            replicas: isr
-                .iter()
-                .map(|node| (NodeId::new(*node), ReplicaView::default()))
-                .collect(),
-        },
-        lag_ms_max: LAG_MS,
-        session_ms: 6000,
-    };
+    let unknown = |node: &u32| (NodeId::new(*node), ReplicaView::default());
+    let mut lead = leader.leadership(5, isr, isr_min, isr.iter().map(unknown).collect());
+    lead.view.partition_epoch += change;
+    lead.session_ms = 6000;
     let now = Moment::from_millis(1);
     leader.partition.become_leader(lead, now).unwrap();
 }
@@ -144,9 +126,7 @@ fn changes_and_reads_are_answered_when_they_are_committed() {
     }
     follower.catch_up(&leader);
     shard.deliver();
-    let counts = responses
-        .each_mut()
-        .map(|response| count(response).unwrap());
+    let counts = responses.each_mut().map(count).map(Option::unwrap);
     assert_eq!(counts, [Ok(1), Ok(1), Ok(2), Ok(2)]);
     assert_eq!(shard.gauges(), ShardGauges::default());
     // A lease that ended meanwhile makes all of it worthless.
@@ -208,25 +188,22 @@ fn a_decision_never_lands_on_a_log_that_it_was_not_computed_from() {
 fn a_refused_append_changes_nothing_and_the_machine_learns_of_it() {
     let leader = Replica::alone();
     let has_room = Arc::new(AtomicBool::new(true));
-    let may_append = {
-        let has_room = Arc::clone(&has_room);
-        Arc::new(move || has_room.load(Ordering::Relaxed))
-    };
+    let room = Arc::clone(&has_room);
+    let may_append = Arc::new(move || room.load(Ordering::Relaxed));
     let partition = Arc::clone(&leader.partition);
     let shard = Shard::<Counters>::new(partition, LeaderEpoch::new(1), Arc::new(()), may_append);
     load(&shard);
     assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
-    let refused = Some(Err(ErrorCode::CoordinatorUnavailable));
     has_room.store(false, Ordering::Relaxed);
-    assert_eq!(count(&mut add(&shard, 2)), refused);
+    assert_eq!(count(&mut add(&shard, 2)), UNAVAILABLE);
     has_room.store(true, Ordering::Relaxed);
     // Too few replicas in sync.
     leader.lead(1, &[1], 2);
     let mut held = wait_above(&shard, 1);
-    assert_eq!(count(&mut add(&shard, 3)), refused);
+    assert_eq!(count(&mut add(&shard, 3)), UNAVAILABLE);
     assert_eq!(
         count(&mut held),
-        refused,
+        UNAVAILABLE,
         "it was to be answered with that change"
     );
     assert_eq!(shard.look(|counters| counters.refused), Some(2));
@@ -257,11 +234,13 @@ fn a_change_that_cannot_be_committed_is_in_doubt() {
     let (mut change, mut look) = (add(&shard, 1), read(&shard));
     change_isr(&leader, 1, &[1], 2);
     shard.deliver();
-    let in_doubt = Some(Err(ErrorCode::CoordinatorUnavailable));
-    assert_eq!((count(&mut change), count(&mut look)), (in_doubt, in_doubt));
+    assert_eq!(
+        (count(&mut change), count(&mut look)),
+        (UNAVAILABLE, UNAVAILABLE)
+    );
     assert!(ErrorCode::CoordinatorUnavailable.may_have_committed());
     // The map has it, and nobody is told before it is committed.
-    assert_eq!(count(&mut read(&shard)), in_doubt);
+    assert_eq!(count(&mut read(&shard)), UNAVAILABLE);
     change_isr(&leader, 2, &[1], 1);
     assert_eq!(count(&mut read(&shard)), Some(Ok(1)));
 }
@@ -272,18 +251,15 @@ fn held_requests_end_with_a_change_their_time_their_sender_or_the_lease() {
     let shard = loaded(&leader, 1);
     let held = || shard.look(Counters::held).unwrap();
     let [mut first, mut second, gone] = [0, 1, 9].map(|above| wait_above(&shard, above));
-    tick(&shard, 100);
-    assert_eq!(
-        (held(), shard.gauges().parked),
-        (3, 0),
-        "they are not parked"
-    );
+    shard.tick(&at(100));
+    assert_eq!(held(), 3);
+    assert_eq!(shard.gauges().parked, 0, "they are not parked");
     drop(gone);
     assert_eq!(count(&mut add(&shard, 1)), Some(Ok(1)));
     assert_eq!((count(&mut first), count(&mut second)), (Some(Ok(1)), None));
-    tick(&shard, 200);
+    shard.tick(&at(200));
     assert_eq!(held(), 1);
-    tick(&shard, 1000);
+    shard.tick(&at(1000));
     assert_eq!(count(&mut second), Some(Ok(1)));
 
     let mut held_now = wait_above(&shard, 5);
@@ -293,12 +269,11 @@ fn held_requests_end_with_a_change_their_time_their_sender_or_the_lease() {
     assert_eq!(resumed(), Some(0));
     assert_eq!(count(&mut read(&shard)), Some(Ok(1)), "the lease is back");
     assert_eq!(resumed(), Some(1));
-    tick(&shard, 1100);
+    shard.tick(&at(1100));
     // The process stood still, and heard nobody.
     let mut held_now = wait_above(&shard, 5);
-    tick(&shard, 1100 + PAUSE_MS + 1);
-    let suspended = Some(Err(ErrorCode::CoordinatorUnavailable));
-    assert_eq!((count(&mut held_now), resumed()), (suspended, Some(2)));
+    shard.tick(&at(1100 + PAUSE_MS + 1));
+    assert_eq!((count(&mut held_now), resumed()), (UNAVAILABLE, Some(2)));
 }
 
 #[test]
@@ -306,8 +281,7 @@ fn a_load_that_panics_begins_again() {
     let leader = Replica::alone();
     assert_eq!(count(&mut add(&loaded(&leader, 1), 1)), Some(Ok(1)));
     let shard = new_shard(&leader, 1);
-    let image = ClusterImage::default();
-    let step = shard.load_step(1 << 20, &at(&image, PANICS_AT.millis()));
+    let step = shard.load_step(1 << 20, &at(PANICS_AT.millis()));
     assert!(matches!(step, LoadStep::Failed(_)), "{step:?}");
     assert!(shard.gauges().is_loading);
     assert_eq!(load(&shard), LoadStep::Done);
@@ -318,12 +292,12 @@ fn a_load_that_panics_begins_again() {
 fn time_never_goes_back() {
     let leader = Replica::alone();
     let shard = loaded(&leader, 1);
-    tick(&shard, 900);
+    shard.tick(&at(900));
     // It looked at the clock long before, and waits for 1000 ms.
     let mut held = wait_above(&shard, 0);
-    tick(&shard, 1000);
+    shard.tick(&at(1000));
     assert_eq!(count(&mut held), None);
-    tick(&shard, 1900);
+    shard.tick(&at(1900));
     assert_eq!(count(&mut held), Some(Ok(0)));
 }
 
@@ -348,10 +322,7 @@ fn what_this_build_cannot_read_makes_the_shard_unavailable_and_not_the_partition
     let mut newer = BatchBuilder::new(Compression::None, None);
     let key = encode_key(77, &1_u32);
     newer.push(Timestamp::from_millis(1), Some(&key), None, &[]);
-    leader
-        .partition
-        .append_as_leader(&newer.build(), Acks::All, Timestamp::from_millis(1))
-        .unwrap();
+    leader.write(&newer.build(), Acks::All, Timestamp::from_millis(1));
     // Somebody else wrote to the log of a coordinator, whose map is no longer the log's.
     assert_eq!(count(&mut add(&shard, 2)), NOT_COORDINATOR);
     assert!(shard.is_over());
@@ -359,10 +330,8 @@ fn what_this_build_cannot_read_makes_the_shard_unavailable_and_not_the_partition
     let LoadStep::Unreadable(reason) = load(&again) else {
         panic!("it cannot be read");
     };
-    assert!(
-        reason.contains("offset 2") && reason.contains("kind 77"),
-        "{reason}"
-    );
+    assert!(reason.contains("offset 2"), "{reason}");
+    assert!(reason.contains("kind 77"), "{reason}");
     let refused = ask(&again, read_request()).unwrap_err();
     assert_eq!(refused, ErrorCode::CoordinatorUnavailable);
     assert!(again.gauges().is_unreadable);
@@ -377,15 +346,9 @@ fn a_load_takes_steps_and_begins_again_when_the_log_cannot_be_read() {
         drop(add(&shard, change));
     }
     let again = new_shard(&leader, 1);
-    let steps = (0..).take_while(|_| {
-        let step = again.load_step(1, &at(&ClusterImage::default(), 0));
-        step == LoadStep::More
-    });
+    let steps = (0..).take_while(|_| again.load_step(1, &at(0)) == LoadStep::More);
     assert_eq!(steps.count(), 19, "a batch each");
-    let name = "a".to_owned();
-    let request = CounterRequest::Add { name, change: 21 };
-    let accepted = again.request(request, &at(&ClusterImage::default(), 0));
-    let reply = accepted.unwrap().outcome.try_recv().unwrap().unwrap();
+    let reply = add(&again, 21).try_recv().unwrap().unwrap();
     let expected = Count {
         count: 21,
         change: 21,
@@ -402,8 +365,7 @@ fn a_load_takes_steps_and_begins_again_when_the_log_cannot_be_read() {
 #[test]
 fn a_coordinator_that_panics_loads_its_log_again() {
     let leader = Replica::alone();
-    let image = ClusterImage::default();
-    let now = at(&image, PANICS_AT.millis());
+    let now = at(PANICS_AT.millis());
     for panics_in_tick in [true, false] {
         let shard = loaded(&leader, 1);
         let before = count(&mut read(&shard)).unwrap().unwrap();
@@ -433,17 +395,17 @@ fn timeouts_begin_when_no_former_coordinator_can_answer() {
     change_isr(&leader, 0, &[1, 2], 2);
     let shard = loaded(&leader, 5);
     let mut waiting = wait_above(&shard, 0);
-    tick(&shard, 1500);
+    shard.tick(&at(1500));
     assert_eq!(count(&mut waiting), NOT_COORDINATOR);
 
     former.follow(&leader, 5, false);
     former.catch_up(&leader);
     let mut early = wait_above(&shard, 0);
-    tick(&shard, 1600);
+    shard.tick(&at(1600));
     assert_eq!(count(&mut early), NOT_COORDINATOR);
-    tick(&shard, 1700);
+    shard.tick(&at(1700));
     let mut waiting = wait_above(&shard, 0);
-    tick(&shard, 3000);
+    shard.tick(&at(3000));
     assert_eq!(count(&mut waiting), Some(Ok(0)));
 }
 
@@ -452,11 +414,11 @@ fn a_change_in_flight_is_answered_when_the_former_coordinator_is_gone() {
     let [leader, former] = Replica::two();
     change_isr(&leader, 0, &[1, 2], 2);
     let shard = loaded(&leader, 5);
-    tick(&shard, 100);
+    shard.tick(&at(100));
     former.follow(&leader, 5, false);
     former.catch_up(&leader);
     let mut change = add(&shard, 1);
-    tick(&shard, 200);
+    shard.tick(&at(200));
     assert_eq!(count(&mut change), None);
     former.catch_up(&leader);
     shard.deliver();
