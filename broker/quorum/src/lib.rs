@@ -277,7 +277,7 @@ impl Quorum {
             let members = std::collections::BTreeMap::from([(raft_id(self.me), member)]);
             match self.raft.initialize(members).await {
                 Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-                Err(error) => Err(QuorumError::Raft(error.to_string())),
+                Err(error) => Err(stopped(error)),
             }
         })
     }
@@ -427,13 +427,11 @@ impl Quorum {
                 Ok(Some(snapshot)) => {
                     // openraft would stop permanently because of a damaged snapshot.
                     let known = self.metadata_versions.clone();
-                    let snapshot =
-                        snapshot_store::verified(snapshot, known)
-                            .await
-                            .map_err(|error| {
-                                warn!(%error, from = %leader.node, "rejected a received snapshot");
-                                precondition(&error)
-                            })?;
+                    let verified = snapshot_store::verified(snapshot, known).await;
+                    let snapshot = verified.map_err(|error| {
+                        warn!(%error, from = %leader.node, "rejected a received snapshot");
+                        precondition(&error)
+                    })?;
                     let vote = wire::ballot_in(&leader);
                     let installed = self.raft.install_full_snapshot(vote, snapshot).await;
                     installed.map_err(refusal)?.vote

@@ -143,19 +143,9 @@ impl SnapshotStore {
 /// Writes a snapshot of an immutable image.
 #[derive(Debug)]
 pub(crate) struct Builder {
-    meta: SnapshotMeta,
-    image: Arc<ClusterImage>,
-    store: Arc<SnapshotStore>,
-}
-
-impl Builder {
-    pub(super) fn new(
-        meta: SnapshotMeta,
-        image: Arc<ClusterImage>,
-        store: Arc<SnapshotStore>,
-    ) -> Self {
-        Self { meta, image, store }
-    }
+    pub(super) meta: SnapshotMeta,
+    pub(super) image: Arc<ClusterImage>,
+    pub(super) store: Arc<SnapshotStore>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {

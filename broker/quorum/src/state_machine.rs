@@ -196,7 +196,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             // otherwise equal.
             snapshot_id: IncarnationId::random().to_string(),
         };
-        Builder::new(meta, Arc::clone(&self.image), Arc::clone(&self.store))
+        let (image, store) = (Arc::clone(&self.image), Arc::clone(&self.store));
+        Builder { meta, image, store }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<tokio::fs::File>, StorageError> {

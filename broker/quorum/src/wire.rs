@@ -57,12 +57,9 @@ pub(super) fn ballot_out(vote: &Vote) -> RaftBallot {
 }
 
 pub(super) fn ballot_in(ballot: &RaftBallot) -> Vote {
-    let node = raft_id(ballot.node);
-    if ballot.committed {
-        Vote::new_committed(ballot.term, node)
-    } else {
-        Vote::new(ballot.term, node)
-    }
+    let mut vote = Vote::new(ballot.term, raft_id(ballot.node));
+    vote.committed = ballot.committed;
+    vote
 }
 
 pub(super) fn membership_out(membership: &Membership) -> RaftMembership {

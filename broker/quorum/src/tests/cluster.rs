@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::future::Future;
+use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::test_broker::TestBroker;
+use crate::types::Metrics;
 use crate::{
     Applied, Connections, ProposeError, Quorum, QuorumOptions, SNAPSHOT_ENTRIES, raft_log_options,
     raft_partition,
@@ -141,6 +144,22 @@ pub(super) fn candidacy(
     }
 }
 
+/// Opens an engine, and the Raft log if there is one.
+pub(super) fn open_engine(dir: &Path, options: EngineOptions) -> Arc<Engine> {
+    let engine = Engine::open(dir, options).unwrap();
+    let raft = raft_partition(QuorumGeneration::ZERO);
+    for opened in engine.open_logs(&|meta| (*meta == raft).then(raft_log_options), &|_| {}) {
+        opened.result.unwrap();
+    }
+    engine
+}
+
+/// The two of three voters that do not lead.
+pub(super) fn followers(leader: u32) -> [u32; 2] {
+    let mut others = (1..=3).filter(|id| *id != leader);
+    [others.next().unwrap(), others.next().unwrap()]
+}
+
 /// Whether this topic is in the image.
 pub(super) fn has_topic(applied: &Applied, number: u32) -> bool {
     applied.image.topic(&format!("topic-{number}")).is_some()
@@ -176,16 +195,14 @@ impl Cluster {
         let mut cluster = Self::new();
         cluster.snapshot_entries = 20;
         cluster.form().await;
-        for number in 0..topics {
-            cluster.propose(number).await;
-        }
+        cluster.propose_each(0..topics).await;
         let is_purged = || cluster.quorum(1).log.purged().is_some();
         until("the log was purged after a snapshot", is_purged).await;
         cluster
     }
 
     /// Creates the data directory of a node that may not have been started yet.
-    pub(super) fn prepare_dir(&mut self, id: u32) -> &std::path::Path {
+    pub(super) fn prepare_dir(&mut self, id: u32) -> &Path {
         let dir = self.dirs.entry(node(id));
         dir.or_insert_with(|| TempDir::new().unwrap()).path()
     }
@@ -195,13 +212,7 @@ impl Cluster {
         self.prepare_dir(id);
         let id = node(id);
         let dir = &self.dirs[&id];
-        let engine = Engine::open(&dir.path().join("logs"), EngineOptions::default()).unwrap();
-        for opened in engine.open_logs(
-            &|meta| (*meta == raft_partition(QuorumGeneration::ZERO)).then(raft_log_options),
-            &|_| {},
-        ) {
-            opened.result.unwrap();
-        }
+        let engine = open_engine(&dir.path().join("logs"), EngineOptions::default());
         let connections = Arc::new(Ends {
             me: id,
             cluster: self.id,
@@ -267,7 +278,7 @@ impl Cluster {
         &self.nodes[&node(id)].quorum
     }
 
-    pub(super) fn dir(&self, id: u32) -> &std::path::Path {
+    pub(super) fn dir(&self, id: u32) -> &Path {
         self.dirs[&node(id)].path()
     }
 
@@ -301,11 +312,8 @@ impl Cluster {
     pub(super) async fn leader_other_than(&self, not: u32) -> (u32, u64) {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            assert!(
-                Instant::now() < deadline,
-                "there is no leader: {:#?}",
-                self.states()
-            );
+            let is_in_time = Instant::now() < deadline;
+            assert!(is_in_time, "there is no leader: {:#?}", self.states());
             tokio::time::sleep(Duration::from_millis(5)).await;
             let others = self.nodes.iter().filter(|(id, _)| id.get() != not);
             let leaders = others.filter_map(|(id, node)| {
@@ -318,7 +326,7 @@ impl Cluster {
         }
     }
 
-    /// Proposes to the current leader until the change is applied. Returns the leader and its term.
+    /// Proposes to the current leader until the change is applied. Returns the leader and the index of the entry.
     pub(super) async fn propose(&self, number: u32) -> (u32, u64) {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -329,6 +337,13 @@ impl Cluster {
                 Err(ProposeError::Contradiction(reason)) => panic!("{reason}"),
                 Err(error) => assert!(Instant::now() < deadline, "{error}"),
             }
+        }
+    }
+
+    /// Proposes these topics, one after the other.
+    pub(super) async fn propose_each(&self, numbers: Range<u32>) {
+        for number in numbers {
+            self.propose(number).await;
         }
     }
 
@@ -371,11 +386,8 @@ impl Cluster {
     /// The state of every node, for the message of a failed test.
     fn states(&self) -> Vec<String> {
         let nodes = self.nodes.values().map(|node| &node.quorum);
-        nodes
-            .map(|quorum| {
-                quorum.metrics(|metrics| format!("{metrics} {:?}", metrics.running_state))
-            })
-            .collect()
+        let state = |metrics: &Metrics| format!("{metrics} {:?}", metrics.running_state);
+        nodes.map(|quorum| quorum.metrics(state)).collect()
     }
 
     /// Waits until each of these nodes has applied the topic.

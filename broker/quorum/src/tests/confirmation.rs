@@ -1,6 +1,6 @@
 use tokio::time::timeout;
 
-use super::cluster::{Cluster, ELECTION_TIMEOUT, PATIENCE};
+use super::cluster::{Cluster, ELECTION_TIMEOUT, PATIENCE, followers};
 
 /// The leader, right after Raft's own heartbeats have confirmed it.
 async fn confirmed_leader(cluster: &Cluster) -> u32 {
@@ -22,21 +22,17 @@ async fn only_responses_after_the_question_confirm_a_leader() {
     // A learner goes on responding, and does not count.
     cluster.join(4).await;
     let leader = confirmed_leader(&cluster).await;
-    let others = || (1..=3).filter(|voter| *voter != leader);
-    for voter in others() {
+    for voter in followers(leader) {
         cluster.stop(voter).await;
     }
     let confirmed = cluster.quorum(leader).confirm_leadership(PATIENCE).await;
     assert!(confirmed.is_err());
     let round = cluster.quorum(leader).confirm_by_next_round();
-    assert_eq!(
-        timeout(PATIENCE, round).await,
-        Ok(None),
-        "the leader gives up"
-    );
+    let outcome = timeout(PATIENCE, round).await;
+    assert_eq!(outcome, Ok(None), "the leader gives up");
     let confirmed = cluster.quorum(4).confirm_leadership(PATIENCE).await;
     assert!(confirmed.is_err(), "a learner does not lead");
     // Two of three are enough.
-    cluster.start(others().next().unwrap()).await;
+    cluster.start(followers(leader)[0]).await;
     confirmed_leader(&cluster).await;
 }

@@ -5,10 +5,10 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{MetadataVersion, TopicId};
 use highwater_protocol::messages::{RaftAppendRequest, RaftBallot, RaftProbeRequest, RaftRecords};
 use highwater_protocol::metadata_record::MetadataRecord;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::cluster::{
-    Cluster, ELECTION_TIMEOUT, PATIENCE, candidacy, has_topic, node, topic, until,
+    Cluster, ELECTION_TIMEOUT, PATIENCE, candidacy, followers, has_topic, node, topic, until,
 };
 use crate::ProposeError;
 
@@ -66,11 +66,7 @@ async fn five_nodes_survive_two() {
 async fn without_a_majority_of_processes_there_can_be_no_leader() {
     let mut cluster = Cluster::of(3).await;
     let node = Arc::clone(cluster.quorum(1));
-    let ended = async |within| {
-        tokio::time::timeout(within, node.majority_ended())
-            .await
-            .is_ok()
-    };
+    let ended = async |within| timeout(within, node.majority_ended()).await.is_ok();
     cluster.cut_off(1);
     assert!(!ended(ELECTION_TIMEOUT).await, "the others may come back");
     cluster.heal();
@@ -84,16 +80,13 @@ async fn without_a_majority_of_processes_there_can_be_no_leader() {
 async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     let cluster = Cluster::of(3).await;
     let (leader, term) = cluster.leader().await;
-    let follower = (1..=3).find(|id| *id != leader).unwrap();
+    let [follower, _] = followers(leader);
     cluster.cut_off(follower);
     cluster.propose(1).await;
     // Cut off for longer than several election timeouts.
-    until("the follower misses its leader", || {
-        cluster.quorum(follower).leader().is_none()
-    })
-    .await;
-    let quiet = Instant::now() + ELECTION_TIMEOUT * 4;
-    tokio::time::sleep_until(quiet).await;
+    let has_no_leader = || cluster.quorum(follower).leader().is_none();
+    until("the follower misses its leader", has_no_leader).await;
+    tokio::time::sleep(ELECTION_TIMEOUT * 4).await;
     cluster.heal();
     cluster.all_have([follower], 1).await;
     cluster.replicate(1..=3, 2).await;
@@ -108,13 +101,11 @@ async fn a_voter_that_lacks_entries_does_not_stand_against_the_one_that_can_win(
     let mut cluster = Cluster::of(3).await;
     for number in 1..=3 {
         let (leader, term) = cluster.leader().await;
-        let short = (1..=3).find(|id| *id != leader).unwrap();
+        let [short, _] = followers(leader);
         cluster.cut_off(short);
         cluster.propose(number).await;
-        until("the voter misses its leader", || {
-            cluster.quorum(short).leader().is_none()
-        })
-        .await;
+        let has_no_leader = || cluster.quorum(short).leader().is_none();
+        until("the voter misses its leader", has_no_leader).await;
         cluster.stop(leader).await;
         cluster.heal();
         let (next, next_term) = cluster.leader_other_than(leader).await;
@@ -141,16 +132,12 @@ async fn candidates_are_given_time() -> bool {
     let mut cluster = Cluster::of(3).await;
     cluster.replicate(1..=3, 1).await;
     let (leader, term) = cluster.leader().await;
-    let mut others = (1..=3).filter(|id| *id != leader);
-    let (voter, candidate) = (others.next().unwrap(), others.next().unwrap());
+    let [voter, candidate] = followers(leader);
     // Without answers to its probes, no voter stands.
     cluster.silence(&[voter, candidate]);
     cluster.stop(leader).await;
-    until("the voters miss their leader", || {
-        let leaders = [voter, candidate].map(|id| cluster.quorum(id).leader());
-        leaders == [None, None]
-    })
-    .await;
+    let leaders = || [voter, candidate].map(|id| cluster.quorum(id).leader());
+    until("the voters miss their leader", || leaders() == [None, None]).await;
     let mut last_vote = Instant::now();
     // Without a new vote the voter stands within one and a half election timeouts.
     for term in term + 1..term + 50 {
@@ -181,13 +168,10 @@ async fn a_leader_that_is_cut_off_stops_deciding_and_its_entry_does_not_count() 
     assert!(matches!(error, ProposeError::Unknown(_)), "{error}");
     let mut leadership = cluster.quorum(leader).watch_leadership();
     let lost = leadership.wait_for(Option::is_none);
-    let lost = tokio::time::timeout(PATIENCE, lost).await;
+    let lost = timeout(PATIENCE, lost).await;
     lost.expect("it gives up").expect("it runs");
-    let error = cluster
-        .quorum(leader)
-        .confirm_leadership(Duration::ZERO)
-        .await;
-    assert!(error.is_err());
+    let confirmed = cluster.quorum(leader).confirm_leadership(Duration::ZERO);
+    assert!(confirmed.await.is_err());
     let (next, next_term) = cluster.leader_other_than(leader).await;
     assert!(next_term > term);
     let proposed = cluster.quorum(next).propose(next_term, &[topic(2)]).await;
@@ -242,17 +226,13 @@ async fn an_entry_is_applied_completely_or_not_at_all() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_for_another_node_are_refused() {
     let cluster = Cluster::of(1).await;
-    let request = RaftProbeRequest {
-        target: node(2),
+    let probe = |target| RaftProbeRequest {
+        target: node(target),
         from: node(3),
     };
-    let refusal = cluster.quorum(1).on_probe(&request).unwrap_err();
+    let refusal = cluster.quorum(1).on_probe(&probe(2)).unwrap_err();
     assert_eq!(refusal.code, ErrorCode::NodeRefused);
-    let request = RaftProbeRequest {
-        target: node(1),
-        from: node(3),
-    };
-    let answer = cluster.quorum(1).on_probe(&request).unwrap();
+    let answer = cluster.quorum(1).on_probe(&probe(1)).unwrap();
     assert_eq!(answer.leader, Some(node(1)));
 }
 
@@ -294,12 +274,8 @@ async fn messages_in_the_name_of_another_voter_do_not_depose_the_leader() {
     let cluster = Cluster::of(3).await;
     cluster.propose(1).await;
     let (leader, term) = cluster.leader().await;
-    let others: Vec<u32> = (1..=3).filter(|id| *id != leader).collect();
-    for (target, name) in [
-        (leader, others[0]),
-        (others[0], others[1]),
-        (others[0], leader),
-    ] {
+    let [one, other] = followers(leader);
+    for (target, name) in [(leader, one), (one, other), (one, leader)] {
         let ballot = RaftBallot {
             term: term + 5,
             node: node(name),

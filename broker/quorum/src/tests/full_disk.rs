@@ -60,21 +60,15 @@ async fn a_snapshot_waits_for_space_while_the_leader_goes_on() {
     cluster.form().await;
     cluster.propose(0).await;
     let filler = Filler::fill(&raft, 0);
-    for number in 1..100 {
-        cluster.propose(number).await;
-    }
+    cluster.propose_each(1..100).await;
     assert!(cluster.quorum(1).watch_failure().borrow().is_none());
     assert_eq!(snapshot_file::find(&raft).unwrap(), [] as [PathBuf; 0]);
     filler.remove();
-    until("there is a snapshot, and the log was purged", || {
-        cluster.quorum(1).log.purged().is_some()
-    })
-    .await;
+    let is_purged = || cluster.quorum(1).log.purged().is_some();
+    until("there is a snapshot, and the log was purged", is_purged).await;
     // The wait does not delay a shutdown.
     let _filler = Filler::fill(&raft, 0);
-    for number in 100..150 {
-        cluster.propose(number).await;
-    }
+    cluster.propose_each(100..150).await;
     cluster.stop(1).await;
 }
 
@@ -88,9 +82,7 @@ async fn a_follower_takes_a_snapshot_as_soon_as_there_is_space() {
     let filler = Filler::fill(&raft, 3);
     cluster.join(2).await;
     until("the vote is stored", || raft.join("vote").exists()).await;
-    for number in 300..330 {
-        cluster.propose(number).await;
-    }
+    cluster.propose_each(300..330).await;
     assert!(!has_topic(&cluster.quorum(2).applied(), 0));
     assert!(cluster.quorum(2).watch_failure().borrow().is_none());
     filler.remove();

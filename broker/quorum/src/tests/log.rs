@@ -8,11 +8,12 @@ use highwater_protocol::ids::{NodeId, QuorumGeneration};
 use highwater_protocol::record_batch::BatchHeader;
 use highwater_storage::disk::Disk;
 use highwater_storage::sim_disk::{Dice, SimDisk};
-use highwater_storage::{Background, Engine, EngineOptions};
+use highwater_storage::{Background, EngineOptions};
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use openraft::{CommittedLeaderId, EntryPayload, LogIdOptionExt, RaftLogReader};
 
-use crate::log_store::{LogStore, LogStoreError, decode_slice, raft_log_options, raft_partition};
+use super::cluster::open_engine;
+use crate::log_store::{LogStore, LogStoreError, decode_slice, raft_partition};
 use crate::types::{Entry, LogId, Vote};
 
 pub(super) fn log_id(term: u64, index: u64) -> LogId {
@@ -36,13 +37,7 @@ fn open(disk: &Arc<SimDisk>) -> Result<LogStore, LogStoreError> {
         background: Background::Manual,
         ..EngineOptions::default()
     };
-    let engine = Engine::open(Path::new("/data"), options).unwrap();
-    for opened in engine.open_logs(
-        &|meta| (*meta == raft_partition(QuorumGeneration::ZERO)).then(raft_log_options),
-        &|_| {},
-    ) {
-        opened.result.unwrap();
-    }
+    let engine = open_engine(Path::new("/data"), options);
     disk.create_dir_all(dir()).unwrap();
     disk.sync_dir(Path::new("/data")).unwrap();
     LogStore::open(&engine, dir(), (NodeId::new(7), QuorumGeneration::ZERO))
@@ -88,15 +83,11 @@ async fn acknowledged_writes_survive_a_power_loss() {
         disk.crash(&mut Dice::new(seed));
         disk.restart();
         let mut store = open(&disk).unwrap();
-        assert_eq!(
-            store.read_vote().await.unwrap(),
-            Some(Vote::new_committed(2, 1))
-        );
+        let vote = store.read_vote().await.unwrap();
+        assert_eq!(vote, Some(Vote::new_committed(2, 1)));
         let expected = [(1, 4), (1, 5), (1, 6), (2, 7), (2, 8)];
-        assert_eq!(
-            all(&mut store).await,
-            expected.map(|(term, index)| log_id(term, index))
-        );
+        let expected = expected.map(|(term, index)| log_id(term, index));
+        assert_eq!(all(&mut store).await, expected);
         let state = store.get_log_state().await.unwrap();
         assert_eq!(state.last_purged_log_id, Some(log_id(1, 3)));
         assert_eq!(state.last_log_id, Some(log_id(2, 8)));
@@ -111,23 +102,23 @@ async fn a_power_loss_at_any_step_leaves_a_prefix_with_all_acknowledged_writes()
         let (disk, mut store) = voted_in(1).await;
         append(&mut store, 1, 0..2).await;
         disk.lose_power_at(disk.operations() + step);
-        let mut acknowledged = vec![log_id(1, 1)];
+        let mut acknowledged = log_id(1, 1);
         let mut voted = Vote::new(1, 1);
         let mut purged = None;
         let outcome: Result<(), crate::types::StorageError> = async {
             store.blocking_append([entry(1, 2)]).await?;
-            acknowledged.push(log_id(1, 2));
+            acknowledged = log_id(1, 2);
             store.save_vote(&Vote::new(2, 1)).await?;
             voted = Vote::new(2, 1);
             store.blocking_append([entry(2, 3)]).await?;
-            acknowledged.push(log_id(2, 3));
+            acknowledged = log_id(2, 3);
             store.purge(log_id(1, 1)).await?;
             purged = Some(log_id(1, 1));
             // Purges beyond the end of the log, as after a snapshot.
             store.purge(log_id(2, 9)).await?;
             purged = Some(log_id(2, 9));
             store.blocking_append([entry(2, 10)]).await?;
-            acknowledged.push(log_id(2, 10));
+            acknowledged = log_id(2, 10);
             Ok(())
         }
         .await;
@@ -140,10 +131,7 @@ async fn a_power_loss_at_any_step_leaves_a_prefix_with_all_acknowledged_writes()
         let found_vote = store.read_vote().await.unwrap().unwrap();
         assert!(found_vote >= voted, "step {step}");
         assert!(state.last_purged_log_id >= purged, "step {step}");
-        assert!(
-            state.last_log_id >= acknowledged.last().copied(),
-            "step {step}"
-        );
+        assert!(state.last_log_id >= Some(acknowledged), "step {step}");
         let entries = all(&mut store).await;
         let from = state.last_purged_log_id.next_index();
         let indexes: Vec<_> = entries.iter().map(|id| id.index).collect();

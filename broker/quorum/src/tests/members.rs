@@ -18,23 +18,15 @@ async fn a_quorum_grows_from_one_to_three_and_shrinks_again() {
     let (leader, _) = cluster.leader().await;
     let described = cluster.quorum(leader).describe().unwrap();
     assert_eq!(described.leader_id, node(1));
-    let voters: Vec<_> = described
-        .members
-        .iter()
-        .map(|m| (m.node_id, m.voter))
-        .collect();
-    assert_eq!(
-        voters,
-        [(node(1), true), (node(2), false), (node(3), false)]
-    );
+    let members = described.members.iter();
+    let voters: Vec<_> = members.map(|m| (m.node_id.get(), m.voter)).collect();
+    assert_eq!(voters, [(1, true), (2, false), (3, false)]);
 
     cluster.set_voters(1..=3).await;
     cluster.set_voters(1..=3).await;
     cluster.replicate(1..=3, 2).await;
-    until("all know the voters", || {
-        (1..=3).all(|id| cluster.quorum(id).members().0.len() == 3)
-    })
-    .await;
+    let all_know = || (1..=3).all(|id| cluster.quorum(id).members().0.len() == 3);
+    until("all know the voters", all_know).await;
     let (leader, _) = cluster.leader().await;
     assert_eq!(cluster.quorum(leader).voters_to_come(), None);
     let described = cluster.quorum(leader).describe().unwrap();
@@ -149,9 +141,7 @@ async fn a_follower_that_lost_its_last_entries_gets_them_again() {
     let backup = tempfile::tempdir().unwrap();
     copy_dir(cluster.dir(restored), backup.path());
     cluster.start(restored).await;
-    for number in 2..=5 {
-        cluster.propose(number).await;
-    }
+    cluster.propose_each(2..6).await;
     cluster.all_have(1..=3, 5).await;
 
     cluster.stop(restored).await;

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use highwater_protocol::messages::RaftResignRequest;
 
-use super::cluster::{Cluster, ELECTION_TIMEOUT, candidacy, node, until};
+use super::cluster::{Cluster, ELECTION_TIMEOUT, candidacy, followers, node, until};
 
 /// Three voters. The followers, and nodes that are started later, never reach their election timeout. Returns the
 /// leader and its term.
@@ -11,12 +11,20 @@ async fn patient_cluster() -> (Cluster, u32, u64) {
     let (leader, _) = cluster.propose(1).await;
     cluster.all_have(1..=3, 1).await;
     cluster.election_timeout = Duration::from_secs(3600);
-    for follower in (1..=3).filter(|id| *id != leader) {
+    for follower in followers(leader) {
         cluster.restart(follower).await;
     }
     cluster.replicate(1..=3, 2).await;
     let (leader, term) = cluster.leader().await;
     (cluster, leader, term)
+}
+
+/// Tells a voter that the leader of this term has resigned. Returns whether the voter was following it.
+fn tell_resigned(cluster: &Cluster, voter: u32, leader: u32, term: u64) -> bool {
+    let (target, from) = (node(voter), node(leader));
+    let request = RaftResignRequest { target, from, term };
+    let answer = cluster.quorum(voter).on_resign(&request);
+    answer.unwrap().was_following
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,15 +41,10 @@ async fn a_leader_that_is_started_again_is_replaced_without_an_election_timeout(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forged_resignation_deposes_nobody() {
     let (cluster, leader, term) = patient_cluster().await;
-    for follower in (1..=3).filter(|id| *id != leader) {
+    for follower in followers(leader) {
         for claimed in [term - 1, u64::MAX, term] {
-            let request = RaftResignRequest {
-                target: node(follower),
-                from: node(leader),
-                term: claimed,
-            };
-            let answer = cluster.quorum(follower).on_resign(&request).unwrap();
-            assert_eq!(answer.was_following, claimed == term);
+            let was_following = tell_resigned(&cluster, follower, leader, claimed);
+            assert_eq!(was_following, claimed == term);
         }
     }
     tokio::time::sleep(ELECTION_TIMEOUT * 2).await;
@@ -57,19 +60,12 @@ async fn a_forged_resignation_deposes_nobody() {
 async fn nobody_stands_early_once_the_former_leader_has_voted_in_a_later_term() {
     let (mut cluster, leader, term) = patient_cluster().await;
     cluster.restart(leader).await;
-    let mut others = (1..=3).filter(|id| *id != leader);
-    let (voter, candidate) = (others.next().unwrap(), others.next().unwrap());
+    let [voter, candidate] = followers(leader);
     let request = candidacy(leader, candidate, term + 1, (leader, term));
     let former = cluster.quorum(leader);
     assert!(former.on_vote(request).await.unwrap().granted);
     until("the vote shows", || former.term() == term + 1).await;
-    let request = RaftResignRequest {
-        target: node(voter),
-        from: node(leader),
-        term,
-    };
-    let answer = cluster.quorum(voter).on_resign(&request).unwrap();
-    assert!(answer.was_following);
+    assert!(tell_resigned(&cluster, voter, leader, term));
     tokio::time::sleep(ELECTION_TIMEOUT * 2).await;
     assert_eq!(cluster.quorum(voter).term(), term);
 }
