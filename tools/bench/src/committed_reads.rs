@@ -5,14 +5,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use highwater_client::{Client, Isolation, NewTopic, PartitionId, Start, Until};
 use highwater_rig::Cluster;
-use highwater_terminal::output::count;
+use highwater_terminal::output::{Table, count};
 use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::clients::{connect, local_runtime};
 use crate::median::median_by;
 use crate::payload::Payload;
-use crate::table::Table;
 
 const RECORD_BYTES: usize = 1024;
 /// Records of each transaction.

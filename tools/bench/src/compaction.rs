@@ -19,7 +19,7 @@ use highwater_storage::{
     Background, CompactionInput, CompactionOptions, CompactionStep, Engine, EngineOptions, Log,
     LogOptions, PartitionMeta,
 };
-use highwater_terminal::output::{bytes, count};
+use highwater_terminal::output::{Table, bytes, count};
 use serde::Serialize;
 
 use crate::args::parse_bytes;
@@ -28,7 +28,6 @@ use crate::median::median_by;
 use crate::payload::Payload;
 use crate::pipelines::rate;
 use crate::scratch::Scratch;
-use crate::table::Table;
 
 /// Bytes of values in a batch, as a producer under load sends it.
 const BATCH_BYTES: u64 = 1 << 20;

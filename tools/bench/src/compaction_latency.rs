@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use highwater_client::{Client, NewTopic, ProducerRecord};
 use highwater_rig::Cleanup;
 use highwater_terminal::http;
-use highwater_terminal::output::count;
+use highwater_terminal::output::{Table, count};
 use serde::Serialize;
 
 use crate::clients::{connect, local_runtime};
@@ -17,7 +17,6 @@ use crate::median::median_by;
 use crate::own_brokers;
 use crate::payload::Payload;
 use crate::scratch::Scratch;
-use crate::table::Table;
 
 const TABLE: &str = "highwater-bench-table";
 const EVENTS: &str = "highwater-bench";

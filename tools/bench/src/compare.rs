@@ -8,12 +8,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use highwater_terminal::output::{count, note};
+use highwater_terminal::output::{Table, count, note};
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::median::median;
-use crate::table::Table;
 use crate::warm::warm_memory;
 
 /// The name of each figure, its place in the JSON of a workload, its unit there, and the digits that are shown.

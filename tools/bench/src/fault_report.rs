@@ -1,11 +1,10 @@
 //! Reports of benchmarks with faults, as tables.
 
-use highwater_terminal::output::{Column, Rows, bytes, count};
+use highwater_terminal::output::{Column, Rows, Table, bytes, count, yes_or_no};
 
 use crate::catch_up::CatchUpReport;
 use crate::failover::{FailoverReport, Fault};
 use crate::partitions::PartitionsReport;
-use crate::table::Table;
 
 /// How long each fault interrupted a producer and a consumer group.
 pub(crate) fn failover_text(report: &FailoverReport) -> String {
@@ -104,10 +103,6 @@ fn fault_name(fault: Fault) -> &'static str {
         Fault::Restart => "killed, started at once",
         Fault::Stop => "stopped",
     }
-}
-
-fn yes_or_no(is_so: bool) -> String {
-    if is_so { "yes" } else { "no" }.to_owned()
 }
 
 fn with_settings(settings: &[String]) -> String {

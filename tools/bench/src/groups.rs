@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use highwater_client::{Consumer, NewTopic, PartitionId, ProducerRecord, ReadBatch, Start};
 use highwater_rig::Cleanup;
-use highwater_terminal::output::{Column, Rows, count};
+use highwater_terminal::output::{Table, count};
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -195,13 +195,13 @@ pub(crate) fn groups_text(report: &GroupsReport) -> String {
             report.bytes_per_offset,
         ),
         GroupsReport::Rebalances(report) => {
-            let mut rows = Rows::new(&[Column::Text("STEP"), Column::Number("SECONDS")]);
-            for (step, seconds) in [
+            let steps = [
                 ("all join: every partition is assigned", report.joined_s),
                 ("one leaves: its partitions are assigned", report.left_s),
-            ] {
-                rows.push([step.to_owned(), format!("{seconds:.3}")]);
-            }
+            ];
+            let rows = Table::of(&steps)
+                .text("STEP", |(step, _)| (*step).to_owned())
+                .figure("SECONDS", 3, |(_, seconds)| *seconds);
             format!(
                 "{rows}\n{}, {}. Median of {}.\n",
                 count(report.members.into(), "member"),

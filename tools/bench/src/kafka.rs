@@ -16,7 +16,7 @@ use highwater_protocol::ids::{Offset, TopicId};
 use highwater_protocol::messages::Acks;
 use highwater_protocol::record_batch::Batches;
 use highwater_rig::Cleanup;
-use highwater_terminal::output::{bytes, count};
+use highwater_terminal::output::{Table, bytes, count};
 use highwater_transport::free_loopback_addresses;
 use serde::Serialize;
 
@@ -29,7 +29,6 @@ use crate::one_at_a_time::ComparisonArgs;
 use crate::own_brokers::process;
 use crate::payload::Payload;
 use crate::pipelines::rate;
-use crate::table::Table;
 use crate::warm::warm_memory;
 
 const TOPIC: &str = "highwater-bench";

@@ -49,7 +49,6 @@ mod report;
 mod restricted;
 mod result;
 mod scratch;
-mod table;
 mod target;
 mod tls;
 mod transactions;

@@ -7,7 +7,7 @@ use clap::Args;
 use highwater_client::{Acks, NewTopic};
 use highwater_protocol::compression::Compression;
 use highwater_rig::{BrokerProcess, Cleanup, Cluster};
-use highwater_terminal::output::count;
+use highwater_terminal::output::{Table, count};
 use serde::Serialize;
 
 use crate::clients::{connect, local_runtime};
@@ -17,7 +17,6 @@ use crate::load::{LoadPlan, run_load};
 use crate::median::median_by;
 use crate::own_brokers;
 use crate::scratch::Scratch;
-use crate::table::Table;
 
 /// The topic of the producers.
 const TOPIC: &str = "highwater-bench";

@@ -1,12 +1,11 @@
 //! Reports of limits and workloads, as tables.
 
-use highwater_terminal::output::{Column, Rows, bytes, count};
+use highwater_terminal::output::{Column, Rows, Table, bytes, count};
 
 use crate::latency::Percentiles;
 use crate::limit::Limit;
 use crate::limits::LimitsReport;
 use crate::result::{LatencyRatio, WorkloadReport};
-use crate::table::Table;
 
 /// The limits of the machine.
 pub(crate) fn limits_text(report: &LimitsReport) -> String {

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::connect::{self, Session};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
-use crate::output::{self, Column, Rows};
+use crate::output::{self, Table};
 
 /// Arguments of `highwater acl`.
 #[derive(Debug, Args)]
@@ -233,29 +233,16 @@ async fn add(acls: Vec<Acl>, session: &Session) -> Outcome {
 }
 
 fn print(acls: &[Acl], session: &Session) -> Outcome {
-    if session.json {
-        output::print_json(&acls)?;
-    } else if acls.is_empty() {
-        output::note("no rules");
-    } else {
-        let columns = ["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME"];
-        let mut rows = Rows::new(&columns.map(Column::Text));
-        for acl in acls {
-            // Names are chosen by others, and must not steer the terminal.
-            let name = acl.name.escape_debug();
-            rows.push([
-                acl.principal.escape_debug().to_string(),
-                format!("{:?}", acl.permission),
-                format!("{:?}", acl.operation),
-                format!("{:?}", acl.resource),
-                match (acl.resource, acl.pattern) {
-                    (ResourceKind::Cluster, _) => "-".to_owned(),
-                    (_, AclPattern::Literal) => name.to_string(),
-                    (_, AclPattern::Prefixed) => format!("{name}*"),
-                },
-            ]);
-        }
-        output::print(rows)?;
-    }
-    Ok(Exit::Ok)
+    // Names are chosen by others, and must not steer the terminal.
+    let rows = Table::of(acls)
+        .text("PRINCIPAL", |acl| acl.principal.escape_debug().to_string())
+        .text("PERMISSION", |acl| format!("{:?}", acl.permission))
+        .text("OPERATION", |acl| format!("{:?}", acl.operation))
+        .text("RESOURCE", |acl| format!("{:?}", acl.resource))
+        .text("NAME", |acl| match (acl.resource, acl.pattern) {
+            (ResourceKind::Cluster, _) => "-".to_owned(),
+            (_, AclPattern::Literal) => acl.name.escape_debug().to_string(),
+            (_, AclPattern::Prefixed) => format!("{}*", acl.name.escape_debug()),
+        });
+    session.reply_list(acls, &rows, "no rules")
 }

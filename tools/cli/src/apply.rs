@@ -128,10 +128,8 @@ async fn apply(args: &ApplyArgs, path: &Path) -> Outcome {
     } else {
         output::print(format_args!("{changes} planned, none made\n"))?;
     }
-    match args.dry_run && !plan.changes.is_empty() {
-        true => Ok(Exit::Findings),
-        false => Ok(Exit::Ok),
-    }
+    let is_settled = !args.dry_run || plan.changes.is_empty();
+    Ok(Exit::ok_or_findings(is_settled))
 }
 
 /// Reports every problem, and returns the failure that ends the run.

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
-use crate::output::{self, Column, Rows};
+use crate::output::{self, Table, or_dash};
 use crate::replicas;
 
 /// Interval at which the progress of moves is checked.
@@ -168,11 +168,7 @@ fn is_healed(status: &BalanceStatus) -> bool {
 }
 
 fn print(status: &BalanceStatus, what: &str, json: bool) -> Result<(), Failure> {
-    if json {
-        output::print_json(status)
-    } else {
-        output::print(to_text(status, what))
-    }
+    output::print_result(json, status, &to_text(status, what))
 }
 
 fn to_text(status: &BalanceStatus, what: &str) -> String {
@@ -200,45 +196,33 @@ fn to_text(status: &BalanceStatus, what: &str) -> String {
 }
 
 /// One row for each move, with its progress if any move has one.
-pub(crate) fn table(moves: &[PlannedMove]) -> Rows {
-    let columns = [
-        Column::Text("PARTITION"),
-        Column::Text("FROM"),
-        Column::Text("TO"),
-        Column::Text("REASON"),
-        Column::Number("DONE"),
-        Column::Number("OF"),
-        Column::Number("RATE"),
-        Column::Number("LEFT"),
-    ];
-    let has_progress = moves.iter().any(|planned| planned.progress.is_some());
-    let columns = &columns[..if has_progress { columns.len() } else { 4 }];
-    let mut rows = Rows::new(columns);
-    for planned in moves {
-        let cells = [
-            planned.name().to_string(),
-            replicas::join(&planned.from),
-            replicas::join(&planned.to),
-            planned.reason.name().to_owned(),
-        ];
-        let unknown = || ["-"; 4].map(str::to_owned);
-        let progress = planned.progress.as_ref().map_or_else(unknown, progress);
-        rows.push(cells.into_iter().chain(progress).take(columns.len()));
+pub(crate) fn table(moves: &[PlannedMove]) -> Table<'_, PlannedMove> {
+    let table = Table::of(moves)
+        .text("PARTITION", |planned| planned.name().to_string())
+        .text("FROM", |planned| replicas::join(&planned.from))
+        .text("TO", |planned| replicas::join(&planned.to))
+        .text("REASON", |planned| planned.reason.name().to_owned());
+    if moves.iter().all(|planned| planned.progress.is_none()) {
+        return table;
     }
-    rows
-}
-
-fn progress(progress: &MoveProgress) -> [String; 4] {
-    let (done, total) = (progress.done_bytes, progress.total_bytes);
-    let percent = done.saturating_mul(100).checked_div(total);
-    let whole_seconds = |ms: u64| Duration::from_secs(ms.div_ceil(1000));
-    let left = progress.left_ms.map(whole_seconds);
-    [
-        format!("{}%", percent.unwrap_or(100)),
-        output::bytes(total),
-        format!("{}/s", output::bytes(progress.bytes_per_second)),
-        left.map_or_else(|| "-".to_owned(), output::short_duration),
-    ]
+    let progress = |cell: fn(&MoveProgress) -> String| {
+        move |planned: &PlannedMove| or_dash(planned.progress.as_ref().map(cell))
+    };
+    let done = progress(|of| {
+        let hundredfold = of.done_bytes.saturating_mul(100);
+        let percent = hundredfold.checked_div(of.total_bytes);
+        format!("{}%", percent.unwrap_or(100))
+    });
+    let rate = progress(|of| format!("{}/s", output::bytes(of.bytes_per_second)));
+    let left = progress(|of| {
+        let whole_seconds = |ms: u64| Duration::from_secs(ms.div_ceil(1000));
+        or_dash(of.left_ms.map(whole_seconds).map(output::short_duration))
+    });
+    table
+        .number("DONE", done)
+        .number("OF", progress(|of| output::bytes(of.total_bytes)))
+        .number("RATE", rate)
+        .number("LEFT", left)
 }
 
 #[cfg(test)]

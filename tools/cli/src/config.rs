@@ -98,7 +98,7 @@ fn run_check(args: &CheckArgs, json: bool) -> Outcome {
         }
         output::print(text)?;
     }
-    Ok(if is_valid { Exit::Ok } else { Exit::Findings })
+    Ok(Exit::ok_or_findings(is_valid))
 }
 
 fn run_explain(args: &ExplainArgs, json: bool) -> Outcome {

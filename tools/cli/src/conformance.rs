@@ -126,7 +126,7 @@ async fn run_scenarios(args: &RunArgs, json: bool) -> Outcome {
         output::print_json(&verdicts)?;
     }
     let all_passed = verdicts.iter().all(|verdict| verdict.passed);
-    Ok(if all_passed { Exit::Ok } else { Exit::Findings })
+    Ok(Exit::ok_or_findings(all_passed))
 }
 
 async fn play(scenario: &Scenario, args: &RunArgs) -> Result<Verdict, Failure> {

@@ -63,11 +63,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Outcome {
     let survey = survey(&session, Scope::EVERYTHING, args.connect.timeout).await;
     let mut report = Report::without(&survey, &args.skip);
     add_address(&mut report.findings, &args.connect);
-    if session.json {
-        output::print_json(&report)?;
-    } else {
-        output::print(to_text(&report))?;
-    }
+    session.reply(&report, &to_text(&report))?;
     Ok(if report.needs_attention() {
         Exit::Findings
     } else if report.unchecked.is_empty() {

@@ -169,7 +169,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Outcome {
             "the same command continues when they have ended; --transaction-wait waits longer";
         return Err(Failure::new(Exit::Timeout, "OpenTransaction", message).hint(hint));
     }
-    Ok(if is_whole { Exit::Ok } else { Exit::Findings })
+    Ok(Exit::ok_or_findings(is_whole))
 }
 
 /// Checks that the topic has enough partitions, and is empty unless a copy has begun.

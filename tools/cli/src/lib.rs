@@ -40,7 +40,6 @@ mod progress;
 mod quorum;
 mod quota;
 mod replicas;
-mod reply;
 mod security;
 mod support;
 mod systemd;

@@ -9,7 +9,6 @@ use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
 use crate::output::{self, Column, Rows};
-use crate::reply::reply;
 
 /// The name of each limit, whether it is a size, and its period; in the order of [`QuotaLimit::ALL`].
 pub(crate) const LIMITS: [(&str, bool, &str); QuotaLimit::ALL.len()] = [
@@ -157,7 +156,7 @@ pub(crate) async fn run(args: &QuotaArgs) -> Outcome {
         return Err(failure.hint("`highwater quota list` lists all quotas"));
     }
     let text = format!("{} changed\n", output::count(changed.into(), "quota"));
-    reply(&session, &json!({ "changed": changed }), &text)
+    session.reply(&json!({ "changed": changed }), &text)
 }
 
 async fn list(session: &Session) -> Outcome {

@@ -5,7 +5,7 @@ pub(crate) use highwater_diagnosis::is_offline;
 use highwater_protocol::ids::NodeId;
 use serde_json::{Value, json};
 
-use crate::reply::or_dash;
+use crate::output::or_dash;
 
 /// `1,2,3`.
 pub(crate) fn join(nodes: &[NodeId]) -> String {

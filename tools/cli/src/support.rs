@@ -75,10 +75,7 @@ pub(crate) async fn run(args: &SupportArgs) -> Outcome {
     progress.say(format!("writing {}", path.display()));
     let size_bytes = write(&path, &name, now, &contents).map_err(unwritable)?;
     progress.finish();
-    let exit = match contents.missing.is_empty() {
-        true => Exit::Ok,
-        false => Exit::Findings,
-    };
+    let exit = Exit::ok_or_findings(contents.missing.is_empty());
     if session.json {
         let files = contents.files.len();
         let result = json!({"file": path.to_string_lossy(), "size_bytes": size_bytes, "files": files, "missing": contents.missing});

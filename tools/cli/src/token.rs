@@ -11,7 +11,6 @@ use crate::exit::{Exit, Outcome};
 use crate::moment::now;
 use crate::options::{ConnectArgs, OutputArgs, parse_duration};
 use crate::output::{self, Column, Rows, short_duration};
-use crate::reply::{reply, reply_list};
 
 /// Arguments of `highwater token`.
 #[derive(Debug, Args)]
@@ -89,11 +88,11 @@ pub(crate) async fn run(args: &TokenArgs) -> Outcome {
         }
         TokenVerb::List => {
             let tokens = admin.list_tokens().await?;
-            reply_list(&session, &tokens, &to_rows(&tokens), "no tokens yet")
+            session.reply_list(&tokens, &to_rows(&tokens), "no tokens yet")
         }
         TokenVerb::Revoke { name } => {
             let token = admin.revoke_token(name).await?;
-            reply(&session, &token, &format!("token {name} is revoked\n"))
+            session.reply(&token, &format!("token {name} is revoked\n"))
         }
     }
 }

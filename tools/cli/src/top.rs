@@ -82,11 +82,7 @@ pub(crate) async fn run(args: &TopArgs) -> Outcome {
         let shown = live(args, &surveyor, frame).await;
         return shown.map_err(|error| Failure::error(format!("cannot use the terminal: {error}")));
     }
-    Ok(if frame.missing.is_empty() {
-        Exit::Ok
-    } else {
-        Exit::Findings
-    })
+    Ok(Exit::ok_or_findings(frame.missing.is_empty()))
 }
 
 async fn look(surveyor: &Surveyor, deadline: Duration) -> Frame {

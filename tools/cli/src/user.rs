@@ -10,8 +10,7 @@ use self::password::PasswordArgs;
 use crate::connect::{Session, confirm};
 use crate::exit::Outcome;
 use crate::options::{ConnectArgs, OutputArgs};
-use crate::output::{self, Column, Rows};
-use crate::reply::{or_dash, reply, reply_list};
+use crate::output::{self, Table, or_dash, yes_or_no};
 
 /// Arguments of `highwater user`.
 #[derive(Debug, Args)]
@@ -106,25 +105,22 @@ pub(crate) async fn run(args: &UserArgs) -> Outcome {
         }
         UserVerb::List => {
             let users = admin.list_users().await?;
-            return reply_list(&session, &users, &to_rows(&users), "no users yet");
+            return session.reply_list(&users, &to_rows(&users), "no users yet");
         }
         UserVerb::Delete { name, yes } => return delete(&session, name, *yes).await,
     };
-    reply(&session, &user, &format!("user {} {done}\n", user.name))
+    session.reply(&user, &format!("user {} {done}\n", user.name))
 }
 
-fn to_rows(users: &[UserDescription]) -> Rows {
-    let mut rows = Rows::new(&["USER", "ADMINISTRATOR", "PASSWORD"].map(Column::Text));
-    for user in users {
-        let passwords = user.passwords.iter();
-        let mechanisms: Vec<_> = passwords.map(|one| one.hash.mechanism()).collect();
-        rows.push([
-            user.name.clone(),
-            if user.administrator { "yes" } else { "no" }.to_owned(),
-            or_dash((!mechanisms.is_empty()).then(|| mechanisms.join(", "))),
-        ]);
-    }
-    rows
+fn to_rows(users: &[UserDescription]) -> Table<'_, UserDescription> {
+    Table::of(users)
+        .text("USER", |user| user.name.clone())
+        .text("ADMINISTRATOR", |user| yes_or_no(user.administrator))
+        .text("PASSWORD", |user| {
+            let passwords = user.passwords.iter();
+            let mechanisms: Vec<_> = passwords.map(|one| one.hash.mechanism()).collect();
+            or_dash((!mechanisms.is_empty()).then(|| mechanisms.join(", ")))
+        })
 }
 
 async fn delete(session: &Session, name: &str, yes: bool) -> Outcome {
@@ -133,5 +129,5 @@ async fn delete(session: &Session, name: &str, yes: bool) -> Outcome {
     let result = json!({ "name": name, "tokens": tokens });
     let tokens = output::count(tokens.into(), "token");
     let text = format!("user {name} is deleted, with {tokens}\n");
-    reply(session, &result, &text)
+    session.reply(&result, &text)
 }

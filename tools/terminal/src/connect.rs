@@ -1,12 +1,15 @@
 //! The connection to the cluster.
 
+use std::fmt::Display;
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use highwater_client::{Admin, Client, ClientConfig, ClientConfigError, ClientSettings};
+use serde::Serialize;
 
-use crate::exit::{Exit, Failure, Failures};
+use crate::exit::{Exit, Failure, Failures, Outcome};
 use crate::options::{ConnectArgs, OutputArgs};
+use crate::output::{note, print_result};
 
 /// The connection and output options of verbs that send requests to the cluster.
 #[derive(Debug)]
@@ -31,6 +34,21 @@ impl Session {
     /// The administration interface.
     pub fn admin(&self) -> Admin {
         self.client.admin()
+    }
+
+    /// Prints the value as JSON, or the text.
+    pub fn reply(&self, value: &impl Serialize, text: &dyn Display) -> Outcome {
+        print_result(self.json, value, text)?;
+        Ok(Exit::Ok)
+    }
+
+    /// Prints the items as JSON, or their rows. A table without items is replaced by the note `none`.
+    pub fn reply_list(&self, items: &[impl Serialize], rows: &dyn Display, none: &str) -> Outcome {
+        if items.is_empty() && !self.json {
+            note(none);
+            return Ok(Exit::Ok);
+        }
+        self.reply(&items, rows)
     }
 
     /// For verbs that continue after one of several operations has failed.

@@ -33,6 +33,13 @@ pub enum Exit {
     Own(ExitCode),
 }
 
+impl Exit {
+    /// Success if `is_clean`, and otherwise [`Self::Findings`].
+    pub fn ok_or_findings(is_clean: bool) -> Self {
+        if is_clean { Self::Ok } else { Self::Findings }
+    }
+}
+
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
         match exit {

@@ -1,8 +1,9 @@
 //! Results on stdout: a table for people, JSON for programs.
 
+use std::fmt::{self, Display};
 use std::io::{self, Write as _};
 
-use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
+use comfy_table::{CellAlignment, ContentArrangement, presets};
 pub use highwater_diagnosis::text::{bytes, count, short_duration};
 use serde::Serialize;
 
@@ -20,13 +21,13 @@ pub enum Column {
 /// Rows under headings.
 #[derive(Debug)]
 pub struct Rows {
-    table: Table,
+    table: comfy_table::Table,
 }
 
 impl Rows {
     /// A table without rows.
     pub fn new(columns: &[Column]) -> Self {
-        let mut table = Table::new();
+        let mut table = comfy_table::Table::new();
         table
             .load_style(presets::NOTHING)
             .set_content_arrangement(ContentArrangement::Disabled);
@@ -49,8 +50,8 @@ impl Rows {
     }
 }
 
-impl std::fmt::Display for Rows {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl Display for Rows {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for line in self.table.lines() {
             writeln!(f, "{}", line.trim_end())?;
         }
@@ -58,8 +59,77 @@ impl std::fmt::Display for Rows {
     }
 }
 
+/// A table with one row for each item, declared column by column: each heading beside its value.
+#[derive(Debug)]
+pub struct Table<'a, T> {
+    items: &'a [T],
+    columns: Vec<Column>,
+    rows: Vec<Vec<String>>,
+}
+
+impl<'a, T> Table<'a, T> {
+    /// A table without columns.
+    pub fn of(items: &'a [T]) -> Self {
+        Self {
+            items,
+            columns: Vec::new(),
+            rows: vec![Vec::new(); items.len()],
+        }
+    }
+
+    /// Adds a column of words.
+    pub fn text(self, heading: &'static str, cell: impl Fn(&T) -> String) -> Self {
+        self.column(Column::Text(heading), &cell)
+    }
+
+    /// Adds a column that is aligned on the right.
+    pub fn number(self, heading: &'static str, cell: impl Fn(&T) -> String) -> Self {
+        self.column(Column::Number(heading), &cell)
+    }
+
+    /// Adds a column of figures with so many digits after the point.
+    pub fn figure(self, heading: &'static str, digits: usize, of: impl Fn(&T) -> f64) -> Self {
+        self.column(Column::Number(heading), &|item| {
+            format!("{:.digits$}", of(item))
+        })
+    }
+
+    fn column(mut self, column: Column, cell: &dyn Fn(&T) -> String) -> Self {
+        self.columns.push(column);
+        for (row, item) in self.rows.iter_mut().zip(self.items) {
+            row.push(cell(item));
+        }
+        self
+    }
+}
+
+impl<T> Display for Table<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut rows = Rows::new(&self.columns);
+        for row in &self.rows {
+            rows.push(row.iter().cloned());
+        }
+        write!(f, "{rows}")
+    }
+}
+
+/// The value as text; `absent` if there is none.
+pub fn text_or(value: Option<impl Display>, absent: &str) -> String {
+    value.map_or_else(|| absent.to_owned(), |value| value.to_string())
+}
+
+/// The value as text; `-` if there is none.
+pub fn or_dash(value: Option<impl Display>) -> String {
+    text_or(value, "-")
+}
+
+/// A flag as a cell of a table.
+pub fn yes_or_no(is_so: bool) -> String {
+    if is_so { "yes" } else { "no" }.to_owned()
+}
+
 /// Writes text to stdout.
-pub fn print(text: impl std::fmt::Display) -> Result<(), Failure> {
+pub fn print(text: impl Display) -> Result<(), Failure> {
     finish(write!(io::stdout().lock(), "{text}"))
 }
 
@@ -70,14 +140,19 @@ pub fn print_json(value: &impl Serialize) -> Result<(), Failure> {
     finish(writeln!(io::stdout().lock(), "{text}"))
 }
 
+/// Writes the value to stdout if `json` is set, and otherwise the text.
+pub fn print_result(json: bool, value: &impl Serialize, text: &dyn Display) -> Result<(), Failure> {
+    if json { print_json(value) } else { print(text) }
+}
+
 /// Writes a note for people to stderr.
-pub fn note(text: impl std::fmt::Display) {
+pub fn note(text: impl Display) {
     // If stderr is closed, the note cannot be printed.
     let _ = writeln!(io::stderr().lock(), "{text}");
 }
 
 /// Writes text that exists nowhere else to stdout. A closed pipe is an error, too.
-pub fn print_only_copy(text: impl std::fmt::Display) -> Result<(), Failure> {
+pub fn print_only_copy(text: impl Display) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
     let written = write!(stdout, "{text}").and_then(|()| stdout.flush());
     written.map_err(|error| Failure::error(format!("cannot write to stdout: {error}")))

@@ -123,10 +123,7 @@ pub(super) async fn run(args: &CreateArgs, connect_args: &ConnectArgs, json: boo
         true => show::note(&manifest, &checksum, json),
         false => show::print(&manifest, &checksum, json)?,
     }
-    match manifest.warnings.is_empty() {
-        true => Ok(Exit::Ok),
-        false => Ok(Exit::Findings),
-    }
+    Ok(Exit::ok_or_findings(manifest.warnings.is_empty()))
 }
 
 impl Readers<'_> {

@@ -27,7 +27,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::moment::{self, Moment};
 use crate::options::{ConnectArgs, parse_assignment};
-use crate::output::{self, Column, Rows, printable};
+use crate::output::{self, Table, printable};
 use crate::progress::Progress;
 
 /// The most bytes of batches in one request.
@@ -138,10 +138,7 @@ pub(super) async fn run(args: &RestoreArgs, connect_args: &ConnectArgs, json: bo
     };
     written.map_err(|failure| restore.unfinished(failure))?;
     restore.report(&targets, &warnings, json)?;
-    match warnings.is_empty() {
-        true => Ok(Exit::Ok),
-        false => Ok(Exit::Findings),
-    }
+    Ok(Exit::ok_or_findings(warnings.is_empty()))
 }
 
 impl<'a> Restore<'a> {
@@ -480,16 +477,11 @@ impl<'a> Restore<'a> {
                 &json!({ "topics": topics.collect::<Vec<_>>(), "warnings": warnings }),
             );
         }
-        let numbers = ["PARTITIONS", "RECORDS", "GROUPS"].map(Column::Number);
-        let mut rows = Rows::new(&[&[Column::Text("TOPIC")], &numbers[..]].concat());
-        for target in targets {
-            rows.push([
-                target.name.clone(),
-                target.partitions.len().to_string(),
-                records(target).to_string(),
-                groups(target).to_string(),
-            ]);
-        }
+        let rows = Table::of(targets)
+            .text("TOPIC", |target| target.name.clone())
+            .number("PARTITIONS", |target| target.partitions.len().to_string())
+            .number("RECORDS", |target| records(target).to_string())
+            .number("GROUPS", |target| groups(target).to_string());
         let topics = output::count(targets.len() as u64, "topic");
         output::print(format_args!(
             "{rows}\n{topics} restored and verified\n{}",

@@ -10,7 +10,7 @@ use super::manifest::{Manifest, Topic};
 use super::scan::scan;
 use crate::exit::{Exit, Failure, Failures, Outcome};
 use crate::moment::format_timestamp;
-use crate::output::{self, Column, Rows, printable};
+use crate::output::{self, Table, printable};
 use crate::progress::Progress;
 
 /// The warning behind the name of a compacted partition that ends at a point in time.
@@ -82,18 +82,13 @@ fn records(topic: &Topic) -> u64 {
 
 fn to_text(manifest: &Manifest, checksum: &str) -> String {
     let time = |millis| format_timestamp(Timestamp::from_millis(millis));
-    let numbers = ["PARTITIONS", "REPLICAS", "RECORDS", "SIZE", "GROUPS"].map(Column::Number);
-    let mut rows = Rows::new(&[&[Column::Text("TOPIC")], &numbers[..]].concat());
-    for topic in &manifest.topics {
-        rows.push([
-            topic.name.clone(),
-            topic.partitions.len().to_string(),
-            topic.replicas.to_string(),
-            records(topic).to_string(),
-            output::bytes(topic.bytes()),
-            topic.groups.len().to_string(),
-        ]);
-    }
+    let rows = Table::of(&manifest.topics)
+        .text("TOPIC", |topic| topic.name.clone())
+        .number("PARTITIONS", |topic| topic.partitions.len().to_string())
+        .number("REPLICAS", |topic| topic.replicas.to_string())
+        .number("RECORDS", |topic| records(topic).to_string())
+        .number("SIZE", |topic| output::bytes(topic.bytes()))
+        .number("GROUPS", |topic| topic.groups.len().to_string());
     let until = manifest
         .until_ms
         .map(|until| format!("until     {}\n", time(until)));

@@ -88,7 +88,7 @@ under-replicated  {}
 moving            {}
 ",
             self.verdict.state.name(),
-            controller.map_or_else(|| "none".to_owned(), |node| node.to_string()),
+            output::text_or(controller, "none"),
             counts.brokers,
             counts.partitions,
             counts.offline,
@@ -181,10 +181,7 @@ fn report(
     format: &OutputArgs,
 ) -> Outcome {
     doctor::add_address(&mut health.findings, connect);
-    match format.json() {
-        true => output::print_json(&health.to_json())?,
-        false => output::print(health.to_text())?,
-    }
+    output::print_result(format.json(), &health.to_json(), &health.to_text())?;
     let is_wanted = health.is(wanted);
     Ok(if is_wanted { Exit::Ok } else { otherwise })
 }

@@ -1,39 +1,24 @@
 //! `highwater cluster info`
 
 use crate::connect::Session;
-use crate::exit::{Exit, Outcome};
-use crate::output::{self, Column, Rows};
+use crate::exit::Outcome;
+use crate::output::{self, Table, or_dash};
 
 /// Does it.
 pub(super) async fn run(session: &Session) -> Outcome {
     let cluster = session.admin().describe_cluster().await?;
-    if session.json {
-        output::print_json(&cluster)?;
-        return Ok(Exit::Ok);
-    }
-    let mut rows = Rows::new(&[
-        Column::Number("BROKER"),
-        Column::Text("ADDRESS"),
-        Column::Text("STATE"),
-        Column::Text("RACK"),
-        Column::Text("VERSION"),
-        Column::Number("REPLICAS"),
-        Column::Number("LEADERS"),
-        Column::Number("DATA"),
-    ]);
-    for broker in &cluster.brokers {
-        let is_controller = cluster.controller_id == Some(broker.node_id);
-        rows.push([
-            format!("{}{}", broker.node_id, if is_controller { "*" } else { "" }),
-            format!("{}:{}", broker.host, broker.port),
-            crate::node::state(broker).to_owned(),
-            broker.rack.clone().unwrap_or_else(|| "-".to_owned()),
-            broker.version.clone(),
-            broker.replicas.to_string(),
-            broker.leaders.to_string(),
-            output::bytes(broker.log_bytes),
-        ]);
-    }
+    let rows = Table::of(&cluster.brokers)
+        .number("BROKER", |broker| {
+            let is_controller = cluster.controller_id == Some(broker.node_id);
+            format!("{}{}", broker.node_id, if is_controller { "*" } else { "" })
+        })
+        .text("ADDRESS", |one| format!("{}:{}", one.host, one.port))
+        .text("STATE", |broker| crate::node::state(broker).to_owned())
+        .text("RACK", |broker| or_dash(broker.rack.as_ref()))
+        .text("VERSION", |broker| broker.version.clone())
+        .number("REPLICAS", |broker| broker.replicas.to_string())
+        .number("LEADERS", |broker| broker.leaders.to_string())
+        .number("DATA", |broker| output::bytes(broker.log_bytes));
     let now = cluster.metadata_version;
     let possible = cluster.metadata_version_possible();
     let hint = if possible > now {
@@ -41,9 +26,9 @@ pub(super) async fn run(session: &Session) -> Outcome {
     } else {
         String::new()
     };
-    output::print(format_args!(
+    let text = format!(
         "cluster     {}\nmetadata    version {now}{hint}\ntopics      {}\npartitions  {}\n\n{rows}\n* controller\n",
         cluster.cluster_id, cluster.topics, cluster.partitions,
-    ))?;
-    Ok(Exit::Ok)
+    );
+    session.reply(&cluster, &text)
 }

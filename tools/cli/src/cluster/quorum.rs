@@ -3,47 +3,32 @@
 use highwater_client::QuorumDescription;
 
 use crate::connect::Session;
-use crate::exit::{Exit, Outcome};
-use crate::output::{self, Column, Rows};
+use crate::exit::Outcome;
+use crate::output::{Table, text_or};
 
 /// Does it.
 pub(super) async fn run(session: &Session) -> Outcome {
     let quorum = session.admin().describe_quorum().await?;
-    if session.json {
-        output::print_json(&quorum)?;
-    } else {
-        output::print(to_text(&quorum))?;
-    }
-    Ok(Exit::Ok)
+    session.reply(&quorum, &to_text(&quorum))
 }
 
 fn to_text(quorum: &QuorumDescription) -> String {
-    let mut rows = Rows::new(&[
-        Column::Number("NODE"),
-        Column::Text("ADDRESS"),
-        Column::Text("ROLE"),
-        Column::Number("MATCHED"),
-        Column::Number("BEHIND"),
-    ]);
-    for member in &quorum.members {
-        let role = match (member.node_id == quorum.leader_id, member.voter) {
-            (true, _) => "leader",
-            (false, true) => "voter",
-            (false, false) => "learner",
-        };
-        let matched = member.matched_index;
-        let behind = matched.map(|matched| quorum.last_index.saturating_sub(matched));
-        let number = |number: Option<u64>| number.map_or_else(|| "?".to_owned(), |n| n.to_string());
-        rows.push([
-            member.node_id.to_string(),
-            format!("{}:{}", member.host, member.port),
-            role.to_owned(),
-            number(matched),
-            number(behind),
-        ]);
-    }
-    let snapshot = quorum.snapshot_index;
-    let snapshot = snapshot.map_or_else(|| "none".to_owned(), |index| index.to_string());
+    let rows = Table::of(&quorum.members)
+        .number("NODE", |member| member.node_id.to_string())
+        .text("ADDRESS", |one| format!("{}:{}", one.host, one.port))
+        .text("ROLE", |member| {
+            match (member.node_id == quorum.leader_id, member.voter) {
+                (true, _) => "leader".to_owned(),
+                (false, true) => "voter".to_owned(),
+                (false, false) => "learner".to_owned(),
+            }
+        })
+        .number("MATCHED", |member| text_or(member.matched_index, "?"))
+        .number("BEHIND", |member| {
+            let behind = |matched| quorum.last_index.saturating_sub(matched);
+            text_or(member.matched_index.map(behind), "?")
+        });
+    let snapshot = text_or(quorum.snapshot_index, "none");
     format!(
         "leader     {}\nterm       {}\nlast       {}\ncommitted  {}\nsnapshot   {snapshot}\n\n{rows}",
         quorum.leader_id, quorum.term, quorum.last_index, quorum.commit_index,

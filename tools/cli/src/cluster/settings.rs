@@ -72,7 +72,7 @@ pub(super) async fn run(args: &SettingsArgs, session: &Session, timeout: Duratio
     }
     let differ = all.settings.iter().any(|setting| setting.differs);
     let is_clean = all.failed.is_empty() && !(args.check && differ);
-    Ok(if is_clean { Exit::Ok } else { Exit::Findings })
+    Ok(Exit::ok_or_findings(is_clean))
 }
 
 fn selects(key: &str, setting: &ComparedSetting) -> bool {

@@ -41,17 +41,12 @@ pub(super) async fn run(args: &UpgradeArgs, session: &Session) -> Outcome {
     }
     let raised = admin.raise_metadata_version(Some(wanted)).await?;
     let (before, after) = (raised.before, raised.now);
-    if session.json {
-        output::print_json(&json!({ "before": before.get(), "now": after.get() }))?;
-    } else if before == after {
-        output::print(format!(
-            "metadata.version {after} is in force: nothing to raise\n"
-        ))?;
-    } else {
-        output::print(format!(
-            "metadata.version raised from {before} to {after}\n"
-        ))?;
-    }
+    let text = match before == after {
+        true => format!("metadata.version {after} is in force: nothing to raise\n"),
+        false => format!("metadata.version raised from {before} to {after}\n"),
+    };
+    let result = json!({ "before": before.get(), "now": after.get() });
+    session.reply(&result, &text)?;
     let brokers = cluster.brokers.iter();
     let known = brokers.map(|broker| (broker.node_id, broker.metadata_versions.highest));
     let newest = known.clone().map(|(_, highest)| highest).max();

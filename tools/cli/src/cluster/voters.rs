@@ -5,8 +5,7 @@ use highwater_protocol::ids::NodeId;
 use serde_json::json;
 
 use crate::connect::Session;
-use crate::exit::{Exit, Outcome};
-use crate::output;
+use crate::exit::Outcome;
 use crate::replicas;
 
 #[derive(Debug, Args)]
@@ -30,10 +29,6 @@ pub(super) struct VotersArgs {
 pub(super) async fn run(args: &VotersArgs, session: &Session) -> Outcome {
     let admin = session.admin();
     let voters = admin.alter_voters(&args.add, &args.remove).await?;
-    if session.json {
-        output::print_json(&json!({ "voters": voters }))?;
-    } else {
-        output::print(format_args!("voters {}\n", replicas::join(&voters)))?;
-    }
-    Ok(Exit::Ok)
+    let text = format!("voters {}\n", replicas::join(&voters));
+    session.reply(&json!({ "voters": voters }), &text)
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::demo::TOPIC;
 use crate::demo::consumers::{Consumers, KilledConsumer};
-use crate::output::{Column, Rows, note};
+use crate::output::{Column, Rows, note, or_dash, text_or};
 use crate::replicas::join;
 
 /// Events that fit below the tables on a screen of 24 lines.
@@ -321,7 +321,6 @@ impl Board {
                 leader => name_of(leader),
             };
             let (ends, acks) = (partition.ends, state.acks.get(&number));
-            let or_dash = |n: Option<u64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());
             let acks = acks.filter(|_| !state.has_stream_ended);
             let silent_for = acks.map(|acks| acks.silent_for.as_millis());
             rows.push([
@@ -332,7 +331,7 @@ impl Board {
                 join(&partition.in_sync),
                 or_dash(ends.map(|(high_watermark, _)| high_watermark)),
                 or_dash(ends.map(|(high_watermark, end)| end.saturating_sub(high_watermark))),
-                or_dash(silent_for.and_then(|ms| ms.try_into().ok())),
+                or_dash(silent_for.and_then(|ms| u64::try_from(ms).ok())),
             ]);
         }
         let brokers = state.brokers.iter().map(|(&node, &fenced)| {
@@ -369,7 +368,7 @@ pub(crate) fn names(partitions: impl IntoIterator<Item = u32>) -> String {
 }
 
 fn name_of(node: Option<NodeId>) -> String {
-    node.map_or_else(|| "none".to_owned(), |node| node.to_string())
+    text_or(node, "none")
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 
 use crate::demo::board::Board;
-use crate::output::{Column, Rows, note};
+use crate::output::{Table, note};
 
 /// Interval of redraws; nobody reads faster.
 const REFRESH: Duration = Duration::from_millis(250);
@@ -95,29 +95,20 @@ impl Screen {
 
     /// The current state, with rates since the last redraw. Fits into 80 columns.
     fn text(&mut self, since: Duration) -> String {
-        let mut rows = Rows::new(&[
-            Column::Number("ACKNOWLEDGED"),
-            Column::Number("RECORDS/s"),
-            Column::Number("READ BACK"),
-            Column::Number("RECORDS/s"),
-            Column::Number("IN DOUBT"),
-            Column::Number("REFUSED"),
-            Column::Number("INVOICES"),
-        ]);
         let now = self.load.state();
         let rate = |now: u64, before: u64| {
             let rate = now.saturating_sub(before) as f64 / since.as_secs_f64().max(1e-3);
             format!("{rate:.0}")
         };
-        rows.push([
-            now.acked.to_string(),
-            rate(now.acked, self.seen.acked),
-            now.read.to_string(),
-            rate(now.read, self.seen.read),
-            now.in_doubt.to_string(),
-            now.refused.to_string(),
-            now.copied.to_string(),
-        ]);
+        let rows = Table::of(std::slice::from_ref(&now))
+            .number("ACKNOWLEDGED", |now| now.acked.to_string())
+            .number("RECORDS/s", |now| rate(now.acked, self.seen.acked))
+            .number("READ BACK", |now| now.read.to_string())
+            .number("RECORDS/s", |now| rate(now.read, self.seen.read))
+            .number("IN DOUBT", |now| now.in_doubt.to_string())
+            .number("REFUSED", |now| now.refused.to_string())
+            .number("INVOICES", |now| now.copied.to_string())
+            .to_string();
         self.seen = now;
         let elapsed = self.board.start.elapsed();
         let planned = match self.board.has_stream_ended() || elapsed > self.duration {

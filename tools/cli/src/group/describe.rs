@@ -16,7 +16,7 @@ use crate::connect::Session;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::interrupt::Interrupt;
 use crate::moment::format_timestamp;
-use crate::output::{self, Column, Rows, short_duration};
+use crate::output::{self, Table, or_dash, short_duration, text_or};
 
 /// Time between two looks at the group with --watch.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -126,8 +126,7 @@ impl View {
 
     fn to_text(&self, shows_members: bool) -> String {
         let group = &self.group;
-        let coordinator = group.coordinator;
-        let coordinator = coordinator.map_or_else(|| "unknown".to_owned(), |node| node.to_string());
+        let coordinator = text_or(group.coordinator, "unknown");
         let mut text = format!(
             "\
 group        {}
@@ -146,7 +145,7 @@ lag          {}
         }
         text.push('\n');
         if shows_members {
-            text.push_str(&self.member_rows().to_string());
+            text.push_str(&self.member_rows());
         } else if self.positions.is_empty() {
             text.push_str("no offsets yet\n");
         } else {
@@ -172,53 +171,33 @@ lag          {}
         }
     }
 
-    fn position_rows(&self) -> Rows {
+    fn position_rows(&self) -> Table<'_, GroupPosition> {
         let owners = self.group.owners();
-        let mut rows = Rows::new(&[
-            Column::Text("PARTITION"),
-            Column::Number("COMMITTED"),
-            Column::Number("END"),
-            Column::Number("LAG"),
-            Column::Number("WAITING"),
-            Column::Text("LAST COMMIT"),
-            Column::Text("MEMBER"),
-        ]);
-        for position in &self.positions {
-            rows.push([
-                position.partition.to_string(),
-                or_dash(position.committed),
-                or_dash(position.end),
-                or_dash(position.lag()),
-                or_dash(position.waiting.map(short_duration)),
-                or_dash(position.committed_at.map(format_timestamp)),
-                or_dash(owners.get(&position.partition)),
-            ]);
-        }
-        rows
+        Table::of(&self.positions)
+            .text("PARTITION", |at| at.partition.to_string())
+            .number("COMMITTED", |at| or_dash(at.committed))
+            .number("END", |at| or_dash(at.end))
+            .number("LAG", |at| or_dash(at.lag()))
+            .number("WAITING", |at| or_dash(at.waiting.map(short_duration)))
+            .text("LAST COMMIT", |at| {
+                or_dash(at.committed_at.map(format_timestamp))
+            })
+            .text("MEMBER", |at| or_dash(owners.get(&at.partition)))
     }
 
-    fn member_rows(&self) -> Rows {
-        let mut rows = Rows::new(&[
-            Column::Text("MEMBER"),
-            Column::Text("CLIENT"),
-            Column::Text("HOST"),
-            Column::Number("EPOCH"),
-            Column::Text("PARTITIONS"),
-            Column::Text("WAITS FOR"),
-        ]);
-        for member in &self.group.members {
-            let waits = member.target.iter();
-            let waits = waits.filter(|at| !member.partitions.contains(at));
-            rows.push([
-                member.instance.clone().unwrap_or_else(|| member.id.clone()),
-                member.client_name.clone(),
-                member.client_host.clone(),
-                member.epoch.to_string(),
-                by_topic(member.partitions.iter()),
-                by_topic(waits),
-            ]);
-        }
-        rows
+    fn member_rows(&self) -> String {
+        Table::of(&self.group.members)
+            .text("MEMBER", |one| {
+                one.instance.as_ref().unwrap_or(&one.id).clone()
+            })
+            .text("CLIENT", |one| one.client_name.clone())
+            .text("HOST", |one| one.client_host.clone())
+            .number("EPOCH", |one| one.epoch.to_string())
+            .text("PARTITIONS", |one| by_topic(one.partitions.iter()))
+            .text("WAITS FOR", |one| {
+                by_topic(one.target.iter().filter(|at| !one.partitions.contains(at)))
+            })
+            .to_string()
     }
 }
 
@@ -232,10 +211,6 @@ fn by_topic<'a>(partitions: impl Iterator<Item = &'a PartitionName>) -> String {
     let topics = topics.into_iter();
     let topics = topics.map(|(topic, numbers)| format!("{topic}/{}", numbers.join(",")));
     or_dash(topics.reduce(|all, one| format!("{all} {one}")))
-}
-
-fn or_dash(value: Option<impl std::fmt::Display>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::{State, engine_name, state_name};
 use crate::connect::Session;
 use crate::coordinators;
 use crate::exit::{Exit, Outcome};
-use crate::output::{self, Column, Rows};
+use crate::output::{self, Table};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -49,22 +49,12 @@ fn to_json(group: &ListedGroup) -> Value {
     json!(GroupSummary::from(group))
 }
 
-fn to_rows(groups: &[ListedGroup]) -> Rows {
-    let mut rows = Rows::new(&[
-        Column::Text("NAME"),
-        Column::Text("STATE"),
-        Column::Number("MEMBERS"),
-        Column::Text("PROTOCOL"),
-    ]);
-    for group in groups {
-        rows.push([
-            group.group_id.clone(),
-            state_name(group.state).to_owned(),
-            group.members.to_string(),
-            engine_name(group.engine).to_owned(),
-        ]);
-    }
-    rows
+fn to_rows(groups: &[ListedGroup]) -> Table<'_, ListedGroup> {
+    Table::of(groups)
+        .text("NAME", |group| group.group_id.clone())
+        .text("STATE", |group| state_name(group.state).to_owned())
+        .number("MEMBERS", |group| group.members.to_string())
+        .text("PROTOCOL", |group| engine_name(group.engine).to_owned())
 }
 
 #[cfg(test)]

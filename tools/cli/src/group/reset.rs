@@ -15,7 +15,7 @@ use crate::connect::{Session, confirm};
 use crate::consume::{OffsetRange, Place};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::moment::now;
-use crate::output::{self, Column, Rows};
+use crate::output::{self, Table, or_dash};
 use crate::topic::bounds::{offsets, partition_bounds};
 
 #[derive(Debug, Args)]
@@ -144,23 +144,12 @@ async fn plan(args: &ResetArgs, session: &Session) -> Result<Vec<Reset>, Failure
     Ok(moves)
 }
 
-fn to_rows(moves: &[Reset]) -> Rows {
-    let mut rows = Rows::new(&[
-        Column::Text("PARTITION"),
-        Column::Number("COMMITTED"),
-        Column::Number("NEW"),
-        Column::Text("EFFECT"),
-    ]);
-    for change in moves {
-        let before = change.before;
-        rows.push([
-            change.partition.to_string(),
-            before.map_or_else(|| "-".to_owned(), |before| before.to_string()),
-            change.to.to_string(),
-            effect(change),
-        ]);
-    }
-    rows
+fn to_rows(moves: &[Reset]) -> Table<'_, Reset> {
+    Table::of(moves)
+        .text("PARTITION", |reset| reset.partition.to_string())
+        .number("COMMITTED", |reset| or_dash(reset.before))
+        .number("NEW", |reset| reset.to.to_string())
+        .text("EFFECT", effect)
 }
 
 #[cfg(test)]

@@ -15,8 +15,7 @@ use super::segment_files::{self, failure};
 use super::segment_reader::{Found, FoundBatch, SegmentReader};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::moment::format_timestamp;
-use crate::output;
-use crate::reply::or_dash;
+use crate::output::{self, or_dash};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

@@ -63,11 +63,7 @@ pub(super) fn run(args: &VerifyArgs, json: bool) -> Outcome {
         ));
         output::print(text)?;
     }
-    Ok(if findings.is_empty() {
-        Exit::Ok
-    } else {
-        Exit::Findings
-    })
+    Ok(Exit::ok_or_findings(findings.is_empty()))
 }
 
 fn line(finding: &Finding) -> String {

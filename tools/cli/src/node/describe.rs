@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 
 use crate::connect::Session;
 use crate::exit::Outcome;
-use crate::output::{self, Column, Rows};
-use crate::reply::reply;
+use crate::output::{self, Table};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -37,7 +36,7 @@ pub(super) async fn run(args: &DescribeArgs, session: &Session) -> Outcome {
     let is_controller = cluster.controller_id == Some(args.node);
     let replicas = replicas_on(args.node, &admin.list_all_topics().await?);
     let text = to_text(broker, is_controller, &replicas);
-    reply(session, &to_json(broker, is_controller, &replicas), &text)
+    session.reply(&to_json(broker, is_controller, &replicas), &text)
 }
 
 fn replicas_on(node: NodeId, topics: &[TopicDescription]) -> Vec<Replica> {
@@ -116,15 +115,12 @@ disk       {disk}
         output::bytes(broker.log_bytes),
     );
     if !replicas.is_empty() {
-        let mut rows = Rows::new(&["PARTITION", "ROLE", "IN SYNC", "MOVING"].map(Column::Text));
-        for replica in replicas {
-            rows.push([
-                replica.name.to_string(),
-                if replica.leads { "leader" } else { "follower" }.to_owned(),
-                if replica.in_sync { "yes" } else { "no" }.to_owned(),
-                replica.moving.to_owned(),
-            ]);
-        }
+        let role = |leads| if leads { "leader" } else { "follower" };
+        let rows = Table::of(replicas)
+            .text("PARTITION", |replica| replica.name.to_string())
+            .text("ROLE", |replica| role(replica.leads).to_owned())
+            .text("IN SYNC", |replica| output::yes_or_no(replica.in_sync))
+            .text("MOVING", |replica| replica.moving.to_owned());
         text.push_str(&format!("\n{rows}"));
     }
     text

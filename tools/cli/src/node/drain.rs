@@ -10,7 +10,6 @@ use tokio::time::sleep;
 use crate::connect::Session;
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::reply::reply;
 
 /// Interval at which the broker is checked during a wait.
 const PERIOD: Duration = Duration::from_millis(500);
@@ -75,7 +74,7 @@ pub(super) async fn run(args: &DrainArgs, session: &Session) -> Outcome {
         true => format!("node {node} has no replicas\n"),
         false => format!("node {node} is being drained: {replicas} left\n"),
     };
-    reply(session, &result, &text)
+    session.reply(&result, &text)
 }
 
 /// Ends it.
@@ -84,5 +83,5 @@ pub(super) async fn end(args: &UndrainArgs, session: &Session) -> Outcome {
     let left = session.admin().drain_node(node, false).await?;
     let result = json!({ "node_id": node.get(), "draining": false, "replicas_left": left });
     let text = format!("node {node} can get replicas again\n");
-    reply(session, &result, &text)
+    session.reply(&result, &text)
 }

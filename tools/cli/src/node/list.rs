@@ -4,8 +4,7 @@ use highwater_client::ClusterDescription;
 
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
-use crate::output::{self, Column, Rows};
-use crate::reply::or_dash;
+use crate::output::{self, Table, bytes, or_dash, text_or};
 
 /// Does it.
 pub(super) async fn run(session: &Session) -> Outcome {
@@ -22,36 +21,23 @@ pub(super) async fn run(session: &Session) -> Outcome {
 }
 
 fn to_text(cluster: &ClusterDescription) -> String {
-    let mut rows = Rows::new(&[
-        Column::Number("NODE"),
-        Column::Text("ADDRESS"),
-        Column::Text("STATE"),
-        Column::Text("QUORUM"),
-        Column::Text("RACK"),
-        Column::Number("REPLICAS"),
-        Column::Number("LEADERS"),
-        Column::Number("DATA"),
-        Column::Number("FREE"),
-        Column::Text("LAST SEEN"),
-    ]);
-    for broker in &cluster.brokers {
-        let is_controller = cluster.controller_id == Some(broker.node_id);
-        let free = broker.disk_free_bytes;
-        rows.push([
-            broker.node_id.to_string(),
-            format!("{}:{}", broker.host, broker.port),
-            super::state(broker).to_owned(),
-            super::role(broker, is_controller).to_owned(),
-            or_dash(broker.rack.as_ref()),
-            broker.replicas.to_string(),
-            broker.leaders.to_string(),
-            // A broker reports both sizes with its heartbeats.
-            or_dash(free.map(|_| output::bytes(broker.log_bytes))),
-            free.map_or_else(|| "?".to_owned(), output::bytes),
-            super::last_seen(broker),
-        ]);
-    }
-    rows.to_string()
+    Table::of(&cluster.brokers)
+        .number("NODE", |broker| broker.node_id.to_string())
+        .text("ADDRESS", |one| format!("{}:{}", one.host, one.port))
+        .text("STATE", |broker| super::state(broker).to_owned())
+        .text("QUORUM", |broker| {
+            super::role(broker, cluster.controller_id == Some(broker.node_id)).to_owned()
+        })
+        .text("RACK", |broker| or_dash(broker.rack.as_ref()))
+        .number("REPLICAS", |broker| broker.replicas.to_string())
+        .number("LEADERS", |broker| broker.leaders.to_string())
+        // A broker reports both sizes with its heartbeats.
+        .number("DATA", |broker| {
+            or_dash(broker.disk_free_bytes.map(|_| bytes(broker.log_bytes)))
+        })
+        .number("FREE", |one| text_or(one.disk_free_bytes.map(bytes), "?"))
+        .text("LAST SEEN", super::last_seen)
+        .to_string()
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use serde_json::json;
 use crate::connect::{self, Session};
 use crate::exit::{Failure, Outcome};
 use crate::output;
-use crate::reply::reply;
 
 /// Interval at which a broker that may have stopped is checked.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -55,7 +54,7 @@ pub(super) async fn run(args: &RemoveArgs, session: &Session, patience: Duration
     let result = json!({ "node_id": args.node.get(), "replicas_lost": lost });
     let replicas = output::count(lost.into(), "replica");
     let text = format!("node {} removed, it had {replicas}\n", args.node);
-    reply(session, &result, &text)
+    session.reply(&result, &text)
 }
 
 /// Removes the broker, and returns the number of its replicas. A stopped broker counts as running until its session

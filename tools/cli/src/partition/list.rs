@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
-use crate::output::{self, Column, Rows};
+use crate::output::Table;
 use crate::replicas;
 
 #[derive(Debug, Args)]
@@ -72,17 +72,12 @@ pub(super) async fn run(args: &ListArgs, session: &Session) -> Outcome {
     }
     let mins = IsrMins::ask(&admin, &topics).await?;
     let lines = select(&topics, &mins, args.only);
-    if session.json {
-        output::print_json(&lines.iter().map(to_json).collect::<Vec<_>>())?;
-    } else if lines.is_empty() {
-        output::note(if args.only.is_some() {
-            "no partition is in this condition"
-        } else {
-            "no partitions yet"
-        });
-    } else {
-        output::print(to_rows(&lines))?;
-    }
+    let none = match args.only {
+        Some(_) => "no partition is in this condition",
+        None => "no partitions yet",
+    };
+    let list: Vec<_> = lines.iter().map(to_json).collect();
+    session.reply_list(&list, &to_rows(&lines), none)?;
     Ok(failures.exit().unwrap_or(Exit::Ok))
 }
 
@@ -105,31 +100,18 @@ fn to_json(line: &Line<'_>) -> Value {
     object
 }
 
-fn to_rows(lines: &[Line<'_>]) -> Rows {
-    let mut rows = Rows::new(&[
-        Column::Text("PARTITION"),
-        Column::Text("LEADER"),
-        Column::Number("EPOCH"),
-        Column::Text("REPLICAS"),
-        Column::Text("ISR"),
-        Column::Text("ELR"),
-        Column::Text("MOVING"),
-        Column::Text("CONDITION"),
-    ]);
-    for line in lines {
-        let partition = line.partition;
-        rows.push([
-            format!("{}/{}", line.topic, partition.partition),
-            replicas::leader(partition),
-            partition.leader_epoch.to_string(),
-            replicas::join(&partition.replicas),
-            replicas::join_or_dash(&partition.isr),
-            replicas::join_or_dash(&partition.elr),
-            replicas::moving(partition),
-            line.condition.name().to_owned(),
-        ]);
-    }
-    rows
+fn to_rows<'a>(lines: &'a [Line<'a>]) -> Table<'a, Line<'a>> {
+    Table::of(lines)
+        .text("PARTITION", |line| {
+            format!("{}/{}", line.topic, line.partition.partition)
+        })
+        .text("LEADER", |line| replicas::leader(line.partition))
+        .number("EPOCH", |line| line.partition.leader_epoch.to_string())
+        .text("REPLICAS", |line| replicas::join(&line.partition.replicas))
+        .text("ISR", |line| replicas::join_or_dash(&line.partition.isr))
+        .text("ELR", |line| replicas::join_or_dash(&line.partition.elr))
+        .text("MOVING", |line| replicas::moving(line.partition))
+        .text("CONDITION", |line| line.condition.name().to_owned())
 }
 
 #[cfg(test)]

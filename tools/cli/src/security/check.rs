@@ -96,10 +96,8 @@ pub(super) async fn run(args: &CheckArgs, connect: &ConnectArgs, output: &Output
             output::print(format_args!("{word} {text}\n"))?;
         }
     }
-    Ok(match report.0.iter().any(|(is_finding, _)| *is_finding) {
-        true => Exit::Findings,
-        false => Exit::Ok,
-    })
+    let is_clean = report.0.iter().all(|(is_finding, _)| !is_finding);
+    Ok(Exit::ok_or_findings(is_clean))
 }
 
 fn of_broker(config: &BrokerConfig, report: &mut Report) {

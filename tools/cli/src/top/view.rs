@@ -6,11 +6,10 @@ use std::time::Duration;
 use highwater_client::moment::format_timestamp;
 use highwater_diagnosis::{Severity, State};
 
-use super::frame::{BrokerRow, Frame, Order, Rates};
+use super::frame::{BrokerRow, Frame, Order, Rates, TopicRow};
 use crate::balance;
 use crate::output::Column::{Number, Text};
-use crate::output::{Column, Rows, bytes, printable, short_duration, wrap};
-use crate::reply::or_dash;
+use crate::output::{Rows, Table, bytes, or_dash, printable, short_duration, wrap};
 
 /// Narrower screens have fewer columns for brokers.
 const WIDE: usize = 105;
@@ -222,13 +221,7 @@ fn sparkline(values: &[u64]) -> String {
     values.iter().map(bar).collect()
 }
 
-fn table(columns: &[Column], rows: impl Iterator<Item = Vec<String>>) -> Vec<Line> {
-    let mut table = Rows::new(columns);
-    rows.for_each(|row| table.push(row));
-    styled(&table)
-}
-
-fn styled(table: &Rows) -> Vec<Line> {
+fn styled(table: &dyn std::fmt::Display) -> Vec<Line> {
     let styles = once(Style::Heading).chain(repeat(Style::Plain));
     let text = table.to_string();
     let lines = styles.zip(text.lines());
@@ -256,8 +249,11 @@ fn brokers(frame: &Frame, width: usize, rows: usize) -> Vec<Line> {
     shown.sort_by_key(|broker| broker.state == "online");
     shown.truncate(rows);
     shown.sort_by_key(|broker| broker.node_id);
-    let cells = shown.iter().map(|broker| broker_cells(broker));
-    let mut lines = table(columns, cells.map(|cells| cells[..columns.len()].to_vec()));
+    let mut table = Rows::new(columns);
+    for broker in &shown {
+        table.push(broker_cells(broker).into_iter().take(columns.len()));
+    }
+    let mut lines = styled(&table);
     for (line, broker) in lines.iter_mut().skip(1).zip(shown) {
         line.style = match broker.state {
             "online" => Style::Plain,
@@ -293,50 +289,35 @@ fn broker_cells(broker: &BrokerRow) -> Vec<String> {
 }
 
 fn topics(frame: &Frame, width: usize, rows: usize) -> Vec<Line> {
-    let columns = [
-        Text("TOPIC"),
-        Number("WRITTEN"),
-        Number("RECORDS/s"),
-        Number("SIZE"),
-        Number("RECORDS"),
-    ];
-    let topics = frame.topics.iter().take(rows).map(|topic| {
-        let sum = |text: String| match topic.partitions_led {
-            0 => "-".to_owned(),
-            led => at_least(led < topic.partitions, text),
-        };
-        vec![
-            name(&topic.name, width),
-            byte_rate(topic.produced_bytes_per_second),
-            topic.produced_records_per_second.to_string(),
-            sum(bytes(topic.size_bytes)),
-            sum(topic.records.to_string()),
-        ]
-    });
-    table(&columns, topics)
+    let sum = |topic: &TopicRow, text: String| match topic.partitions_led {
+        0 => "-".to_owned(),
+        led => at_least(led < topic.partitions, text),
+    };
+    let table = Table::of(&frame.topics[..rows.min(frame.topics.len())])
+        .text("TOPIC", |topic| name(&topic.name, width))
+        .number("WRITTEN", |one| byte_rate(one.produced_bytes_per_second))
+        .number("RECORDS/s", |one| {
+            one.produced_records_per_second.to_string()
+        })
+        .number("SIZE", |topic| sum(topic, bytes(topic.size_bytes)))
+        .number("RECORDS", |topic| sum(topic, topic.records.to_string()));
+    styled(&table)
 }
 
 fn groups(frame: &Frame, width: usize, rows: usize) -> Vec<Line> {
-    let columns = [
-        Text("GROUP"),
-        Text("STATE"),
-        Number("MEMBERS"),
-        Number("LAG"),
-        Number("BEHIND"),
-        Text("TOPICS"),
-    ];
-    let groups = frame.groups.iter().take(rows).map(|group| {
-        let lag = |records: u64| at_least(!group.is_lag_complete, records.to_string());
-        vec![
-            name(&group.name, width),
-            group.state.clone(),
-            group.members.to_string(),
-            or_dash(group.lag_records.map(lag)),
-            or_dash(group.lag_ms.map(Duration::from_millis).map(short_duration)),
-            name(&group.topics.join(","), width),
-        ]
-    });
-    table(&columns, groups)
+    let table = Table::of(&frame.groups[..rows.min(frame.groups.len())])
+        .text("GROUP", |group| name(&group.name, width))
+        .text("STATE", |group| group.state.clone())
+        .number("MEMBERS", |group| group.members.to_string())
+        .number("LAG", |group| {
+            let lag = |records: u64| at_least(!group.is_lag_complete, records.to_string());
+            or_dash(group.lag_records.map(lag))
+        })
+        .number("BEHIND", |group| {
+            or_dash(group.lag_ms.map(Duration::from_millis).map(short_duration))
+        })
+        .text("TOPICS", |group| name(&group.topics.join(","), width));
+    styled(&table)
 }
 
 fn moves(frame: &Frame, _: usize, rows: usize) -> Vec<Line> {
@@ -427,7 +408,7 @@ fn micros(micros: u64) -> String {
 mod tests {
     use highwater_client::{ClusterRates, NodeId, Timestamp};
 
-    use super::super::frame::{GroupRow, TopicRow};
+    use super::super::frame::GroupRow;
     use super::*;
 
     fn crowded() -> Frame {

@@ -8,7 +8,6 @@ use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
 use crate::options::parse_assignment;
 use crate::output::{self, Column, Rows};
-use crate::reply::reply;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -84,7 +83,7 @@ async fn get(name: &str, keys: &[String], session: &Session) -> Outcome {
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
     let wanted = (!keys.is_empty()).then_some(keys.as_slice());
     let configs = session.admin().describe_configs(name, wanted).await?;
-    reply(session, &to_json(&configs), &to_rows(&configs))
+    session.reply(&to_json(&configs), &to_rows(&configs))
 }
 
 async fn alter(

@@ -12,9 +12,8 @@ use crate::client_failure::if_allowed;
 use crate::connect::Session;
 use crate::consume::Bounds;
 use crate::exit::{Exit, Outcome};
-use crate::output::{self, Column, Rows};
+use crate::output::{self, Table, or_dash};
 use crate::replicas;
-use crate::reply::or_dash;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -126,41 +125,28 @@ fn to_text(args: &DescribeArgs, described: &Described) -> String {
         text.push_str(&format!("\n{}", super::config::to_rows(&own)));
     }
     if !args.configs {
-        let mut rows = Rows::new(&[
-            Column::Number("PARTITION"),
-            Column::Text("LEADER"),
-            Column::Number("EPOCH"),
-            Column::Text("REPLICAS"),
-            Column::Text("ISR"),
-            Column::Text("ELR"),
-            Column::Text("MOVING"),
-            Column::Number("START"),
-            Column::Number("END"),
-            Column::Number("RECORDS"),
-            Column::Text("STATE"),
-        ]);
-        for partition in &topic.partitions {
-            let bounds = described.bounds.get(&partition.partition);
-            rows.push(partition_row(partition, bounds));
-        }
-        text.push_str(&format!("\n{rows}"));
+        text.push_str(&format!("\n{}", partition_rows(described)));
     }
     text
 }
 
-fn partition_row(partition: &PartitionDescription, bounds: Option<&Bounds>) -> [String; 11] {
-    let is_offline = replicas::is_offline(partition);
-    [
-        partition.partition.to_string(),
-        replicas::leader(partition),
-        partition.leader_epoch.to_string(),
-        replicas::join(&partition.replicas),
-        replicas::join_or_dash(&partition.isr),
-        replicas::join_or_dash(&partition.elr),
-        replicas::moving(partition),
-        or_dash(bounds.map(|bounds| bounds.start)),
-        or_dash(bounds.map(|bounds| bounds.end)),
-        or_dash(bounds.map(|bounds| bounds.end.records_since(bounds.start))),
-        if is_offline { "offline" } else { "online" }.to_owned(),
-    ]
+fn partition_rows(described: &Described) -> Table<'_, PartitionDescription> {
+    let bounds = |one: &PartitionDescription| described.bounds.get(&one.partition).copied();
+    Table::of(&described.topic.partitions)
+        .number("PARTITION", |one| one.partition.to_string())
+        .text("LEADER", replicas::leader)
+        .number("EPOCH", |one| one.leader_epoch.to_string())
+        .text("REPLICAS", |one| replicas::join(&one.replicas))
+        .text("ISR", |one| replicas::join_or_dash(&one.isr))
+        .text("ELR", |one| replicas::join_or_dash(&one.elr))
+        .text("MOVING", replicas::moving)
+        .number("START", |one| or_dash(bounds(one).map(|log| log.start)))
+        .number("END", |one| or_dash(bounds(one).map(|log| log.end)))
+        .number("RECORDS", |one| {
+            or_dash(bounds(one).map(|log| log.end.records_since(log.start)))
+        })
+        .text("STATE", |one| match replicas::is_offline(one) {
+            true => "offline".to_owned(),
+            false => "online".to_owned(),
+        })
 }

@@ -6,9 +6,8 @@ use serde_json::json;
 use super::pattern::Pattern;
 use crate::connect::Session;
 use crate::exit::Outcome;
-use crate::output::{Column, Rows};
+use crate::output::Table;
 use crate::replicas::is_offline;
-use crate::reply::reply_list;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -50,25 +49,15 @@ pub(super) async fn run(args: &ListArgs, session: &Session) -> Outcome {
         Some(_) => "no topic matches",
         None => "no topics yet",
     };
-    let mut rows = Rows::new(&[
-        Column::Text("NAME"),
-        Column::Number("PARTITIONS"),
-        Column::Number("REPLICAS"),
-        Column::Text("STATE"),
-    ]);
-    for topic in &topics {
-        let state = match offline(topic) {
+    let rows = Table::of(&topics)
+        .text("NAME", |topic| topic.name.clone())
+        .number("PARTITIONS", |topic| topic.partitions.len().to_string())
+        .number("REPLICAS", |topic| topic.replication_factor().to_string())
+        .text("STATE", |topic| match offline(topic) {
             0 => "online".to_owned(),
             number => format!("{number} offline"),
-        };
-        rows.push([
-            topic.name.clone(),
-            topic.partitions.len().to_string(),
-            topic.replication_factor().to_string(),
-            state,
-        ]);
-    }
-    reply_list(session, &list, &rows, none)
+        });
+    session.reply_list(&list, &rows, none)
 }
 
 fn offline(topic: &highwater_client::TopicDescription) -> usize {

@@ -10,8 +10,7 @@ use super::select_partitions;
 use crate::connect::Session;
 use crate::exit::Outcome;
 use crate::moment::{Moment, format_timestamp, now};
-use crate::output::{Column, Rows};
-use crate::reply::{or_dash, reply};
+use crate::output::{Table, or_dash, text_or};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -71,21 +70,15 @@ async fn run_bounds(args: &OffsetsArgs, partitions: &[PartitionId], session: &Se
             "records": bounds.end.records_since(bounds.start),
         })
     });
-    let mut rows = Rows::new(&[
-        Column::Number("PARTITION"),
-        Column::Number("START"),
-        Column::Number("END"),
-        Column::Number("RECORDS"),
-    ]);
-    for (partition, bounds) in &bounds {
-        rows.push([
-            partition.to_string(),
-            bounds.start.to_string(),
-            bounds.end.to_string(),
-            bounds.end.records_since(bounds.start).to_string(),
-        ]);
-    }
-    reply(session, &objects.collect::<Value>(), &rows)
+    let bounds: Vec<_> = bounds.iter().collect();
+    let rows = Table::of(&bounds)
+        .number("PARTITION", |(partition, _)| partition.to_string())
+        .number("START", |(_, bounds)| bounds.start.to_string())
+        .number("END", |(_, bounds)| bounds.end.to_string())
+        .number("RECORDS", |(_, bounds)| {
+            bounds.end.records_since(bounds.start).to_string()
+        });
+    session.reply(&objects.collect::<Value>(), &rows)
 }
 
 async fn run_at(
@@ -102,20 +95,11 @@ async fn run_at(
             "timestamp": found.timestamp.map(Timestamp::millis),
         })
     });
-    let mut rows = Rows::new(&[
-        Column::Number("PARTITION"),
-        Column::Number("OFFSET"),
-        Column::Text("TIME"),
-    ]);
-    for found in &found {
-        let offset = found.offset.map(|offset| offset.to_string());
-        rows.push([
-            found.partition.to_string(),
-            offset.unwrap_or_else(|| "none".to_owned()),
-            or_dash(found.timestamp.map(format_timestamp)),
-        ]);
-    }
-    reply(session, &objects.collect::<Value>(), &rows)
+    let rows = Table::of(&found)
+        .number("PARTITION", |found| found.partition.to_string())
+        .number("OFFSET", |found| text_or(found.offset, "none"))
+        .text("TIME", |one| or_dash(one.timestamp.map(format_timestamp)));
+    session.reply(&objects.collect::<Value>(), &rows)
 }
 
 #[cfg(test)]

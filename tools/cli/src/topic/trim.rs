@@ -12,8 +12,7 @@ use super::select_partitions;
 use crate::connect::{Session, confirm};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::moment::{Moment, now};
-use crate::output::{self, Column, Rows};
-use crate::reply::reply;
+use crate::output::{self, Table};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -169,25 +168,16 @@ fn show(cuts: &[Cut], done: bool, session: &Session) -> Outcome {
             "trimmed": done,
         })
     });
-    let mut rows = Rows::new(&[
-        Column::Number("PARTITION"),
-        Column::Number("START BEFORE"),
-        Column::Number("START"),
-        Column::Number(if done {
-            "RECORDS DELETED"
-        } else {
-            "RECORDS TO DELETE"
-        }),
-    ]);
-    for cut in cuts {
-        rows.push([
-            cut.partition.to_string(),
-            cut.start.to_string(),
-            cut.to.to_string(),
-            cut.records().to_string(),
-        ]);
-    }
-    reply(session, &objects.collect::<Value>(), &rows)
+    let records = match done {
+        true => "RECORDS DELETED",
+        false => "RECORDS TO DELETE",
+    };
+    let rows = Table::of(cuts)
+        .number("PARTITION", |cut| cut.partition.to_string())
+        .number("START BEFORE", |cut| cut.start.to_string())
+        .number("START", |cut| cut.to.to_string())
+        .number(records, |cut| cut.records().to_string());
+    session.reply(&objects.collect::<Value>(), &rows)
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use serde_json::json;
 
 use crate::connect::{Session, confirm};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::reply::reply;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -55,7 +54,7 @@ pub(super) async fn run(args: &AbortArgs, session: &Session) -> Outcome {
         _ => return Err(Failure::usage("name a transactional id")),
     };
     let text = format!("{what} is aborted\n");
-    reply(session, &json!({ "aborted": true }), &text)
+    session.reply(&json!({ "aborted": true }), &text)
 }
 
 async fn find(

@@ -6,10 +6,9 @@ use serde_json::json;
 
 use super::{since, state_name};
 use crate::connect::Session;
-use crate::exit::{Exit, Outcome};
+use crate::exit::Outcome;
 use crate::moment::now;
-use crate::output::{self, short_duration};
-use crate::reply::or_dash;
+use crate::output::{or_dash, short_duration};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -23,13 +22,9 @@ pub(super) struct DescribeArgs {
 
 pub(super) async fn run(args: &DescribeArgs, session: &Session) -> Outcome {
     let found = session.admin().describe_transaction(&args.id).await?;
-    if session.json {
-        output::print_json(&json!(TransactionView::new(found, now())))?;
-        return Ok(Exit::Ok);
-    }
     let partitions: Vec<_> = found.partitions.iter().map(ToString::to_string).collect();
     let open = found.begun.map(|begun| short_duration(since(begun)));
-    output::print(format_args!(
+    let text = format!(
         "\
 transactional id  {}
 state             {}
@@ -46,6 +41,6 @@ partitions        {}
         found.producer_epoch,
         or_dash(found.coordinator),
         or_dash(Some(partitions.join(" ")).filter(|text| !text.is_empty())),
-    ))?;
-    Ok(Exit::Ok)
+    );
+    session.reply(&json!(TransactionView::new(found, now())), &text)
 }

@@ -8,8 +8,7 @@ use serde_json::{Value, json};
 use super::since;
 use crate::connect::Session;
 use crate::exit::{Exit, Outcome};
-use crate::output::{self, Column, Rows, short_duration};
-use crate::reply::reply_list;
+use crate::output::{self, Table, short_duration};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -42,7 +41,12 @@ pub(super) async fn run(args: &HangingArgs, session: &Session) -> Outcome {
         false => "no transaction hangs in the other partitions",
     };
     let list: Vec<_> = hanging.iter().map(|one| to_json(one)).collect();
-    reply_list(session, &list, &to_rows(&hanging), none)?;
+    let rows = Table::of(&hanging)
+        .text("PARTITION", |one| one.partition.to_string())
+        .number("PRODUCER", |one| one.producer_id.to_string())
+        .number("FIRST OFFSET", |one| one.first_offset.to_string())
+        .number("SILENT FOR", |one| short_duration(since(one.last_written)));
+    session.reply_list(&list, &rows, none)?;
     Ok(if !hanging.is_empty() {
         Exit::Findings
     } else if open.unavailable.is_empty() {
@@ -61,22 +65,4 @@ fn to_json(one: &OpenTransaction) -> Value {
         first_offset: one.first_offset,
         last_written_at: one.last_written.millis(),
     })
-}
-
-fn to_rows(hanging: &[&OpenTransaction]) -> Rows {
-    let mut rows = Rows::new(&[
-        Column::Text("PARTITION"),
-        Column::Number("PRODUCER"),
-        Column::Number("FIRST OFFSET"),
-        Column::Number("SILENT FOR"),
-    ]);
-    for one in hanging {
-        rows.push([
-            one.partition.to_string(),
-            one.producer_id.to_string(),
-            one.first_offset.to_string(),
-            short_duration(since(one.last_written)),
-        ]);
-    }
-    rows
 }

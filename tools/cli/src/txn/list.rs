@@ -13,8 +13,7 @@ use crate::coordinators;
 use crate::exit::{Exit, Outcome};
 use crate::moment::now;
 use crate::options::parse_duration;
-use crate::output::{self, Column, Rows, short_duration};
-use crate::reply::or_dash;
+use crate::output::{self, Table, or_dash, short_duration};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -50,20 +49,12 @@ pub(super) async fn run(args: &ListArgs, session: &Session) -> Outcome {
     Ok(exit)
 }
 
-fn to_rows(transactions: &[ListedTransaction]) -> Rows {
-    let mut rows = Rows::new(&[
-        Column::Text("TRANSACTIONAL ID"),
-        Column::Text("STATE"),
-        Column::Number("OPEN FOR"),
-        Column::Number("PRODUCER"),
-    ]);
-    for one in transactions {
-        rows.push([
-            one.transactional_id.clone(),
-            state_name(one.state).to_owned(),
-            or_dash(one.begun.map(since).map(short_duration)),
-            one.producer_id.to_string(),
-        ]);
-    }
-    rows
+fn to_rows(transactions: &[ListedTransaction]) -> Table<'_, ListedTransaction> {
+    Table::of(transactions)
+        .text("TRANSACTIONAL ID", |one| one.transactional_id.clone())
+        .text("STATE", |one| state_name(one.state).to_owned())
+        .number("OPEN FOR", |one| {
+            or_dash(one.begun.map(since).map(short_duration))
+        })
+        .number("PRODUCER", |one| one.producer_id.to_string())
 }

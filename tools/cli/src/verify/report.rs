@@ -5,18 +5,14 @@ use std::fmt::Write as _;
 use highwater_verify::{Outcome, Verdict};
 
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Column, Rows};
-use crate::reply::or_dash;
+use crate::output::{self, Column, Rows, Table, or_dash};
 
 /// Faults that the text lists.
 const FAULTS_SHOWN: usize = 20;
 
 /// Prints the verdict, and returns its exit status.
 pub(super) fn print(verdict: &Verdict, json: bool) -> Result<Exit, Failure> {
-    match json {
-        true => output::print_json(verdict)?,
-        false => output::print(text(verdict))?,
-    }
+    output::print_result(json, verdict, &text(verdict))?;
     Ok(exit(verdict))
 }
 
@@ -69,24 +65,14 @@ fn write(text: &mut String, verdict: &Verdict) -> std::fmt::Result {
         )?;
     }
     if !verdict.fault_windows.is_empty() {
-        let mut faults = Rows::new(&[
-            Column::Text("FAULT"),
-            Column::Text("OF"),
-            Column::Text("AT"),
-            Column::Text("LIFTED"),
-            Column::Number("P50 MS"),
-            Column::Number("MAX MS"),
-        ]);
-        for window in verdict.fault_windows.iter().take(FAULTS_SHOWN) {
-            faults.push([
-                window.fault.clone(),
-                window.target.clone(),
-                window.from.to_string(),
-                or_dash(window.to),
-                format!("{:.0}", window.p50_ms),
-                format!("{:.0}", window.max_ms),
-            ]);
-        }
+        let shown = verdict.fault_windows.len().min(FAULTS_SHOWN);
+        let faults = Table::of(&verdict.fault_windows[..shown])
+            .text("FAULT", |window| window.fault.clone())
+            .text("OF", |window| window.target.clone())
+            .text("AT", |window| window.from.to_string())
+            .text("LIFTED", |window| or_dash(window.to))
+            .figure("P50 MS", 0, |window| window.p50_ms)
+            .figure("MAX MS", 0, |window| window.max_ms);
         writeln!(text, "\n{faults}")?;
         let more = verdict.fault_windows.len().saturating_sub(FAULTS_SHOWN);
         if more > 0 {
