@@ -49,6 +49,15 @@ fn unit_tests(library: &str) -> &'static str {
         .expect("cargo says where the tests are")
 }
 
+/// The path of the only test with this name or path in the output of `--list`.
+fn path_of<'a>(list: &'a str, name: &str) -> &'a str {
+    let paths = list.lines().filter_map(|line| line.strip_suffix(": test"));
+    let is_meant = |path: &&str| *path == name || path.rsplit("::").next() == Some(name);
+    let found: Vec<_> = paths.filter(is_meant).collect();
+    assert_eq!(found.len(), 1, "{name} must name one test: {found:?}");
+    found[0]
+}
+
 /// Runs a test, which must pass without a mutant and fail with one.
 fn check(executable: &str, test: &str, mutant: Option<&str>) -> Result<(), String> {
     let output = Command::new(executable)
@@ -83,16 +92,18 @@ where
     static ONE_HUNT: Mutex<()> = Mutex::new(());
     let _turn = ONE_HUNT.lock().unwrap_or_else(PoisonError::into_inner);
 
+    let executable = unit_tests(library);
+    let list = Command::new(executable).arg("--list").output().unwrap();
+    let list = String::from_utf8(list.stdout).unwrap();
     // As a set, it has each test only once without a mutant.
     let mut runs = BTreeSet::new();
     for &mutant in mutants {
         let tests = tests_of(mutant);
         assert!(!tests.is_empty(), "{mutant:?}: some test must notice");
-        for &test in tests {
+        for test in tests.iter().map(|name| path_of(&list, name)) {
             runs.extend([(None, test), (Some(format!("{mutant:?}")), test)]);
         }
     }
-    let executable = unit_tests(library);
     let (runs, failures) = (Mutex::new(runs), Mutex::new(Vec::new()));
     let next = || runs.lock().unwrap().pop_first();
     std::thread::scope(|scope| {
@@ -116,20 +127,14 @@ fn each_broken_rule_of_the_storage_is_noticed() {
 
 #[test]
 fn each_broken_rule_of_transactions_is_noticed() {
-    hunt(
-        "highwater_coordination",
-        &TransactionMutant::ALL,
-        tables::of_transactions,
-    );
+    let mutants = &TransactionMutant::ALL;
+    hunt("highwater_coordination", mutants, tables::of_transactions);
 }
 
 #[test]
 fn each_broken_rule_of_groups_is_noticed() {
-    hunt(
-        "highwater_coordination",
-        &GroupMutant::ALL,
-        tables::of_groups,
-    );
+    let mutants = &GroupMutant::ALL;
+    hunt("highwater_coordination", mutants, tables::of_groups);
 }
 
 #[test]
