@@ -6,7 +6,7 @@
 #![allow(clippy::unwrap_used)] // In a test, a panic is the report.
 
 use highwater_coordination::active_controller::{ActiveController, Situation};
-use highwater_coordination::cluster_image::ClusterImage;
+use highwater_coordination::cluster_image::{ClusterImage, PartitionImage};
 use highwater_coordination::controller as decide;
 use highwater_coordination::groups::mutant::{self as groups, Mutant as GroupMutant};
 use highwater_coordination::moment::Moment;
@@ -20,12 +20,12 @@ use highwater_coordination::transactions::mutant::{
     self as transactions, Mutant as TransactionMutant,
 };
 use highwater_protocol::ids::{
-    BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, StartNumber,
-    TopicId,
+    BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionId,
+    StartNumber, TopicId, TopicName,
 };
 use highwater_protocol::messages::{
     BrokerHeartbeatRequest, ConfigChange, EpochEnd, JoinClusterRequest, Listener,
-    RegisterBrokerRequest, ReportDeathRequest, SessionEnd,
+    RegisterBrokerRequest, RemoveNodeRequest, ReplicaMove, ReportDeathRequest, SessionEnd,
 };
 use highwater_protocol::metadata_record::MetadataRecord;
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -112,11 +112,8 @@ fn every_broken_rule_is_noticed_within_200_seeds() {
         unnoticed.extend(survivor(mutant, replica::switch_on, focus));
     }
     // Markers are a response of their coordinator: with this mutant, they are sent before the decision is committed.
-    unnoticed.extend(survivor(
-        ReplicaMutant::AnsweredBeforeWatermark,
-        replica::switch_on,
-        Some(Focus::Transactions),
-    ));
+    let (early, focus) = (ReplicaMutant::AnsweredBeforeWatermark, Focus::Transactions);
+    unnoticed.extend(survivor(early, replica::switch_on, Some(focus)));
     for (mutant, focus) in OF_STORAGE {
         unnoticed.extend(survivor(mutant, storage::switch_on, focus));
     }
@@ -171,10 +168,8 @@ fn survivor<M: Copy + std::fmt::Debug>(
     let found = (0..SEEDS).find_map(|seed| Some((seed, run(seed).violation?)));
     switch_on(None);
     if let Some((seed, violation)) = &found {
-        println!(
-            "{mutant:?}: seed {seed}, {}: {}",
-            violation.rule, violation.what
-        );
+        let (rule, what) = (&violation.rule, &violation.what);
+        println!("{mutant:?}: seed {seed}, {rule}: {what}");
     }
     found.is_none().then(|| format!("{mutant:?}"))
 }
@@ -203,31 +198,100 @@ fn scenario_notices(mutant: Mutant) -> bool {
     notices
 }
 
+fn listeners() -> Vec<Listener> {
+    vec![Listener::for_clients("host", 1)]
+}
+
+fn joined(node_id: NodeId, directory: u8) -> MetadataRecord {
+    MetadataRecord::NodeJoined {
+        node_id,
+        directory: DirectoryId::from_bytes([directory; 16]),
+        listeners: listeners(),
+        metadata_versions: MetadataVersions::KNOWN,
+    }
+}
+
+/// The first start of a broker whose node, directory and incarnation have this number.
+fn registered(number: u8, broker_epoch: BrokerEpoch) -> MetadataRecord {
+    MetadataRecord::BrokerRegistered {
+        node_id: NodeId::new(number.into()),
+        broker_epoch,
+        directory: DirectoryId::from_bytes([number; 16]),
+        incarnation: IncarnationId::from_bytes([number; 16]),
+        start: StartNumber::FIRST,
+        listeners: listeners(),
+        rack: None,
+        version: String::new(),
+        metadata_versions: MetadataVersions::KNOWN,
+    }
+}
+
+/// The request of a broker with directory 1, after an unclean end.
+fn registration(node_id: NodeId, start: u8) -> RegisterBrokerRequest {
+    RegisterBrokerRequest {
+        node_id,
+        directory: DirectoryId::from_bytes([1; 16]),
+        incarnation: IncarnationId::from_bytes([start; 16]),
+        start: StartNumber::new(start.into()),
+        listeners: listeners(),
+        metadata_versions: MetadataVersions::KNOWN,
+        rack: None,
+        version: String::new(),
+        session_end: SessionEnd::Unclean,
+        last_broker_epoch: None,
+        abandoned_starts: Vec::new(),
+        damaged: Vec::new(),
+    }
+}
+
+/// Adds the topic `orders`, which needs all of its replicas in sync.
+fn with_orders(image: ClusterImage, partitions: u32, replicas: u16) -> ClusterImage {
+    let topic = decide::CreateTopic {
+        id: TopicId::from_bytes([7; 16]),
+        name: "orders",
+        partitions,
+        replicas,
+        isr_min: replicas,
+        configs: Vec::new(),
+        assigned: Vec::new(),
+    };
+    let created = decide::create_topic(&image, &topic).unwrap();
+    applied(image, &created.records)
+}
+
+/// The controller on this node, and what it sees at an index of the metadata log.
+fn controller(node: u8, image: &ClusterImage, index: u64) -> (ActiveController, Situation<'_>) {
+    let own = IncarnationId::from_bytes([node; 16]);
+    let policy = ActiveController::new(NodeId::new(node.into()), own, Plan::of(0).policy);
+    let now = Situation {
+        term: Some(1),
+        image,
+        index,
+        now_ms: 0,
+    };
+    (policy, now)
+}
+
 /// Three nodes, and a topic with this stored replication factor whose partition is on all of them.
 fn on_three_nodes(replicas: u16) -> ClusterImage {
     let id = TopicId::from_bytes([1; 16]);
     let nodes = [1, 2, 3].map(NodeId::new).to_vec();
     let version = MetadataVersions::KNOWN.highest;
     let mut records = vec![MetadataRecord::MetadataVersionRaised { version }];
-    records.extend(nodes.iter().map(|node| MetadataRecord::NodeJoined {
-        node_id: *node,
-        directory: DirectoryId::from_bytes([node.get() as u8; 16]),
-        listeners: vec![Listener::for_clients("host", 1)],
-        metadata_versions: MetadataVersions::KNOWN,
-    }));
+    records.extend(nodes.iter().map(|node| joined(*node, node.get() as u8)));
     records.push(MetadataRecord::TopicCreated {
         id,
-        name: highwater_protocol::ids::TopicName::new("t").unwrap(),
+        name: TopicName::new("t").unwrap(),
         partitions: 1,
         replicas,
         isr_min: 1,
         configs: Vec::new(),
     });
-    let partition = highwater_coordination::cluster_image::PartitionImage {
+    let partition = PartitionImage {
         replicas: nodes,
         ..Default::default()
     };
-    records.push(partition.record(id, highwater_protocol::ids::PartitionId::ZERO));
+    records.push(partition.record(id, PartitionId::ZERO));
     applied(ClusterImage::default(), &records)
 }
 
@@ -242,41 +306,13 @@ fn applied(mut image: ClusterImage, records: &[MetadataRecord]) -> ClusterImage 
 fn moves_wait_for_a_disk_with_room() -> bool {
     let with_broker = |image, number: u8| {
         let (node_id, broker_epoch) = (NodeId::new(number.into()), BrokerEpoch::new(1));
-        let registered = MetadataRecord::BrokerRegistered {
-            node_id,
-            broker_epoch,
-            directory: DirectoryId::from_bytes([number; 16]),
-            incarnation: IncarnationId::from_bytes([number; 16]),
-            start: StartNumber::FIRST,
-            listeners: vec![Listener::for_clients("host", 1)],
-            rack: None,
-            version: String::new(),
-            metadata_versions: MetadataVersions::KNOWN,
-        };
-        let image = applied(image, &[registered]);
+        let image = applied(image, &[registered(number, broker_epoch)]);
         let ready = decide::unfence_broker(&image, node_id, broker_epoch).unwrap();
         applied(image, &ready.records)
     };
     let image = with_broker(on_three_nodes(3), 1);
-    let topic = decide::CreateTopic {
-        id: TopicId::from_bytes([7; 16]),
-        name: "orders",
-        partitions: 2,
-        replicas: 1,
-        isr_min: 1,
-        configs: Vec::new(),
-        assigned: Vec::new(),
-    };
-    let created = decide::create_topic(&image, &topic).unwrap();
-    let image = with_broker(applied(image, &created.records), 2);
-    let now = Situation {
-        term: Some(1),
-        image: &image,
-        index: 1,
-        now_ms: 0,
-    };
-    let own = IncarnationId::from_bytes([1; 16]);
-    let mut policy = ActiveController::new(NodeId::new(1), own, Plan::of(0).policy);
+    let image = with_broker(with_orders(image, 2, 1), 2);
+    let (mut policy, now) = controller(1, &image, 1);
     let (plan, _) = policy.plan_balancing(&now);
     plan.moves.is_empty() && plan.waiting > 0
 }
@@ -289,9 +325,9 @@ fn a_raised_topic_is_stored_with_its_number() -> bool {
 
 fn a_lowered_topic_is_stored_with_its_number() -> bool {
     let image = on_three_nodes(3);
-    let wanted = highwater_protocol::messages::ReplicaMove {
+    let wanted = ReplicaMove {
         topic: "t".to_owned(),
-        partition: highwater_protocol::ids::PartitionId::ZERO,
+        partition: PartitionId::ZERO,
         replicas: Some(vec![NodeId::new(1)]),
     };
     let records = decide::move_replicas(&image, &[wanted], None).records;
@@ -300,7 +336,7 @@ fn a_lowered_topic_is_stored_with_its_number() -> bool {
 
 fn a_removed_node_leaves_a_replica_to_rebuild() -> bool {
     let image = on_three_nodes(1);
-    let request = highwater_protocol::messages::RemoveNodeRequest {
+    let request = RemoveNodeRequest {
         node_id: NodeId::new(3),
         force: true,
     };
@@ -313,39 +349,19 @@ fn a_removed_node_leaves_a_replica_to_rebuild() -> bool {
 /// arrives.
 fn a_late_registration_changes_nothing() -> bool {
     let node_id = NodeId::new(1);
-    let directory = DirectoryId::from_bytes([1; 16]);
     let first = JoinClusterRequest {
-        directory,
+        directory: DirectoryId::from_bytes([1; 16]),
         node_id: Some(node_id),
-        listeners: vec![Listener::for_clients("host", 1)],
+        listeners: listeners(),
         metadata_versions: MetadataVersions::KNOWN,
-    };
-    let started = |start| RegisterBrokerRequest {
-        node_id,
-        directory,
-        incarnation: IncarnationId::from_bytes([start; 16]),
-        start: StartNumber::new(start.into()),
-        listeners: vec![Listener::for_clients("host", 1)],
-        metadata_versions: MetadataVersions::KNOWN,
-        rack: None,
-        version: String::new(),
-        session_end: SessionEnd::Unclean,
-        last_broker_epoch: None,
-        abandoned_starts: Vec::new(),
-        damaged: Vec::new(),
     };
     let mut image = ClusterImage::default();
     let created = decide::create_cluster(&image, ClusterId::from_bytes([1; 16]), &first).unwrap();
-    for record in created.records {
-        image.apply(&record).unwrap();
-    }
+    image = applied(image, &created.records);
     for (epoch, start) in [(10, 2), (20, 1)] {
-        let epoch = BrokerEpoch::new(epoch);
-        let decision =
-            decide::register_broker(&image, &started(start), epoch, false, &|_| false).unwrap();
-        for record in decision.records {
-            image.apply(&record).unwrap();
-        }
+        let (request, epoch) = (registration(node_id, start), BrokerEpoch::new(epoch));
+        let decision = decide::register_broker(&image, &request, epoch, false, &|_| false).unwrap();
+        image = applied(image, &decision.records);
     }
     image.broker(node_id).unwrap().epoch() == Some(BrokerEpoch::new(10))
 }
@@ -353,39 +369,12 @@ fn a_late_registration_changes_nothing() -> bool {
 /// A broker has registered, and is killed. Its first heartbeat arrives after the report of its death.
 fn a_late_heartbeat_does_not_unfence_the_dead() -> bool {
     let (node_id, broker_epoch) = (NodeId::new(1), BrokerEpoch::new(2));
-    let directory = DirectoryId::from_bytes([1; 16]);
-    let listeners = vec![Listener::for_clients("host", 1)];
-    let joined = MetadataRecord::NodeJoined {
-        node_id,
-        directory,
-        listeners: listeners.clone(),
-        metadata_versions: MetadataVersions::KNOWN,
-    };
-    let registered = MetadataRecord::BrokerRegistered {
-        node_id,
-        broker_epoch,
-        directory,
-        incarnation: IncarnationId::from_bytes([1; 16]),
-        start: StartNumber::FIRST,
-        listeners,
-        rack: None,
-        version: String::new(),
-        metadata_versions: MetadataVersions::KNOWN,
-    };
-    let mut image = ClusterImage::default();
-    image.apply(&joined).unwrap();
-    image.apply(&registered).unwrap();
-    let now = Situation {
-        term: Some(1),
-        image: &image,
-        index: 2,
-        now_ms: 0,
-    };
-    let own = IncarnationId::from_bytes([2; 16]);
-    let mut policy = ActiveController::new(NodeId::new(2), own, Plan::of(0).policy);
+    let records = [joined(node_id, 1), registered(1, broker_epoch)];
+    let image = applied(ClusterImage::default(), &records);
+    let (mut policy, now) = controller(2, &image, 2);
     let report = ReportDeathRequest {
         node_id,
-        directory,
+        directory: DirectoryId::from_bytes([1; 16]),
         broker_epoch,
     };
     let decision = policy.decide_death(&now, &report).unwrap();
@@ -426,80 +415,71 @@ fn a_log_that_parted_is_not_believed_committed() -> bool {
     follower.high_watermark() == known
 }
 
-/// Brokers 1 and 2 are in sync, and broker 3 is eligible with a shorter log. Nothing can be committed, because
-/// `min.insync.replicas` is 3. Then a single metadata update lowers it to 2 and removes broker 2 from the ISR.
-fn a_lower_minimum_commits_nothing_by_the_old_in_sync_replicas() -> bool {
-    let view = |partition_epoch, isr: &[u32], isr_min| PartitionView {
+/// A partition on the active brokers 1, 2 and so on, which have these epochs.
+fn view(partition_epoch: u32, broker_epochs: &[u64], isr: &[u32], isr_min: usize) -> PartitionView {
+    let brokers = broker_epochs.iter().map(|epoch| ReplicaView {
+        epoch: Some(BrokerEpoch::new(*epoch)),
+        is_active: true,
+    });
+    PartitionView {
         partition_epoch,
         recovering: false,
         departure: Departure::default(),
-        isr: isr.iter().map(|node| NodeId::new(*node)).collect(),
+        isr: isr.iter().copied().map(NodeId::new).collect(),
         isr_min,
         written_means: WrittenMeans::Appended,
-        replicas: (1..=3)
-            .map(|node| {
-                let broker = ReplicaView {
-                    epoch: Some(BrokerEpoch::new(node.into())),
-                    is_active: true,
-                };
-                (NodeId::new(node), broker)
-            })
-            .collect(),
-    };
-    let (epoch, end) = (LeaderEpoch::new(1), Offset::new(22));
-    let mut leader = PartitionLeader::new(TakeOver {
+        replicas: (1..).map(NodeId::new).zip(brokers).collect(),
+    }
+}
+
+/// Broker 1 takes over with a log that is durable and committed up to its end.
+fn take_over(epoch: LeaderEpoch, view: PartitionView, end: Offset, session_ms: u64) -> TakeOver {
+    TakeOver {
         node: NodeId::new(1),
         epoch,
-        view: view(1, &[1, 2], 3),
+        view,
         lag_ms_max: 1000,
-        session_ms: 0,
+        session_ms,
         log_end: end,
         durable_end: end,
-        high_watermark: Offset::new(20),
+        high_watermark: end,
         now: Moment::default(),
-    });
-    let fetch = FollowerFetch {
+    }
+}
+
+/// A fetch of broker 2, whose log is durable up to its end.
+fn fetch_at(end: Offset, leader_epoch: LeaderEpoch, broker_epoch: u64) -> FollowerFetch {
+    FollowerFetch {
         follower: NodeId::new(2),
-        broker_epoch: BrokerEpoch::new(2),
-        leader_epoch: epoch,
+        broker_epoch: BrokerEpoch::new(broker_epoch),
+        leader_epoch,
         offset: end,
         last_epoch: None,
         durable_end: end,
         clean_end: None,
         is_report: false,
-    };
+    }
+}
+
+/// Brokers 1 and 2 are in sync, and broker 3 is eligible with a shorter log. Nothing can be committed, because
+/// `min.insync.replicas` is 3. Then a single metadata update lowers it to 2 and removes broker 2 from the ISR.
+fn a_lower_minimum_commits_nothing_by_the_old_in_sync_replicas() -> bool {
+    let (epoch, end, broker_epochs) = (LeaderEpoch::new(1), Offset::new(22), [1, 2, 3]);
+    let mut leader = PartitionLeader::new(TakeOver {
+        high_watermark: Offset::new(20),
+        ..take_over(epoch, view(1, &broker_epochs, &[1, 2], 3), end, 0)
+    });
+    let fetch = fetch_at(end, epoch, 2);
     let agreed = leader.on_fetch(&fetch, Offset::ZERO, |_| None, Moment::default());
     assert!(agreed.is_ok());
-    leader.on_image(&view(2, &[1], 2), Moment::default());
+    leader.on_image(&view(2, &broker_epochs, &[1], 2), Moment::default());
     leader.high_watermark() == Offset::new(20)
 }
 
 /// Broker 1 leads alone, and has deleted the records before offset 5. Broker 2 is eligible.
 fn leader_that_has_trimmed() -> PartitionLeader {
-    let broker = ReplicaView {
-        epoch: Some(BrokerEpoch::new(1)),
-        is_active: true,
-    };
-    let end = Offset::new(9);
-    let mut leader = PartitionLeader::new(TakeOver {
-        node: NodeId::new(1),
-        epoch: LeaderEpoch::ZERO,
-        view: PartitionView {
-            partition_epoch: 1,
-            recovering: false,
-            isr: [NodeId::new(1)].into(),
-            isr_min: 2,
-            written_means: WrittenMeans::Appended,
-            replicas: [1, 2].map(|node| (NodeId::new(node), broker)).into(),
-            departure: Departure::default(),
-        },
-        lag_ms_max: 1000,
-        session_ms: 600,
-        log_end: end,
-        durable_end: end,
-        high_watermark: end,
-        now: Moment::default(),
-    });
+    let alone = view(1, &[1, 1], &[1], 2);
+    let mut leader = PartitionLeader::new(take_over(LeaderEpoch::ZERO, alone, Offset::new(9), 600));
     leader.on_trimmed(Offset::new(5));
     leader
 }
@@ -511,16 +491,7 @@ fn a_deletion_waits_for_eligible_replicas() -> bool {
 /// The follower has all records, and the response with the leader's log start gets lost.
 fn a_follower_with_deleted_records_does_not_join() -> bool {
     let mut leader = leader_that_has_trimmed();
-    let fetch = FollowerFetch {
-        follower: NodeId::new(2),
-        broker_epoch: BrokerEpoch::new(1),
-        leader_epoch: LeaderEpoch::ZERO,
-        offset: Offset::new(9),
-        last_epoch: None,
-        durable_end: Offset::new(9),
-        clean_end: None,
-        is_report: false,
-    };
+    let fetch = fetch_at(Offset::new(9), LeaderEpoch::ZERO, 1);
     let agreed = leader.on_fetch(&fetch, Offset::new(5), |_| None, Moment::default());
     assert!(agreed.is_ok());
     !leader.has_proposal()
@@ -545,52 +516,17 @@ fn stays_eligible(
     last_broker_epoch: Option<BrokerEpoch>,
 ) -> bool {
     let nodes = [1, 2].map(NodeId::new);
-    let registered = |node_id: NodeId, start: u8| RegisterBrokerRequest {
-        node_id,
-        directory: DirectoryId::from_bytes([1; 16]),
-        incarnation: IncarnationId::from_bytes([start; 16]),
-        start: StartNumber::new(start.into()),
-        listeners: vec![Listener::for_clients("host", 1)],
-        metadata_versions: MetadataVersions::KNOWN,
-        rack: None,
-        version: String::new(),
-        session_end: SessionEnd::Unclean,
-        last_broker_epoch: None,
-        abandoned_starts: Vec::new(),
-        damaged: Vec::new(),
-    };
     let mut image = ClusterImage::default();
-    let apply = |image: &mut ClusterImage, records: Vec<MetadataRecord>| {
-        for record in records {
-            image.apply(&record).unwrap();
-        }
-    };
     for node_id in nodes {
-        let joined = MetadataRecord::NodeJoined {
-            node_id,
-            directory: DirectoryId::from_bytes([1; 16]),
-            listeners: vec![Listener::for_clients("host", 1)],
-            metadata_versions: MetadataVersions::KNOWN,
-        };
-        apply(&mut image, vec![joined]);
+        image = applied(image, &[joined(node_id, 1)]);
         let epoch = BrokerEpoch::new(node_id.get().into());
-        let start = registered(node_id, 1);
+        let start = registration(node_id, 1);
         let started = decide::register_broker(&image, &start, epoch, false, &|_| false).unwrap();
-        apply(&mut image, started.records);
+        image = applied(image, &started.records);
         let ready = decide::unfence_broker(&image, node_id, epoch).unwrap();
-        apply(&mut image, ready.records);
+        image = applied(image, &ready.records);
     }
-    let topic = decide::CreateTopic {
-        id: TopicId::from_bytes([7; 16]),
-        name: "orders",
-        partitions: 1,
-        replicas: 2,
-        isr_min: 2,
-        configs: Vec::new(),
-        assigned: Vec::new(),
-    };
-    let created = decide::create_topic(&image, &topic).unwrap();
-    apply(&mut image, created.records);
+    image = with_orders(image, 1, 2);
     if let Some(durability) = change {
         let change = ConfigChange {
             key: "durability".to_owned(),
@@ -598,12 +534,12 @@ fn stays_eligible(
         };
         let changed =
             decide::alter_topic_config(&image, "orders", 2, vec![change], durability).unwrap();
-        apply(&mut image, changed.records);
+        image = applied(image, &changed.records);
     }
-    let (mut again, epoch) = (registered(nodes[0], 2), BrokerEpoch::new(10));
+    let (mut again, epoch) = (registration(nodes[0], 2), BrokerEpoch::new(10));
     again.last_broker_epoch = last_broker_epoch;
     let back = decide::register_broker(&image, &again, epoch, false, &|_| true).unwrap();
-    apply(&mut image, back.records);
+    image = applied(image, &back.records);
     let partition = &image.topic("orders").unwrap().partitions[0];
     partition.elr.contains(&nodes[0])
 }
