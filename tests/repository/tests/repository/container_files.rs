@@ -7,22 +7,13 @@ use highwater_repository::{is_in_docker_context, read};
 
 use crate::tree::{metadata, our_packages};
 
-/// The quoted strings in the first line that starts with `start`.
-fn quoted(text: &str, start: &str) -> Vec<String> {
-    let line = text.lines().find(|line| line.starts_with(start)).unwrap();
-    line.split('"')
-        .skip(1)
-        .step_by(2)
-        .map(str::to_owned)
-        .collect()
-}
-
 #[test]
 fn the_image_is_built_by_the_compiler_that_the_workspace_asks_for() {
-    let version = quoted(&read("Cargo.toml"), "rust-version = ").remove(0);
-    let dockerfile = read("Dockerfile");
+    let manifest = read("Cargo.toml");
+    let (_, rest) = manifest.split_once("\nrust-version = \"").unwrap();
+    let (version, _) = rest.split_once('"').unwrap();
     assert!(
-        dockerfile.contains(&format!("FROM rust:{version}-bookworm ")),
+        read("Dockerfile").contains(&format!("FROM rust:{version}-bookworm ")),
         "the Dockerfile does not start from Rust {version}"
     );
 }

@@ -167,31 +167,19 @@ fn pages_that_other_files_name_exist() {
 #[test]
 fn documents_name_sources_that_exist() {
     let is_in_a_path = |c: char| c.is_ascii_alphanumeric() || "/_-.".contains(c);
+    let folders = ".ci/ benches/ broker/ docs/ packaging/ tests/ tools/";
     let is_source = |word: &&str| {
-        let folders = [
-            ".ci/",
-            "benches/",
-            "broker/",
-            "docs/",
-            "packaging/",
-            "tests/",
-            "tools/",
-        ];
         word.chars().all(is_in_a_path)
             && (has_extension(Path::new(word), "rs")
                 || word.contains("/src/")
-                || folders.iter().any(|folder| word.starts_with(folder)))
+                || folders.split(' ').any(|folder| word.starts_with(folder)))
     };
     // Capital letters stand for a variable part, except in the names of pages and Java files.
-    let is_pattern = |word: &str| {
-        word.split('/').any(|part| {
-            !part.is_empty()
-                && part
-                    .trim_end_matches(".rs")
-                    .chars()
-                    .all(|c| c.is_ascii_uppercase())
-        })
+    let is_variable = |part: &str| {
+        let mut letters = part.trim_end_matches(".rs").chars();
+        !part.is_empty() && letters.all(|c| c.is_ascii_uppercase())
     };
+    let is_pattern = |word: &str| word.split('/').any(is_variable);
     let (files, mut missing) = (files(), Vec::new());
     for (document, text) in documents() {
         let text = prose(&text);
@@ -264,11 +252,8 @@ fn documents_have_no_commits_and_no_dates() {
         let words =
             unquoted.flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && c != '-'));
         let dates = words.filter(|word| is_date(word));
-        found.extend(
-            commits
-                .chain(dates)
-                .map(|word| format!("{document}: {word}")),
-        );
+        let words = commits.chain(dates);
+        found.extend(words.map(|word| format!("{document}: {word}")));
     }
     assert!(found.is_empty(), "{found:#?}");
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_repository::cargo;
 
-use crate::tree::{metadata, our_packages};
+use crate::tree::{metadata, our_packages, stdout_of};
 
 /// A package with its version, and whether it is compiled for the host: for a build script or a procedural macro.
 type Unit = (String, bool);
@@ -12,19 +12,14 @@ type Unit = (String, bool);
 /// The features of everything that Cargo compiles for a selection.
 fn features(selection: &[&str]) -> BTreeMap<Unit, String> {
     // Without a target, the tree does not keep the two sides apart.
-    let output = cargo()
-        .args(["tree", "--locked", "--target=host-tuple"])
-        .args(["--charset=ascii", "--color=never", "--format={p}|{f}"])
-        .args(selection)
-        .output()
-        .unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{errors}");
+    let mut tree = cargo();
+    tree.args(["tree", "--locked", "--target=host-tuple"]);
+    tree.args(["--charset=ascii", "--color=never", "--format={p}|{f}"]);
 
     let mut units = BTreeMap::new();
     // The depth from which the present branch is for the host.
     let mut host: Option<usize> = None;
-    for line in String::from_utf8(output.stdout).unwrap().lines() {
+    for line in stdout_of(tree.args(selection)).lines() {
         let text = line.trim_start_matches(['|', '`', '-', ' ']);
         let depth = (line.len() - text.len()) / 4;
         host = host.filter(|from| *from <= depth);
@@ -73,10 +68,8 @@ fn the_tests_of_one_crate_compile_nothing_again() {
 fn builds_without_tests_have_no_features_for_tests() {
     for ((package, _), features) in features(&["--workspace", "--edges=normal,build"]) {
         for feature in features.split(',') {
-            assert!(
-                !matches!(feature, "mutants" | "test-util"),
-                "{package} has {feature}"
-            );
+            let is_for_tests = matches!(feature, "mutants" | "test-util");
+            assert!(!is_for_tests, "{package} has {feature}");
         }
     }
 }

@@ -21,6 +21,7 @@ impl Source {
     /// `path` begins below [`SOURCES`].
     fn new(path: &str, text: &str) -> Self {
         let parts = path.trim_end_matches(".rs").split('/');
+        let module = parts.filter(|part| *part != "mod").map(str::to_owned);
         let mut code = String::new();
         let mut lines = text.lines().peekable();
         while let Some(line) = lines.next() {
@@ -33,10 +34,7 @@ impl Source {
         }
         Self {
             path: path.to_owned(),
-            module: parts
-                .filter(|part| *part != "mod")
-                .map(str::to_owned)
-                .collect(),
+            module: module.collect(),
             code,
         }
     }
@@ -217,11 +215,9 @@ fn no_type_that_shared_holds_imports_shared() {
 #[test]
 fn a_circle_is_found_through_groups_and_super() {
     let of_tests = "// crate::a::A\n#[cfg(test)]\nmod tests {\n    use crate::a::A;\n}\n";
+    let grouped = "use crate::{\n    d::{self, D as E},\n    b::B,\n};";
     let mut sources = vec![
-        Source::new(
-            "a.rs",
-            "use crate::{\n    d::{self, D as E},\n    b::B,\n};",
-        ),
+        Source::new("a.rs", grouped),
         Source::new("b/inner.rs", "use super::B;\nuse super::super::c::*;"),
         Source::new("c.rs", of_tests),
     ];

@@ -2,12 +2,12 @@
 //! used, and which licences and dependencies are allowed.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use highwater_repository::{cargo, read, workspace_root};
 
-use crate::tree::{files, has_extension, metadata, our_packages, source_files};
+use crate::tree::{files, has_extension, metadata, our_packages, source_files, stdout_of};
 
 const LINES_MAX: usize = 800;
 const TOP_FOLDERS_MAX: usize = 13;
@@ -52,6 +52,13 @@ const MAY_DEPEND_ON: &[(&str, &str)] = &[
 /// These crates may depend on all others.
 const MAY_DEPEND_ON_ALL: &[&str] = &["tests", "benches"];
 
+/// The Rust files that contain this text.
+fn sources_with(mark: &str) -> Vec<PathBuf> {
+    let sources = source_files().into_iter();
+    let found = sources.filter(|(_, text)| text.contains(mark));
+    found.map(|(path, _)| path).collect()
+}
+
 #[test]
 fn the_top_level_has_few_folders() {
     // A source archive does not tell our folders from those that its user has added.
@@ -59,10 +66,7 @@ fn the_top_level_has_few_folders() {
         return;
     }
     let mut git = Command::new("git");
-    git.args(["ls-files", "-z"]).current_dir(workspace_root());
-    let output = git.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let files = String::from_utf8(output.stdout).unwrap();
+    let files = stdout_of(git.args(["ls-files", "-z"]).current_dir(workspace_root()));
     let paths = files.split('\0').filter_map(|file| file.split_once('/'));
     let folders: BTreeSet<_> = paths.map(|(folder, _)| folder).collect();
     assert!(folders.len() <= TOP_FOLDERS_MAX, "{folders:?}");
@@ -101,17 +105,10 @@ fn no_library_has_tests_that_do_not_run() {
             let docs =
                 lines.filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
             let fences = docs.filter_map(|line| line.trim().strip_prefix("```"));
-            let is_rust = |kind| {
-                matches!(
-                    kind,
-                    "" | "rust" | "no_run" | "should_panic" | "compile_fail"
-                )
-            };
-            let has_examples = fences.step_by(2).any(is_rust);
-            assert!(
-                library["doctest"] == true || !has_examples,
-                "{path} has doc tests"
-            );
+            let rust = ["", "rust", "no_run", "should_panic", "compile_fail"];
+            let has_examples = fences.step_by(2).any(|kind| rust.contains(&kind));
+            let runs_examples = library["doctest"] == true;
+            assert!(runs_examples || !has_examples, "{path} has doc tests");
         }
     }
 }
@@ -171,29 +168,20 @@ fn no_suite_has_tests_that_do_not_run() {
 
 #[test]
 fn files_have_one_purpose_and_fit_on_a_few_screens() {
-    let long: Vec<_> = source_files()
-        .into_iter()
-        .filter(|(_, text)| text.lines().count() > LINES_MAX)
-        .map(|(path, text)| (path, text.lines().count()))
-        .collect();
-    assert!(
-        long.is_empty(),
-        "files of more than {LINES_MAX} lines: {long:?}"
-    );
+    let sources = source_files().into_iter();
+    let lengths = sources.map(|(path, text)| (path, text.lines().count()));
+    let long: Vec<_> = lengths.filter(|(_, lines)| *lines > LINES_MAX).collect();
+    assert!(long.is_empty(), "more than {LINES_MAX} lines: {long:?}");
 }
 
 #[test]
 fn no_file_is_named_for_everything_and_nothing() {
+    let vague = [
+        "utils", "util", "common", "helpers", "helper", "manager", "misc",
+    ];
     for (path, _) in source_files() {
-        let stem = path.file_stem().unwrap().to_string_lossy().into_owned();
-        assert!(
-            ![
-                "utils", "util", "common", "helpers", "helper", "manager", "misc"
-            ]
-            .contains(&stem.as_str()),
-            "{}",
-            path.display()
-        );
+        let stem = path.file_stem().unwrap().to_str().unwrap();
+        assert!(!vague.contains(&stem), "{}", path.display());
     }
 }
 
@@ -214,19 +202,14 @@ fn unsafe_code_is_in_the_mapping_module_alone() {
 
 #[test]
 fn the_broker_reads_the_wall_clock_in_one_place() {
-    let mut reading = Vec::new();
-    for (path, text) in source_files() {
+    let mut reading = sources_with("SystemTime::now");
+    reading.retain(|path| {
         let is_in = |name| path.starts_with(name) && path.iter().any(|part| part == "src");
-        let decides = ["broker", "storage", "protocol"].into_iter().any(is_in);
-        if decides && text.contains("SystemTime::now") {
-            reading.push(path);
-        }
-    }
+        ["broker", "storage", "protocol"].into_iter().any(is_in)
+    });
     let is_clock = |path: &Path| path.starts_with("broker/src") && path.ends_with("clock.rs");
-    assert!(
-        matches!(&reading[..], [one] if is_clock(one)),
-        "{reading:?} read the clock"
-    );
+    let is_only_clock = matches!(&reading[..], [one] if is_clock(one));
+    assert!(is_only_clock, "{reading:?} read the clock");
 }
 
 #[test]
@@ -261,25 +244,15 @@ fn crates_depend_only_as_the_map_says() {
 /// Only the crate `transport` opens connections to brokers, so that encryption and authentication are implemented once.
 #[test]
 fn connections_to_brokers_are_opened_in_one_place() {
-    let mut opening = Vec::new();
-    for (path, text) in source_files() {
-        let is_library = [
-            "transport",
-            "client",
-            "broker",
-            "broker/quorum",
-            "tools/verify",
-            "tools/rig",
-        ]
-        .iter()
-        .any(|name| path.starts_with(format!("{name}/src")));
+    let libraries = "transport client broker broker/quorum tools/verify tools/rig";
+    let mut opening = sources_with("TcpStream::connect");
+    opening.retain(|path| {
+        let is_in = |name| path.starts_with(format!("{name}/src"));
         let is_test = path.to_string_lossy().contains("tests");
         // It connects to the identity provider.
         let is_other = path.starts_with("broker/src") && path.ends_with("auth/https.rs");
-        if is_library && !is_test && !is_other && text.contains("TcpStream::connect") {
-            opening.push(path);
-        }
-    }
+        libraries.split(' ').any(is_in) && !is_test && !is_other
+    });
     assert_eq!(opening, [Path::new("transport/src/stream.rs")]);
 }
 
@@ -288,10 +261,8 @@ fn connections_to_brokers_are_opened_in_one_place() {
 fn tests_start_cargo_in_one_place() {
     // Concatenated, so that this file does not match itself.
     let mark = ["env!(\"CARGO", "\")"].concat();
-    for (path, text) in source_files() {
-        let may = path == Path::new("tests/repository/src/lib.rs");
-        assert!(may || !text.contains(&mark), "{}", path.display());
-    }
+    let starting = sources_with(&mark);
+    assert_eq!(starting, [Path::new("tests/repository/src/lib.rs")]);
     let cargo = cargo();
     for name in ["CARGO_MANIFEST_DIR", "CARGO_PKG_NAME"] {
         assert!(cargo.get_envs().any(|set| set == (name.as_ref(), None)));
@@ -310,21 +281,15 @@ fn no_build_that_is_shipped_or_tested_has_mutants() {
     let mut having = 0;
     for package in metadata["packages"].as_array().unwrap() {
         let features = package["features"].as_object().unwrap();
+        let owner = &package["name"];
         having += usize::from(features.contains_key("mutants"));
         for (name, implied) in features {
-            let may = package["name"] == "highwater-simulation" && name == "mutants";
-            assert!(
-                may || !named(implied),
-                "{}/{name} asks for mutants",
-                package["name"]
-            );
+            let may = *owner == "highwater-simulation" && name == "mutants";
+            assert!(may || !named(implied), "{owner}/{name} asks for mutants");
         }
         for dependency in package["dependencies"].as_array().unwrap() {
-            let name = &dependency["name"];
-            assert!(
-                !named(&dependency["features"]),
-                "{name} is asked for mutants"
-            );
+            let (name, features) = (&dependency["name"], &dependency["features"]);
+            assert!(!named(features), "{name} is asked for mutants");
         }
     }
     assert!(having > 1, "there are mutants");
@@ -334,21 +299,13 @@ fn no_build_that_is_shipped_or_tested_has_mutants() {
 fn the_dependency_tree_has_only_allowed_licences_and_crates() {
     let deny = read("deny.toml");
     let quoted = |line: &str| line.split('"').nth(1).map(str::to_owned);
-    let allowed: BTreeSet<String> = deny
-        .lines()
-        .skip_while(|line| !line.starts_with("allow = ["))
-        .take_while(|line| !line.starts_with(']'))
-        .filter_map(quoted)
-        .collect();
-    let banned: BTreeSet<String> = deny
-        .lines()
-        .filter(|line| line.contains("{ crate = "))
-        .filter_map(quoted)
-        .collect();
-    assert!(
-        allowed.contains("MIT") && banned.contains("bincode"),
-        "deny.toml could be read"
-    );
+    let (_, allowed) = deny.split_once("\nallow = [").unwrap();
+    let allowed = allowed.lines().take_while(|line| !line.starts_with(']'));
+    let allowed: BTreeSet<String> = allowed.filter_map(quoted).collect();
+    let banned = deny.lines().filter(|line| line.contains("{ crate = "));
+    let banned: BTreeSet<String> = banned.filter_map(quoted).collect();
+    let is_read = allowed.contains("MIT") && banned.contains("bincode");
+    assert!(is_read, "deny.toml could be read");
     let metadata = metadata();
     for package in metadata["packages"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
@@ -356,10 +313,9 @@ fn the_dependency_tree_has_only_allowed_licences_and_crates() {
         let licence = package["license"].as_str().unwrap_or("none");
         // An expression is fine when each "AND" part offers at least one allowed choice.
         let normal = licence.replace('/', " OR ").replace(['(', ')'], "");
-        let fine = normal.split(" AND ").all(|part| {
-            part.split(" OR ")
-                .any(|choice| allowed.contains(choice.trim()))
-        });
+        let is_allowed = |choice: &str| allowed.contains(choice.trim());
+        let mut parts = normal.split(" AND ");
+        let fine = parts.all(|part| part.split(" OR ").any(is_allowed));
         assert!(fine, "{name} has licence {licence}");
     }
 }
@@ -367,18 +323,9 @@ fn the_dependency_tree_has_only_allowed_licences_and_crates() {
 #[test]
 fn nothing_unfinished_is_left() {
     // Concatenated, so that this file does not match itself.
-    let marks = [
-        ["todo", "!("].concat(),
-        ["unimplemented", "!("].concat(),
-        ["FIX", "ME"].concat(),
-    ];
-    for (path, text) in source_files() {
-        for mark in &marks {
-            assert!(
-                !text.contains(mark.as_str()),
-                "{} contains {mark}",
-                path.display()
-            );
-        }
+    for halves in [["todo", "!("], ["unimplemented", "!("], ["FIX", "ME"]] {
+        let mark = halves.concat();
+        let found = sources_with(&mark);
+        assert!(found.is_empty(), "{found:?} contain {mark}");
     }
 }

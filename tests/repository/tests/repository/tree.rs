@@ -1,6 +1,7 @@
 //! The files and packages of the checkout.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use highwater_repository::{cargo, read, workspace_root};
 use serde_json::Value;
@@ -35,19 +36,19 @@ pub(crate) fn source_files() -> Vec<(PathBuf, String)> {
     sources.map(|path| (path.clone(), read(path))).collect()
 }
 
+/// What a command prints. It must succeed.
+pub(crate) fn stdout_of(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
 /// What `cargo metadata` says of our packages and all their dependencies, including the optional ones.
 pub(crate) fn metadata() -> Value {
-    let output = cargo()
-        .args(["metadata", "--format-version", "1"])
-        .args(["--locked", "--all-features"])
-        .output()
-        .unwrap();
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    serde_json::from_slice(&output.stdout).unwrap()
+    let mut cargo = cargo();
+    cargo.args(["metadata", "--format-version", "1"]);
+    serde_json::from_str(&stdout_of(cargo.args(["--locked", "--all-features"]))).unwrap()
 }
 
 /// The packages of the workspace.
