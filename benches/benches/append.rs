@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use divan::Bencher;
 use divan::counter::BytesCount;
-use highwater_benches::{TIME, batch};
+use highwater_benches::{TIME, batch, empty_log};
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{LeaderEpoch, PartitionId, TopicId, TopicName};
-use highwater_storage::{Durability, Engine, EngineOptions, Log, LogOptions, PartitionMeta};
+use highwater_protocol::ids::LeaderEpoch;
+use highwater_storage::{Engine, Log};
 use tempfile::TempDir;
 
 fn main() {
@@ -28,17 +28,7 @@ struct Fresh {
 impl Fresh {
     fn new() -> Fresh {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let engine = Engine::open(directory.path(), EngineOptions::default()).expect("an engine");
-        let meta = PartitionMeta {
-            topic_id: TopicId::random(),
-            topic: TopicName::new("bench").expect("a valid name"),
-            partition: PartitionId::new(0),
-        };
-        let options = LogOptions {
-            durability: Durability::Replicated,
-            ..LogOptions::default()
-        };
-        let log = engine.create_log(meta, options).expect("a log");
+        let (engine, log) = empty_log(directory.path());
         Fresh {
             log,
             engine,
@@ -58,15 +48,12 @@ impl Drop for Fresh {
 fn append(bencher: Bencher<'_, '_>, batch_bytes: usize) {
     let batch = batch(Compression::None, 100, batch_bytes);
     let mut fresh = Fresh::new();
-    bencher
-        .counter(BytesCount::new(batch.len()))
-        .bench_local(|| {
-            if fresh.log.size_bytes() > LOG_BYTES_MAX {
-                fresh = Fresh::new();
-            }
-            fresh
-                .log
-                .append(&batch, LeaderEpoch::new(0), TIME)
-                .expect("room on the disk")
-        });
+    let bytes = BytesCount::new(batch.len());
+    bencher.counter(bytes).bench_local(|| {
+        if fresh.log.size_bytes() > LOG_BYTES_MAX {
+            fresh = Fresh::new();
+        }
+        let appended = fresh.log.append(&batch, LeaderEpoch::new(0), TIME);
+        appended.expect("room on the disk")
+    });
 }

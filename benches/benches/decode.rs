@@ -52,13 +52,10 @@ fn owned(bencher: Bencher<'_, '_>, codec: &str) {
     let codec: Compression = codec.parse().expect("the names of the codecs");
     let batch = batch(codec, 1024, BATCH_BYTES);
     let header = BatchHeader::parse(&batch).expect("a batch of our own");
-    bencher
-        .counter(ItemsCount::new(header.record_count))
-        .bench(|| {
-            let records = RecordIter::new(batch.clone(), RecordLimits::default());
-            records
-                .expect("a batch of our own")
-                .filter_map(Result::ok)
-                .count()
-        });
+    let items = ItemsCount::new(header.record_count);
+    bencher.counter(items).bench(|| {
+        let records = RecordIter::new(batch.clone(), RecordLimits::default());
+        let records = records.expect("a batch of our own");
+        records.filter_map(Result::ok).count()
+    });
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use divan::Bencher;
 use divan::counter::BytesCount;
-use highwater_benches::{TIME, batch};
+use highwater_benches::{TIME, batch, empty_log};
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, TopicId, TopicName};
-use highwater_storage::{Durability, Engine, EngineOptions, Log, LogOptions, PartitionMeta};
+use highwater_protocol::ids::{LeaderEpoch, Offset};
+use highwater_storage::{Engine, Log};
 use tempfile::TempDir;
 
 fn main() {
@@ -17,17 +17,7 @@ fn main() {
 const LOG_BYTES: u64 = 64 << 20;
 
 fn filled(directory: &TempDir) -> (Arc<Engine>, Arc<Log>) {
-    let engine = Engine::open(directory.path(), EngineOptions::default()).expect("an engine");
-    let meta = PartitionMeta {
-        topic_id: TopicId::random(),
-        topic: TopicName::new("bench").expect("a valid name"),
-        partition: PartitionId::new(0),
-    };
-    let options = LogOptions {
-        durability: Durability::Replicated,
-        ..LogOptions::default()
-    };
-    let log = engine.create_log(meta, options).expect("a log");
+    let (engine, log) = empty_log(directory.path());
     let batch = batch(Compression::None, 1024, 16 << 10);
     while log.size_bytes() < LOG_BYTES {
         log.append(&batch, LeaderEpoch::new(0), TIME)
