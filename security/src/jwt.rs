@@ -125,10 +125,8 @@ fn check_claims(
     let millis = |name| Some((claims.get(name)?.as_f64()? * 1000.0) as i64);
     let expires = millis("exp").filter(|end| now_ms.saturating_sub(CLOCK_SKEW_MS) < *end);
     let expires = expires.ok_or(TokenError::Expired)?;
-    if claims
-        .get("nbf")
-        .is_some_and(|start| !start.is_number() && !start.is_null())
-    {
+    let start = claims.get("nbf");
+    if start.is_some_and(|start| !start.is_number() && !start.is_null()) {
         return Err(TokenError::Malformed);
     }
     if millis("nbf").max(millis("iat")) > Some(now_ms.saturating_add(CLOCK_SKEW_MS)) {

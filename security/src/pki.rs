@@ -232,12 +232,8 @@ impl Pki {
         create_private(&self.dir_of(holder))?;
         self.hand_out_trust(std::slice::from_ref(holder))?;
         let authority = self.authority(holder.kind(), "");
-        authority.issue(
-            &holder.to_string(),
-            &subject,
-            until,
-            &self.key_files(holder),
-        )
+        let files = self.key_files(holder);
+        authority.issue(&holder.to_string(), &subject, until, &files)
     }
 
     /// Makes new keys and certificates, with the same names, for all holders that are not revoked, and returns them.
@@ -316,9 +312,8 @@ impl Pki {
             }
             Rotation::Drop => {
                 for holder in self.holders()? {
-                    let is_renewed = self
-                        .authority(holder.kind(), "")
-                        .vouches_for(&holder.to_string())?;
+                    let authority = self.authority(holder.kind(), "");
+                    let is_renewed = authority.vouches_for(&holder.to_string())?;
                     if !is_renewed && !self.is_revoked(&holder)? {
                         return Err(PkiError::Refused(format!(
                             "{holder} has no certificate of the new authority; run `highwater security renew` first"
@@ -326,9 +321,8 @@ impl Pki {
                     }
                 }
                 let old = KINDS.map(|kind| self.authority(kind, "-old"));
-                old.iter()
-                    .filter(|old| old.exists())
-                    .try_for_each(Authority::remove)?;
+                let mut existing = old.iter().filter(|old| old.exists());
+                existing.try_for_each(Authority::remove)?;
             }
         }
         self.hand_out_trust(&self.holders()?)
@@ -372,9 +366,8 @@ impl Pki {
 
     fn hand_out_trust(&self, holders: &[Holder]) -> Result<(), PkiError> {
         let bundle = |kind| -> Result<String, _> {
-            self.authorities(kind)
-                .map(|one| one.certificate())
-                .collect()
+            let all = self.authorities(kind);
+            all.map(|one| one.certificate()).collect()
         };
         let (nodes, users) = (bundle(KINDS[0])?, bundle(KINDS[1])?);
         let all = KINDS.into_iter().flat_map(|kind| self.authorities(kind));
@@ -436,7 +429,6 @@ fn write(path: &Path, text: &str) -> Result<(), PkiError> {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     });
-    written
-        .and_then(|()| fs::rename(&draft, path))
-        .map_err(at(path))
+    let renamed = written.and_then(|()| fs::rename(&draft, path));
+    renamed.map_err(at(path))
 }

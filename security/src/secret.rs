@@ -92,11 +92,8 @@ impl Secret {
         // The mode counts only for a file that is created, so a leftover must not be reused.
         let _ = std::fs::remove_file(&draft);
         let mut options = OpenOptions::new();
-        let mut file = options
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&draft)?;
+        options.write(true).create_new(true).mode(0o600);
+        let mut file = options.open(&draft)?;
         file.write_all(self.expose().trim_end_matches('\n').as_bytes())?;
         file.write_all(b"\n")?;
         file.sync_all()?;

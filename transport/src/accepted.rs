@@ -147,11 +147,7 @@ mod tests {
         }
         assert!(!honest.close.is_cancelled());
         let open: Vec<_> = (0..100).map_while(|_| all.register(address(2))).collect();
-        assert_eq!(
-            open.len(),
-            4,
-            "connections that are being closed have sockets"
-        );
+        assert_eq!(open.len(), 4, "closing connections have sockets");
     }
 
     #[test]

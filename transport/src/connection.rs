@@ -325,17 +325,12 @@ impl Connection {
         deadline: Instant,
     ) -> Result<Answer, RequestError> {
         let (inner, after) = (&*self.inner, timeout);
-        let (place, memory) = match timeout_at(deadline, inner.room(encoded.bytes)).await {
-            Ok(room) => room?,
-            Err(_) => {
-                let address = Arc::clone(inner.address());
-                return Err(RequestError::NotSent {
-                    address,
-                    api,
-                    after,
-                });
-            }
-        };
+        let room = timeout_at(deadline, inner.room(encoded.bytes)).await;
+        let (place, memory) = room.map_err(|_| RequestError::NotSent {
+            address: Arc::clone(inner.address()),
+            api,
+            after,
+        })??;
         let (sender, receiver) = oneshot::channel();
         let completion: Completion = Box::new(move |answer| {
             // The request was in flight until now, even if its caller is gone.
@@ -418,13 +413,11 @@ impl Inner {
         entry: Entry,
         written: Option<Mark>,
     ) -> Result<(), TurnedAway> {
-        let must_wake =
-            self.pending
-                .insert(encoded.correlation, entry)
-                .map_err(|(reason, entry)| TurnedAway {
-                    error: self.turned_away(Some(&reason)),
-                    completion: entry.completion,
-                })?;
+        let inserted = self.pending.insert(encoded.correlation, entry);
+        let must_wake = inserted.map_err(|(reason, entry)| TurnedAway {
+            error: self.turned_away(Some(&reason)),
+            completion: entry.completion,
+        })?;
         if self.writes.write(encoded.frame, written) || must_wake {
             self.wake.notify_one();
         }
@@ -443,10 +436,8 @@ impl Inner {
         // A request that is larger than the limit takes all permits.
         let kib = u32::try_from(bytes >> 10).map_or(UNWRITTEN_KIB_MAX, |kib| kib + 1);
         let kib = kib.min(UNWRITTEN_KIB_MAX);
-        let memory = Arc::clone(&self.unwritten_kib)
-            .acquire_many_owned(kib)
-            .await;
-        Ok((place, memory.map_err(ended)?))
+        let memory = Arc::clone(&self.unwritten_kib).acquire_many_owned(kib);
+        Ok((place, memory.await.map_err(ended)?))
     }
 
     /// Ends the task together with the connection.

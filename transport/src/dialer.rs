@@ -95,14 +95,11 @@ impl Dialer {
     /// [`ConnectError`]
     pub async fn open(&self, address: &Arc<str>) -> Result<Connection, ConnectError> {
         let after = self.connect_timeout;
-        timeout(after, self.connect(address))
-            .await
-            .unwrap_or_else(|_| {
-                Err(ConnectError::TimedOut {
-                    address: Arc::clone(address),
-                    after,
-                })
-            })
+        let connected = timeout(after, self.connect(address)).await;
+        connected.map_err(|_| ConnectError::TimedOut {
+            address: Arc::clone(address),
+            after,
+        })?
     }
 
     async fn connect(&self, address: &Arc<str>) -> Result<Connection, ConnectError> {
@@ -148,9 +145,8 @@ impl Dialer {
         let greeting = self.greet(address, hello, std::mem::take(&mut line.chain))?;
         let connection = Connection::start(greeting, line, self);
         if let Some(credentials) = &self.credentials {
-            credentials
-                .log_in(&connection.inner, self.tls.is_some())
-                .await?;
+            let is_encrypted = self.tls.is_some();
+            credentials.log_in(&connection.inner, is_encrypted).await?;
         }
         Ok(connection)
     }

@@ -160,12 +160,11 @@ impl State {
                 return Ok(());
             }
             let read = self.tls.read_tls(&mut ciphertext)?;
-            self.credit = self.credit.checked_sub(read).ok_or_else(|| {
-                io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    "the other end sends records without data",
-                )
-            })?;
+            let Some(credit) = self.credit.checked_sub(read) else {
+                let problem = "the other end sends records without data";
+                return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
+            };
+            self.credit = credit;
             let processed = self.tls.process_new_packets();
             processed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         }

@@ -25,11 +25,7 @@ pub fn free_loopback_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>>
             Err(error) => last = error,
         }
     }
-    if found.len() == count {
-        Ok(found)
-    } else {
-        Err(last)
-    }
+    (found.len() == count).then_some(found).ok_or(last)
 }
 
 /// A loopback address that this process has not used, and that other processes probably do not use.

@@ -82,13 +82,9 @@ async fn run(
         tokio::select! {
             biased;
             frame = receiver.next_frame(&mut incoming, note) => {
-                match frame {
-                    Ok(frame) => {
-                        if let Err(reason) = on_frame(inner, frame) {
-                            return reason;
-                        }
-                    }
-                    Err(error) => return error.to_string(),
+                let frame = frame.map_err(|error| error.to_string());
+                if let Err(reason) = frame.and_then(|frame| on_frame(inner, frame)) {
+                    return reason;
                 }
                 // With more requests in flight, no caller waits for the wake-up.
                 if let Some(activity) = activity.filter(|_| inner.pending.is_empty()) {
@@ -134,10 +130,8 @@ fn on_frame(inner: &Inner, frame: Bytes) -> Result<(), String> {
             // An error without a request: the broker could not decode the bytes, and closes the
             // connection.
             let message = decode_error_message(body).unwrap_or_default();
-            return Err(format!(
-                "the broker reported an error: {message} ({})",
-                header.error
-            ));
+            let code = header.error;
+            return Err(format!("the broker reported an error: {message} ({code})"));
         }
         debug!(correlation = %header.correlation, error = %header.error, "response to an expired request");
         return Ok(());

@@ -63,10 +63,8 @@ impl Receiver {
 
     /// The next frame without its length field, if it is complete.
     fn buffered(&mut self) -> Result<Option<Bytes>, ReceiveError> {
-        if let Some(large) = self
-            .large
-            .take_if(|large| large.buffer.len() == large.bytes)
-        {
+        let is_complete = |large: &mut LargeFrame| large.buffer.len() == large.bytes;
+        if let Some(large) = self.large.take_if(is_complete) {
             return Ok(Some(self.buffers.freeze(large.buffer)));
         }
         if self.large.is_some() || self.small.len() < LENGTH_BYTES {
@@ -117,24 +115,21 @@ impl Receiver {
                     if large.buffer.len() == large.buffer.capacity() {
                         large.buffer.reserve(missing.min(large.buffer.len()));
                     }
-                    socket
-                        .read_buf(&mut (&mut large.buffer).limit(missing))
-                        .await?
+                    let mut rest = (&mut large.buffer).limit(missing);
+                    socket.read_buf(&mut rest).await?
                 }
                 None => {
                     self.small.reserve(SMALL_BUFFER_BYTES);
                     socket.read_buf(&mut self.small).await?
                 }
             };
-            if received == 0 {
-                let between = self.large.is_none() && self.small.is_empty();
-                return Err(if between {
-                    ReceiveError::Closed
-                } else {
-                    ReceiveError::Cut
-                });
+            match received {
+                0 if self.large.is_none() && self.small.is_empty() => {
+                    return Err(ReceiveError::Closed);
+                }
+                0 => return Err(ReceiveError::Cut),
+                _ => count(received),
             }
-            count(received);
         }
     }
 }
@@ -156,17 +151,8 @@ mod tests {
 
     #[tokio::test]
     async fn frames_of_any_size_come_whole_and_in_order() {
-        let sizes = [
-            0,
-            1,
-            100,
-            LARGE_FRAME_BYTES - 1,
-            LARGE_FRAME_BYTES,
-            300_000,
-            5,
-            1 << 20,
-            17,
-        ];
+        let large = LARGE_FRAME_BYTES;
+        let sizes = [0, 1, 100, large - 1, large, 300_000, 5, 1 << 20, 17];
         let frames: Vec<Vec<u8>> = sizes.iter().zip(0u8..).map(|(n, i)| vec![i; *n]).collect();
         let stream = framed(&frames);
         // A pipe with little room hands out the stream in odd pieces.

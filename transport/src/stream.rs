@@ -57,11 +57,8 @@ pub(crate) async fn dial(
         }
     };
     let (incoming, outgoing) = stream.into_split();
-    Ok((
-        Incoming(incoming, encryption.clone()),
-        Outgoing(outgoing, encryption),
-        chain,
-    ))
+    let incoming = Incoming(incoming, encryption.clone());
+    Ok((incoming, Outgoing(outgoing, encryption), chain))
 }
 
 fn host_of(address: &str) -> io::Result<ServerName<'static>> {

@@ -19,6 +19,7 @@ use highwater_protocol::messages::{
 };
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::receiver::Receiver;
@@ -109,9 +110,7 @@ async fn connect(dialer: &Dialer) -> (Arc<Connection>, Broker) {
     (Arc::new(connection.expect("a connection")), broker)
 }
 
-fn ask(
-    connection: &Arc<Connection>,
-) -> tokio::task::JoinHandle<Result<RaftProbeResponse, RequestError>> {
+fn ask(connection: &Arc<Connection>) -> JoinHandle<Result<RaftProbeResponse, RequestError>> {
     let connection = Arc::clone(connection);
     tokio::spawn(async move { connection.call(&QUESTION, PATIENCE).await })
 }
@@ -166,10 +165,8 @@ async fn a_silent_broker_is_asked_reported_and_given_up() {
     assert_eq!(connection.silent_since(), None);
 
     let error = call.await.expect("no panic").expect_err("nobody answers");
-    assert!(
-        matches!(error, RequestError::ConnectionLost { sent: true, .. }),
-        "{error}"
-    );
+    let is_lost = matches!(error, RequestError::ConnectionLost { sent: true, .. });
+    assert!(is_lost, "{error}");
     let took = began.elapsed();
     assert!(took >= SILENCE_MAX - Duration::from_millis(200), "{took:?}");
     assert!(took < SILENCE_MAX + Duration::from_secs(1), "{took:?}");

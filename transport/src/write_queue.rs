@@ -181,13 +181,7 @@ impl WriteQueue {
             std::mem::take(&mut state.items)
         };
         self.blocked.notify_one();
-        items
-            .into_iter()
-            .filter_map(|item| match item {
-                Item::Mark(written) => Some(written),
-                Item::Bytes(_) => None,
-            })
-            .collect()
+        marks(items).collect()
     }
 }
 
@@ -215,12 +209,15 @@ fn write_some(socket: &Outgoing, items: &mut VecDeque<Item>) -> Progress {
     }
 }
 
+fn marks(items: VecDeque<Item>) -> impl Iterator<Item = Mark> {
+    items.into_iter().filter_map(|item| match item {
+        Item::Mark(mark) => Some(mark),
+        Item::Bytes(_) => None,
+    })
+}
+
 fn run_marks(items: VecDeque<Item>, written: bool) {
-    for item in items {
-        if let Item::Mark(mark) = item {
-            mark(written);
-        }
-    }
+    marks(items).for_each(|mark| mark(written));
 }
 
 /// Removes `written` bytes from the front and runs the marks that are reached.

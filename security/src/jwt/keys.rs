@@ -106,11 +106,9 @@ impl Key {
             _ => return None,
         };
         let operations = values(key.get("key_ops").filter(|listed| !listed.is_null()));
+        let is_signing = |operation: &Value| operation == "verify" || operation == "sign";
         let signs = text(key, "use").is_none_or(|purpose| purpose == "sig")
-            && (operations.is_empty()
-                || operations
-                    .iter()
-                    .any(|one| one == "verify" || one == "sign"));
+            && (operations.is_empty() || operations.iter().any(is_signing));
         (signs && algorithm.is_none_or(|named| named == parsed.algorithm())).then_some(parsed)
     }
 

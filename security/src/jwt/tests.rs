@@ -108,70 +108,48 @@ fn every_claim_is_checked() {
     }
 }
 
-#[test]
-fn groups_are_read_completely_or_the_token_is_refused() {
-    let (omitted, unreadable) = (
-        Err(TokenError::GroupsOmitted),
-        Err(TokenError::GroupsUnreadable),
-    );
-    let elsewhere = json!({"groups": "src1"});
-    for (name, claims, expected) in [
-        ("groups", json!({}), Ok("")),
-        (
-            "groups",
-            json!({"groups": null, "hasgroups": false}),
-            Ok(""),
-        ),
-        ("groups", json!({"groups": "a"}), Ok("a")),
-        ("groups", json!({"groups": ["a", 42]}), Ok("a,42")),
-        ("groups", json!({"groups": ["a", {"id": "b"}]}), unreadable),
-        ("groups", json!({"groups": [["a"]]}), unreadable),
-        ("groups", json!({"groups": {"a": true}}), unreadable),
-        ("groups", json!({"groups": true}), unreadable),
-        ("groups", json!({"_claim_names": elsewhere}), omitted),
-        (
-            "groups",
-            json!({"_claim_names": elsewhere, "groups": "a"}),
-            omitted,
-        ),
-        (
-            "groups",
-            json!({"_claim_names": {"address": "src1"}}),
-            Ok(""),
-        ),
-        ("groups", json!({"hasgroups": true}), omitted),
-        (
-            "groups",
-            json!({"hasgroups": "true", "groups": []}),
-            omitted,
-        ),
-        ("roles", json!({"_claim_names": elsewhere}), omitted),
-        (
-            "roles",
-            json!({"_claim_names": elsewhere, "roles": "a"}),
-            Ok("a"),
-        ),
-        ("realm.roles", json!({"realm": {"roles": ["a"]}}), Ok("a")),
-        (
-            "realm.roles",
-            json!({"realm.roles": ["a"], "realm": 1}),
-            Ok("a"),
-        ),
-        ("realm.roles", json!({"realm": {}}), Ok("")),
-        (
-            "realm.roles",
-            json!({"realm": [{"roles": "a"}]}),
-            unreadable,
-        ),
-        (
-            "realm.roles",
-            json!({"_claim_names": {"realm": "src1"}}),
-            omitted,
-        ),
-    ] {
+/// Each case has claims, and the groups that they have under `name`.
+fn check_groups(name: &str, cases: &[(Value, Result<&str, TokenError>)]) {
+    for (claims, expected) in cases {
         let found = groups(claims.as_object().unwrap(), name).map(|names| names.join(","));
         assert_eq!(found, expected.map(str::to_owned), "{claims}");
     }
+}
+
+#[test]
+fn groups_are_read_completely_or_the_token_is_refused() {
+    let omitted = Err(TokenError::GroupsOmitted);
+    let unreadable = Err(TokenError::GroupsUnreadable);
+    let elsewhere = json!({"groups": "src1"});
+    let in_groups = [
+        (json!({}), Ok("")),
+        (json!({"groups": null, "hasgroups": false}), Ok("")),
+        (json!({"groups": "a"}), Ok("a")),
+        (json!({"groups": ["a", 42]}), Ok("a,42")),
+        (json!({"groups": ["a", {"id": "b"}]}), unreadable),
+        (json!({"groups": [["a"]]}), unreadable),
+        (json!({"groups": {"a": true}}), unreadable),
+        (json!({"groups": true}), unreadable),
+        (json!({"_claim_names": elsewhere}), omitted),
+        (json!({"_claim_names": elsewhere, "groups": "a"}), omitted),
+        (json!({"_claim_names": {"address": "src1"}}), Ok("")),
+        (json!({"hasgroups": true}), omitted),
+        (json!({"hasgroups": "true", "groups": []}), omitted),
+    ];
+    let in_roles = [
+        (json!({"_claim_names": elsewhere}), omitted),
+        (json!({"_claim_names": elsewhere, "roles": "a"}), Ok("a")),
+    ];
+    let nested = [
+        (json!({"realm": {"roles": ["a"]}}), Ok("a")),
+        (json!({"realm.roles": ["a"], "realm": 1}), Ok("a")),
+        (json!({"realm": {}}), Ok("")),
+        (json!({"realm": [{"roles": "a"}]}), unreadable),
+        (json!({"_claim_names": {"realm": "src1"}}), omitted),
+    ];
+    check_groups("groups", &in_groups);
+    check_groups("roles", &in_roles);
+    check_groups("realm.roles", &nested);
     let mut claims = claims();
     claims["_claim_names"] = elsewhere;
     let checked = check(&signed(1, &json!({"alg": "EdDSA"}), &claims));

@@ -111,10 +111,8 @@ impl BrokerTls {
             }
             None => Arc::clone(&node_key),
         };
-        let node_file = (
-            &*files.node_trust,
-            reading.with_certificates(&files.node_trust)?,
-        );
+        let node_authorities = reading.with_certificates(&files.node_trust)?;
+        let node_file = (&*files.node_trust, node_authorities);
         let user_file = match files.user_trust.as_deref() {
             Some(path) => Some((path, reading.with_certificates(path)?)),
             None => None,
@@ -298,19 +296,14 @@ impl Trust {
             WebPkiClientVerifier::builder_with_provider(roots(path, &trusted)?, provider())
                 .with_crls(revocations.ders())
                 .allow_unknown_revocation_status();
+        let list = revocations.lists().next();
+        let blamed = list.map_or(*path, |list| &*list.path);
         let finish = |builder: ClientCertVerifierBuilder| match builder.build() {
-            Ok(chains) => {
-                let revocations = Arc::clone(revocations);
-                Ok(Arc::new(Unrevoked {
-                    chains,
-                    revocations,
-                }))
-            }
-            Err(error) => {
-                let list = revocations.lists().next();
-                let path = list.map_or(*path, |list| &*list.path);
-                Err(TlsFileError::of(path, error))
-            }
+            Ok(chains) => Ok(Arc::new(Unrevoked {
+                chains,
+                revocations: Arc::clone(revocations),
+            })),
+            Err(error) => Err(TlsFileError::of(blamed, error)),
         };
         let demanding: Arc<Unrevoked> = finish(builder.clone())?;
         let accepting: Arc<Unrevoked> = finish(builder.allow_unauthenticated())?;

@@ -80,9 +80,8 @@ impl Facts {
                 GeneralName::IPAddress(bytes) => {
                     let short = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
                     let address = short.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
-                    facts
-                        .hosts
-                        .extend(address.map(|address| address.to_string()));
+                    let host = address.map(|address| address.to_string());
+                    facts.hosts.extend(host);
                 }
                 _ => {}
             }

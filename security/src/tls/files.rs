@@ -103,14 +103,12 @@ impl Reading {
         // The error of the parser could quote the key.
         let key = PrivateKeyDer::from_pem_slice(trim(text.expose()).as_bytes())
             .map_err(|_| TlsFileError::of(&files.key, "it has no unencrypted key in PEM"))?;
-        match CertifiedKey::from_der(chain, key, &provider()) {
-            Ok(certified) => Ok(Arc::new(certified)),
-            Err(error) => {
-                let certificate = files.certificate.display();
-                let problem = format!("it is not a usable key of {certificate}: {error}");
-                Err(TlsFileError::of(&files.key, problem))
-            }
-        }
+        let certified = CertifiedKey::from_der(chain, key, &provider());
+        certified.map(Arc::new).map_err(|error| {
+            let certificate = files.certificate.display();
+            let problem = format!("it is not a usable key of {certificate}: {error}");
+            TlsFileError::of(&files.key, problem)
+        })
     }
 }
 

@@ -29,10 +29,9 @@ impl Pem {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
         // Both DER and UTF-16 have such bytes.
         if bytes.iter().any(|byte| *byte < b'\t') {
-            return Err(
-                "it has binary data, such as DER or UTF-16; convert all of it to PEM in UTF-8"
-                    .to_owned(),
-            );
+            let problem =
+                "it has binary data, such as DER or UTF-16; convert all of it to PEM in UTF-8";
+            return Err(problem.to_owned());
         }
         let text = String::from_utf8_lossy(bytes).replace("\r\n", "\n");
         let mut pem = Self::default();

@@ -95,10 +95,8 @@ impl Node {
 fn is_revoked(tls: &BrokerTls, chain: &[&CertificateDer<'static>]) -> bool {
     let chain: Vec<_> = chain.iter().copied().cloned().collect();
     let refusal = tls.user_of(&chain).err().map(|error| explain(&error));
-    assert!(
-        refusal.as_ref().is_none_or(|why| why.contains("revoked")),
-        "{refusal:?}"
-    );
+    let has_other_reason = refusal.as_ref().is_some_and(|why| !why.contains("revoked"));
+    assert!(!has_other_reason, "{refusal:?}");
     refusal.is_some()
 }
 

@@ -3,6 +3,7 @@ use std::time::{Duration, SystemTime};
 
 use highwater_protocol::ids::NodeId;
 use highwater_protocol::principal::Principal;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use rustls_pki_types::CertificateDer;
 use tempfile::TempDir;
 
@@ -106,52 +107,42 @@ fn a_broken_set_is_refused_with_its_file() {
     let (dir, pki) = pki();
     let (_other_dir, other) = self::pki();
     let good = pki.broker_files(ONE);
-    let refused = |change: &dyn Fn(&mut BrokerFiles), words: &str| {
+    let refused = |words: &str, change: &dyn Fn(&mut BrokerFiles)| {
         let mut files = good.clone();
         change(&mut files);
         let error = BrokerTls::load(&files).unwrap_err().to_string();
         assert!(error.contains(words), "{error}");
     };
-    refused(
-        &|files| files.node.key = pki.key_files(&TWO).key,
-        "node-2/node.key: it is not a usable key",
-    );
-    refused(
-        &|files| files.node = pki.key_files(&alice()),
-        "names no node",
-    );
-    refused(
-        &|files| files.node = other.key_files(&TWO),
-        "would refuse it",
-    );
-    refused(
-        &|files| files.user_trust = Some(files.node_trust.clone()),
-        "two authorities",
-    );
-    refused(
-        &|files| files.revocations = Some(files.node_trust.clone()),
-        "no certificate revocation list",
-    );
+    refused("node-2/node.key: it is not a usable key", &|files| {
+        files.node.key = pki.key_files(&TWO).key;
+    });
+    refused("names no node", &|files| {
+        files.node = pki.key_files(&alice());
+    });
+    refused("would refuse it", &|files| {
+        files.node = other.key_files(&TWO);
+    });
+    refused("two authorities", &|files| {
+        files.user_trust = Some(files.node_trust.clone());
+    });
+    refused("no certificate revocation list", &|files| {
+        files.revocations = Some(files.node_trust.clone());
+    });
     let cut = dir.path().join("cut.pem");
     fs::write(&cut, &fs::read(&good.node.certificate).unwrap()[..200]).unwrap();
-    refused(
-        &|files| files.node.certificate = cut.clone(),
-        "cut.pem: its PEM is damaged",
-    );
+    refused("cut.pem: its PEM is damaged", &|files| {
+        files.node.certificate = cut.clone();
+    });
     pki.issue(&TWO, &[], SystemTime::now() - Duration::from_secs(5))
         .unwrap();
-    refused(
-        &|files| files.server = Some(pki.key_files(&TWO)),
-        "has expired",
-    );
+    refused("has expired", &|files| {
+        files.server = Some(pki.key_files(&TWO));
+    });
     assert!(why(load(&pki).node_of(&chain(&pki, &TWO))).contains("expired"));
 }
 
 #[test]
 fn an_authority_of_users_below_that_of_nodes_makes_no_node() {
-    use rcgen::{
-        BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType,
-    };
     let authority = |name: &str| {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -163,10 +154,8 @@ fn an_authority_of_users_below_that_of_nodes_makes_no_node() {
     let users = CertifiedIssuer::signed_by(authority("users"), key(), &root).unwrap();
     let mut node = CertificateParams::default();
     node.subject_alt_names = vec![SanType::URI("highwater://shop/node/2".try_into().unwrap())];
-    let chain = [
-        node.signed_by(&key(), &users).unwrap().der().clone(),
-        users.der().clone(),
-    ];
+    let node = node.signed_by(&key(), &users).unwrap();
+    let chain = [node.der().clone(), users.der().clone()];
 
     let (_dir, pki) = pki();
     let files = pki.broker_files(ONE);
