@@ -55,13 +55,10 @@ pub(crate) fn parse(text: &str, port_zero: bool) -> Result<String, AddressError>
         return Err(AddressError::HostMissing);
     }
     check_host(host)?;
-    let number: u16 = match port.parse() {
-        Ok(number) if port.bytes().all(|b| b.is_ascii_digit()) => number,
-        _ => {
-            return Err(AddressError::Port {
-                port: port.to_owned(),
-            });
-        }
+    let is_digits = port.bytes().all(|b| b.is_ascii_digit());
+    let Some(number) = port.parse::<u16>().ok().filter(|_| is_digits) else {
+        let port = port.to_owned();
+        return Err(AddressError::Port { port });
     };
     if number == 0 && !port_zero {
         return Err(AddressError::PortZero);
@@ -76,11 +73,9 @@ pub(crate) fn parse_listener(
     port_zero: bool,
 ) -> Result<String, AddressError> {
     let (name, address) = text.split_once("://").unwrap_or((default_name, text));
-    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    if name.is_empty() || name.len() > 64 || !name.chars().all(allowed) {
-        return Err(AddressError::ListenerName {
-            name: name.to_owned(),
-        });
+    if name.is_empty() || name.len() > 64 || !name.chars().all(is_name_character) {
+        let name = name.to_owned();
+        return Err(AddressError::ListenerName { name });
     }
     Ok(format!("{name}://{}", parse(address, port_zero)?))
 }
@@ -99,28 +94,23 @@ pub(crate) fn host(address: &str) -> &str {
         .unwrap_or(host)
 }
 
+fn is_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_')
+}
+
 fn check_host(host: &str) -> Result<(), AddressError> {
-    if let Some(inner) = host.strip_prefix('[') {
-        let address = inner
-            .strip_suffix(']')
-            .and_then(|inner| inner.parse::<Ipv6Addr>().ok());
-        return match address {
-            Some(_) => Ok(()),
-            None => Err(AddressError::Host {
-                host: host.to_owned(),
-            }),
-        };
-    }
-    if host.contains(':') {
-        return Err(AddressError::Brackets {
-            host: host.to_owned(),
-        });
-    }
-    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-    if host.len() > 253 || !host.chars().all(allowed) {
-        return Err(AddressError::Host {
-            host: host.to_owned(),
-        });
+    let is_valid = if let Some(inner) = host.strip_prefix('[') {
+        let address = inner.strip_suffix(']');
+        address.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
+    } else if host.contains(':') {
+        let host = host.to_owned();
+        return Err(AddressError::Brackets { host });
+    } else {
+        host.len() <= 253 && host.chars().all(is_name_character)
+    };
+    if !is_valid {
+        let host = host.to_owned();
+        return Err(AddressError::Host { host });
     }
     Ok(())
 }
@@ -139,18 +129,14 @@ mod tests {
         ] {
             assert_eq!(parse(good, false).as_deref(), Ok(good));
         }
-        assert_eq!(
-            parse("PLAINTEXT://0.0.0.0:9092", false).as_deref(),
-            Ok("0.0.0.0:9092")
-        );
+        let with_scheme = parse("PLAINTEXT://0.0.0.0:9092", false);
+        assert_eq!(with_scheme.as_deref(), Ok("0.0.0.0:9092"));
         assert_eq!(parse("a:0", true).as_deref(), Ok("a:0"));
         assert_eq!(parse("a:0", false), Err(AddressError::PortZero));
         assert_eq!(parse("7171", false), Err(AddressError::PortMissing));
         assert_eq!(parse(":7171", false), Err(AddressError::HostMissing));
-        assert!(matches!(
-            parse("::1:7171", false),
-            Err(AddressError::Brackets { .. })
-        ));
+        let bare = parse("::1:7171", false);
+        assert!(matches!(bare, Err(AddressError::Brackets { .. })));
         for bad in [
             "a:65536",
             "a:-1",

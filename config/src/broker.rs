@@ -102,6 +102,20 @@ impl KafkaConfig {
         listener.split_once("://").unwrap_or(("", listener))
     }
 
+    /// The address that is advertised for the listener with this name.
+    pub(crate) fn advertised_for(&self, name: &str) -> Option<&str> {
+        let mut advertised = self.advertised.iter().map(|told| Self::split(told));
+        advertised.find_map(|(of, address)| (of == name).then_some(address))
+    }
+
+    /// For each listener, the address that is advertised, or else its own.
+    pub(crate) fn told(&self) -> impl Iterator<Item = &str> {
+        self.listeners.iter().flatten().map(|listener| {
+            let (name, address) = Self::split(listener);
+            self.advertised_for(name).unwrap_or(address)
+        })
+    }
+
     /// Whether the listeners are those of the default configuration.
     #[must_use]
     pub fn is_default(&self) -> bool {

@@ -25,10 +25,8 @@ const RESERVED: &[&str] = &[
 /// The environment variable of a setting.
 #[must_use]
 pub fn variable(setting: &Setting) -> String {
-    format!(
-        "{ENVIRONMENT_PREFIX}{}",
-        setting.key.to_ascii_uppercase().replace('.', "_")
-    )
+    let name = setting.key.to_ascii_uppercase().replace('.', "_");
+    format!("{ENVIRONMENT_PREFIX}{name}")
 }
 
 /// The setting of a variable, by its canonical name.
@@ -39,14 +37,9 @@ pub(crate) fn setting(name: &str) -> Option<&'static Setting> {
 /// Whether a variable with our prefix belongs to someone else: to our tools, or to an orchestrator
 /// that announces a service which is called like us.
 pub(crate) fn is_foreign(name: &str) -> bool {
-    let reserved = RESERVED.iter().any(|known| {
-        if known.ends_with('_') {
-            name.starts_with(known)
-        } else {
-            name == *known
-        }
-    });
-    reserved || is_service_link(name)
+    let matches =
+        |known: &&str| name == *known || (known.ends_with('_') && name.starts_with(known));
+    RESERVED.iter().any(matches) || is_service_link(name)
 }
 
 /// Kubernetes and Docker set `<SERVICE>_SERVICE_HOST`, `<SERVICE>_PORT`, `<SERVICE>_PORT_7171_TCP_ADDR`
@@ -72,10 +65,8 @@ mod tests {
         let mut seen = std::collections::BTreeSet::new();
         for entry in SETTINGS {
             let name = variable(entry);
-            assert!(
-                name.bytes()
-                    .all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_')
-            );
+            let allowed = |b: u8| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_';
+            assert!(name.bytes().all(allowed));
             assert!(!is_foreign(&name), "{name}");
             assert_eq!(setting(&name).map(|found| found.key), Some(entry.key));
             assert!(seen.insert(name));

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use crate::origin::Origin;
-use crate::setting::ValueError;
+use crate::setting::{Setting, ValueError};
+use crate::{refused, suggest};
 
 /// One thing that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -108,6 +109,29 @@ pub enum Fault {
     },
 }
 
+impl Fault {
+    /// No setting has this name: says why it is refused, or which of `candidates` is nearest.
+    pub(crate) fn no_setting(
+        origin: Origin,
+        name: &str,
+        candidates: impl IntoIterator<Item = &'static Setting>,
+    ) -> Self {
+        let key = name.to_owned();
+        match refused::reason(name) {
+            Some(reason) => Self::Refused {
+                origin,
+                key,
+                reason,
+            },
+            None => Self::Unknown {
+                origin,
+                key,
+                suggestion: suggest::nearest(name, candidates),
+            },
+        }
+    }
+}
+
 /// Everything that is wrong: never empty.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub struct ConfigErrors {
@@ -171,9 +195,8 @@ fn shown(text: &str) -> String {
     shown
 }
 
-fn list(keys: &[&str]) -> String {
-    keys.iter()
-        .map(|key| format!("`{key}`"))
-        .collect::<Vec<_>>()
-        .join(", ")
+/// Names in backticks, separated by commas.
+pub(crate) fn list(keys: &[&str]) -> String {
+    let quoted: Vec<_> = keys.iter().map(|key| format!("`{key}`")).collect();
+    quoted.join(", ")
 }

@@ -5,10 +5,8 @@ use crate::environment;
 use crate::error::{ConfigErrors, Fault};
 use crate::load::Loaded;
 use crate::origin::Origin;
-use crate::refused;
 use crate::setting::Setting;
-use crate::suggest;
-use crate::table::{Place, SETTINGS, find};
+use crate::table::{SETTINGS, find};
 
 /// What there is to say about a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,19 +35,8 @@ pub struct Explanation {
 /// If there is none: with the nearest name, or with what is known about it.
 pub fn explain(name: &str) -> Result<Explanation, ConfigErrors> {
     let Some(setting) = find(name).or_else(|| environment::setting(name)) else {
-        let (origin, key) = (Origin::Code, name.to_owned());
-        return Err(ConfigErrors::one(match refused::reason(name) {
-            Some(reason) => Fault::Refused {
-                origin,
-                key,
-                reason,
-            },
-            None => Fault::Unknown {
-                origin,
-                key,
-                suggestion: suggest::nearest(name, SETTINGS),
-            },
-        }));
+        let fault = Fault::no_setting(Origin::Code, name, SETTINGS);
+        return Err(ConfigErrors::one(fault));
     };
     Ok(Explanation {
         key: setting.key,
@@ -68,10 +55,7 @@ impl BrokerConfig {
     #[must_use]
     pub fn value(&self, name: &str) -> Option<String> {
         let setting = find(name)?;
-        Some(setting.render(&match setting.place {
-            Place::Broker { get, .. } => get(self),
-            Place::Topic { get, .. } => get(&self.topic_defaults),
-        }))
+        Some(setting.render(&setting.place.get(self)))
     }
 }
 

@@ -32,36 +32,27 @@ pub(crate) struct Entry {
 /// Reads the file. Tables are only a way to write names: `[network]` with `threads = 4` in it is
 /// `network.threads = 4`.
 pub(crate) fn read(path: &Path, faults: &mut Vec<Fault>) -> Vec<Entry> {
-    let unreadable = |problem: String| Fault::Unreadable {
-        path: path.to_owned(),
-        problem,
-    };
-    match std::fs::metadata(path) {
-        Ok(metadata) if metadata.is_dir() => {
-            faults.push(unreadable("it is a directory".to_owned()));
-            return Vec::new();
-        }
-        Ok(metadata) if metadata.len() > FILE_BYTES_MAX => {
-            faults.push(unreadable("it is larger than 1MiB".to_owned()));
-            return Vec::new();
-        }
-        Ok(_) => {}
-        Err(error) => {
-            faults.push(unreadable(error.to_string()));
-            return Vec::new();
-        }
-    }
-    match std::fs::read(path).map(String::from_utf8) {
-        Ok(Ok(text)) => parse(path, &text, faults),
-        Ok(Err(_)) => {
-            faults.push(unreadable("it is not UTF-8".to_owned()));
-            Vec::new()
-        }
-        Err(error) => {
-            faults.push(unreadable(error.to_string()));
+    match read_text(path) {
+        Ok(text) => parse(path, &text, faults),
+        Err(problem) => {
+            let path = path.to_owned();
+            faults.push(Fault::Unreadable { path, problem });
             Vec::new()
         }
     }
+}
+
+/// The text of the file, or why it cannot be read.
+fn read_text(path: &Path) -> Result<String, String> {
+    let metadata = std::fs::metadata(path).map_err(|error| error.to_string())?;
+    if metadata.is_dir() {
+        return Err("it is a directory".to_owned());
+    }
+    if metadata.len() > FILE_BYTES_MAX {
+        return Err("it is larger than 1MiB".to_owned());
+    }
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    String::from_utf8(bytes).map_err(|_| "it is not UTF-8".to_owned())
 }
 
 /// As [`read`], of a text.
@@ -91,26 +82,20 @@ fn flatten(prefix: &str, table: &DeTable<'_>, text: &str, entries: &mut Vec<Entr
             format!("{prefix}.{}", name.get_ref())
         };
         let line = line_of(text, name.span().start);
-        match value.get_ref() {
-            DeValue::Table(inner) => flatten(&key, inner, text, entries),
+        let value = match value.get_ref() {
+            DeValue::Table(inner) => {
+                flatten(&key, inner, text, entries);
+                continue;
+            }
             DeValue::Array(items) => {
                 let items: Option<Vec<_>> =
                     items.iter().map(|item| scalar(item.get_ref())).collect();
-                let value = items.map_or(Raw::Other("a list of lists or tables"), Raw::List);
-                entries.push(Entry { key, value, line });
+                items.map_or(Raw::Other("a list of lists or tables"), Raw::List)
             }
-            DeValue::Datetime(_) => {
-                entries.push(Entry {
-                    key,
-                    value: Raw::Other("a date"),
-                    line,
-                });
-            }
-            other => {
-                let value = scalar(other).map_or(Raw::Other("not a value"), Raw::Text);
-                entries.push(Entry { key, value, line });
-            }
-        }
+            DeValue::Datetime(_) => Raw::Other("a date"),
+            other => scalar(other).map_or(Raw::Other("not a value"), Raw::Text),
+        };
+        entries.push(Entry { key, value, line });
     }
 }
 

@@ -9,11 +9,10 @@ use crate::environment::{self, ENVIRONMENT_PREFIX};
 use crate::error::{ConfigErrors, Fault};
 use crate::file::{self, Raw};
 use crate::origin::Origin;
-use crate::refused;
 use crate::relations;
 use crate::setting::{Setting, Value, ValueError};
 use crate::suggest;
-use crate::table::{Place, SETTINGS, find};
+use crate::table::{SETTINGS, find};
 
 /// Where a configuration comes from. Each layer overrides those before it.
 #[derive(Debug, Clone, Default)]
@@ -59,11 +58,8 @@ impl LoadOptions {
         value: Option<impl Into<String>>,
     ) -> Self {
         if let Some(value) = value {
-            self.flags.push(Flag {
-                flag,
-                key,
-                values: vec![value.into()],
-            });
+            let values = vec![value.into()];
+            self.flags.push(Flag { flag, key, values });
         }
         self
     }
@@ -138,10 +134,8 @@ impl Builder {
                 continue;
             };
             if !seen.insert(setting.key) {
-                self.faults.push(Fault::Twice {
-                    origin,
-                    key: setting.key.to_owned(),
-                });
+                let key = setting.key.to_owned();
+                self.faults.push(Fault::Twice { origin, key });
                 continue;
             }
             let value = beside(path, setting, entry.value);
@@ -169,17 +163,13 @@ impl Builder {
                 }
                 continue;
             };
-            match value.to_str() {
-                Some(text) => {
-                    let origin = Origin::Environment {
-                        variable: variable.to_owned(),
-                    };
-                    self.put(setting, setting.key, Raw::Text(text.to_owned()), origin);
-                }
-                None => self.faults.push(Fault::NotText {
-                    variable: variable.to_owned(),
-                }),
-            }
+            let variable = variable.to_owned();
+            let Some(text) = value.to_str() else {
+                self.faults.push(Fault::NotText { variable });
+                continue;
+            };
+            let origin = Origin::Environment { variable };
+            self.put(setting, setting.key, Raw::Text(text.to_owned()), origin);
         }
     }
 
@@ -187,10 +177,8 @@ impl Builder {
         for argument in sets {
             let flag = "--set".to_owned();
             let Some((key, value)) = argument.split_once('=') else {
-                self.faults.push(Fault::NotAnAssignment {
-                    flag,
-                    argument: argument.clone(),
-                });
+                let argument = argument.clone();
+                self.faults.push(Fault::NotAnAssignment { flag, argument });
                 continue;
             };
             let (key, origin) = (key.trim(), Origin::Flag { flag });
@@ -220,20 +208,8 @@ impl Builder {
     fn find(&mut self, key: &str, origin: &Origin) -> Option<&'static Setting> {
         let found = find(key);
         if found.is_none() {
-            let origin = origin.clone();
-            let key = key.to_owned();
-            self.faults.push(match refused::reason(&key) {
-                Some(reason) => Fault::Refused {
-                    origin,
-                    key,
-                    reason,
-                },
-                None => Fault::Unknown {
-                    origin,
-                    suggestion: suggest::nearest(&key, SETTINGS),
-                    key,
-                },
-            });
+            let fault = Fault::no_setting(origin.clone(), key, SETTINGS);
+            self.faults.push(fault);
         }
         found
     }
@@ -241,10 +217,7 @@ impl Builder {
     fn put(&mut self, setting: &'static Setting, key: &str, raw: Raw, origin: Origin) {
         match read_value(setting, key, &raw) {
             Ok(value) => {
-                match setting.place {
-                    Place::Broker { put, .. } => put(&mut self.config, value),
-                    Place::Topic { put, .. } => put(&mut self.config.topic_defaults, value),
-                }
+                setting.place.put(&mut self.config, value);
                 self.origins.0.insert(setting.key, origin);
             }
             Err(problem) => self.faults.push(Fault::BadValue {
@@ -264,14 +237,11 @@ impl Builder {
         let mut relations = Vec::new();
         relations::broker(&self.config, &mut relations);
         // Where a value could not be read, its default stands in; what that contradicts says nothing.
-        let unread: Vec<_> = self
-            .faults
-            .iter()
-            .filter_map(|fault| match fault {
-                Fault::BadValue { key, .. } => find(key).map(|setting| setting.key),
-                _ => None,
-            })
-            .collect();
+        let unread = self.faults.iter().filter_map(|fault| match fault {
+            Fault::BadValue { key, .. } => find(key).map(|setting| setting.key),
+            _ => None,
+        });
+        let unread: Vec<_> = unread.collect();
         relations.retain(|fault| match fault {
             Fault::Relation { keys, .. } => !keys.iter().any(|key| unread.contains(key)),
             _ => true,

@@ -1,5 +1,6 @@
 //! All settings in words: the texts of `config/highwater.toml` and `docs/CONFIG.md`.
 
+use crate::error::list;
 use crate::setting::{Kind, Setting};
 use crate::table::SETTINGS;
 
@@ -58,22 +59,14 @@ pub fn reference_document() -> String {
         }
         let mut doc = setting.doc.to_owned();
         if !setting.aliases.is_empty() {
-            let aliases: Vec<_> = setting
-                .aliases
-                .iter()
-                .map(|name| format!("`{name}`"))
-                .collect();
-            doc.push_str(&format!(" Also accepted: {}.", aliases.join(", ")));
+            doc.push_str(&format!(" Also accepted: {}.", list(setting.aliases)));
         }
         let default = match setting.default {
             "" => "none".to_owned(),
             default => format!("`{default}`"),
         };
-        let values = setting.describe_values();
-        text.push_str(&format!(
-            "| `{}` | {default} | {values} | {doc} |\n",
-            setting.key
-        ));
+        let (key, values) = (setting.key, setting.describe_values());
+        text.push_str(&format!("| `{key}` | {default} | {values} | {doc} |\n"));
     }
     text.push_str(DOCUMENT_TAIL);
     text
@@ -141,12 +134,8 @@ fn section_of(setting: &Setting) -> &'static str {
 fn toml_value(setting: &Setting) -> String {
     match setting.kind {
         Kind::Addresses | Kind::Listeners { .. } | Kind::Hosts => {
-            let items: Vec<_> = setting
-                .default
-                .split(',')
-                .filter(|item| !item.is_empty())
-                .map(|item| format!("{item:?}"))
-                .collect();
+            let items = setting.default.split(',').filter(|item| !item.is_empty());
+            let items: Vec<_> = items.map(|item| format!("{item:?}")).collect();
             format!("[{}]", items.join(", "))
         }
         Kind::Number { .. } if Some(setting.default) != setting.none => setting.default.to_owned(),
@@ -156,16 +145,11 @@ fn toml_value(setting: &Setting) -> String {
 }
 
 fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
+    let mut lines: Vec<String> = Vec::new();
     for word in text.split(' ') {
-        let line = lines.last_mut().expect("never empty");
-        if !line.is_empty() && line.len() + 1 + word.len() > width {
-            lines.push(word.to_owned());
-        } else {
-            if !line.is_empty() {
-                line.push(' ');
-            }
-            line.push_str(word);
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= width => *line = format!("{line} {word}"),
+            _ => lines.push(word.to_owned()),
         }
     }
     lines

@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
-use crate::table::Place;
 use crate::{
-    BrokerConfig, SETTINGS, TopicConfig, explain, load_text, reference_document, reference_file,
-    variable,
+    BrokerConfig, SETTINGS, Setting, TopicConfig, explain, load_text, reference_document,
+    reference_file, topic_settings, variable,
 };
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/highwater.toml");
@@ -29,13 +28,10 @@ fn the_files_are_what_the_table_says() {
 fn the_protocol_lists_the_settings_of_topics() {
     const MESSAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/MESSAGES.md");
     const HEAD: &str = "| setting | default | values |\n|---|---|---|\n";
-    let rows = SETTINGS
-        .iter()
-        .filter(|setting| setting.is_topic())
-        .map(|setting| {
-            let values = setting.describe_values();
-            format!("| `{}` | `{}` | {values} |\n", setting.key, setting.default)
-        });
+    let rows = topic_settings().map(|setting| {
+        let values = setting.describe_values();
+        format!("| `{}` | `{}` | {values} |\n", setting.key, setting.default)
+    });
     let expected: String = rows.collect();
     let document = std::fs::read_to_string(MESSAGES).unwrap();
     let (before, rest) = document.split_once(HEAD).unwrap();
@@ -57,11 +53,8 @@ fn the_file_loads_and_equals_the_defaults() {
     assert_eq!(loaded.config, BrokerConfig::default());
     assert_eq!(loaded.warnings, Vec::<String>::new());
     for (setting, value, origin) in loaded.values() {
-        assert!(
-            origin.to_string().starts_with("highwater.toml:"),
-            "{} is missing",
-            setting.key
-        );
+        let is_in_file = origin.to_string().starts_with("highwater.toml:");
+        assert!(is_in_file, "{} is missing", setting.key);
         assert_eq!(value, setting.default, "{}", setting.key);
     }
 }
@@ -72,10 +65,8 @@ fn every_setting_in_the_file_has_a_comment_right_above() {
     let lines: Vec<&str> = text.lines().collect();
     for setting in SETTINGS {
         let start = format!("{} = ", setting.key);
-        let at = lines
-            .iter()
-            .position(|line| line.starts_with(&start))
-            .unwrap();
+        let is_it = |line: &&str| line.starts_with(&start);
+        let at = lines.iter().position(is_it).unwrap();
         assert!(lines[at - 1].starts_with("# Values: "), "{}", setting.key);
         assert!(lines[at - 2].starts_with("# "), "{}", setting.key);
     }
@@ -87,17 +78,8 @@ fn every_default_reads_fits_its_field_and_writes_back() {
     for setting in SETTINGS {
         let value = setting.parse(setting.key, setting.default).unwrap();
         assert_eq!(setting.render(&value), setting.default, "{}", setting.key);
-        let read = match setting.place {
-            Place::Broker { put, get } => {
-                put(&mut config, value.clone());
-                get(&config)
-            }
-            Place::Topic { put, get } => {
-                put(&mut config.topic_defaults, value.clone());
-                get(&config.topic_defaults)
-            }
-        };
-        assert_eq!(read, value, "{}", setting.key);
+        setting.place.put(&mut config, value.clone());
+        assert_eq!(setting.place.get(&config), value, "{}", setting.key);
     }
     assert_eq!(config, BrokerConfig::default());
     assert_eq!(config.topic_defaults, TopicConfig::default());
@@ -132,10 +114,7 @@ fn every_setting_has_a_field_of_its_own_that_holds_its_bounds() {
         };
         for value in bounds {
             let mut config = BrokerConfig::default();
-            match setting.place {
-                Place::Broker { put, .. } => put(&mut config, value.clone()),
-                Place::Topic { put, .. } => put(&mut config.topic_defaults, value.clone()),
-            }
+            setting.place.put(&mut config, value.clone());
             for other in SETTINGS {
                 let now = config.value(other.key).unwrap();
                 let expected = if other.key == setting.key {
@@ -153,31 +132,24 @@ fn every_setting_has_a_field_of_its_own_that_holds_its_bounds() {
 fn names_are_words_joined_by_dots_and_none_begins_another() {
     let mut names = std::collections::BTreeSet::new();
     for setting in SETTINGS {
+        let Setting { key, doc, .. } = setting;
         let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '.';
-        assert!(setting.key.chars().all(allowed), "{}", setting.key);
-        for name in std::iter::once(&setting.key).chain(setting.aliases) {
-            assert!(names.insert(*name), "{name} twice");
+        assert!(key.chars().all(allowed), "{key}");
+        for name in setting.names() {
+            assert!(names.insert(name), "{name} twice");
         }
         for other in SETTINGS {
             // TOML could not express both.
-            assert!(
-                !other.key.starts_with(&format!("{}.", setting.key)),
-                "{}",
-                setting.key
-            );
+            assert!(!other.key.starts_with(&format!("{key}.")), "{key}");
         }
-        assert!(
-            setting.doc.ends_with('.') && setting.doc.is_ascii(),
-            "{}",
-            setting.key
-        );
+        assert!(doc.ends_with('.') && doc.is_ascii(), "{key}");
     }
 }
 
 #[test]
 fn explain_knows_names_aliases_and_variables() {
     for setting in SETTINGS {
-        for name in std::iter::once(&setting.key).chain(setting.aliases) {
+        for name in setting.names() {
             assert_eq!(explain(name).unwrap().key, setting.key);
         }
         assert_eq!(explain(&variable(setting)).unwrap().key, setting.key);
@@ -190,12 +162,8 @@ fn explain_knows_names_aliases_and_variables() {
         explain("retention.sm").unwrap_err().to_string(),
         "configuration: unknown setting `retention.sm`; did you mean `retention.ms`?"
     );
-    assert!(
-        explain("ssl.keystore.location")
-            .unwrap_err()
-            .to_string()
-            .contains("security.mode")
-    );
+    let refused = explain("ssl.keystore.location").unwrap_err();
+    assert!(refused.to_string().contains("security.mode"));
 }
 
 /// Odd texts for every setting: refused, or accepted as something that is written and read back as
@@ -272,23 +240,17 @@ fn whatever_is_accepted_reads_back_as_the_same() {
     ];
     for setting in SETTINGS {
         for text in odd {
-            for name in std::iter::once(&setting.key).chain(setting.aliases) {
+            for name in setting.names() {
                 let Ok(value) = setting.parse(name, text) else {
                     continue;
                 };
                 let written = setting.render(&value);
                 let again = setting.parse(setting.key, &written);
-                assert_eq!(
-                    again,
-                    Ok(value.clone()),
-                    "{name} = {text:?} was written {written:?}"
-                );
+                let what = format!("{name} = {text:?} was written {written:?}");
+                assert_eq!(again, Ok(value.clone()), "{what}");
                 setting.check_range(&value).unwrap();
                 let mut config = BrokerConfig::default();
-                match setting.place {
-                    Place::Broker { put, .. } => put(&mut config, value),
-                    Place::Topic { put, .. } => put(&mut config.topic_defaults, value),
-                }
+                setting.place.put(&mut config, value);
                 let _ = config.validate();
             }
         }

@@ -32,6 +32,11 @@ const RETENTION_UNIT: &str = "use `retention.ms`, which takes units: `retention.
 const ROLL_UNIT: &str = "use `segment.ms`, which takes units: `segment.ms = \"7d\"`";
 const RECOMPRESSION: &str =
     "batches are stored as the producer compressed them; set the level there";
+const JITTER: &str = "segments roll by size and by `segment.ms`; there is no jitter";
+const INDEXES: &str = "indexes are sized by themselves; remove the setting";
+const PREALLOCATION: &str = "segments are always allocated ahead; remove the setting";
+const RECORD_FORMAT: &str = "there is one record format; remove the setting";
+const SOCKET_BUFFERS: &str = "the operating system tunes socket buffers; remove the setting";
 
 /// Whole names, and prefixes that end in a dot.
 const REFUSED: &[(&str, &str)] = &[
@@ -48,38 +53,14 @@ const REFUSED: &[(&str, &str)] = &[
     ("log.retention.hours", RETENTION_UNIT),
     ("log.retention.minutes", RETENTION_UNIT),
     ("log.roll.hours", ROLL_UNIT),
-    (
-        "segment.jitter.ms",
-        "segments roll by size and by `segment.ms`; there is no jitter",
-    ),
-    (
-        "log.roll.jitter.",
-        "segments roll by size and by `segment.ms`; there is no jitter",
-    ),
-    (
-        "segment.index.bytes",
-        "indexes are sized by themselves; remove the setting",
-    ),
-    (
-        "log.index.size.max.bytes",
-        "indexes are sized by themselves; remove the setting",
-    ),
-    (
-        "preallocate",
-        "segments are always allocated ahead; remove the setting",
-    ),
-    (
-        "log.preallocate",
-        "segments are always allocated ahead; remove the setting",
-    ),
-    (
-        "message.downconversion.enable",
-        "there is one record format; remove the setting",
-    ),
-    (
-        "message.format.version",
-        "there is one record format; remove the setting",
-    ),
+    ("segment.jitter.ms", JITTER),
+    ("log.roll.jitter.", JITTER),
+    ("segment.index.bytes", INDEXES),
+    ("log.index.size.max.bytes", INDEXES),
+    ("preallocate", PREALLOCATION),
+    ("log.preallocate", PREALLOCATION),
+    ("message.downconversion.enable", RECORD_FORMAT),
+    ("message.format.version", RECORD_FORMAT),
     ("compression.gzip.level", RECOMPRESSION),
     ("compression.lz4.level", RECOMPRESSION),
     ("compression.zstd.level", RECOMPRESSION),
@@ -106,10 +87,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     ("replica.fetch.backoff.ms", REPLICA_TIMES),
     ("replica.socket.timeout.ms", REPLICA_TIMES),
-    (
-        "replica.socket.receive.buffer.bytes",
-        "the operating system tunes socket buffers; remove the setting",
-    ),
+    ("replica.socket.receive.buffer.bytes", SOCKET_BUFFERS),
     (
         "replica.high.watermark.checkpoint.interval.ms",
         "use `storage.checkpoint.interval`",
@@ -180,14 +158,8 @@ const REFUSED: &[(&str, &str)] = &[
         "queued.max.requests",
         "what is in flight is bounded in bytes: `network.in.flight.bytes.max`",
     ),
-    (
-        "socket.send.buffer.bytes",
-        "the operating system tunes socket buffers; remove the setting",
-    ),
-    (
-        "socket.receive.buffer.bytes",
-        "the operating system tunes socket buffers; remove the setting",
-    ),
+    ("socket.send.buffer.bytes", SOCKET_BUFFERS),
+    ("socket.receive.buffer.bytes", SOCKET_BUFFERS),
     (
         "metric.reporters",
         "metrics are at `/metrics` of the admin endpoint; see `admin.listen`",
@@ -212,7 +184,7 @@ mod tests {
     #[test]
     fn nothing_that_works_is_refused() {
         for setting in SETTINGS {
-            for name in std::iter::once(&setting.key).chain(setting.aliases) {
+            for name in setting.names() {
                 assert_eq!(reason(name), None, "{name}");
             }
         }

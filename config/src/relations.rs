@@ -1,5 +1,6 @@
 //! What must hold between settings, and what is allowed but probably not meant.
 
+use std::net::IpAddr;
 use std::path::Path;
 
 use highwater_protocol::messages::Listener;
@@ -11,7 +12,7 @@ use crate::error::{ConfigErrors, Fault};
 use crate::origin::Origin;
 use crate::security::{self, SecurityMode};
 use crate::setting::{Setting, Value, ValueError};
-use crate::table::{Place, SETTINGS};
+use crate::table::SETTINGS;
 use crate::topic::{Durability, TopicConfig};
 use crate::units::{format_duration, format_size};
 
@@ -22,10 +23,7 @@ pub(crate) const FRAME_OVERHEAD_BYTES: u32 = 64 << 10;
 pub(crate) fn check_all(config: &BrokerConfig) -> Result<(), ConfigErrors> {
     let mut faults = Vec::new();
     for setting in SETTINGS {
-        let value = match setting.place {
-            Place::Broker { get, .. } => get(config),
-            Place::Topic { get, .. } => get(&config.topic_defaults),
-        };
+        let value = setting.place.get(config);
         if let Err(problem) = check_value(setting, &value) {
             faults.push(Fault::BadValue {
                 origin: Origin::Code,
@@ -104,19 +102,15 @@ pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
             ),
         );
     }
-    if config.admin.listen.as_ref() == Some(&config.listen) && !config.listen.ends_with(":0") {
-        relation(
-            &["admin.listen", "listen"],
-            format!("both listen on {}", config.listen),
-        );
+    let shares_port = |other: &Option<String>| {
+        other.as_ref() == Some(&config.listen) && !config.listen.ends_with(":0")
+    };
+    let both = || format!("both listen on {}", config.listen);
+    if shares_port(&config.admin.listen) {
+        relation(&["admin.listen", "listen"], both());
     }
-    let console = config.console.listen.as_ref();
-    let console = console.filter(|console| !console.ends_with(":0"));
-    if let Some(console) = console.filter(|console| **console == config.listen) {
-        relation(
-            &["console.listen", "listen"],
-            format!("both listen on {console}"),
-        );
+    if shares_port(&config.console.listen) {
+        relation(&["console.listen", "listen"], both());
     }
     let cluster = &config.cluster;
     if cluster.heartbeat_interval * 3 > cluster.session_timeout {
@@ -140,10 +134,9 @@ pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
             ),
         );
     }
-    if let (Some(min), Some(replicas)) = (
-        config.topic_defaults.min_insync_replicas,
-        config.new_topics.replicas,
-    ) && min > replicas
+    if let Some(min) = config.topic_defaults.min_insync_replicas
+        && let Some(replicas) = config.new_topics.replicas
+        && min > replicas
     {
         relation(
             &["min.insync.replicas", "default.replication.factor"],
@@ -153,34 +146,28 @@ pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
     if let Some(address) = &config.advertised_listen
         && is_wildcard(address)
     {
-        relation(
-            &["advertised.listen"],
-            format!("{address} is a wildcard, no client can connect to it"),
-        );
+        relation(&["advertised.listen"], wildcard(address));
     }
     kafka(config, faults);
     security::check_mode(config, faults);
+}
+
+fn wildcard(address: &str) -> String {
+    format!("{address} is a wildcard, no client can connect to it")
 }
 
 /// The addresses that clients with Kafka's protocol are told. Those that lead nowhere are refused, because such a client
 /// says no more than that it has timed out.
 fn kafka(config: &BrokerConfig, faults: &mut Vec<Fault>) {
     let listeners: Vec<_> = config.kafka.listeners.iter().flatten().collect();
-    let advertised = &config.kafka.advertised;
     let split = |listener: &&String| KafkaConfig::split(listener).0.to_owned();
     let names: Vec<String> = listeners.iter().map(split).collect();
-    let mut refuse = |problem| {
-        faults.push(Fault::Relation {
-            keys: &["kafka.advertised.listeners", "kafka.listeners"],
-            problem,
-        });
-    };
-    for listener in advertised {
+    let keys = &["kafka.advertised.listeners", "kafka.listeners"];
+    let mut refuse = |problem| faults.push(Fault::Relation { keys, problem });
+    for listener in &config.kafka.advertised {
         let (name, address) = KafkaConfig::split(listener);
         if is_wildcard(address) {
-            refuse(format!(
-                "{address} is a wildcard, no client can connect to it"
-            ));
+            refuse(wildcard(address));
         }
         // Without a listener, there is no address to advertise.
         if !names.is_empty() && !names.iter().any(|known| known == name) {
@@ -198,8 +185,8 @@ fn kafka(config: &BrokerConfig, faults: &mut Vec<Fault>) {
         if is_taken || names[..number].iter().any(|other| other == name) {
             refuse(format!("another listener has the name {name}"));
         }
-        let is_told = |told: &String| KafkaConfig::split(told).0 == name;
-        let is_known = config.advertised_listen.is_some() || advertised.iter().any(is_told);
+        let is_told = config.kafka.advertised_for(name).is_some();
+        let is_known = config.advertised_listen.is_some() || is_told;
         // A broker alone tells its clients the address that they have reached.
         if is_wildcard(address) && !is_known && !config.seeds.is_empty() {
             refuse(format!(
@@ -336,28 +323,17 @@ pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
 
 /// Whether there are Kafka listeners, and clients are told loopback addresses for all of them.
 fn is_kafka_local(kafka: &KafkaConfig) -> bool {
-    let told = |listener: &String| {
-        let name = KafkaConfig::split(listener).0;
-        let mut advertised = kafka.advertised.iter();
-        let advertised = advertised.find(|told| KafkaConfig::split(told).0 == name);
-        is_loopback(KafkaConfig::split(advertised.unwrap_or(listener)).1)
-    };
-    let listeners = kafka.listeners.as_deref().unwrap_or_default();
-    !listeners.is_empty() && listeners.iter().all(told)
+    kafka.told().next().is_some() && kafka.told().all(is_loopback)
 }
 
 pub(crate) fn is_loopback(address: &str) -> bool {
     let host = address::host(address);
-    host == "localhost"
-        || host
-            .parse::<std::net::IpAddr>()
-            .is_ok_and(|address| address.is_loopback())
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 pub(crate) fn is_wildcard(address: &str) -> bool {
-    address::host(address)
-        .parse::<std::net::IpAddr>()
-        .is_ok_and(|address| address.is_unspecified())
+    let host = address::host(address);
+    host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
 }
 
 fn is_temporary(path: &Path) -> bool {

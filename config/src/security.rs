@@ -152,19 +152,7 @@ impl BrokerConfig {
     #[must_use]
     pub fn hosts(&self) -> Vec<String> {
         let own = self.advertised_listen.as_ref().unwrap_or(&self.listen);
-        let kafka = self.kafka.listeners.iter().flatten().map(|listener| {
-            let is_its =
-                |told: &&String| KafkaConfig::split(told).0 == KafkaConfig::split(listener).0;
-            KafkaConfig::split(
-                self.kafka
-                    .advertised
-                    .iter()
-                    .find(is_its)
-                    .unwrap_or(listener),
-            )
-            .1
-        });
-        let all = [own.as_str()].into_iter().chain(kafka);
+        let all = [own.as_str()].into_iter().chain(self.kafka.told());
         let mut hosts: Vec<_> = all
             .filter(|at| !is_wildcard(at))
             .map(|at| address::host(at).to_owned())
@@ -212,50 +200,42 @@ pub(crate) fn unused_without_mode(config: &BrokerConfig) -> Option<String> {
 
 /// The mode has the files that it needs.
 pub(crate) fn check_mode(config: &BrokerConfig, faults: &mut Vec<Fault>) {
-    let mut refuse = |keys, problem: String| faults.push(Fault::Relation { keys, problem });
+    let mut refuse = |keys, problem: &str| {
+        let problem = problem.to_owned();
+        faults.push(Fault::Relation { keys, problem });
+    };
     let tls = &config.tls;
-    match config.security.mode {
-        Some(SecurityMode::Off) => {}
-        None => {
-            if tls.node_certificate.is_some() || tls.certificate.is_some() {
-                let problem =
-                    "there is a certificate, which would not be used; set on, permissive or off";
-                refuse(&["security.mode"], problem.to_owned());
-            }
+    let mode = config.security_mode();
+    if mode == SecurityMode::Off {
+        let has_certificate = tls.node_certificate.is_some() || tls.certificate.is_some();
+        if config.security.mode.is_none() && has_certificate {
+            let problem =
+                "there is a certificate, which would not be used; set on, permissive or off";
+            refuse(&["security.mode"], problem);
         }
-        Some(mode) => {
-            if tls.node_certificate.is_none() || tls.node_key.is_none() || tls.node_trust.is_none()
-            {
-                refuse(
-                    &[
-                        "security.mode",
-                        "broker.tls.certificate.file",
-                        "broker.tls.key.file",
-                        "broker.tls.trust.file",
-                    ],
-                    format!(
-                        "the mode {mode} needs all three files; `highwater security init` makes them"
-                    ),
-                );
-            }
-            if tls.certificate.is_some() != tls.key.is_some() {
-                let problem = "a certificate and its key belong together; set both or none";
-                refuse(
-                    &["tls.certificate.file", "tls.key.file"],
-                    problem.to_owned(),
-                );
-            }
-            if tls.client_certificates == ClientCertificates::Demanded && tls.user_trust.is_none() {
-                let problem = "certificates are demanded, but no authority is trusted";
-                refuse(
-                    &["tls.client.certificates", "tls.trust.file"],
-                    problem.to_owned(),
-                );
-            }
-            if let Some(address) = tls.broker_advertised.as_ref().filter(|at| is_wildcard(at)) {
-                let problem = format!("{address} is a wildcard, no broker can connect to it");
-                refuse(&["broker.advertised.listen"], problem);
-            }
-        }
+        return;
+    }
+    if tls.node_certificate.is_none() || tls.node_key.is_none() || tls.node_trust.is_none() {
+        refuse(
+            &[
+                "security.mode",
+                "broker.tls.certificate.file",
+                "broker.tls.key.file",
+                "broker.tls.trust.file",
+            ],
+            &format!("the mode {mode} needs all three files; `highwater security init` makes them"),
+        );
+    }
+    if tls.certificate.is_some() != tls.key.is_some() {
+        let problem = "a certificate and its key belong together; set both or none";
+        refuse(&["tls.certificate.file", "tls.key.file"], problem);
+    }
+    if tls.client_certificates == ClientCertificates::Demanded && tls.user_trust.is_none() {
+        let problem = "certificates are demanded, but no authority is trusted";
+        refuse(&["tls.client.certificates", "tls.trust.file"], problem);
+    }
+    if let Some(address) = tls.broker_advertised.as_ref().filter(|at| is_wildcard(at)) {
+        let problem = format!("{address} is a wildcard, no broker can connect to it");
+        refuse(&["broker.advertised.listen"], &problem);
     }
 }

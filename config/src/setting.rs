@@ -202,6 +202,11 @@ impl Kind {
 }
 
 impl Setting {
+    /// Its name, then its aliases.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
+        std::iter::once(self.key).chain(self.aliases.iter().copied())
+    }
+
     /// Whether a topic can have its own value.
     #[must_use]
     pub fn is_topic(&self) -> bool {
@@ -288,10 +293,8 @@ impl Setting {
                     }
                     _ => address::parse(item, false),
                 };
-                let items = text
-                    .split(',')
-                    .map(str::trim)
-                    .filter(|item| !item.is_empty());
+                let items = text.split(',').map(str::trim);
+                let items = items.filter(|item| !item.is_empty());
                 Value::List(items.map(parse).collect::<Result<_, _>>()?)
             }
             Kind::LogFilter => Value::Text(parse_log_filter(text)?),
@@ -362,10 +365,8 @@ fn parse_number(text: &str) -> Result<u64, ValueError> {
 
 /// Whether the text is a whole number of any sign and size.
 fn is_integer(text: &str) -> bool {
-    let digits = text
-        .strip_prefix(['-', '+'])
-        .unwrap_or(text)
-        .replace('_', "");
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let digits = unsigned.replace('_', "");
     !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit())
 }
 
@@ -380,31 +381,22 @@ fn parse_time(key: &str, text: &str) -> Result<Duration, ValueError> {
 }
 
 fn parse_choice(choices: &[Choice], text: &str) -> Result<&'static str, ValueError> {
-    let meant = |choice: &&Choice| {
-        choice.word.eq_ignore_ascii_case(text)
-            || choice
-                .spellings
-                .iter()
-                .any(|spelling| spelling.eq_ignore_ascii_case(text))
+    let is_text = |word: &&str| word.eq_ignore_ascii_case(text);
+    let meant = |choice: &&Choice| is_text(&choice.word) || choice.spellings.iter().any(is_text);
+    let Some(choice) = choices.iter().find(meant) else {
+        let allowed = words(choices);
+        return Err(ValueError::NotAChoice { allowed });
     };
-    match choices.iter().find(meant) {
-        Some(Choice {
-            refused: Some(reason),
-            ..
-        }) => Err(ValueError::Unsupported(reason)),
-        Some(choice) => Ok(choice.word),
-        None => Err(ValueError::NotAChoice {
-            allowed: words(choices),
-        }),
+    match choice.refused {
+        Some(reason) => Err(ValueError::Unsupported(reason)),
+        None => Ok(choice.word),
     }
 }
 
 fn words(choices: &[Choice]) -> String {
     let allowed = choices.iter().filter(|choice| choice.refused.is_none());
-    allowed
-        .map(|choice| choice.word)
-        .collect::<Vec<_>>()
-        .join(", ")
+    let words: Vec<_> = allowed.map(|choice| choice.word).collect();
+    words.join(", ")
 }
 
 fn parse_log_filter(text: &str) -> Result<String, ValueError> {

@@ -8,9 +8,7 @@ pub(crate) fn nearest(
     key: &str,
     settings: impl IntoIterator<Item = &'static Setting>,
 ) -> Option<String> {
-    let names = settings
-        .into_iter()
-        .flat_map(|setting| std::iter::once(setting.key).chain(setting.aliases.iter().copied()));
+    let names = settings.into_iter().flat_map(Setting::names);
     // The canonical name is what one should write, also if an alias is what was nearly hit.
     Some(find(nearest_word(key, names)?)?.key.to_owned())
 }
@@ -31,15 +29,7 @@ pub fn nearest_word<'a>(text: &str, words: impl IntoIterator<Item = &'a str>) ->
 
 /// Case and separators are what people mix up most: they do not count.
 fn comparable(name: &str) -> String {
-    name.chars()
-        .map(|c| {
-            if matches!(c, '_' | '-') {
-                '.'
-            } else {
-                c.to_ascii_lowercase()
-            }
-        })
-        .collect()
+    name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
 
 /// Optimal string alignment: insertions, deletions, substitutions, swaps of neighbours.
@@ -78,17 +68,15 @@ mod tests {
     #[test]
     fn slips_are_recognised_and_other_words_are_not() {
         let meant = |key| nearest(key, SETTINGS);
-        assert_eq!(meant("retention.sm").as_deref(), Some("retention.ms"));
-        assert_eq!(meant("data_dir").as_deref(), Some("data.dir"));
-        assert_eq!(meant("Segment-Bytes").as_deref(), Some("segment.bytes"));
-        assert_eq!(
-            meant("network.idle.timout").as_deref(),
-            Some("network.idle.timeout")
-        );
-        assert_eq!(
-            meant("socket.request.max.byte").as_deref(),
-            Some("network.frame.bytes.max")
-        );
+        for (slip, key) in [
+            ("retention.sm", "retention.ms"),
+            ("data_dir", "data.dir"),
+            ("Segment-Bytes", "segment.bytes"),
+            ("network.idle.timout", "network.idle.timeout"),
+            ("socket.request.max.byte", "network.frame.bytes.max"),
+        ] {
+            assert_eq!(meant(slip).as_deref(), Some(key));
+        }
         assert_eq!(meant("colour"), None);
         assert_eq!(meant(""), None);
         assert_eq!(meant(&"x".repeat(100_000)), None);

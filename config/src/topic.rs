@@ -9,10 +9,8 @@ use highwater_protocol::metadata_version::RESTORE;
 use crate::broker::Switch;
 use crate::error::{ConfigErrors, Fault};
 use crate::origin::Origin;
-use crate::refused;
 use crate::relations;
 use crate::setting::{Setting, Value, ValueError};
-use crate::suggest;
 use crate::table::{Place, SETTINGS, find};
 use crate::units::{Ratio, format_duration};
 
@@ -242,30 +240,25 @@ impl TopicOverrides {
         let mut overrides = Self::default();
         let mut faults = Vec::new();
         for (key, value) in pairs {
-            if key.as_ref() == RESTORE_ID {
-                let changed = overrides.change(RESTORE_ID, Some(value.as_ref()));
-                faults.extend(
-                    changed
-                        .err()
-                        .into_iter()
-                        .flat_map(ConfigErrors::into_faults),
-                );
-                continue;
-            }
-            match parse_one(key.as_ref(), value.as_ref()) {
-                Ok((setting, value)) => {
-                    if overrides.values.insert(setting.key, value).is_some() {
-                        faults.push(Fault::Twice {
-                            origin: Origin::Topic,
-                            key: setting.key.to_owned(),
-                        });
-                    }
-                }
-                Err(errors) => faults.extend(errors.into_faults()),
+            if let Err(errors) = overrides.add(key.as_ref(), value.as_ref()) {
+                faults.extend(errors.into_faults());
             }
         }
         ConfigErrors::check(faults)?;
         Ok(overrides)
+    }
+
+    /// Sets a value that must not have been given before. Only [`RESTORE_ID`] may be repeated.
+    fn add(&mut self, key: &str, text: &str) -> Result<(), ConfigErrors> {
+        if key == RESTORE_ID {
+            return self.change(key, Some(text));
+        }
+        let (setting, value) = parse_one(key, text)?;
+        if self.values.insert(setting.key, value).is_some() {
+            let (origin, key) = (Origin::Topic, setting.key.to_owned());
+            return Err(ConfigErrors::one(Fault::Twice { origin, key }));
+        }
+        Ok(())
     }
 
     /// Sets one value, or takes it back so that the broker's default holds again.
@@ -381,50 +374,34 @@ impl TopicOverrides {
     }
 }
 
-fn parse_restore_id(text: &str) -> Result<u64, ConfigErrors> {
-    text.parse().map_err(|_| {
-        ConfigErrors::one(Fault::BadValue {
-            origin: Origin::Topic,
-            key: RESTORE_ID.to_owned(),
-            value: text.to_owned(),
-            problem: ValueError::NotANumber,
-        })
+fn bad_value(key: &str, text: &str, problem: ValueError) -> ConfigErrors {
+    ConfigErrors::one(Fault::BadValue {
+        origin: Origin::Topic,
+        key: key.to_owned(),
+        value: text.to_owned(),
+        problem,
     })
+}
+
+fn parse_restore_id(text: &str) -> Result<u64, ConfigErrors> {
+    text.parse()
+        .map_err(|_| bad_value(RESTORE_ID, text, ValueError::NotANumber))
 }
 
 fn parse_one(key: &str, text: &str) -> Result<(&'static Setting, Value), ConfigErrors> {
     let setting = find_topic_setting(key)?;
-    let value = setting.parse(key, text).map_err(|problem| {
-        ConfigErrors::one(Fault::BadValue {
-            origin: Origin::Topic,
-            key: setting.key.to_owned(),
-            value: text.to_owned(),
-            problem,
-        })
-    })?;
-    Ok((setting, value))
+    let bad = |problem| bad_value(setting.key, text, problem);
+    Ok((setting, setting.parse(key, text).map_err(bad)?))
 }
 
 fn find_topic_setting(key: &str) -> Result<&'static Setting, ConfigErrors> {
-    let found = find(key);
-    if let Some(setting) = found.filter(|setting| setting.is_topic()) {
-        return Ok(setting);
-    }
-    let (origin, key) = (Origin::Topic, key.to_owned());
-    Err(ConfigErrors::one(match (found, refused::reason(&key)) {
-        (Some(_), _) => Fault::NotATopicSetting { origin, key },
-        (None, Some(reason)) => Fault::Refused {
-            origin,
-            key,
-            reason,
+    let fault = match find(key) {
+        Some(setting) if setting.is_topic() => return Ok(setting),
+        Some(_) => Fault::NotATopicSetting {
+            origin: Origin::Topic,
+            key: key.to_owned(),
         },
-        (None, None) => {
-            let suggestion = suggest::nearest(&key, topic_settings());
-            Fault::Unknown {
-                origin,
-                key,
-                suggestion,
-            }
-        }
-    }))
+        None => Fault::no_setting(Origin::Topic, key, topic_settings()),
+    };
+    Err(ConfigErrors::one(fault))
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use highwater_config::{
     BrokerConfig, Durability, Flag, LoadOptions, LogFormat, Origin, Switch, load, variable,
 };
+use highwater_protocol::ids::NodeId;
 use highwater_protocol::limits::BATCH_BYTES_MAX_DEFAULT;
 
 use super::*;
@@ -15,12 +16,9 @@ use super::*;
 fn nothing_said_is_the_defaults() {
     let loaded = load(&LoadOptions::default()).unwrap();
     assert_eq!(loaded.config, BrokerConfig::default());
-    assert!(
-        loaded
-            .values()
-            .iter()
-            .all(|(_, _, origin)| **origin == Origin::Default)
-    );
+    for (_, _, origin) in loaded.values() {
+        assert_eq!(*origin, Origin::Default);
+    }
 
     let config = loaded.config;
     assert_eq!(config.listen, "127.0.0.1:7171");
@@ -70,14 +68,10 @@ fn each_layer_overrides_those_before_it_and_says_so() {
     let origin = |key| loaded.origins.of(key).to_string();
     assert_eq!(origin("listen"), "--listen");
     assert_eq!(origin("retention.ms"), "--set");
-    assert_eq!(
-        origin("retention.bytes"),
-        "environment variable HIGHWATER_RETENTION_BYTES"
-    );
-    assert_eq!(
-        origin("segment.bytes"),
-        format!("{}:1", toml.path().display())
-    );
+    let from_environment = "environment variable HIGHWATER_RETENTION_BYTES";
+    assert_eq!(origin("retention.bytes"), from_environment);
+    let first_line = format!("{}:1", toml.path().display());
+    assert_eq!(origin("segment.bytes"), first_line);
     assert_eq!(origin("durability"), "default");
 }
 
@@ -89,10 +83,8 @@ fn the_environment_alone_can_set_every_setting() {
         }
         let loaded = load_environment(&[(&variable(setting), setting.default)]).unwrap();
         assert_eq!(loaded.config, BrokerConfig::default());
-        assert!(matches!(
-            loaded.origins.of(setting.key),
-            Origin::Environment { .. }
-        ));
+        let origin = loaded.origins.of(setting.key);
+        assert!(matches!(origin, Origin::Environment { .. }));
     }
 }
 
@@ -108,12 +100,8 @@ fn tables_dots_and_quotes_are_the_same_name() {
         "connections.max.idle.ms = 300_000",
         "connections.max.idle.ms = '300s'",
     ] {
-        let loaded = file(text).unwrap();
-        assert_eq!(
-            loaded.config.network.idle_timeout,
-            Duration::from_secs(300),
-            "{text}"
-        );
+        let network = file(text).unwrap().config.network;
+        assert_eq!(network.idle_timeout, Duration::from_secs(300), "{text}");
     }
 }
 
@@ -130,10 +118,7 @@ fn values_of_other_products_are_understood() {
     assert_eq!(config.data_dir, PathBuf::from("/srv/hw"));
     let listeners = config.kafka.listeners.unwrap();
     assert_eq!(listeners, ["PLAINTEXT://127.0.0.1:9092"]);
-    assert_eq!(
-        config.node_id.map(highwater_protocol::ids::NodeId::get),
-        Some(3)
-    );
+    assert_eq!(config.node_id.map(NodeId::get), Some(3));
     assert_eq!(config.topic_defaults.retention_ms, None);
     assert_eq!(config.topic_defaults.retention_bytes, None);
     assert_eq!(config.topic_defaults.segment_bytes, 1 << 30);
@@ -214,17 +199,15 @@ fn words_for_no_value_and_words_of_choices_ignore_case() {
     assert_eq!(loaded.config.admin.listen, None);
     assert_eq!(loaded.config.rack, None);
     assert_eq!(loaded.config.log.format, LogFormat::Json);
-    assert_eq!(
-        loaded.config.topic_defaults.durability,
-        Durability::Replicated
-    );
+    let topic = &loaded.config.topic_defaults;
+    assert_eq!(topic.durability, Durability::Replicated);
     assert_eq!(loaded.config.log.level, "info,highwater_storage::log=debug");
     assert_eq!(loaded.warnings.len(), 1, "{:?}", loaded.warnings);
 }
 
 #[test]
 fn what_is_probably_not_meant_is_said() {
-    let warned = |set| load_sets(&[set]).unwrap().warnings.join("\n");
+    let warned = |set| warnings(&[set]);
     assert!(warned("listen=0.0.0.0:7171").contains("no authentication"));
     assert!(warned("admin.listen=[::]:7180").contains("delete topics"));
     assert!(warned("data.dir=/tmp/x").contains("reboot"));
@@ -233,17 +216,16 @@ fn what_is_probably_not_meant_is_said() {
     let told = load_sets(&["listen=0.0.0.0:7171", "advertised.listen=hw.example:7171"]).unwrap();
     assert_eq!(told.warnings.len(), 1);
     assert!(warned("durability=replicated").contains("there is one replica"));
-    let of = |sets: &[&str]| load_sets(sets).unwrap().warnings.join("\n");
     let replicated = "durability=replicated";
-    assert_eq!(of(&[replicated, "default.replication.factor=3"]), "");
-    assert_eq!(of(&[replicated, "cluster.seeds=a:1,b:1,c:1"]), "");
+    assert_eq!(warnings(&[replicated, "default.replication.factor=3"]), "");
+    assert_eq!(warnings(&[replicated, "cluster.seeds=a:1,b:1,c:1"]), "");
     let alone = [replicated, "cluster.seeds=a:1,b:1", "min.insync.replicas=1"];
-    assert!(of(&alone).contains("while a leader is alone"));
+    assert!(warnings(&alone).contains("while a leader is alone"));
     let apart = ["cluster.seeds=a:1,b:1", "advertised.listen=a:1"];
-    assert!(of(&apart).contains("`kafka.listeners` has loopback addresses only"));
+    assert!(warnings(&apart).contains("`kafka.listeners` has loopback addresses only"));
     for kafka in ["kafka.listeners=off", "kafka.listeners=0.0.0.0:9092"] {
         let with_kafka = [apart[0], apart[1], kafka];
-        assert_eq!(of(&with_kafka), "");
+        assert_eq!(warnings(&with_kafka), "");
     }
     assert_eq!(warned("listen=[::1]:0"), "");
     assert_eq!(warned("listen=localhost:7171"), "");
@@ -270,15 +252,11 @@ fn values_round_trip_through_their_text() {
         "network.threads=3",
     ];
     let loaded = load_sets(&sets).unwrap();
-    assert_eq!(
-        loaded.config.value("flush.max.delay").as_deref(),
-        Some("1s500ms")
-    );
-    let again: Vec<String> = loaded
-        .values()
-        .iter()
-        .map(|(setting, value, _)| format!("{}={value}", setting.key))
-        .collect();
+    let delay = loaded.config.value("flush.max.delay");
+    assert_eq!(delay.as_deref(), Some("1s500ms"));
+    let values = loaded.values().into_iter();
+    let again = values.map(|(setting, value, _)| format!("{}={value}", setting.key));
+    let again: Vec<String> = again.collect();
     let again: Vec<&str> = again.iter().map(String::as_str).collect();
     assert_eq!(load_sets(&again).unwrap().config, loaded.config);
 }

@@ -41,6 +41,11 @@ fn load_environment(pairs: &[(&str, &str)]) -> Result<Loaded, ConfigErrors> {
     })
 }
 
+/// The warnings of some `--set`s, one on each line.
+fn warnings(sets: &[&str]) -> String {
+    load_sets(sets).unwrap().warnings.join("\n")
+}
+
 fn load_sets(sets: &[&str]) -> Result<Loaded, ConfigErrors> {
     let sets = sets.iter().map(ToString::to_string).collect();
     load(&LoadOptions {

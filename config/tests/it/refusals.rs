@@ -6,6 +6,14 @@ use highwater_config::{BrokerConfig, LoadOptions, load};
 
 use super::*;
 
+/// These `--set`s have one fault, whose message contains `expected`.
+#[track_caller]
+fn assert_fault(sets: &[&str], expected: &str) {
+    let errors = messages(&load_sets(sets).unwrap_err());
+    assert_eq!(errors.len(), 1, "{sets:?}: {errors:?}");
+    assert!(errors[0].contains(expected), "{sets:?}: {errors:?}");
+}
+
 #[test]
 fn all_faults_of_all_layers_are_reported_at_once() {
     let mut toml = tempfile::NamedTempFile::new().unwrap();
@@ -55,11 +63,8 @@ fn all_faults_of_all_layers_are_reported_at_once() {
                 .to_owned(),
         ]
     );
-    assert!(
-        errors
-            .to_string()
-            .starts_with("9 faults in the configuration:\n  ")
-    );
+    let all = errors.to_string();
+    assert!(all.starts_with("9 faults in the configuration:\n  "));
 }
 
 #[test]
@@ -123,9 +128,7 @@ fn bad_values_are_refused() {
         ("num.partitions=1000000", "out of range"),
         ("=1", "unknown setting ``"),
     ] {
-        let errors = messages(&load_sets(&[set]).unwrap_err());
-        assert_eq!(errors.len(), 1, "{set}: {errors:?}");
-        assert!(errors[0].contains(expected), "{set}: {errors:?}");
+        assert_fault(&[set], expected);
     }
 }
 
@@ -155,73 +158,42 @@ fn settings_that_do_not_work_are_refused_not_ignored() {
 
 #[test]
 fn values_must_fit_together() {
-    for (sets, expected) in [
-        (
-            vec!["max.message.bytes=64MiB"],
-            "does not fit into a frame of 64MiB",
-        ),
-        (
-            vec!["max.message.bytes=1MiB", "segment.bytes=512KiB"],
-            "a segment of 512KiB",
-        ),
-        (
-            vec!["network.connection.in.flight.bytes.max=1MiB"],
-            "can never send a frame of 64MiB",
-        ),
-        (
-            vec!["network.in.flight.bytes.max=32MiB"],
-            "the whole broker (32MiB)",
-        ),
-        (vec!["network.handshake.timeout=1h"], "may not take longer"),
-        (vec!["admin.listen=127.0.0.1:7171"], "both listen on"),
-        (
-            vec!["cluster.heartbeat.interval=3s"],
-            "with a heartbeat every 3s a session of 6s ends before three of them were missed",
-        ),
-        (
-            vec!["cluster.session.timeout=1499ms"],
-            "with a heartbeat every 500ms a session of 1s499ms",
-        ),
-        (
-            vec!["replica.fetch.wait.max=6s"],
-            "a follower that is answered every 6s cannot show within 10s that it is in sync",
-        ),
-        (
-            vec!["replica.lag.time.max=999ms"],
-            "answered every 500ms cannot show within 999ms",
-        ),
-        (
-            vec!["min.insync.replicas=3", "default.replication.factor=2"],
-            "with 2 replicas there are never 3 in sync",
-        ),
-        (
-            vec!["kafka.advertised.listeners=0.0.0.0:9092"],
-            "0.0.0.0:9092 is a wildcard",
-        ),
-        (
-            vec![
-                "kafka.listeners=inside://0.0.0.0:9092,outside://0.0.0.0:9094",
-                "kafka.advertised.listeners=inside://a:9092,outsides://b:9094",
-            ],
-            "outsides://b:9094 is the address of no listener: their names are inside, outside",
-        ),
-        (
-            vec!["cluster.seeds=a:1,b:1", "kafka.listeners=0.0.0.0:9092"],
-            "advertise kafka://HOST:PORT",
-        ),
-        (
-            vec!["kafka.listeners=a://127.0.0.1:1,a://127.0.0.1:2"],
-            "another listener has the name a",
-        ),
-        (
-            vec!["kafka.listeners=clients://127.0.0.1:1"],
-            "another listener has the name clients",
-        ),
-    ] {
-        let errors = messages(&load_sets(&sets).unwrap_err());
-        assert_eq!(errors.len(), 1, "{sets:?}: {errors:?}");
-        assert!(errors[0].contains(expected), "{sets:?}: {errors:?}");
-    }
+    assert_fault(
+        &["max.message.bytes=64MiB"],
+        "does not fit into a frame of 64MiB",
+    );
+    let sets = ["max.message.bytes=1MiB", "segment.bytes=512KiB"];
+    assert_fault(&sets, "a segment of 512KiB");
+    let sets = ["network.connection.in.flight.bytes.max=1MiB"];
+    assert_fault(&sets, "can never send a frame of 64MiB");
+    let sets = ["network.in.flight.bytes.max=32MiB"];
+    assert_fault(&sets, "the whole broker (32MiB)");
+    assert_fault(&["network.handshake.timeout=1h"], "may not take longer");
+    assert_fault(&["admin.listen=127.0.0.1:7171"], "both listen on");
+
+    let why = "with a heartbeat every 3s a session of 6s ends before three of them were missed";
+    assert_fault(&["cluster.heartbeat.interval=3s"], why);
+    let why = "with a heartbeat every 500ms a session of 1s499ms";
+    assert_fault(&["cluster.session.timeout=1499ms"], why);
+    let why = "a follower that is answered every 6s cannot show within 10s that it is in sync";
+    assert_fault(&["replica.fetch.wait.max=6s"], why);
+    let why = "answered every 500ms cannot show within 999ms";
+    assert_fault(&["replica.lag.time.max=999ms"], why);
+    let sets = ["min.insync.replicas=3", "default.replication.factor=2"];
+    assert_fault(&sets, "with 2 replicas there are never 3 in sync");
+
+    let sets = ["kafka.advertised.listeners=0.0.0.0:9092"];
+    assert_fault(&sets, "0.0.0.0:9092 is a wildcard");
+    let listeners = "kafka.listeners=inside://0.0.0.0:9092,outside://0.0.0.0:9094";
+    let advertised = "kafka.advertised.listeners=inside://a:9092,outsides://b:9094";
+    let why = "outsides://b:9094 is the address of no listener: their names are inside, outside";
+    assert_fault(&[listeners, advertised], why);
+    let sets = ["cluster.seeds=a:1,b:1", "kafka.listeners=0.0.0.0:9092"];
+    assert_fault(&sets, "advertise kafka://HOST:PORT");
+    let sets = ["kafka.listeners=a://127.0.0.1:1,a://127.0.0.1:2"];
+    assert_fault(&sets, "another listener has the name a");
+    let sets = ["kafka.listeners=clients://127.0.0.1:1"];
+    assert_fault(&sets, "another listener has the name clients");
     // The default of a value that could not be read contradicts nothing.
     let errors = load_sets(&["network.frame.bytes.max=big", "max.message.bytes=100MiB"]);
     assert_eq!(errors.unwrap_err().faults().len(), 1);
@@ -255,10 +227,8 @@ fn an_address_beyond_loopback_needs_a_mode() {
     ] {
         let config = load_sets(&[open]).unwrap().config;
         let error = config.check_mode_is_chosen().unwrap_err().to_string();
-        assert!(
-            error.contains("--secure") && error.contains("security.mode=off"),
-            "{error}"
-        );
+        assert!(error.contains("--secure"), "{error}");
+        assert!(error.contains("security.mode=off"), "{error}");
         let config = load_sets(&[open, "security.mode=off"]).unwrap().config;
         config.check_mode_is_chosen().unwrap();
     }
@@ -299,34 +269,21 @@ fn a_file_that_is_no_configuration_is_refused() {
 #[test]
 fn syntax_faults_carry_their_line_and_do_not_hide_others() {
     let errors = faults("rack = 'a'\nlisten = \nretention.sm = '1d'\nrack = 'b'\n");
-    assert!(
-        errors.iter().any(|e| e.starts_with("test.toml:2: ")),
-        "{errors:?}"
-    );
-    assert!(
-        errors
-            .iter()
-            .any(|e| e.contains("did you mean `retention.ms`?")),
-        "{errors:?}"
-    );
-    assert!(
-        errors.iter().any(|e| e.starts_with("test.toml:4: ")),
-        "{errors:?}"
-    );
+    for line in ["test.toml:2: ", "test.toml:4: "] {
+        assert!(errors.iter().any(|e| e.starts_with(line)), "{errors:?}");
+    }
+    let suggestion = "did you mean `retention.ms`?";
+    assert!(errors.iter().any(|e| e.contains(suggestion)), "{errors:?}");
 }
 
 #[test]
 fn one_setting_under_two_names_is_refused() {
     let errors = faults("segment.bytes = '1GiB'\nlog.segment.bytes = '2GiB'\n");
     assert_eq!(errors.len(), 1);
-    assert!(
-        errors[0].starts_with("test.toml:2: `segment.bytes` is given twice"),
-        "{errors:?}"
-    );
-    assert_eq!(
-        faults("'retention.ms' = '1d'\nretention.ms = '2d'").len(),
-        1
-    );
+    let twice = "test.toml:2: `segment.bytes` is given twice";
+    assert!(errors[0].starts_with(twice), "{errors:?}");
+    let errors = faults("'retention.ms' = '1d'\nretention.ms = '2d'");
+    assert_eq!(errors.len(), 1);
 }
 
 #[test]
@@ -351,19 +308,18 @@ fn values_of_the_wrong_kind_are_refused() {
 #[test]
 fn what_came_from_outside_is_shown_without_harm() {
     let long = "x".repeat(100_000);
+    let refusal = |set: &str| load_sets(&[set]).unwrap_err().to_string();
     for set in [
         format!("{long}=1"),
         format!("rack={long}"),
         format!("log.level={long}"),
     ] {
-        let message = load_sets(&[&set]).unwrap_err().to_string();
+        let message = refusal(&set);
         assert!(message.len() < 600, "{}", message.len());
     }
-    let message = load_sets(&["\u{1b}[31mred=1"]).unwrap_err().to_string();
+    let message = refusal("\u{1b}[31mred=1");
     assert!(!message.contains('\u{1b}'), "{message:?}");
-    let message = load_sets(&["log.format=\u{1b}[31m\n"])
-        .unwrap_err()
-        .to_string();
+    let message = refusal("log.format=\u{1b}[31m\n");
     assert!(!message.contains(['\u{1b}', '\n']), "{message:?}");
 }
 
@@ -392,10 +348,8 @@ fn a_configuration_made_in_code_is_checked_as_well() {
     let errors = config.validate().unwrap_err();
     let keys: Vec<_> = messages(&errors);
     assert_eq!(keys.len(), 4, "{keys:?}");
-    assert!(
-        keys.iter()
-            .any(|e| e.starts_with("configuration: `network.threads`: \"0\""))
-    );
+    let threads = "configuration: `network.threads`: \"0\"";
+    assert!(keys.iter().any(|e| e.starts_with(threads)));
 }
 
 #[test]
@@ -424,10 +378,8 @@ fn a_listener_whose_name_promises_tls_or_a_login_needs_a_closed_broker() {
         check(name, "on").unwrap();
         for mode in ["auto", "off", "permissive"] {
             let error = check(name, mode).unwrap_err().to_string();
-            assert!(
-                error.contains(&format!("{name} would serve plain")),
-                "{error}"
-            );
+            let expected = format!("{name} would serve plain");
+            assert!(error.contains(&expected), "{error}");
         }
     }
     for name in ["PLAINTEXT", "OUTSIDE", "NO_TLS", "nonssl", "classless"] {
@@ -438,7 +390,6 @@ fn a_listener_whose_name_promises_tls_or_a_login_needs_a_closed_broker() {
 #[test]
 fn security_settings_without_a_mode_are_warned_of() {
     let demanded = "tls.client.certificates=demanded";
-    let warnings = |sets: &[&str]| load_sets(sets).unwrap().warnings.join("\n");
     assert!(warnings(&[demanded]).contains("in spite of `tls.client.certificates`"));
     assert!(!warnings(&[demanded, "security.mode=off"]).contains("in spite of"));
 }

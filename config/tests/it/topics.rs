@@ -74,13 +74,8 @@ fn a_suggestion_for_a_topic_is_a_setting_of_topics() {
 fn values_that_do_not_fit_the_defaults_are_refused_but_can_be_lived_with() {
     let overrides = TopicOverrides::parse([("segment.bytes", "1MiB")]).unwrap();
     let defaults = TopicConfig::default();
-    assert!(
-        overrides
-            .resolve(&defaults, FRAME)
-            .unwrap_err()
-            .to_string()
-            .contains("segment of 1MiB")
-    );
+    let error = overrides.resolve(&defaults, FRAME).unwrap_err();
+    assert!(error.to_string().contains("segment of 1MiB"));
     assert_eq!(overrides.apply(&defaults).segment_bytes, 1 << 20);
 }
 
@@ -115,22 +110,16 @@ fn values_change_one_by_one() {
 
 #[test]
 fn a_description_names_every_setting_with_its_source() {
-    let broker = load_sets(&["retention.ms=1d"])
-        .unwrap()
-        .config
-        .topic_defaults;
+    let loaded = load_sets(&["retention.ms=1d"]).unwrap();
+    let broker = loaded.config.topic_defaults;
     let overrides = TopicOverrides::parse([("segment.ms", "1h")]).unwrap();
     let described = overrides.describe(&broker);
     assert_eq!(described.len(), topic_settings().count());
     let of = |key| described.iter().find(|setting| setting.key == key).unwrap();
-    assert_eq!(
-        (of("segment.ms").value.as_str(), of("segment.ms").source),
-        ("1h", TopicSettingSource::Topic)
-    );
-    assert_eq!(
-        (of("retention.ms").value.as_str(), of("retention.ms").source),
-        ("1d", TopicSettingSource::Broker)
-    );
+    assert_eq!(of("segment.ms").value, "1h");
+    assert_eq!(of("segment.ms").source, TopicSettingSource::Topic);
+    assert_eq!(of("retention.ms").value, "1d");
+    assert_eq!(of("retention.ms").source, TopicSettingSource::Broker);
     assert_eq!(of("durability").source, TopicSettingSource::Default);
     assert_eq!(broker.value("retention.ms").as_deref(), Some("1d"));
     assert_eq!(broker.value("listen"), None);
