@@ -45,10 +45,7 @@ fn small_batches_share_one_chunk() {
         })
         .collect();
     for pair in batches.windows(2) {
-        assert_eq!(
-            pair[1].as_ptr(),
-            pair[0].as_ptr().wrapping_add(pair[0].len())
-        );
+        assert_eq!(pair[1].as_ptr(), pair[0].as_ptr_range().end);
     }
 }
 
@@ -61,12 +58,8 @@ fn batches_far_beyond_the_chunk_work() {
         assert_eq!(pushed.relative_offset, n);
     }
     let batch = builder.build();
-    assert_eq!(
-        verify_producer_batch(&batch, u32::MAX)
-            .unwrap()
-            .record_count,
-        5
-    );
+    let header = verify_producer_batch(&batch, u32::MAX).unwrap();
+    assert_eq!(header.record_count, 5);
     for record in records_ref(&batch).unwrap() {
         let record = record.unwrap();
         assert_eq!(record.key, Some(&value[..]));
@@ -82,10 +75,8 @@ fn what_does_not_shrink_stays_plain() {
         let plain_bytes = builder.len_bytes();
         let batch = builder.build();
         assert_eq!(batch.len(), plain_bytes);
-        assert_eq!(
-            verify_producer_batch(&batch, 100).unwrap().compression,
-            Compression::None
-        );
+        let header = verify_producer_batch(&batch, 100).unwrap();
+        assert_eq!(header.compression, Compression::None);
     }
 }
 
@@ -94,10 +85,8 @@ fn cleared_records_are_gone() {
     let mut builder = BatchBuilder::new(Compression::None, None);
     builder.push(Timestamp::from_millis(99), None, Some(b"dropped"), &[]);
     builder.clear();
-    assert_eq!(
-        (builder.count(), builder.len_bytes()),
-        (0, BATCH_HEADER_BYTES)
-    );
+    assert_eq!(builder.count(), 0);
+    assert_eq!(builder.len_bytes(), BATCH_HEADER_BYTES);
     builder.push(Timestamp::from_millis(5), None, Some(b"kept"), &[]);
     let batch = builder.build();
     let records: Vec<_> = records_ref(&batch).unwrap().map(Result::unwrap).collect();
@@ -106,12 +95,9 @@ fn cleared_records_are_gone() {
     assert_eq!(records[0].timestamp.millis(), 5);
 }
 
-type Fields = (
-    i64,
-    Option<Vec<u8>>,
-    Option<Vec<u8>>,
-    Vec<(String, Option<Vec<u8>>)>,
-);
+type Nullable = Option<Vec<u8>>;
+/// Timestamp, key, value and headers.
+type Fields = (i64, Nullable, Nullable, Vec<(String, Nullable)>);
 
 fn records() -> impl Strategy<Value = Vec<Fields>> {
     let bytes = || {
@@ -158,10 +144,8 @@ proptest! {
         let latest = records.iter().map(|record| record.0).max();
         prop_assert_eq!(Some(header.max_timestamp.millis()), latest);
 
-        let back: Vec<_> = RecordIter::new(batch, RecordLimits::default())
-            .unwrap()
-            .map(Result::unwrap)
-            .collect();
+        let back = RecordIter::new(batch, RecordLimits::default()).unwrap();
+        let back: Vec<_> = back.map(Result::unwrap).collect();
         prop_assert_eq!(back.len(), records.len());
         for (n, (record, (time, key, value, headers))) in back.iter().zip(&records).enumerate() {
             prop_assert_eq!(record.offset.get(), n as u64);

@@ -37,10 +37,8 @@ fn round_trip<T: Wire + PartialEq + std::fmt::Debug>(
     value.encode(&mut out, version);
     let length = out.len();
     let slices = out.finish();
-    assert!(
-        slices.iter().all(|slice| !slice.is_empty()),
-        "an empty slice in {slices:?}"
-    );
+    let has_empty = slices.iter().any(Bytes::is_empty);
+    assert!(!has_empty, "an empty slice in {slices:?}");
     let bytes = Bytes::from(slices.concat());
     assert_eq!(bytes.len(), length);
     assert!(length >= T::SIZE_MIN, "SIZE_MIN of {value:?} is too large");
@@ -92,25 +90,19 @@ proptest! {
 #[test]
 fn each_type_is_laid_out_as_documented() {
     assert_eq!(&encoded(&0x1234_u16)[..], [0x12, 0x34]);
-    assert_eq!(
-        &encoded(&-2_i64)[..],
-        [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe]
-    );
+    let minus_two = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe];
+    assert_eq!(&encoded(&-2_i64)[..], minus_two);
     assert_eq!(&encoded(&true)[..], [1]);
     assert_eq!(&encoded(&"hé".to_owned())[..], [0, 3, b'h', 0xc3, 0xa9]);
-    assert_eq!(
-        &encoded(&Bytes::from_static(b"ab"))[..],
-        [0, 0, 0, 2, b'a', b'b']
-    );
+    let bytes = Bytes::from_static(b"ab");
+    assert_eq!(&encoded(&bytes)[..], [0, 0, 0, 2, b'a', b'b']);
     assert_eq!(&encoded(&vec![1_u8, 2])[..], [0, 0, 0, 2, 1, 2]);
     assert_eq!(&encoded(&Some(7_u8))[..], [1, 7]);
     assert_eq!(&encoded(&None::<u8>)[..], [0]);
     assert_eq!(&encoded(&TopicId::from_bytes([7; 16]))[..], [7; 16]);
     assert_eq!(&encoded(&m::OffsetSpec::LogEnd)[..], [3]);
-    assert_eq!(
-        &encoded(&m::OffsetSpec::At(Timestamp::from_millis(1)))[..],
-        [5, 0, 0, 0, 0, 0, 0, 0, 1]
-    );
+    let at = m::OffsetSpec::At(Timestamp::from_millis(1));
+    assert_eq!(&encoded(&at)[..], [5, 0, 0, 0, 0, 0, 0, 0, 1]);
 }
 
 #[test]
@@ -135,23 +127,17 @@ fn invalid_values_are_told_apart() {
     assert_eq!(decoded::<bool>(&[2]), Err(invalid("bool", 2)));
     assert_eq!(decoded::<Option<u8>>(&[9, 0]), Err(invalid("bool", 9)));
     assert_eq!(decoded::<String>(&[0, 1, 0xff]), Err(DecodeError::Utf8));
-    assert_eq!(
-        decoded::<Offset>(&[0xff; 8]),
-        Err(invalid("offset", u64::MAX))
-    );
+    let offset = decoded::<Offset>(&[0xff; 8]);
+    assert_eq!(offset, Err(invalid("offset", u64::MAX)));
     assert_eq!(decoded::<m::Acks>(&[3]), Err(invalid("Acks", 3)));
-    assert!(matches!(
-        decoded::<TopicName>(&[0, 1, b'/']),
-        Err(DecodeError::TopicName(_))
-    ));
-    assert_eq!(
-        decoded::<u32>(&[0, 0]),
-        Err(DecodeError::Truncated {
-            what: "u32",
-            needed: 4,
-            left: 2
-        })
-    );
+    let name = decoded::<TopicName>(&[0, 1, b'/']);
+    assert!(matches!(name, Err(DecodeError::TopicName(_))));
+    let truncated = DecodeError::Truncated {
+        what: "u32",
+        needed: 4,
+        left: 2,
+    };
+    assert_eq!(decoded::<u32>(&[0, 0]), Err(truncated));
 }
 
 #[test]
@@ -229,10 +215,8 @@ mod versions {
         assert_eq!(back(bytes(1), 1), Ok(Grown { old: 7, new: None }));
         assert_eq!(&bytes(2)[..], [0, 7, 1, 0, 0, 0, 9]);
         assert_eq!(back(bytes(2), 2), Ok(value.clone()));
-        assert_eq!(
-            back(bytes(2), 1),
-            Err(DecodeError::TrailingBytes { left: 5 })
-        );
+        let trailing = DecodeError::TrailingBytes { left: 5 };
+        assert_eq!(back(bytes(2), 1), Err(trailing));
         assert_eq!(Grown::SIZE_MIN, 2);
         let mut schema = crate::schema::Schema::default();
         Grown::describe(&mut schema);

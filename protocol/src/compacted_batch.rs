@@ -32,11 +32,9 @@ pub enum Remains {
 /// When that is not so.
 #[must_use]
 pub fn filler(first: Offset, end: Offset, epoch: LeaderEpoch) -> EmptyBatch {
-    let last_offset_delta = end
-        .get()
-        .checked_sub(first.get() + 1)
-        .and_then(|delta| i32::try_from(delta).ok())
-        .expect("a filler covers 1 to 2^31 offsets");
+    let delta = end.get().checked_sub(first.get() + 1);
+    let delta = delta.and_then(|delta| i32::try_from(delta).ok());
+    let last_offset_delta = delta.expect("a filler covers 1 to 2^31 offsets");
     write_empty(None, first, last_offset_delta, epoch)
 }
 
@@ -114,9 +112,8 @@ pub fn thin(
     if count == header.record_count {
         return Ok(Remains::Everything);
     }
-    Ok(Remains::Some(with_records(
-        raw, header, plain, &kept, count, newest,
-    )))
+    let batch = with_records(raw, header, plain, &kept, count, newest);
+    Ok(Remains::Some(batch))
 }
 
 fn with_records(
@@ -223,6 +220,12 @@ mod tests {
         UnpackedBatch::open(batch, RecordLimits::default()).unwrap()
     }
 
+    /// Where a batch stands in the log and in its producer's sequence.
+    fn place(of: &BatchHeader) -> (Offset, Offset, Option<LeaderEpoch>, Option<ProducerStamp>) {
+        let (first, end) = (of.base_offset, of.next_offset());
+        (first, end, of.leader_epoch, of.producer)
+    }
+
     fn thinned(batch: &[u8], keep: impl Fn(u8) -> bool) -> Remains {
         thin(batch, &open(batch), |record| keep(record.key.unwrap()[0])).unwrap()
     }
@@ -248,10 +251,7 @@ mod tests {
                 Remains::Some(batch) => batch,
             };
             let after = verify_batch(&remains).unwrap();
-            prop_assert_eq!(
-                (after.base_offset, after.next_offset(), after.leader_epoch, after.producer),
-                (before.base_offset, before.next_offset(), before.leader_epoch, before.producer)
-            );
+            prop_assert_eq!(place(&after), place(&before));
             prop_assert_eq!(after.max_timestamp.millis(), i64::from(*expected.last().unwrap()));
             prop_assert_eq!(after.record_count as usize, expected.len());
             let opened = open(&remains);
@@ -275,19 +275,9 @@ mod tests {
         let whole = batch(Compression::Zstd, 9);
         let before = verify_batch(&whole).unwrap();
         let after = verify_batch(&emptied(&whole)).unwrap();
-        assert_eq!(
-            (after.record_count, after.compression),
-            (0, Compression::None)
-        );
-        assert_eq!(after.producer, before.producer);
-        assert_eq!(
-            (after.base_offset, after.next_offset(), after.leader_epoch),
-            (
-                before.base_offset,
-                before.next_offset(),
-                before.leader_epoch
-            )
-        );
+        assert_eq!(after.record_count, 0);
+        assert_eq!(after.compression, Compression::None);
+        assert_eq!(place(&after), place(&before));
         assert_eq!((after.newest_timestamp(), after.is_filler()), (None, false));
         assert!(open(&emptied(&whole)).iter().next().is_none());
 

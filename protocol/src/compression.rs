@@ -12,6 +12,7 @@ use std::io::{self, Read, Write};
 use std::str::FromStr;
 
 use bytes::Bytes;
+use flate2::bufread::MultiGzDecoder;
 use thiserror::Error;
 
 mod lz4;
@@ -129,13 +130,10 @@ impl fmt::Display for Compression {
 impl FromStr for Compression {
     type Err = UnknownCompressionName;
     fn from_str(name: &str) -> Result<Self, Self::Err> {
-        Self::ALL
-            .iter()
-            .find(|codec| codec.name() == name)
-            .copied()
-            .ok_or_else(|| UnknownCompressionName {
-                name: name.to_owned(),
-            })
+        let found = Self::ALL.iter().find(|codec| codec.name() == name);
+        found.copied().ok_or_else(|| UnknownCompressionName {
+            name: name.to_owned(),
+        })
     }
 }
 
@@ -162,10 +160,8 @@ pub fn compress_into(codec: Compression, level: Option<i32>, plain: &[u8], out: 
         Compression::Gzip => {
             let level = level.map_or(GZIP_LEVEL_DEFAULT, |level| level.clamp(0, 9) as u32);
             let mut encoder = flate2::write::GzEncoder::new(out, flate2::Compression::new(level));
-            encoder
-                .write_all(plain)
-                .and_then(|()| encoder.try_finish())
-                .expect(INFALLIBLE);
+            encoder.write_all(plain).expect(INFALLIBLE);
+            encoder.try_finish().expect(INFALLIBLE);
         }
         Compression::Snappy => snappy::compress_into(plain, out).expect(INFALLIBLE),
         Compression::Lz4 => lz4::compress_into(plain, out).expect(INFALLIBLE),
@@ -201,11 +197,7 @@ pub fn decompress(
 ) -> Result<Bytes, CompressionError> {
     let unfolded = match codec {
         Compression::None => read_limited(packed, packed.len(), bytes_max),
-        Compression::Gzip => read_limited(
-            flate2::bufread::MultiGzDecoder::new(packed),
-            packed.len(),
-            bytes_max,
-        ),
+        Compression::Gzip => read_limited(MultiGzDecoder::new(packed), packed.len(), bytes_max),
         Compression::Snappy => snappy::decompress(packed, bytes_max),
         Compression::Lz4 => lz4::decompress(packed, bytes_max),
         Compression::Zstd => decompress_zstd(packed, bytes_max),

@@ -6,15 +6,17 @@ use super::*;
 
 /// Something between noise and zeros.
 fn sample(length: usize) -> Vec<u8> {
-    (0..length)
-        .map(|at| {
-            if at % 10 < 7 {
-                b'x'
-            } else {
-                (at * at / 7) as u8
-            }
-        })
-        .collect()
+    let byte = |at: usize| match at % 10 {
+        0..7 => b'x',
+        _ => (at * at / 7) as u8,
+    };
+    (0..length).map(byte).collect()
+}
+
+/// The codecs that compress.
+fn real_codecs() -> impl Iterator<Item = &'static Compression> {
+    let all = Compression::ALL.iter();
+    all.filter(|codec| **codec != Compression::None)
 }
 
 #[test]
@@ -25,12 +27,8 @@ fn names_and_codes_round_trip() {
     }
     assert_eq!(Compression::from_code(5), None);
     let error = "LZ4".parse::<Compression>().unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("\"LZ4\" is no compression codec"),
-        "{error}"
-    );
+    let expected = "\"LZ4\" is no compression codec";
+    assert!(error.to_string().contains(expected), "{error}");
 }
 
 #[test]
@@ -39,17 +37,12 @@ fn every_codec_gives_back_what_it_got() {
         for length in [0, 1, 100, 65_535, 65_536, 65_537, 1_000_000] {
             let plain = sample(length);
             let packed = compress(*codec, &plain);
-            assert_eq!(
-                decompress(*codec, &packed, length).unwrap(),
-                plain,
-                "{codec} {length}"
-            );
+            let back = decompress(*codec, &packed, length).unwrap();
+            assert_eq!(back, plain, "{codec} {length}");
             if length > 0 {
                 let error = decompress(*codec, &packed, length - 1).unwrap_err();
-                assert!(
-                    matches!(error, CompressionError::TooLarge { .. }),
-                    "{codec}: {error}"
-                );
+                let is_too_large = matches!(error, CompressionError::TooLarge { .. });
+                assert!(is_too_large, "{codec}: {error}");
             }
         }
     }
@@ -63,11 +56,8 @@ fn every_level_works() {
             let mut packed = b"kept".to_vec();
             compress_into(*codec, Some(level), &plain, &mut packed);
             let packed = packed.strip_prefix(b"kept").unwrap();
-            assert_eq!(
-                decompress(*codec, packed, plain.len()).unwrap(),
-                plain,
-                "{codec} {level}"
-            );
+            let back = decompress(*codec, packed, plain.len()).unwrap();
+            assert_eq!(back, plain, "{codec} {level}");
         }
     }
 }
@@ -75,16 +65,10 @@ fn every_level_works() {
 #[test]
 fn bombs_stop_at_the_limit() {
     let plain = vec![0; 16 << 20];
-    for codec in Compression::ALL
-        .iter()
-        .filter(|codec| **codec != Compression::None)
-    {
+    for codec in real_codecs() {
         let bomb = compress(*codec, &plain);
-        assert!(
-            bomb.len() < plain.len() / 15,
-            "{codec} makes {} bytes",
-            bomb.len()
-        );
+        let bytes = bomb.len();
+        assert!(bytes < plain.len() / 15, "{codec} makes {bytes} bytes");
         let error = decompress(*codec, &bomb, 1 << 20).unwrap_err();
         assert!(
             matches!(error, CompressionError::TooLarge { bytes_max, .. } if bytes_max == 1 << 20)
@@ -96,32 +80,22 @@ fn bombs_stop_at_the_limit() {
 fn snappy_reads_plain_blocks_and_joined_streams() {
     let plain = sample(200_000);
     let raw = snap::raw::Encoder::new().compress_vec(&plain).unwrap();
-    assert_eq!(
-        decompress(Compression::Snappy, &raw, plain.len()).unwrap(),
-        plain
-    );
+    let back = decompress(Compression::Snappy, &raw, plain.len()).unwrap();
+    assert_eq!(back, plain);
 
     let mut joined = compress(Compression::Snappy, &plain);
     joined.extend(compress(Compression::Snappy, b"and more"));
     let both = [&plain[..], b"and more"].concat();
-    assert_eq!(
-        decompress(Compression::Snappy, &joined, both.len()).unwrap(),
-        both
-    );
+    let back = decompress(Compression::Snappy, &joined, both.len()).unwrap();
+    assert_eq!(back, both);
 }
 
 #[test]
 fn a_snappy_block_cannot_claim_more_than_it_holds() {
     // A block of five bytes that claims to be 4 GiB minus one.
-    let error = decompress(
-        Compression::Snappy,
-        &[0xff, 0xff, 0xff, 0xff, 0x0f],
-        usize::MAX,
-    );
-    assert!(matches!(
-        error.unwrap_err(),
-        CompressionError::Corrupt { .. }
-    ));
+    let block = [0xff, 0xff, 0xff, 0xff, 0x0f];
+    let error = decompress(Compression::Snappy, &block, usize::MAX).unwrap_err();
+    assert!(matches!(error, CompressionError::Corrupt { .. }));
 }
 
 #[test]
@@ -129,20 +103,14 @@ fn gzip_members_and_lz4_and_zstd_frames_may_be_joined() {
     for codec in [Compression::Gzip, Compression::Lz4, Compression::Zstd] {
         let mut joined = compress(codec, b"one ");
         joined.extend(compress(codec, b"two"));
-        assert_eq!(
-            decompress(codec, &joined, 100).unwrap(),
-            &b"one two"[..],
-            "{codec}"
-        );
+        let back = decompress(codec, &joined, 100).unwrap();
+        assert_eq!(back, &b"one two"[..], "{codec}");
     }
 }
 
 #[test]
 fn damage_is_an_error() {
-    for codec in Compression::ALL
-        .iter()
-        .filter(|codec| **codec != Compression::None)
-    {
+    for codec in real_codecs() {
         let packed = compress(*codec, &sample(10_000));
         for end in [1, packed.len() / 2, packed.len() - 4, packed.len() - 1] {
             let result = decompress(*codec, &packed[..end], 1 << 20);
@@ -150,26 +118,18 @@ fn damage_is_an_error() {
             assert!(is_corrupt, "{codec} cut to {end} bytes");
         }
         let error = decompress(*codec, b"\xffthis is no compressed data", 1 << 20).unwrap_err();
-        assert!(
-            error
-                .to_string()
-                .starts_with(&format!("the {codec} data is damaged")),
-            "{error}"
-        );
+        let expected = format!("the {codec} data is damaged");
+        assert!(error.to_string().starts_with(&expected), "{error}");
     }
 }
 
 /// All that the frame format allows and the encoder of lz4_flex can write.
 #[test]
 fn every_kind_of_lz4_frame_is_read() {
-    use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
+    use lz4_flex::frame::BlockSize::{Max1MB, Max4MB, Max64KB, Max256KB};
+    use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
     let plain = sample(700_000);
-    for size in [
-        BlockSize::Max64KB,
-        BlockSize::Max256KB,
-        BlockSize::Max1MB,
-        BlockSize::Max4MB,
-    ] {
+    for size in [Max64KB, Max256KB, Max1MB, Max4MB] {
         for mode in [BlockMode::Independent, BlockMode::Linked] {
             for checksums in [false, true] {
                 let info = FrameInfo::new()

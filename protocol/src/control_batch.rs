@@ -162,10 +162,8 @@ mod tests {
             Control::parse(&batch)
         };
         let epoch: &[u8] = &[0, 0, 0, 0, 0, 1];
-        assert!(matches!(
-            control(&[0, 0, 0, 2], None, false),
-            Ok(Control::Other { kind: 2 })
-        ));
+        let other = control(&[0, 0, 0, 2], None, false);
+        assert_eq!(other.unwrap(), Control::Other { kind: 2 });
         assert!(control(&[0, 0, 0, 1], Some(epoch), true).is_ok());
         assert!(control(&[0, 0, 0, 1], Some(epoch), false).is_err());
         assert!(control(&[0, 0, 0, 1], Some(&epoch[1..]), true).is_err());

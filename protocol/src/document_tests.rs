@@ -31,15 +31,17 @@ fn table<'a>(document: &'a str, start: &str) -> Vec<Vec<&'a str>> {
     let rows = lines
         .skip_while(|line| !line.starts_with('|'))
         .take_while(|l| l.starts_with('|'));
-    rows.skip(2)
-        .map(|row| {
-            let row = row
-                .strip_prefix('|')
-                .and_then(|row| row.strip_suffix('|'))
-                .unwrap();
-            row.split('|').map(str::trim).collect()
-        })
-        .collect()
+    let cells = |row: &'a str| {
+        let row = row.strip_prefix('|').and_then(|row| row.strip_suffix('|'));
+        row.unwrap().split('|').map(str::trim).collect()
+    };
+    rows.skip(2).map(cells).collect()
+}
+
+/// Names and types of the fields in the table after a heading.
+fn documented_fields(document: &str, heading: &str) -> Vec<(String, String)> {
+    let field = |row: &Vec<&str>| (row[0].to_owned(), row[1].trim_matches('`').to_owned());
+    table(document, heading).iter().map(field).collect()
 }
 
 #[test]
@@ -47,10 +49,7 @@ fn every_message_is_documented_as_it_is() {
     let document = document();
     for layout in Schema::of_messages().structs() {
         let name = layout.name;
-        let documented: Vec<(String, String)> = table(&document, &format!("**{name}**"))
-            .into_iter()
-            .map(|row| (row[0].to_owned(), row[1].trim_matches('`').to_owned()))
-            .collect();
+        let documented = documented_fields(&document, &format!("**{name}**"));
         let fields = layout.fields.iter().map(|field| {
             let since = match field.since {
                 1 => String::new(),
@@ -86,49 +85,28 @@ fn no_message_was_forgotten() {
 fn every_api_is_documented() {
     let document = document();
     let rows = table(&document, "## APIs");
-    let documented: Vec<_> = rows
-        .iter()
-        .map(|row| (row[0].to_owned(), row[2].to_owned()))
-        .collect();
-    let known: Vec<_> = ApiKey::ALL
-        .iter()
-        .map(|api| {
-            let (lowest, highest) = api.versions();
-            (
-                api.code().to_string(),
-                format!("{} to {}", lowest.0, highest.0),
-            )
-        })
-        .collect();
-    assert_eq!(documented, known);
+    assert_eq!(rows.len(), ApiKey::ALL.len());
     for (api, row) in ApiKey::ALL.iter().zip(&rows) {
+        let (lowest, highest) = api.versions();
+        assert_eq!(row[0], api.code().to_string());
+        assert_eq!(row[2], format!("{} to {}", lowest.0, highest.0), "{api}");
         assert!(row[1].starts_with(&format!("[{api}](#")), "{api}");
         let heading = format!("### {api} (api {})", api.code());
-        assert!(
-            document.lines().any(|line| line == heading),
-            "no line {heading:?}"
-        );
+        let has_heading = document.lines().any(|line| line == heading);
+        assert!(has_heading, "no line {heading:?}");
     }
 }
 
 #[test]
 fn the_error_table_is_the_enum() {
     let document = document();
-    let documented: Vec<_> = table(&document, "## Error codes")
-        .into_iter()
-        .map(|row| (row[0].to_owned(), row[1].to_owned(), row[2].to_owned()))
-        .collect();
-    let known: Vec<_> = ErrorCode::ALL
-        .iter()
-        .map(|error| {
-            (
-                error.code().to_string(),
-                error.to_string(),
-                format!("{:?}", error.remedy()),
-            )
-        })
-        .collect();
-    assert_eq!(documented, known);
+    let rows = table(&document, "## Error codes");
+    assert_eq!(rows.len(), ErrorCode::ALL.len());
+    for (error, row) in ErrorCode::ALL.iter().zip(&rows) {
+        assert_eq!(row[0], error.code().to_string());
+        assert_eq!(row[1], error.to_string());
+        assert_eq!(row[2], format!("{:?}", error.remedy()), "{error}");
+    }
 }
 
 #[test]
@@ -174,22 +152,16 @@ fn the_values_of_enums_are_documented() {
 #[test]
 fn every_metadata_record_is_documented_as_it_is() {
     let document = document();
-    let mut headings = 0;
     for (kind, name, version, fields) in MetadataRecord::LAYOUTS {
         let heading = format!("**{name}** (kind {kind}, version {version})");
-        let documented: Vec<(String, String)> = table(&document, &heading)
-            .into_iter()
-            .map(|row| (row[0].to_owned(), row[1].trim_matches('`').to_owned()))
-            .collect();
-        let declared: Vec<(String, String)> = fields
-            .iter()
-            .map(|(field, ty)| ((*field).to_owned(), ty().wire()))
-            .collect();
-        assert_eq!(documented, declared, "{name}");
-        headings += 1;
+        let documented = documented_fields(&document, &heading);
+        let declared = fields.iter();
+        let declared = declared.map(|(field, ty)| ((*field).to_owned(), ty().wire()));
+        assert_eq!(documented, declared.collect::<Vec<_>>(), "{name}");
     }
     let found = document.lines().filter(|line| line.contains("** (kind "));
-    assert_eq!(found.count(), headings, "a record too many");
+    let kinds = MetadataRecord::LAYOUTS.len();
+    assert_eq!(found.count(), kinds, "a record too many");
 }
 
 #[test]
@@ -204,10 +176,8 @@ fn the_examples_are_the_test_vectors() {
         let vector = std::fs::read_to_string(path).unwrap();
         let first = vector.lines().next().unwrap();
         if document.lines().any(|line| line == first) {
-            assert!(
-                document.contains(&vector),
-                "the example {first:?} differs from its vector"
-            );
+            let is_same = document.contains(&vector);
+            assert!(is_same, "the example {first:?} differs from its vector");
             found += 1;
         }
     }
@@ -221,10 +191,7 @@ fn the_hashes_of_the_partitioner_are_right() {
     assert!(!rows.is_empty());
     for row in rows {
         let key = row[0].trim_matches('`');
-        assert_eq!(
-            row[1],
-            format!("{:#010x}", murmur2(key.as_bytes())),
-            "{key}"
-        );
+        let hash = murmur2(key.as_bytes());
+        assert_eq!(row[1], format!("{hash:#010x}"), "{key}");
     }
 }

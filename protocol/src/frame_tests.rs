@@ -29,24 +29,16 @@ fn produce(records: Bytes) -> m::ProduceRequest {
 fn a_request_goes_through_a_frame() {
     for size in [0, 10, 2047, 2048, 100_000] {
         let request = produce(Bytes::from(vec![9; size]));
-        let slices = encode_request(&request, V1, CorrelationId::new(77));
+        let correlation = CorrelationId::new(77);
+        let slices = encode_request(&request, V1, correlation);
         let mut received = BytesMut::from(&slices.concat()[..]);
-        let frame = FrameReader::new(1 << 20)
-            .next_frame(&mut received)
-            .unwrap()
-            .unwrap();
+        let frame = FrameReader::new(1 << 20).next_frame(&mut received);
+        let mut frame = Decoder::new(frame.unwrap().unwrap());
         assert!(received.is_empty());
 
-        let mut frame = Decoder::new(frame);
         let header = decode_request_header(&mut frame).unwrap();
-        assert_eq!(
-            header,
-            RequestHeader {
-                api: 2,
-                version: V1,
-                correlation: CorrelationId::new(77)
-            }
-        );
+        assert_eq!((header.api, header.version), (2, V1));
+        assert_eq!(header.correlation, correlation);
         assert_eq!(decode_body::<m::ProduceRequest>(frame, V1), Ok(request));
     }
 }
@@ -59,59 +51,44 @@ fn a_large_batch_is_not_copied_into_its_frame() {
     assert_eq!(slices[1].as_ptr(), records.as_ptr());
 }
 
+/// What follows the header of a response, which must have this correlation id and error.
+#[track_caller]
+fn behind_header(bytes: Vec<u8>, correlation: u32, error: ErrorCode) -> Decoder {
+    let mut frame = Decoder::new(Bytes::from(bytes).slice(4..));
+    let correlation = CorrelationId::new(correlation);
+    let header = decode_response_header(&mut frame).unwrap();
+    assert_eq!(header, ResponseHeader { correlation, error });
+    frame
+}
+
 #[test]
 fn a_response_is_a_body_or_an_error() {
     let body = m::CreatePartitionsResponse { topics: vec![] };
     let bytes = encode_response(&body, V1, CorrelationId::new(5)).concat();
     assert_eq!(bytes, [0, 0, 0, 10, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0]);
-    let mut frame = Decoder::new(Bytes::from(bytes).slice(4..));
-    let header = decode_response_header(&mut frame).unwrap();
-    assert_eq!(
-        header,
-        ResponseHeader {
-            correlation: CorrelationId::new(5),
-            error: ErrorCode::None
-        }
-    );
-    assert_eq!(
-        decode_body::<m::CreatePartitionsResponse>(frame, V1),
-        Ok(body)
-    );
+    let frame = behind_header(bytes, 5, ErrorCode::None);
+    assert_eq!(decode_body(frame, V1), Ok(body));
 
     let bytes = encode_error_response(ErrorCode::Busy, "later", CorrelationId::new(6)).concat();
     assert_eq!(bytes, b"\0\0\0\x0d\0\0\0\x06\0\x08\0\x05later");
-    let mut frame = Decoder::new(Bytes::from(bytes).slice(4..));
-    let header = decode_response_header(&mut frame).unwrap();
-    assert_eq!(
-        (header.correlation.get(), header.error),
-        (6, ErrorCode::Busy)
-    );
+    let frame = behind_header(bytes, 6, ErrorCode::Busy);
     assert_eq!(decode_error_message(frame).unwrap(), "later");
 }
 
 #[test]
 fn a_length_above_the_limit_is_refused_at_once() {
+    let too_large = |length, bytes_max| Err(FrameError::TooLarge { length, bytes_max });
     let mut reader = FrameReader::new(100);
     let mut buffer = BytesMut::from(&[0, 0, 0][..]);
     assert_eq!(reader.next_frame(&mut buffer), Ok(None));
     assert_eq!((reader.needed(), reader.announced()), (1, None));
     buffer.put_u8(101);
-    let error = FrameError::TooLarge {
-        length: 101,
-        bytes_max: 100,
-    };
-    assert_eq!(reader.next_frame(&mut buffer), Err(error));
+    assert_eq!(reader.next_frame(&mut buffer), too_large(101, 100));
 
     // "GET " as a length is 1.2 GB: a browser is refused by its first four bytes.
     let mut buffer = BytesMut::from("GET / HTTP/1.1\r\n");
-    let error = FrameError::TooLarge {
-        length: 0x4745_5420,
-        bytes_max: 1 << 30,
-    };
-    assert_eq!(
-        FrameReader::new(1 << 30).next_frame(&mut buffer),
-        Err(error)
-    );
+    let refused = FrameReader::new(1 << 30).next_frame(&mut buffer);
+    assert_eq!(refused, too_large(0x4745_5420, 1 << 30));
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::ids::Timestamp;
 use crate::metadata_record::MetadataRecord;
 use crate::metadata_version::MetadataVersions;
 use crate::record::{BatchRecords, RecordIter, RecordLimits, records_ref};
-use crate::record_batch::{BatchHeader, Batches, seal, verify_batch, verify_producer_batch};
+use crate::record_batch::{Batches, first_batch, seal, verify_batch, verify_producer_batch};
 use crate::transaction_record::TransactionRecord;
 
 /// A target: its name, which is also the name of its corpus directory, and its function.
@@ -184,10 +184,8 @@ fn key_and_value(data: &[u8]) -> Option<(Bytes, Option<Bytes>)> {
     let (length, rest) = data.split_first_chunk()?;
     let (key, value) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
     let value = Some(value).filter(|value| !value.is_empty());
-    Some((
-        Bytes::copy_from_slice(key),
-        value.map(Bytes::copy_from_slice),
-    ))
+    let key = Bytes::copy_from_slice(key);
+    Some((key, value.map(Bytes::copy_from_slice)))
 }
 
 /// Record batches back to back. The three ways of reading a batch agree, and its records, built
@@ -199,8 +197,7 @@ pub fn record_batch(data: &[u8]) {
     accepted(data);
     // A changed byte nearly always makes the checksum wrong: what a producer can send that computes
     // it afterwards is tried too.
-    let size = BatchHeader::parse(data).map_or(0, |header| header.batch_bytes as usize);
-    if let Some(batch) = data.get(..size).filter(|batch| !batch.is_empty()) {
+    if let Ok((_, batch)) = first_batch(data) {
         let mut batch = batch.to_vec();
         seal(&mut batch);
         accepted(&batch);

@@ -276,22 +276,8 @@ impl GroupRecord {
         let group_id = self.group_id().to_owned();
         match self {
             Self::Group { .. } => shard_record::encode_key(kind::GROUP, &GroupKey { group_id }),
-            Self::Member { member_id, .. } => {
-                let member_id = member_id.clone();
-                let key = GroupMemberKey {
-                    group_id,
-                    member_id,
-                };
-                shard_record::encode_key(kind::MEMBER, &key)
-            }
-            Self::Target { member_id, .. } => {
-                let member_id = member_id.clone();
-                let key = GroupMemberKey {
-                    group_id,
-                    member_id,
-                };
-                shard_record::encode_key(kind::TARGET, &key)
-            }
+            Self::Member { member_id, .. } => member_key(kind::MEMBER, group_id, member_id),
+            Self::Target { member_id, .. } => member_key(kind::TARGET, group_id, member_id),
             Self::Offset { at, .. } => {
                 let key = OffsetKey { group_id, at: *at };
                 shard_record::encode_key(kind::OFFSET, &key)
@@ -345,39 +331,29 @@ impl GroupRecord {
                 Self::Group { group_id, value }
             }
             kind::MEMBER => {
-                let GroupMemberKey {
-                    group_id,
-                    member_id,
-                } = shard_record::decode_key(key)?;
+                let key: GroupMemberKey = shard_record::decode_key(key)?;
                 let mut value = decode::<MemberValue>(kind, value)?.map(Box::new);
                 if let Some(member) = &mut value {
                     check_order(member.assigned.iter().map(|owned| owned.at))?;
                     check_order(member.revoking.iter().map(|owned| owned.at))?;
-                    for bytes in member
-                        .protocols
-                        .iter_mut()
-                        .map(|protocol| &mut protocol.metadata)
-                        .chain([&mut member.assignment])
-                    {
+                    let metadata = member.protocols.iter_mut().map(|one| &mut one.metadata);
+                    for bytes in metadata.chain([&mut member.assignment]) {
                         *bytes = Bytes::copy_from_slice(bytes);
                     }
                 }
                 Self::Member {
-                    group_id,
-                    member_id,
+                    group_id: key.group_id,
+                    member_id: key.member_id,
                     value,
                 }
             }
             kind::TARGET => {
-                let GroupMemberKey {
-                    group_id,
-                    member_id,
-                } = shard_record::decode_key(key)?;
+                let key: GroupMemberKey = shard_record::decode_key(key)?;
                 let value = decode::<TargetValue>(kind, value)?;
                 check_order(value.iter().flat_map(|value| &value.partitions).copied())?;
                 Self::Target {
-                    group_id,
-                    member_id,
+                    group_id: key.group_id,
+                    member_id: key.member_id,
                     value,
                 }
             }
@@ -391,17 +367,12 @@ impl GroupRecord {
                 }
             }
             kind::PENDING_OFFSET => {
-                let PendingOffsetKey {
-                    group_id,
-                    producer_id,
-                    at,
-                } = shard_record::decode_key(key)?;
-                let value = decode(kind, value)?;
+                let key: PendingOffsetKey = shard_record::decode_key(key)?;
                 Self::PendingOffset {
-                    group_id,
-                    producer_id,
-                    at,
-                    value,
+                    group_id: key.group_id,
+                    producer_id: key.producer_id,
+                    at: key.at,
+                    value: decode(kind, value)?,
                 }
             }
             unknown => return Err(UnreadableRecord::Kind(unknown)),
@@ -419,6 +390,14 @@ impl GroupRecord {
             | Self::PendingOffset { group_id, .. } => group_id,
         }
     }
+}
+
+fn member_key(kind: u16, group_id: String, member_id: &str) -> Bytes {
+    let key = GroupMemberKey {
+        group_id,
+        member_id: member_id.to_owned(),
+    };
+    shard_record::encode_key(kind, &key)
 }
 
 /// Lookups in these lists rely on their order.

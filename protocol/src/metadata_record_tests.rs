@@ -52,11 +52,8 @@ fn only_what_the_version_in_force_has_is_written() {
     let grown = |new| Next::Grown { old: 7, new };
     for version in [1, 2] {
         let bytes = grown(Some(8)).encode(in_force(version)).unwrap();
-        assert_eq!(
-            &bytes[..],
-            [0, 1, 0, 1, 0, 0, 0, 7],
-            "as the old build reads it"
-        );
+        let old = [0, 1, 0, 1, 0, 0, 0, 7];
+        assert_eq!(&bytes[..], old, "as the old build reads it");
         assert_eq!(Next::decode(bytes), Ok(grown(None)));
     }
     let bytes = grown(Some(8)).encode(in_force(3)).unwrap();
@@ -75,10 +72,8 @@ fn only_what_the_version_in_force_has_is_written() {
 fn every_kind_begins_with_a_version_that_exists() {
     for (kind, name) in MetadataRecord::KINDS {
         let record = MetadataRecord::sample(*kind, &mut Random::new(1));
-        assert!(
-            record.encode(MetadataVersions::KNOWN.highest).is_ok(),
-            "{name}"
-        );
+        let newest = record.encode(MetadataVersions::KNOWN.highest);
+        assert!(newest.is_ok(), "{name}");
         let none = record.encode(MetadataVersion::new(0));
         assert!(matches!(none, Err(MetadataRecordError::NotInForce { .. })));
     }
@@ -87,25 +82,19 @@ fn every_kind_begins_with_a_version_that_exists() {
 #[test]
 fn records_of_a_newer_build_are_told_apart_from_damage() {
     let decode = |bytes: &'static [u8]| MetadataRecord::decode(Bytes::from_static(bytes));
-    assert_eq!(
-        decode(&[1, 0, 0, 1]),
-        Err(MetadataRecordError::UnknownKind { kind: 256 })
-    );
+    let unknown = MetadataRecordError::UnknownKind { kind: 256 };
+    assert_eq!(decode(&[1, 0, 0, 1]), Err(unknown));
     for version in [0, 2] {
         let mut value = vec![0, 2, 0, version];
         value.extend([0; 16]);
-        assert_eq!(
-            MetadataRecord::decode(value.into()),
-            Err(MetadataRecordError::UnknownVersion {
-                name: "TopicDeleted",
-                version: version.into(),
-                version_max: 1
-            })
-        );
+        let unknown = MetadataRecordError::UnknownVersion {
+            name: "TopicDeleted",
+            version: version.into(),
+            version_max: 1,
+        };
+        assert_eq!(MetadataRecord::decode(value.into()), Err(unknown));
     }
-    assert!(matches!(
-        decode(&[0, 2, 0, 1, 7]),
-        Err(MetadataRecordError::Damaged(_))
-    ));
+    let cut = decode(&[0, 2, 0, 1, 7]);
+    assert!(matches!(cut, Err(MetadataRecordError::Damaged(_))));
     assert!(matches!(decode(&[]), Err(MetadataRecordError::Damaged(_))));
 }

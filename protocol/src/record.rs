@@ -24,7 +24,9 @@ use thiserror::Error;
 use crate::compression::{self, Compression, CompressionError};
 use crate::ids::{Offset, Timestamp};
 use crate::limits::DECOMPRESSED_BYTES_MAX_DEFAULT;
-use crate::record_batch::{BATCH_HEADER_BYTES, BatchError, BatchHeader, TimestampType};
+use crate::record_batch::{
+    BATCH_HEADER_BYTES, BatchError, BatchHeader, TimestampType, first_batch,
+};
 use crate::varint::{read_varint, read_varlong};
 
 mod headers;
@@ -197,15 +199,8 @@ pub fn open_producer_batch(
 }
 
 fn split_batch(batch: &[u8]) -> Result<(BatchHeader, &[u8]), BatchError> {
-    let header = BatchHeader::parse(batch)?;
-    let needed = header.batch_bytes as usize;
-    match batch.get(BATCH_HEADER_BYTES..needed) {
-        Some(records) => Ok((header, records)),
-        None => Err(BatchError::TooShort {
-            needed,
-            have: batch.len(),
-        }),
-    }
+    let (header, batch) = first_batch(batch)?;
+    Ok((header, &batch[BATCH_HEADER_BYTES..]))
 }
 
 /// Where decoding stands; apart from the bytes, so that it works on borrowed and on owned ones.

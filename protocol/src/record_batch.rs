@@ -131,6 +131,10 @@ fn unsigned(value: i32, field: &'static str) -> Result<u32, BatchError> {
     })
 }
 
+fn unsigned_long(value: i64, field: &'static str) -> Result<u64, BatchError> {
+    u64::try_from(value).map_err(|_| BatchError::Negative { field, value })
+}
+
 impl BatchHeader {
     /// Reads the header at the start of `bytes`; neither the checksum nor the presence of the rest
     /// of the batch is checked, see [`verify_batch`].
@@ -155,32 +159,20 @@ impl BatchHeader {
         let compression =
             Compression::from_code(code).ok_or(BatchError::UnknownCompression { code })?;
 
+        let signed = |at| i32::from_be_bytes(field(raw, at));
+        let time = |at| Timestamp::from_millis(i64::from_be_bytes(field(raw, at)));
         let base_offset = i64::from_be_bytes(field(raw, BASE_OFFSET_AT));
-        let base_offset =
-            u64::try_from(base_offset)
-                .map(Offset::new)
-                .map_err(|_| BatchError::Negative {
-                    field: "base offset",
-                    value: base_offset,
-                })?;
-        let last_offset_delta = unsigned(
-            i32::from_be_bytes(field(raw, LAST_OFFSET_DELTA_AT)),
-            "last offset delta",
-        )?;
-        if base_offset
-            .checked_add(u64::from(last_offset_delta) + 1)
-            .is_none()
-        {
+        let base_offset = Offset::new(unsigned_long(base_offset, "base offset")?);
+        let last_offset_delta = unsigned(signed(LAST_OFFSET_DELTA_AT), "last offset delta")?;
+        let offsets = u64::from(last_offset_delta) + 1;
+        if base_offset.checked_add(offsets).is_none() {
             return Err(BatchError::OffsetOverflow {
                 base_offset,
                 last_offset_delta,
             });
         }
-        let record_count = unsigned(
-            i32::from_be_bytes(field(raw, RECORD_COUNT_AT)),
-            "record count",
-        )?;
-        let leader_epoch = match i32::from_be_bytes(field(raw, LEADER_EPOCH_AT)) {
+        let record_count = unsigned(signed(RECORD_COUNT_AT), "record count")?;
+        let leader_epoch = match signed(LEADER_EPOCH_AT) {
             -1 => None,
             epoch => Some(LeaderEpoch::new(unsigned(epoch, "leader epoch")?)),
         };
@@ -199,11 +191,8 @@ impl BatchHeader {
             is_transactional: attributes & TRANSACTIONAL_BIT != 0,
             is_control: attributes & CONTROL_BIT != 0,
             last_offset_delta,
-            base_timestamp: Timestamp::from_millis(i64::from_be_bytes(field(
-                raw,
-                BASE_TIMESTAMP_AT,
-            ))),
-            max_timestamp: Timestamp::from_millis(i64::from_be_bytes(field(raw, MAX_TIMESTAMP_AT))),
+            base_timestamp: time(BASE_TIMESTAMP_AT),
+            max_timestamp: time(MAX_TIMESTAMP_AT),
             producer: producer_stamp(raw)?,
             record_count,
         })
@@ -228,9 +217,7 @@ impl BatchHeader {
     pub const fn has_every_offset(&self) -> bool {
         self.record_count as u64 == self.last_offset_delta as u64 + 1
     }
-}
 
-impl BatchHeader {
     /// The time from which compaction may remove a marker; `None` as long as batches of its transaction are left.
     #[must_use]
     pub const fn delete_horizon(&self) -> Option<Timestamp> {
@@ -269,19 +256,26 @@ fn producer_stamp(raw: &RawHeader) -> Result<Option<ProducerStamp>, BatchError> 
     if id == -1 {
         return Ok(None);
     }
-    let negative = |field, value| BatchError::Negative { field, value };
     Ok(Some(ProducerStamp {
-        id: u64::try_from(id)
-            .map(ProducerId::new)
-            .map_err(|_| negative("producer id", id))?,
-        epoch: u16::try_from(epoch)
-            .map(ProducerEpoch::new)
-            .map_err(|_| negative("producer epoch", epoch.into()))?,
+        id: ProducerId::new(unsigned_long(id, "producer id")?),
+        // Cannot truncate: it was an `i16`.
+        epoch: ProducerEpoch::new(unsigned(epoch.into(), "producer epoch")? as u16),
         base_sequence: match sequence {
             -1 => None,
             other => Some(Sequence::new(unsigned(other, "base sequence")?)),
         },
     }))
+}
+
+/// The header and all bytes of the batch at the start of `bytes`. Its checksum is not compared.
+#[inline]
+pub(crate) fn first_batch(bytes: &[u8]) -> Result<(BatchHeader, &[u8]), BatchError> {
+    let header = BatchHeader::parse(bytes)?;
+    let (needed, have) = (header.batch_bytes as usize, bytes.len());
+    match bytes.get(..needed) {
+        Some(batch) => Ok((header, batch)),
+        None => Err(BatchError::TooShort { needed, have }),
+    }
 }
 
 /// Checks the batch at the start of `bytes`: header, that all of it is there, checksum, and that it
@@ -290,14 +284,7 @@ fn producer_stamp(raw: &RawHeader) -> Result<Option<ProducerStamp>, BatchError> 
 /// # Errors
 /// [`BatchError`] names the first thing that is wrong.
 pub fn verify_batch(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
-    let header = BatchHeader::parse(bytes)?;
-    let needed = header.batch_bytes as usize;
-    let Some(batch) = bytes.get(..needed) else {
-        return Err(BatchError::TooShort {
-            needed,
-            have: bytes.len(),
-        });
-    };
+    let (header, batch) = first_batch(bytes)?;
     let actual = batch_crc(batch);
     if actual != header.crc {
         return Err(BatchError::Crc {
@@ -449,16 +436,11 @@ pub fn clear_producer(batch: &mut [u8]) {
 
 /// Id, epoch and base sequence as the header has them.
 fn producer_fields(producer: Option<ProducerStamp>) -> (i64, i16, i32) {
-    match producer {
-        None => (-1, -1, -1),
-        Some(stamp) => (
-            stamp.id.get() as i64,
-            stamp.epoch.get() as i16,
-            stamp
-                .base_sequence
-                .map_or(-1, |sequence| sequence.get() as i32),
-        ),
-    }
+    let Some(stamp) = producer else {
+        return (-1, -1, -1);
+    };
+    let sequence = stamp.base_sequence.map_or(-1, |first| first.get() as i32);
+    (stamp.id.get() as i64, stamp.epoch.get() as i16, sequence)
 }
 
 /// What a producer puts into a header.
@@ -620,16 +602,7 @@ impl<'a> Iterator for Batches<'a> {
         if self.failed || rest.is_empty() {
             return None;
         }
-        let item = BatchHeader::parse(rest).and_then(|header| {
-            let needed = header.batch_bytes as usize;
-            match rest.get(..needed) {
-                Some(batch) => Ok((header, batch)),
-                None => Err(BatchError::TooShort {
-                    needed,
-                    have: rest.len(),
-                }),
-            }
-        });
+        let item = first_batch(rest);
         match &item {
             Ok((_, batch)) => self.position += batch.len(),
             Err(_) => self.failed = true,

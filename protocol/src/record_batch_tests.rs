@@ -34,25 +34,23 @@ fn recount(batch: &mut [u8], records: u32) {
 fn a_built_batch_has_the_header_of_a_producer() {
     let batch = batch();
     let header = verify_producer_batch(&batch, 1000).unwrap();
-    assert_eq!(
-        header,
-        BatchHeader {
-            base_offset: Offset::ZERO,
-            batch_bytes: batch.len() as u32,
-            leader_epoch: None,
-            crc: header.crc,
-            attributes: 0,
-            compression: Compression::None,
-            timestamp_type: TimestampType::Create,
-            is_transactional: false,
-            is_control: false,
-            last_offset_delta: 2,
-            base_timestamp: Timestamp::from_millis(1000),
-            max_timestamp: Timestamp::from_millis(1002),
-            producer: None,
-            record_count: 3,
-        }
-    );
+    let expected = BatchHeader {
+        base_offset: Offset::ZERO,
+        batch_bytes: batch.len() as u32,
+        leader_epoch: None,
+        crc: header.crc,
+        attributes: 0,
+        compression: Compression::None,
+        timestamp_type: TimestampType::Create,
+        is_transactional: false,
+        is_control: false,
+        last_offset_delta: 2,
+        base_timestamp: Timestamp::from_millis(1000),
+        max_timestamp: Timestamp::from_millis(1002),
+        producer: None,
+        record_count: 3,
+    };
+    assert_eq!(header, expected);
     assert_eq!(header.next_offset().get(), 3);
 }
 
@@ -92,45 +90,33 @@ fn each_fault_has_its_error() {
         let bad = changed(LENGTH_AT, &length.to_be_bytes());
         assert_eq!(parse(&bad), BatchError::Length { length });
     }
-    assert_eq!(
-        parse(&changed(MAGIC_AT, &[1])),
-        BatchError::Magic { magic: 1 }
-    );
-    assert_eq!(
-        parse(&changed(ATTRIBUTES_AT, &[0, 5])),
-        BatchError::UnknownCompression { code: 5 }
-    );
-    assert_eq!(
-        parse(&changed(BASE_OFFSET_AT, &i64::MAX.to_be_bytes())),
-        BatchError::OffsetOverflow {
-            base_offset: Offset::MAX,
-            last_offset_delta: 2
-        }
-    );
+    let bad = changed(MAGIC_AT, &[1]);
+    assert_eq!(parse(&bad), BatchError::Magic { magic: 1 });
+    let bad = changed(ATTRIBUTES_AT, &[0, 5]);
+    assert_eq!(parse(&bad), BatchError::UnknownCompression { code: 5 });
+    let bad = changed(BASE_OFFSET_AT, &i64::MAX.to_be_bytes());
+    let overflow = BatchError::OffsetOverflow {
+        base_offset: Offset::MAX,
+        last_offset_delta: 2,
+    };
+    assert_eq!(parse(&bad), overflow);
+    let negative = |field, value| BatchError::Negative { field, value };
     for (at, field) in [
         (LEADER_EPOCH_AT, "leader epoch"),
         (LAST_OFFSET_DELTA_AT, "last offset delta"),
         (RECORD_COUNT_AT, "record count"),
     ] {
         let bad = changed(at, &(-2_i32).to_be_bytes());
-        assert_eq!(parse(&bad), BatchError::Negative { field, value: -2 });
+        assert_eq!(parse(&bad), negative(field, -2));
     }
     let bad = changed(BASE_OFFSET_AT, &(-1_i64).to_be_bytes());
-    assert_eq!(
-        parse(&bad),
-        BatchError::Negative {
-            field: "base offset",
-            value: -1
-        }
-    );
+    assert_eq!(parse(&bad), negative("base offset", -1));
     let bad = changed(RECORD_COUNT_AT, &4_i32.to_be_bytes());
-    assert_eq!(
-        parse(&bad),
-        BatchError::Counts {
-            record_count: 4,
-            last_offset_delta: 2
-        }
-    );
+    let counts = BatchError::Counts {
+        record_count: 4,
+        last_offset_delta: 2,
+    };
+    assert_eq!(parse(&bad), counts);
     let mut bad = good.clone();
     bad[CRC_AT] ^= 1;
     assert!(matches!(parse(&bad), BatchError::Crc { .. }));
@@ -157,10 +143,8 @@ fn compacted_batches_are_valid_but_not_from_a_producer() {
 
     let empty = changed(RECORD_COUNT_AT, &0_i32.to_be_bytes());
     assert_eq!(verify_batch(&empty).unwrap().record_count, 0);
-    assert_eq!(
-        verify_producer_batch(&empty, u32::MAX),
-        Err(BatchError::Empty)
-    );
+    let refused = verify_producer_batch(&empty, u32::MAX);
+    assert_eq!(refused, Err(BatchError::Empty));
 }
 
 #[test]
@@ -282,10 +266,8 @@ fn a_producer_can_be_named_after_the_batch_was_finished() {
 fn batches_are_walked_and_a_cut_one_is_an_error() {
     let one = batch();
     let mut log = one.repeat(3);
-    let offsets: Vec<_> = Batches::new(&log)
-        .map(|item| item.unwrap().1.len())
-        .collect();
-    assert_eq!(offsets, [one.len(); 3]);
+    let sizes = Batches::new(&log).map(|item| item.unwrap().1.len());
+    assert_eq!(sizes.collect::<Vec<_>>(), [one.len(); 3]);
 
     log.truncate(one.len() * 2 + 70);
     let mut batches = Batches::new(&log);
@@ -338,38 +320,24 @@ fn records_that_contradict_their_header_are_refused() {
         bad[at] = byte;
         bad
     };
+    let too_many = [&good[..], &good[..record]].concat();
+    let beyond = changed(2 * record, 120);
+    let repeated = changed(record + 3, 0);
+    let after = changed(2 * record + 3, 6);
     let cases: [(&str, Vec<u8>, &str); 8] = [
         ("too few", good[..2 * record].to_vec(), "length"),
-        (
-            "too many",
-            [&good[..], &good[..record]].concat(),
-            "bytes are left",
-        ),
+        ("too many", too_many, "bytes are left"),
         ("garbage", vec![0xff; good.len()], "length"),
         ("zeros", vec![0; good.len()], "attributes"),
-        (
-            "a length beyond the batch",
-            changed(2 * record, 120),
-            "length",
-        ),
-        (
-            "the offset of the one before",
-            changed(record + 3, 0),
-            "offset delta",
-        ),
-        (
-            "an offset after the last",
-            changed(2 * record + 3, 6),
-            "offset delta",
-        ),
+        ("a length beyond the batch", beyond, "length"),
+        ("the offset of the one before", repeated, "offset delta"),
+        ("an offset after the last", after, "offset delta"),
         ("a value longer than its record", changed(5, 100), "value"),
     ];
     for (what, records, reason) in cases {
         let bad = with_records(&records);
-        assert!(
-            verify_batch(&bad).is_ok(),
-            "{what}: a replica takes what is there"
-        );
+        let is_valid = verify_batch(&bad).is_ok();
+        assert!(is_valid, "{what}: a replica takes what is there");
         match verify_producer_batch(&bad, u32::MAX) {
             Err(error @ BatchError::Records { .. }) => {
                 assert!(error.to_string().contains(reason), "{what}: {error}");
@@ -382,12 +350,7 @@ fn records_that_contradict_their_header_are_refused() {
 
 #[test]
 fn compressed_records_are_looked_at_where_that_is_asked_for() {
-    for codec in [
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ] {
+    for &codec in &Compression::ALL[1..] {
         let mut builder = BatchBuilder::new(codec, None);
         for n in 0..50 {
             builder.push(Timestamp::from_millis(n), None, Some(b"value"), &[]);
@@ -397,10 +360,8 @@ fn compressed_records_are_looked_at_where_that_is_asked_for() {
             decompressed_bytes_max,
         };
         assert!(open_producer_batch(&good, limits(10_000)).is_ok());
-        assert!(
-            open_producer_batch(&good, limits(100)).is_err(),
-            "{codec}: it unfolds to more"
-        );
+        let opened = open_producer_batch(&good, limits(100));
+        assert!(opened.is_err(), "{codec}: it unfolds to more");
         // One record fewer than there are.
         let mut miscounted = good.clone();
         recount(&mut miscounted, 49);

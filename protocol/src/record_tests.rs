@@ -3,6 +3,10 @@
 use super::*;
 use crate::batch_builder::BatchBuilder;
 
+fn owned(batch: Bytes) -> RecordIter {
+    RecordIter::new(batch, RecordLimits::default()).unwrap()
+}
+
 #[test]
 fn a_batch_of_each_codec_reads_back() {
     for codec in Compression::ALL {
@@ -15,12 +19,9 @@ fn a_batch_of_each_codec_reads_back() {
             } else {
                 &[]
             };
-            builder.push(
-                Timestamp::from_millis(1000 - n),
-                key.as_ref().map(|key| &key[..]),
-                (n % 5 != 0).then_some(value.as_bytes()),
-                headers,
-            );
+            let key = key.as_ref().map(|key| &key[..]);
+            let value = (n % 5 != 0).then_some(value.as_bytes());
+            builder.push(Timestamp::from_millis(1000 - n), key, value, headers);
         }
         let plain_bytes = builder.len_bytes();
         let batch = builder.build();
@@ -29,21 +30,15 @@ fn a_batch_of_each_codec_reads_back() {
         if *codec == Compression::None {
             assert_eq!(batch.len(), plain_bytes);
         }
-        let records = RecordIter::new(batch, RecordLimits::default()).unwrap();
-        let records: Vec<_> = records.map(Result::unwrap).collect();
+        let records: Vec<_> = owned(batch).map(Result::unwrap).collect();
         assert_eq!(records.len(), 1000);
         for (n, record) in (0_i64..).zip(records) {
             assert_eq!(record.offset.get(), n as u64);
             assert_eq!(record.timestamp.millis(), 1000 - n);
-            assert_eq!(
-                record.key.as_deref(),
-                (n % 3 == 0).then_some(&n.to_be_bytes()[..])
-            );
-            let value = format!("value number {n}");
-            assert_eq!(
-                record.value.as_deref(),
-                (n % 5 != 0).then_some(value.as_bytes())
-            );
+            let (key, value) = (n.to_be_bytes(), format!("value number {n}"));
+            assert_eq!(record.key.as_deref(), (n % 3 == 0).then_some(&key[..]));
+            let value = (n % 5 != 0).then_some(value.as_bytes());
+            assert_eq!(record.value.as_deref(), value);
             let headers: Vec<_> = record.headers.iter().collect();
             if n % 7 == 0 {
                 assert_eq!(headers, [("a", Some(&b"1"[..])), ("b", None)]);
@@ -77,11 +72,9 @@ fn fault(record: &[u8]) -> String {
     let mut borrowed = records_ref(&batch).unwrap();
     let error = borrowed.next().unwrap().unwrap_err();
     assert!(borrowed.next().is_none(), "something after an error");
-    let mut owned = RecordIter::new(batch, RecordLimits::default()).unwrap();
-    assert_eq!(
-        owned.next().unwrap().unwrap_err().to_string(),
-        error.to_string()
-    );
+    let mut owned = owned(batch);
+    let same = owned.next().unwrap().unwrap_err();
+    assert_eq!(same.to_string(), error.to_string());
     assert!(owned.next().is_none(), "something after an error");
     match error {
         RecordError::Malformed { index: 0, field } => field.to_owned(),
@@ -120,14 +113,10 @@ fn offsets_must_rise() {
     };
     assert_eq!(offsets([3, 9]).unwrap(), [3, 9]);
     for wrong in [[3, 3], [3, 2], [3, 10]] {
-        let error = offsets(wrong).unwrap_err();
-        assert!(matches!(
-            error,
-            RecordError::Malformed {
-                index: 1,
-                field: "offset delta"
-            }
-        ));
+        let Err(RecordError::Malformed { index, field }) = offsets(wrong) else {
+            panic!("{wrong:?} is malformed");
+        };
+        assert_eq!((index, field), (1, "offset delta"));
     }
 }
 
@@ -135,10 +124,8 @@ fn offsets_must_rise() {
 fn counts_that_do_not_fit_the_bytes_are_refused() {
     let record = [12, 0, 0, 0, 1, 1, 0];
     let hostile = raw_batch(0x7fff_ffff, 0x7fff_fffe, &record);
-    assert!(matches!(
-        records_ref(&hostile),
-        Err(RecordError::Count { bytes: 7, .. })
-    ));
+    let error = records_ref(&hostile).unwrap_err();
+    assert!(matches!(error, RecordError::Count { bytes: 7, .. }));
     let error = RecordIter::new(hostile, RecordLimits::default()).unwrap_err();
     assert!(matches!(error, RecordError::Count { .. }));
 
@@ -146,13 +133,10 @@ fn counts_that_do_not_fit_the_bytes_are_refused() {
     let mut records = records_ref(&batch).unwrap();
     assert!(records.next().unwrap().is_ok());
     let error = records.next().unwrap().unwrap_err();
-    assert!(matches!(
-        error,
-        RecordError::TrailingBytes {
-            left: 7,
-            record_count: 1
-        }
-    ));
+    let RecordError::TrailingBytes { left, record_count } = error else {
+        panic!("{error}");
+    };
+    assert_eq!((left, record_count), (7, 1));
     assert!(records.next().is_none());
 }
 
@@ -174,12 +158,8 @@ fn compressed_batches_are_not_read_in_place_and_their_limit_holds() {
     }
     let batch = builder.build();
     let error = records_ref(&batch).unwrap_err();
-    assert!(matches!(
-        error,
-        RecordError::Compressed {
-            codec: Compression::Lz4
-        }
-    ));
+    assert_eq!(error.to_string(), "the records are compressed with lz4");
+    assert!(matches!(error, RecordError::Compressed { .. }));
     let limits = RecordLimits {
         decompressed_bytes_max: 1000,
     };
@@ -195,19 +175,12 @@ fn owned_records_share_the_memory_of_the_batch() {
     builder.push(Timestamp::default(), Some(b"key"), Some(b"value"), headers);
     let batch = builder.build();
     let range = batch.as_ptr_range();
-    let record = RecordIter::new(batch, RecordLimits::default())
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap();
+    let record = owned(batch).next().unwrap().unwrap();
     assert!(range.contains(&record.key.as_ref().unwrap().as_ptr()));
     assert!(range.contains(&record.value.as_ref().unwrap().as_ptr()));
     assert_eq!(record.headers.len(), 2);
-    assert_eq!(
-        record.headers.get("k"),
-        Some(Some(&b"2"[..])),
-        "the last one counts"
-    );
+    let value = record.headers.get("k");
+    assert_eq!(value, Some(Some(&b"2"[..])), "the last one counts");
     assert_eq!(record.headers.get("other"), None);
 }
 
@@ -215,17 +188,12 @@ fn owned_records_share_the_memory_of_the_batch() {
 fn a_lending_walk_sees_the_same() {
     let mut builder = BatchBuilder::new(Compression::Zstd, None);
     for n in 0..500_u32 {
-        builder.push(
-            Timestamp::default(),
-            None,
-            Some(&n.to_be_bytes().repeat(9)),
-            &[],
-        );
+        let value = n.to_be_bytes().repeat(9);
+        builder.push(Timestamp::default(), None, Some(&value), &[]);
     }
     let batch = builder.build();
-    let owned = RecordIter::new(batch.clone(), RecordLimits::default()).unwrap();
-    let mut lending = RecordIter::new(batch, RecordLimits::default()).unwrap();
-    for record in owned {
+    let mut lending = owned(batch.clone());
+    for record in owned(batch) {
         let lent = lending.next_ref().unwrap().unwrap();
         assert_eq!(lent.value, record.unwrap().value.as_deref());
     }

@@ -116,10 +116,8 @@ impl Transaction {
     /// The partitions of the transaction.
     pub fn partitions(&self) -> impl Iterator<Item = (TopicId, PartitionId)> + '_ {
         self.topics.iter().flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .map(|partition| (topic.topic_id, *partition))
+            let partitions = topic.partitions.iter();
+            partitions.map(|partition| (topic.topic_id, *partition))
         })
     }
 
@@ -132,30 +130,20 @@ impl Transaction {
     /// Whether a partition belongs to the transaction.
     #[must_use]
     pub fn contains(&self, topic_id: TopicId, partition: PartitionId) -> bool {
-        self.topics
-            .binary_search_by_key(&topic_id, |topic| topic.topic_id)
+        self.search(topic_id)
             .is_ok_and(|at| self.topics[at].partitions.binary_search(&partition).is_ok())
     }
 
     /// Adds a partition. Returns whether it was missing.
     pub fn add(&mut self, topic_id: TopicId, partition: PartitionId) -> bool {
-        let at = match self
-            .topics
-            .binary_search_by_key(&topic_id, |topic| topic.topic_id)
-        {
-            Ok(at) => at,
-            Err(at) => {
-                let partitions = Vec::new();
-                self.topics.insert(
-                    at,
-                    TransactionTopic {
-                        topic_id,
-                        partitions,
-                    },
-                );
-                at
-            }
-        };
+        let at = self.search(topic_id).unwrap_or_else(|at| {
+            let topic = TransactionTopic {
+                topic_id,
+                partitions: Vec::new(),
+            };
+            self.topics.insert(at, topic);
+            at
+        });
         let partitions = &mut self.topics[at].partitions;
         match partitions.binary_search(&partition) {
             Ok(_) => false,
@@ -166,12 +154,15 @@ impl Transaction {
         }
     }
 
+    /// Where a topic is, or where it belongs.
+    fn search(&self, topic_id: TopicId) -> Result<usize, usize> {
+        self.topics
+            .binary_search_by_key(&topic_id, |topic| topic.topic_id)
+    }
+
     fn is_sorted(&self) -> bool {
-        self.topics.is_sorted_by(|a, b| a.topic_id < b.topic_id)
-            && self
-                .topics
-                .iter()
-                .all(|topic| topic.partitions.is_sorted_by(|a, b| a < b))
+        let ascends = |topic: &TransactionTopic| topic.partitions.is_sorted_by(|a, b| a < b);
+        self.topics.is_sorted_by(|a, b| a.topic_id < b.topic_id) && self.topics.iter().all(ascends)
     }
 }
 
@@ -212,13 +203,9 @@ impl TransactionRecord {
         let transaction = value
             .map(|value| shard_record::decode_value::<Transaction>(kind, VERSION, value))
             .transpose()?;
-        if transaction
-            .as_ref()
-            .is_some_and(|transaction| !transaction.is_sorted())
-        {
-            return Err(UnreadableRecord::Damaged(
-                "its partitions are not sorted".to_owned(),
-            ));
+        if !transaction.as_ref().is_none_or(Transaction::is_sorted) {
+            let problem = "its partitions are not sorted".to_owned();
+            return Err(UnreadableRecord::Damaged(problem));
         }
         Ok(Self {
             transactional_id,
@@ -241,28 +228,27 @@ mod tests {
         }
     }
 
+    fn read_back(record: &TransactionRecord) -> Result<TransactionRecord, UnreadableRecord> {
+        TransactionRecord::decode(&record.key(), record.value().as_ref())
+    }
+
     #[test]
     fn every_field_is_read_back() {
         for seed in 0..200 {
             let mut transaction = Transaction::sample(&mut Random::new(seed));
             transaction.topics.clear();
             for at in [3, 1, 2, 1] {
-                transaction.add(
-                    TopicId::from_bytes([at % 2; 16]),
-                    PartitionId::new(u32::from(at)),
-                );
+                let topic_id = TopicId::from_bytes([at % 2; 16]);
+                transaction.add(topic_id, PartitionId::new(u32::from(at)));
             }
             assert_eq!(transaction.partition_count(), 3);
             assert!(transaction.contains(TopicId::from_bytes([0; 16]), PartitionId::new(2)));
             let record = record(Some(transaction));
-            let read = TransactionRecord::decode(&record.key(), record.value().as_ref());
-            assert_eq!(read, Ok(record));
+            assert_eq!(read_back(&record), Ok(record));
         }
         let tombstone = record(None);
-        assert_eq!(
-            TransactionRecord::decode(&tombstone.key(), None),
-            Ok(tombstone)
-        );
+        let read = TransactionRecord::decode(&tombstone.key(), None);
+        assert_eq!(read, Ok(tombstone));
     }
 
     #[test]
@@ -273,18 +259,12 @@ mod tests {
         let read =
             |key: &Bytes, value: &Bytes| TransactionRecord::decode(key, Some(value)).unwrap_err();
         assert_eq!(read(&newer(&key), &value), UnreadableRecord::Kind(9));
-        assert_eq!(
-            read(&key, &newer(&value)),
-            UnreadableRecord::Version {
-                kind: 1,
-                version: 9
-            }
-        );
+        let (kind, version) = (1, 9);
+        let unknown = UnreadableRecord::Version { kind, version };
+        assert_eq!(read(&key, &newer(&value)), unknown);
         for cut in 0..value.len() {
-            assert!(matches!(
-                read(&key, &value.slice(..cut)),
-                UnreadableRecord::Damaged(_)
-            ));
+            let error = read(&key, &value.slice(..cut));
+            assert!(matches!(error, UnreadableRecord::Damaged(_)));
         }
     }
 
@@ -297,8 +277,7 @@ mod tests {
             topic_id,
             partitions,
         }];
-        let record = record(Some(transaction));
-        let read = TransactionRecord::decode(&record.key(), record.value().as_ref());
+        let read = read_back(&record(Some(transaction)));
         assert!(matches!(read, Err(UnreadableRecord::Damaged(_))));
     }
 }

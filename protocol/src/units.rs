@@ -80,19 +80,17 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
     if rest.bytes().all(|b| b == b'0') {
         return Ok(Duration::ZERO);
     }
+    let smallest = "millisecond";
     let mut millis = 0_u64;
     while !rest.is_empty() {
         let (number, after) = split_number(rest, DURATION_EXPECTED)?;
         let after = after.trim_start();
-        let end = after
-            .find(|c: char| !c.is_alphabetic())
-            .unwrap_or(after.len());
-        let (unit, after) = after.split_at(end);
+        let unit_end = after.find(|c: char| !c.is_alphabetic());
+        let (unit, after) = after.split_at(unit_end.unwrap_or(after.len()));
         let factor = match unit {
             "" => {
-                return Err(UnitError::UnitMissing {
-                    number: number.to_owned(),
-                });
+                let number = number.to_owned();
+                return Err(UnitError::UnitMissing { number });
             }
             "ms" | "milli" | "millis" | "millisecond" | "milliseconds" => 1,
             "s" | "sec" | "secs" | "second" | "seconds" => 1000,
@@ -100,19 +98,10 @@ pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
             "h" | "hr" | "hrs" | "hour" | "hours" => 3_600_000,
             "d" | "day" | "days" => 24 * 3_600_000,
             "w" | "week" | "weeks" => 7 * 24 * 3_600_000,
-            "us" | "µs" | "ns" => {
-                return Err(UnitError::TooFine {
-                    smallest: "millisecond",
-                });
-            }
-            other => {
-                return Err(UnitError::UnknownUnit {
-                    unit: other.to_owned(),
-                    expected: DURATION_UNITS_EXPECTED,
-                });
-            }
+            "us" | "µs" | "ns" => return Err(UnitError::TooFine { smallest }),
+            other => return Err(unknown_unit(other, DURATION_UNITS_EXPECTED)),
         };
-        let part = scaled(number, factor, DURATION_EXPECTED, "millisecond")?;
+        let part = scaled(number, factor, DURATION_EXPECTED, smallest)?;
         millis = millis.checked_add(part).ok_or(UnitError::TooLarge)?;
         rest = after.trim_start();
     }
@@ -161,12 +150,7 @@ pub fn parse_size(text: &str) -> Result<u64, UnitError> {
         "MB" | "mb" => 1_000_000,
         "GB" | "gb" => 1_000_000_000,
         "TB" | "tb" => 1_000_000_000_000,
-        other => {
-            return Err(UnitError::UnknownUnit {
-                unit: other.to_owned(),
-                expected: SIZE_UNITS_EXPECTED,
-            });
-        }
+        other => return Err(unknown_unit(other, SIZE_UNITS_EXPECTED)),
     };
     scaled(number, factor, SIZE_EXPECTED, "byte")
 }
@@ -227,10 +211,13 @@ pub fn parse_ratio(text: &str) -> Result<u64, UnitError> {
 pub fn format_ratio(millionths: u64) -> String {
     let one = u64::from(Ratio::ONE.0);
     let decimals = format!("{}.{:06}", millionths / one, millionths % one);
-    decimals
-        .trim_end_matches('0')
-        .trim_end_matches('.')
-        .to_owned()
+    let shortest = decimals.trim_end_matches('0').trim_end_matches('.');
+    shortest.to_owned()
+}
+
+fn unknown_unit(unit: &str, expected: &'static str) -> UnitError {
+    let unit = unit.to_owned();
+    UnitError::UnknownUnit { unit, expected }
 }
 
 fn split_number<'a>(
@@ -298,12 +285,8 @@ mod tests {
         assert_eq!(parse_duration("0"), ms(0));
         assert_eq!(parse_duration("0ms"), ms(0));
         assert_eq!(parse_duration("1_000ms"), ms(1000));
-        assert_eq!(
-            parse_duration("10"),
-            Err(UnitError::UnitMissing {
-                number: "10".to_owned()
-            })
-        );
+        let number = "10".to_owned();
+        assert_eq!(parse_duration("10"), Err(UnitError::UnitMissing { number }));
         for fine in ["1.0005s", "5us"] {
             let smallest = "millisecond";
             assert_eq!(parse_duration(fine), Err(UnitError::TooFine { smallest }));
@@ -311,10 +294,8 @@ mod tests {
         for large in ["999999999999999999999d", "18446744073709551615w"] {
             assert_eq!(parse_duration(large), Err(UnitError::TooLarge));
         }
-        assert!(matches!(
-            parse_duration("3 fortnights"),
-            Err(UnitError::UnknownUnit { .. })
-        ));
+        let unknown = parse_duration("3 fortnights");
+        assert!(matches!(unknown, Err(UnitError::UnknownUnit { .. })));
         for bad in [
             "", " ", "d", "-1s", "1..5s", ".5s", "5.s", "1h-30m", "s1", "1h30", "١s",
         ] {
@@ -350,10 +331,8 @@ mod tests {
         assert_eq!(parse_size("18446744073709551615"), Ok(u64::MAX));
         assert_eq!(parse_size("18446744073709551616"), Err(UnitError::TooLarge));
         assert_eq!(parse_size("16777216TiB"), Err(UnitError::TooLarge));
-        assert_eq!(
-            parse_size("0.3KiB"),
-            Err(UnitError::TooFine { smallest: "byte" })
-        );
+        let smallest = "byte";
+        assert_eq!(parse_size("0.3KiB"), Err(UnitError::TooFine { smallest }));
         for bad in [
             "", "K", "1K", "1M", "-1", "1 2", "0x10", "1e6", "1KiBB", "1.2.3", "∞",
         ] {
@@ -367,17 +346,9 @@ mod tests {
             let text = format_duration(Duration::from_millis(millis));
             assert_eq!(parse_duration(&text), ms(millis), "{text}");
         }
-        for bytes in [
-            0,
-            1,
-            1023,
-            1024,
-            1025,
-            1 << 20,
-            3 << 30,
-            (5 << 40) + 1,
-            u64::MAX,
-        ] {
+        let small = [0, 1, 1023, 1024, 1025];
+        let large = [1 << 20, 3 << 30, (5 << 40) + 1, u64::MAX];
+        for bytes in small.into_iter().chain(large) {
             let text = format_size(bytes);
             assert_eq!(parse_size(&text), Ok(bytes), "{text}");
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::{Buf, Bytes};
 use serde_json::{Map, Value, json};
+use uuid::Uuid;
 
 use super::schema_tests::{assert_checked_in, schema};
 use crate::api_key::{ApiKey, ApiVisitor, Request};
@@ -30,18 +31,12 @@ fn vectors(folder: &str) -> Vec<(String, String, Bytes)> {
         let text = std::fs::read_to_string(&path).unwrap();
         let comment = text.lines().map_while(|line| line.strip_prefix("# "));
         let comment = comment.collect::<Vec<_>>().join("\n");
-        let digits: Vec<u8> = text
-            .lines()
-            .flat_map(|line| line.split('#').next().unwrap_or_default().chars())
-            .filter_map(|digit| digit.to_digit(16))
-            .map(|digit| digit as u8)
-            .collect();
-        let bytes = digits
-            .chunks(2)
-            .map(|pair| pair[0] << 4 | pair[1])
-            .collect();
+        let code = text.lines().filter_map(|line| line.split('#').next());
+        let digits = code.flat_map(str::chars).filter_map(|c| c.to_digit(16));
+        let digits: Vec<u8> = digits.map(|digit| digit as u8).collect();
+        let bytes = digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]);
         let name = path.file_stem().unwrap().to_str().unwrap().to_owned();
-        (name, comment, bytes)
+        (name, comment, bytes.collect())
     });
     vectors.collect()
 }
@@ -87,15 +82,10 @@ impl Reader<'_> {
             "u64" => self.bytes.get_u64().into(),
             "i64" => self.bytes.get_i64().into(),
             "bool" => (self.bytes.get_u8() == 1).into(),
-            "uuid" => uuid::Uuid::from_slice(&self.take(16))
-                .unwrap()
-                .to_string()
-                .into(),
+            "uuid" => Uuid::from_u128(self.bytes.get_u128()).to_string().into(),
             "string" => {
                 let length = self.bytes.get_u16();
-                String::from_utf8(self.take(length.into()).to_vec())
-                    .unwrap()
-                    .into()
+                str::from_utf8(&self.take(length.into())).unwrap().into()
             }
             "bytes" => {
                 let length = self.bytes.get_u32() as usize;
@@ -293,8 +283,6 @@ fn the_vectors_are_what_their_values_say() {
     let about = "The test vectors of protocol/vectors with their values, as schema.json lays them out: bytes as hex, \
                  keys and values of records as text, none as null, and an enum that holds something as \
                  `{number, holds}`. `refused` has batches and requests that a broker refuses, with the error.";
-    assert_checked_in(
-        "vectors.json",
-        &json!({"about": about, "vectors": valid, "refused": refused}),
-    );
+    let all = json!({"about": about, "vectors": valid, "refused": refused});
+    assert_checked_in("vectors.json", &all);
 }

@@ -147,10 +147,8 @@ impl Frame {
         if self.has(CONTENT_CHECKSUM) && u32::from_le_bytes(take(rest)?) != xxh32(content) {
             return Err(invalid("the checksum of the LZ4 content is wrong"));
         }
-        if self
-            .content_size
-            .is_some_and(|size| size != content.len() as u64)
-        {
+        let unfolded = content.len() as u64;
+        if self.content_size.is_some_and(|size| size != unfolded) {
             return Err(invalid("the LZ4 frame holds more or less than it says"));
         }
         Ok(true)
@@ -259,9 +257,7 @@ mod tests {
         assert_eq!(xxh32(b""), 0x02cc_5d05);
         assert_eq!(xxh32(b"a"), 0x550d_7456);
         assert_eq!(xxh32(b"abc"), 0x32d1_53ff);
-        assert_eq!(
-            xxh32(b"Nobody inspects the spammish repetition"),
-            0xe229_3b2f
-        );
+        let long = b"Nobody inspects the spammish repetition";
+        assert_eq!(xxh32(long), 0xe229_3b2f);
     }
 }

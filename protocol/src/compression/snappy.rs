@@ -74,10 +74,8 @@ fn append_block(
     // The block says its size: believed only as far as its bytes can carry.
     let claimed = raw::decompress_len(block)?;
     if claimed > block.len().saturating_mul(RATIO_MAX) {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "a snappy block claims more than it can hold",
-        ));
+        let problem = "a snappy block claims more than it can hold";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
     }
     let start = plain.len();
     if claimed > bytes_max - start {

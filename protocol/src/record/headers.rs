@@ -51,10 +51,8 @@ impl<'a> HeadersRef<'a> {
     /// The value of the last header of this key; the inner `None` is a header without a value.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<Option<&'a [u8]>> {
-        self.iter()
-            .filter(|(k, _)| *k == key)
-            .last()
-            .map(|(_, value)| value)
+        let last = self.iter().filter(|(k, _)| *k == key).last();
+        last.map(|(_, value)| value)
     }
 }
 

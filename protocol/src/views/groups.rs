@@ -118,11 +118,8 @@ impl GroupPosition {
         group: Option<&GroupDescription>,
         committed: BTreeMap<TopicPartition, m::CommittedOffset>,
     ) -> Vec<Self> {
-        let owned = group
-            .map(GroupDescription::owners)
-            .unwrap_or_default()
-            .into_keys();
-        let mut all: BTreeMap<_, _> = owned.map(|at| (at.clone(), None)).collect();
+        let owners = group.map(GroupDescription::owners).unwrap_or_default();
+        let mut all: BTreeMap<_, _> = owners.into_keys().map(|at| (at.clone(), None)).collect();
         all.extend(committed.into_iter().map(|(at, offset)| (at, Some(offset))));
         let all = all.into_iter();
         all.map(|(at, offset)| Self::new(at, offset)).collect()
@@ -146,10 +143,8 @@ impl GroupDescription {
         names: TopicNames<'_>,
     ) -> Self {
         let by_name = |topics: &[m::PartitionsOfTopic]| {
-            named(
-                topics.iter().map(|one| (one.topic_id, &one.partitions)),
-                names,
-            )
+            let topics = topics.iter().map(|one| (one.topic_id, &one.partitions));
+            named(topics, names)
         };
         let members = group.members.into_iter().map(|member| GroupMember {
             partitions: by_name(&member.assigned),

@@ -97,11 +97,8 @@ impl OpenInPartitions {
                     let mut topics = known.topics.iter();
                     topics.any(|topic| topic.topic_id == key.0 && topic.partitions.contains(&key.1))
                 });
-                all.push((
-                    *key,
-                    one.clone(),
-                    known.map(|known| known.transactional_id.clone()),
-                ));
+                let id = known.map(|known| known.transactional_id.clone());
+                all.push((*key, one.clone(), id));
             }
         }
         all

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use highwater_protocol::fuzzing::{TARGETS, Target};
 use highwater_protocol::random::Random;
 
+use crate::vectors::read_hex;
+
 const MUTATIONS: u64 = 3000;
 
 fn fuzz() -> PathBuf {
@@ -27,12 +29,7 @@ fn vectors(folder: &str) -> Vec<(String, Vec<u8>)> {
     let names = names_in(&directory).into_iter();
     let vectors = names.filter_map(|name| {
         let vector = name.strip_suffix(".hex")?.to_owned();
-        let text = std::fs::read_to_string(directory.join(&name)).unwrap();
-        let code = text.lines().filter_map(|line| line.split('#').next());
-        let digits: String = code.flat_map(str::split_whitespace).collect();
-        let bytes = (0..digits.len()).step_by(2);
-        let bytes = bytes.map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap());
-        Some((vector, bytes.collect()))
+        Some((vector, read_hex(&directory.join(&name))))
     });
     vectors.collect()
 }
@@ -73,15 +70,12 @@ fn is_message(vector: &str) -> bool {
 
 fn corpus(target: &str) -> Vec<Vec<u8>> {
     let directory = fuzz().join("corpus").join(target);
-    let files = if directory.exists() {
-        names_in(&directory)
-    } else {
-        BTreeSet::new()
-    };
-    let files = files
-        .iter()
-        .map(|name| std::fs::read(directory.join(name)).unwrap());
-    let corpus: Vec<_> = files.chain(vectors_for(target)).collect();
+    let mut corpus = Vec::new();
+    if directory.exists() {
+        let read = |name| std::fs::read(directory.join(name)).unwrap();
+        corpus.extend(names_in(&directory).into_iter().map(read));
+    }
+    corpus.extend(vectors_for(target));
     assert!(!corpus.is_empty(), "no corpus for {target}");
     corpus
 }
@@ -116,17 +110,10 @@ fn mutate(bytes: &mut Vec<u8>, other: &[u8], random: &mut Random) {
 }
 
 fn run((name, target): &Target, bytes: &[u8], what: &str) {
-    let hex = || {
-        bytes
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect::<String>()
-    };
-    assert!(
-        catch_unwind(|| target(bytes)).is_ok(),
-        "{name} failed on {what}: {}",
-        hex()
-    );
+    if catch_unwind(|| target(bytes)).is_err() {
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        panic!("{name} failed on {what}: {hex}");
+    }
 }
 
 fn run_all(target: &Target) {
@@ -205,19 +192,13 @@ fn every_target_is_wired_up_and_run_here() {
     let here = include_str!("corpus.rs");
     let manifest = std::fs::read_to_string(fuzz().join("Cargo.toml")).unwrap();
     for (name, _) in TARGETS {
-        assert!(
-            here.contains(&format!("run_all(target(\"{name}\"))")),
-            "{name} is not run"
-        );
-        assert!(
-            manifest.contains(&format!("\nname = \"{name}\"\n")),
-            "{name} is no [[bin]]"
-        );
+        let call = format!("run_all(target(\"{name}\"))");
+        assert!(here.contains(&call), "{name} is not run");
+        let binary = format!("\nname = \"{name}\"\n");
+        assert!(manifest.contains(&binary), "{name} is no [[bin]]");
         let wrapper = fuzz().join("fuzz_targets").join(format!("{name}.rs"));
         let wrapper = std::fs::read_to_string(wrapper).unwrap();
-        assert!(
-            wrapper.contains(&format!("fuzzing::{name}(data)")),
-            "{name}"
-        );
+        let call = format!("fuzzing::{name}(data)");
+        assert!(wrapper.contains(&call), "{name}");
     }
 }

@@ -35,19 +35,20 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("vectors")
 }
 
-/// The bytes of a file: hex digits, blanks, and comments from `#` to the end of the line.
 fn vector(name: &str) -> Bytes {
-    let path = directory().join(format!("{name}.hex"));
-    let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    let digits: Vec<u8> = text
-        .lines()
-        .flat_map(|line| line.split('#').next().unwrap_or_default().chars())
-        .filter(|c| !c.is_whitespace())
-        .map(|c| {
-            c.to_digit(16)
-                .unwrap_or_else(|| panic!("{c:?} in {}", path.display())) as u8
-        })
-        .collect();
+    read_hex(&directory().join(format!("{name}.hex"))).into()
+}
+
+/// The bytes of a file: hex digits, blanks, and comments from `#` to the end of the line.
+pub(crate) fn read_hex(path: &Path) -> Vec<u8> {
+    let text = std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    let code = text.lines().filter_map(|line| line.split('#').next());
+    let characters = code.flat_map(str::split_whitespace).flat_map(str::chars);
+    let digit = |c: char| match c.to_digit(16) {
+        Some(digit) => digit as u8,
+        None => panic!("{c:?} in {}", path.display()),
+    };
+    let digits: Vec<u8> = characters.map(digit).collect();
     let (pairs, rest) = digits.as_chunks::<2>();
     assert!(rest.is_empty(), "half a byte in {}", path.display());
     pairs.iter().map(|[high, low]| high << 4 | low).collect()

@@ -9,13 +9,8 @@ use super::messages::check;
 use super::metadata_records::check_since;
 
 fn acl() -> Acl {
-    Acl::allow(
-        "User:alice",
-        AclOperation::Read,
-        ResourceKind::Topic,
-        "orders.",
-    )
-    .prefixed()
+    let (read, topic) = (AclOperation::Read, ResourceKind::Topic);
+    Acl::allow("User:alice", read, topic, "orders.").prefixed()
 }
 
 #[test]
@@ -79,11 +74,9 @@ fn quotas() {
     };
     check(86, &request, &MeasureStorageResponse { bytes: vec![4096] });
     check_since(SECURITY, &MetadataRecord::QuotaChanged { quota: quota() });
-    check_since(
-        SECURITY,
-        &MetadataRecord::StorageQuotaReached {
-            prefix: prefix(),
-            reached: true,
-        },
-    );
+    let reached = MetadataRecord::StorageQuotaReached {
+        prefix: prefix(),
+        reached: true,
+    };
+    check_since(SECURITY, &reached);
 }

@@ -50,12 +50,8 @@ type Plain<'a> = (u64, i64, Option<&'a [u8]>, Option<&'a [u8]>);
 
 fn plain(record: &Record) -> Plain<'_> {
     let time = record.timestamp.millis() - TIME;
-    (
-        record.offset.get(),
-        time,
-        record.key.as_deref(),
-        record.value.as_deref(),
-    )
+    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    (record.offset.get(), time, key, value)
 }
 
 #[test]
@@ -83,10 +79,8 @@ fn plain_and_stamped() {
     assert_eq!(batch, stamped);
 
     let read = records(stamped);
-    assert_eq!(
-        plain(&read[0]),
-        (4711, 0, Some(&b"k1"[..]), Some(&b"hello"[..]))
-    );
+    let first = (4711, 0, Some(&b"k1"[..]), Some(&b"hello"[..]));
+    assert_eq!(plain(&read[0]), first);
     assert_eq!(plain(&read[1]), (4712, 5, None, Some(&b"world"[..])));
     assert!(read[0].headers.is_empty());
     assert!(read[1].headers.iter().eq(headers.iter().copied()));
@@ -127,10 +121,8 @@ fn producer_id() {
 fn compacted() {
     let file = vector("batch_compacted");
     let header = verify_batch(&file).unwrap();
-    assert_eq!(
-        (header.base_offset.get(), header.last_offset().get()),
-        (100, 104)
-    );
+    assert_eq!(header.base_offset.get(), 100);
+    assert_eq!(header.last_offset().get(), 104);
     assert!(verify_producer_batch(&file, u32::MAX).is_err());
     let read = records(file);
     assert_eq!(plain(&read[0]), (100, 0, None, Some(&b"a"[..])));
@@ -160,10 +152,8 @@ fn commit_marker() {
 #[test]
 fn log_append() {
     let file = vector("batch_log_append");
-    assert_eq!(
-        verify_batch(&file).unwrap().timestamp_type,
-        TimestampType::LogAppend
-    );
+    let header = verify_batch(&file).unwrap();
+    assert_eq!(header.timestamp_type, TimestampType::LogAppend);
     let read = records(file);
     assert_eq!(plain(&read[0]), (7, 1000, None, Some(&b"a"[..])));
     assert_eq!(plain(&read[1]), (8, 1000, None, Some(&b"b"[..])));
@@ -181,22 +171,14 @@ fn compressed() {
         ("batch_zstd", Compression::Zstd),
     ] {
         let file = vector(name);
-        assert_eq!(
-            verify_producer_batch(&file, 10_000).unwrap().compression,
-            codec,
-            "{name}"
-        );
+        let header = verify_producer_batch(&file, 10_000).unwrap();
+        assert_eq!(header.compression, codec, "{name}");
         let read = records(file);
         assert_eq!(read.len(), 6, "{name}");
         for (n, record) in (0_u8..).zip(&read) {
             let key = format!("key-{}", n % 3);
-            let expected = (
-                n.into(),
-                n.into(),
-                Some(key.as_bytes()),
-                Some(value.as_bytes()),
-            );
-            assert_eq!(plain(record), expected, "{name}");
+            let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
+            assert_eq!(plain(record), (n.into(), n.into(), key, value), "{name}");
         }
     }
 }

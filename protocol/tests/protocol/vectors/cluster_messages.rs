@@ -543,6 +543,11 @@ fn balance() {
     let request = BalanceRequest {
         action: BalanceAction::Status,
     };
+    let absent = |id, replicas, heals_in_ms| AbsentNode {
+        node_id: node(id),
+        replicas,
+        heals_in_ms,
+    };
     let response = BalanceResponse {
         moves: vec![PlannedMove {
             topic: text("orders"),
@@ -554,18 +559,7 @@ fn balance() {
         }],
         waiting: 7,
         paused: message("2 of 3 nodes are gone"),
-        absent: vec![
-            AbsentNode {
-                node_id: node(2),
-                replicas: 8,
-                heals_in_ms: Some(599_000),
-            },
-            AbsentNode {
-                node_id: node(5),
-                replicas: 0,
-                heals_in_ms: None,
-            },
-        ],
+        absent: vec![absent(2, 8, Some(599_000)), absent(5, 0, None)],
     };
     check(78, &request, &response);
 }

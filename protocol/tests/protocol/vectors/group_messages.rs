@@ -124,17 +124,13 @@ fn offset_commit() {
 
 #[test]
 fn offset_fetch() {
+    let group = |id, topics| OffsetFetchGroup {
+        group_id: text(id),
+        topics,
+    };
+    let billing = group("billing", Some(partitions(&[0, 1])));
     let request = OffsetFetchRequest {
-        groups: vec![
-            OffsetFetchGroup {
-                group_id: text("billing"),
-                topics: Some(partitions(&[0, 1])),
-            },
-            OffsetFetchGroup {
-                group_id: text("shipping"),
-                topics: None,
-            },
-        ],
+        groups: vec![billing, group("shipping", None)],
         stable_only: true,
     };
     let committed = CommittedOffset {
@@ -142,6 +138,11 @@ fn offset_fetch() {
         leader_epoch: Some(LeaderEpoch::new(3)),
         metadata: message("note"),
         committed_at: Timestamp::from_millis(1_700_000_000_000),
+    };
+    let fetched = |partition, error, committed| OffsetFetchPartition {
+        partition: PartitionId::new(partition),
+        error,
+        committed,
     };
     let response = OffsetFetchResponse {
         groups: vec![
@@ -152,16 +153,8 @@ fn offset_fetch() {
                 topics: vec![OffsetFetchTopic {
                     topic_id: topic_id(),
                     partitions: vec![
-                        OffsetFetchPartition {
-                            partition: PartitionId::new(0),
-                            error: ErrorCode::None,
-                            committed: Some(committed),
-                        },
-                        OffsetFetchPartition {
-                            partition: PartitionId::new(1),
-                            error: ErrorCode::UnstableOffset,
-                            committed: None,
-                        },
+                        fetched(0, ErrorCode::None, Some(committed)),
+                        fetched(1, ErrorCode::UnstableOffset, None),
                     ],
                 }],
             },

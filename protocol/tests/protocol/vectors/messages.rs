@@ -63,12 +63,17 @@ pub(crate) fn nodes(ids: &[u32]) -> Vec<NodeId> {
 
 fn frame_of(file: &Bytes) -> Decoder {
     let mut received = BytesMut::from(&file[..]);
-    let frame = FrameReader::new(1 << 20)
-        .next_frame(&mut received)
-        .unwrap()
-        .unwrap();
+    let frame = FrameReader::new(1 << 20).next_frame(&mut received).unwrap();
     assert!(received.is_empty(), "bytes after the frame");
-    Decoder::new(frame)
+    Decoder::new(frame.unwrap())
+}
+
+/// What follows the header of a response, which must have this correlation id and error.
+fn response_body(file: &Bytes, correlation: CorrelationId, error: ErrorCode) -> Decoder {
+    let mut frame = frame_of(file);
+    let header = decode_response_header(&mut frame).unwrap();
+    assert_eq!((header.correlation, header.error), (correlation, error));
+    frame
 }
 
 /// Both files of an API, both ways.
@@ -99,16 +104,9 @@ pub(crate) fn check_in<R: Request>(
     assert_eq!(encoded.concat(), file, "{api} request");
 
     let file = vector(&format!("{api}_response_v{number}"));
-    let mut frame = frame_of(&file);
-    let header = decode_response_header(&mut frame).unwrap();
-    assert_eq!(
-        (header.correlation, header.error),
-        (correlation, ErrorCode::None)
-    );
-    assert_eq!(
-        &decode_body::<R::Response>(frame, version).unwrap(),
-        response
-    );
+    let body = response_body(&file, correlation, ErrorCode::None);
+    let decoded = decode_body::<R::Response>(body, version).unwrap();
+    assert_eq!(&decoded, response);
     let encoded = encode_response(response, version, correlation);
     assert_eq!(encoded.concat(), file, "{api} response");
 }
@@ -118,10 +116,8 @@ fn errors() {
     for (name, error, message, correlation) in ERRORS {
         let correlation = CorrelationId::new(*correlation);
         let file = vector(name);
-        let mut frame = frame_of(&file);
-        let header = decode_response_header(&mut frame).unwrap();
-        assert_eq!((header.correlation, header.error), (correlation, *error));
-        assert_eq!(&decode_error_message(frame).unwrap(), message);
+        let body = response_body(&file, correlation, *error);
+        assert_eq!(&decode_error_message(body).unwrap(), message);
         let encoded = encode_error_response(*error, message, correlation);
         assert_eq!(encoded.concat(), file, "{name}");
     }
@@ -396,6 +392,18 @@ fn list_offsets_v2() {
     check_in(ApiVersion(2), 44, &request, &response);
 }
 
+/// The result for a topic that was not created.
+fn not_created(name: &str, error: ErrorCode, why: &str) -> NewTopicResult {
+    NewTopicResult {
+        name: text(name),
+        error,
+        message: message(why),
+        topic_id: None,
+        partitions: 0,
+        replicas: 0,
+    }
+}
+
 #[test]
 fn create_topics() {
     let request = CreateTopicsRequest {
@@ -411,26 +419,17 @@ fn create_topics() {
         }],
         validate_only: false,
     };
-    let response = CreateTopicsResponse {
-        topics: vec![
-            NewTopicResult {
-                name: text("orders"),
-                error: ErrorCode::None,
-                message: None,
-                topic_id: Some(topic_id()),
-                partitions: 6,
-                replicas: 1,
-            },
-            NewTopicResult {
-                name: text("a b"),
-                error: ErrorCode::InvalidTopic,
-                message: message("topic name \"a b\" contains ' '"),
-                topic_id: None,
-                partitions: 0,
-                replicas: 0,
-            },
-        ],
+    let created = NewTopicResult {
+        name: text("orders"),
+        error: ErrorCode::None,
+        message: None,
+        topic_id: Some(topic_id()),
+        partitions: 6,
+        replicas: 1,
     };
+    let why = "topic name \"a b\" contains ' '";
+    let topics = vec![created, not_created("a b", ErrorCode::InvalidTopic, why)];
+    let response = CreateTopicsResponse { topics };
     check(45, &request, &response);
 }
 
@@ -446,15 +445,9 @@ fn create_topics_on_these_nodes() {
         }],
         validate_only: false,
     };
+    let refused = not_created("orders", ErrorCode::InvalidReplicaAssignment, "no node 3!");
     let response = CreateTopicsResponse {
-        topics: vec![NewTopicResult {
-            name: text("orders"),
-            error: ErrorCode::InvalidReplicaAssignment,
-            message: message("no node 3!"),
-            topic_id: None,
-            partitions: 0,
-            replicas: 0,
-        }],
+        topics: vec![refused],
     };
     check_in(ApiVersion(2), 45, &request, &response);
 }
@@ -534,22 +527,19 @@ fn delete_records() {
             partitions: vec![trim(0, Some(4000)), trim(1, None)],
         }],
     };
+    let result = |partition, error, message, log_start: Option<u64>| DeleteRecordsPartitionResult {
+        partition: PartitionId::new(partition),
+        error,
+        message,
+        log_start: log_start.map(Offset::new),
+    };
+    let why = message("orders-1 is offline");
     let response = DeleteRecordsResponse {
         topics: vec![DeleteRecordsTopicResult {
             topic_id: topic_id(),
             partitions: vec![
-                DeleteRecordsPartitionResult {
-                    partition: PartitionId::new(0),
-                    error: ErrorCode::None,
-                    message: None,
-                    log_start: Some(Offset::new(4000)),
-                },
-                DeleteRecordsPartitionResult {
-                    partition: PartitionId::new(1),
-                    error: ErrorCode::PartitionOffline,
-                    message: message("orders-1 is offline"),
-                    log_start: None,
-                },
+                result(0, ErrorCode::None, None, Some(4000)),
+                result(1, ErrorCode::PartitionOffline, why, None),
             ],
         }],
     };

@@ -78,13 +78,9 @@ fn metadata_records() {
         listeners: vec![Listener::for_clients("10.0.0.3", 7171)],
         metadata_versions: KNOWN,
     });
-    check(&MetadataRecord::NewcomerRemoved {
-        node_id: NodeId::new(9),
-        directory,
-    });
-    check(&MetadataRecord::NodeRemoved {
-        node_id: NodeId::new(9),
-    });
+    let node_id = NodeId::new(9);
+    check(&MetadataRecord::NewcomerRemoved { node_id, directory });
+    check(&MetadataRecord::NodeRemoved { node_id });
     check(&MetadataRecord::BrokerChanged {
         node_id: NodeId::new(3),
         broker_epoch: BrokerEpoch::new(230),
@@ -97,15 +93,12 @@ fn metadata_records() {
         next: ProducerId::new(5000),
     });
     check(&MetadataRecord::TopicSettled { id, settled: false });
-    check(&MetadataRecord::MetadataVersionRaised {
-        version: MetadataVersion::new(2),
-    });
-    check_since(
-        MetadataVersion::new(2),
-        &MetadataRecord::TopicReplicasChanged {
-            id,
-            replicas: 3,
-            isr_min: 2,
-        },
-    );
+    let version = MetadataVersion::new(2);
+    check(&MetadataRecord::MetadataVersionRaised { version });
+    let changed = MetadataRecord::TopicReplicasChanged {
+        id,
+        replicas: 3,
+        isr_min: 2,
+    };
+    check_since(version, &changed);
 }
