@@ -55,31 +55,27 @@ pub(crate) fn broker(config: &BrokerConfig, faults: &mut Vec<Fault>) {
     config.login.check(faults);
     let mut relation = |keys, problem| faults.push(Fault::Relation { keys, problem });
 
-    if network.connection_in_flight_bytes_max < frame_max {
+    const PER_CONNECTION: &str = "network.connection.in.flight.bytes.max";
+    let per_connection = network.connection_in_flight_bytes_max;
+    if per_connection < frame_max {
         relation(
-            &[
-                "network.connection.in.flight.bytes.max",
-                "network.frame.bytes.max",
-            ],
+            &[PER_CONNECTION, "network.frame.bytes.max"],
             format!(
                 "a connection that may have {} in flight can never send a frame of {}",
-                format_size(network.connection_in_flight_bytes_max),
+                format_size(per_connection),
                 format_size(frame_max),
             ),
         );
     }
-    if let Some(in_flight_bytes_max) = network.in_flight_bytes_max
-        && in_flight_bytes_max < network.connection_in_flight_bytes_max
+    if let Some(in_all) = network.in_flight_bytes_max
+        && in_all < per_connection
     {
         relation(
-            &[
-                "network.in.flight.bytes.max",
-                "network.connection.in.flight.bytes.max",
-            ],
+            &["network.in.flight.bytes.max", PER_CONNECTION],
             format!(
                 "the whole broker ({}) must be allowed at least what one connection is ({})",
-                format_size(in_flight_bytes_max),
-                format_size(network.connection_in_flight_bytes_max),
+                format_size(in_all),
+                format_size(per_connection),
             ),
         );
     }

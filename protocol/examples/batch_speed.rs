@@ -3,11 +3,12 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::Timestamp;
 use highwater_protocol::record::{RecordIter, RecordLimits, records_ref};
-use highwater_protocol::record_batch::{BatchHeader, verify_batch, verify_producer_batch};
+use highwater_protocol::record_batch::{verify_batch, verify_producer_batch};
 
 const BATCH_BYTES: usize = 1 << 20;
 const ROUNDS: usize = 300;
@@ -23,11 +24,8 @@ fn main() {
             let name = |what: &str| format!("{what}, {size} B, {with}");
             let mut builder = BatchBuilder::with_chunk_bytes(Compression::None, None, BATCH_BYTES);
             let batch = fill(&mut builder, key, &value);
-            let records = u64::from(
-                verify_producer_batch(&batch, u32::MAX)
-                    .expect("valid")
-                    .record_count,
-            );
+            let header = verify_producer_batch(&batch, u32::MAX).expect("valid");
+            let records = u64::from(header.record_count);
 
             report(&name("push and build"), records, batch.len(), || {
                 black_box(fill(&mut builder, key, &value));
@@ -38,7 +36,6 @@ fn main() {
             report(&name("verify, follower"), records, batch.len(), || {
                 black_box(verify_batch(&batch).expect("valid"));
             });
-            let header = BatchHeader::parse(&batch).expect("valid");
             report(&name("checksum of the records"), 1, batch.len(), || {
                 black_box(black_box(&header).records_crc());
             });
@@ -51,9 +48,7 @@ fn main() {
                 black_box(sum);
             });
             report(&name("read owned"), records, batch.len(), || {
-                for record in
-                    RecordIter::new(batch.clone(), RecordLimits::default()).expect("plain")
-                {
+                for record in open(&batch) {
                     black_box(record.expect("valid"));
                 }
             });
@@ -62,17 +57,12 @@ fn main() {
     let lines: Vec<String> = (0..10_000)
         .map(|n: u64| {
             let hash = n.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            format!(
-                r#"{{"id":{n},"user":"user-{}","amount":{},"state":"paid"}}"#,
-                hash % 977,
-                hash >> 40
-            )
+            let (user, amount) = (hash % 977, hash >> 40);
+            format!(r#"{{"id":{n},"user":"user-{user}","amount":{amount},"state":"paid"}}"#)
         })
         .collect();
-    for codec in Compression::ALL
-        .iter()
-        .filter(|codec| **codec != Compression::Gzip)
-    {
+    let codecs = Compression::ALL.iter();
+    for codec in codecs.filter(|codec| **codec != Compression::Gzip) {
         let mut builder = BatchBuilder::new(*codec, None);
         let fill = |builder: &mut BatchBuilder| {
             for line in &lines {
@@ -83,17 +73,12 @@ fn main() {
         };
         let (plain, batch) = fill(&mut builder);
         let ratio = plain as f64 / batch.len() as f64;
-        report(
-            &format!("{codec} x{ratio:.1} push and build"),
-            10_000,
-            plain,
-            || {
-                black_box(fill(&mut builder));
-            },
-        );
+        let name = format!("{codec} x{ratio:.1} push and build");
+        report(&name, 10_000, plain, || {
+            black_box(fill(&mut builder));
+        });
         report(&format!("{codec} read borrowed"), 10_000, plain, || {
-            let mut records =
-                RecordIter::new(batch.clone(), RecordLimits::default()).expect("valid");
+            let mut records = open(&batch);
             while let Some(record) = records.next_ref() {
                 black_box(record.expect("valid"));
             }
@@ -101,14 +86,14 @@ fn main() {
     }
 }
 
-fn fill(builder: &mut BatchBuilder, key: Option<&[u8]>, value: &[u8]) -> bytes::Bytes {
+fn open(batch: &Bytes) -> RecordIter {
+    RecordIter::new(batch.clone(), RecordLimits::default()).expect("valid")
+}
+
+fn fill(builder: &mut BatchBuilder, key: Option<&[u8]>, value: &[u8]) -> Bytes {
+    let time = Timestamp::from_millis(1_700_000_000_000);
     while builder.len_bytes() + value.len() + 100 < BATCH_BYTES {
-        builder.push(
-            Timestamp::from_millis(1_700_000_000_000),
-            key,
-            Some(value),
-            &[],
-        );
+        builder.push(time, key, Some(value), &[]);
     }
     builder.build()
 }
@@ -122,9 +107,6 @@ fn report(name: &str, records: u64, bytes: usize, mut work: impl FnMut()) {
         best = best.min(start.elapsed());
     }
     let nanos = best.as_nanos() as f64;
-    println!(
-        "{name:<34} {:>10.2} {:>10.2}",
-        nanos / records as f64,
-        bytes as f64 / nanos
-    );
+    let (per_record, rate) = (nanos / records as f64, bytes as f64 / nanos);
+    println!("{name:<34} {per_record:>10.2} {rate:>10.2}");
 }

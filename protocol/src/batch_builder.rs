@@ -116,10 +116,7 @@ impl BatchBuilder {
         } else if timestamp > self.max_timestamp {
             self.max_timestamp = timestamp;
         }
-        // Wraps, and the reader wraps back.
-        let timestamp_delta = timestamp
-            .millis()
-            .wrapping_sub(self.base_timestamp.millis());
+        let timestamp_delta = self.timestamp_delta(timestamp);
         let relative_offset = self.count;
 
         let fields = Fields {
@@ -166,9 +163,7 @@ impl BatchBuilder {
         let timestamp_delta = if self.count == 0 {
             0
         } else {
-            timestamp
-                .millis()
-                .wrapping_sub(self.base_timestamp.millis())
+            self.timestamp_delta(timestamp)
         };
         let length = 1
             + varint_bytes(timestamp_delta)
@@ -232,6 +227,12 @@ impl BatchBuilder {
         let mut batch = self.buffer.split();
         record_batch::write_header(&mut batch, &header);
         batch.freeze()
+    }
+
+    /// Wraps, and the reader wraps back.
+    #[inline]
+    const fn timestamp_delta(&self, of: Timestamp) -> i64 {
+        of.millis().wrapping_sub(self.base_timestamp.millis())
     }
 
     #[cold]

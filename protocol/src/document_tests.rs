@@ -128,10 +128,9 @@ fn the_values_of_enums_are_documented() {
     for layout in Schema::of_messages().enums() {
         let name = layout.name;
         let has_table = matches!(name, "Acks" | "OffsetSpec");
-        let list = if has_table {
-            String::new()
-        } else {
-            list_of(name)
+        let list = match has_table {
+            true => String::new(),
+            false => list_of(name),
         };
         for value in &layout.values {
             let (value, number) = (value.name, value.number);

@@ -51,15 +51,13 @@ mod tests {
     /// From Kafka's own `UtilsTest.testMurmur2`.
     #[test]
     fn hashes_as_kafka_does() {
+        let noise = "lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8";
         let cases: &[(&str, i32)] = &[
             ("21", -973_932_308),
             ("foobar", -790_332_482),
             ("a-little-bit-long-string", -985_981_536),
             ("a-little-bit-longer-string", -1_486_304_829),
-            (
-                "lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8",
-                -58_897_971,
-            ),
+            (noise, -58_897_971),
             ("abc", 479_470_107),
         ];
         for (key, hash) in cases {
@@ -70,10 +68,8 @@ mod tests {
     #[test]
     fn partitions_are_in_range() {
         assert_eq!(partition_for_key(b"foobar", 1), PartitionId::ZERO);
-        assert_eq!(
-            partition_for_key(b"21", 6).get(),
-            ((-973_932_308_i32) & 0x7fff_ffff) as u32 % 6
-        );
+        let positive = ((-973_932_308_i32) & 0x7fff_ffff) as u32;
+        assert_eq!(partition_for_key(b"21", 6).get(), positive % 6);
         for key in 0_u32..1000 {
             assert!(partition_for_key(&key.to_be_bytes(), 7).get() < 7);
         }

@@ -92,10 +92,8 @@ mod tests {
                 assert!(i64::try_from(id.get()).is_ok() && id.has_owner());
                 assert!(id.serial() <= serial);
                 assert!(!serial.has_owner() && !serial.belongs_to(owner));
-                assert_eq!(
-                    owners.map(|other| id.belongs_to(other)),
-                    owners.map(|other| other == owner)
-                );
+                let belongs = owners.map(|other| id.belongs_to(other));
+                assert_eq!(belongs, owners.map(|other| other == owner));
             }
         }
     }

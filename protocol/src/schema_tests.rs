@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::{document, table};
 use crate::api_key::{ApiKey, ApiVisitor, Request};
@@ -41,21 +41,18 @@ impl ApiVisitor for TypeNames {
 
 /// A field with its type on the wire, and the name of what it is where that says more: `NodeId` for `u32`.
 fn field(name: &str, ty: &Type, since: u16, meaning: &str) -> Value {
-    let mut field = Map::new();
-    field.insert("name".to_owned(), name.into());
-    field.insert("type".to_owned(), ty.wire().into());
+    let mut field = json!({"name": name, "type": ty.wire()});
     if ty.to_string() != ty.wire() {
-        field.insert("is".to_owned(), ty.to_string().into());
+        field["is"] = ty.to_string().into();
     }
     if since > 1 {
-        field.insert("since".to_owned(), since.into());
+        field["since"] = since.into();
     }
     if !meaning.is_empty() {
         // The brackets of links in the code's documentation.
-        let meaning = meaning.replace("[`", "`").replace("`]", "`");
-        field.insert("meaning".to_owned(), meaning.into());
+        field["meaning"] = meaning.replace("[`", "`").replace("`]", "`").into();
     }
-    field.into()
+    field
 }
 
 fn structs(schema: &Schema) -> Vec<Value> {

@@ -46,6 +46,11 @@ pub(crate) struct ShortBytes {
 }
 
 impl ShortBytes {
+    #[inline]
+    const fn new(bytes: u64, length: u32) -> Self {
+        Self { bytes, length }
+    }
+
     /// These bytes and then the others; the lengths must sum to eight at most, and this one's be
     /// less than eight.
     #[inline]
@@ -64,29 +69,17 @@ pub(crate) const fn varint_in_register(value: i64) -> ShortBytes {
     debug_assert!(folded < 1 << 28);
     let first = folded & 0x7f;
     if folded < 1 << 7 {
-        return ShortBytes {
-            bytes: first,
-            length: 1,
-        };
+        return ShortBytes::new(first, 1);
     }
     let second = first | 0x80 | (folded << 1) & 0x7f00;
     if folded < 1 << 14 {
-        return ShortBytes {
-            bytes: second,
-            length: 2,
-        };
+        return ShortBytes::new(second, 2);
     }
     let third = second | 0x8000 | (folded << 2) & 0x7f_0000;
     if folded < 1 << 21 {
-        return ShortBytes {
-            bytes: third,
-            length: 3,
-        };
+        return ShortBytes::new(third, 3);
     }
-    ShortBytes {
-        bytes: third | 0x80_0000 | (folded << 3) & 0x7f00_0000,
-        length: 4,
-    }
+    ShortBytes::new(third | 0x80_0000 | (folded << 3) & 0x7f00_0000, 4)
 }
 
 /// A 32-bit value and what follows it; `None` when the input ends inside of the value or it is
@@ -109,9 +102,8 @@ pub(crate) fn read_varint(input: &[u8]) -> Option<(i32, &[u8])> {
         _ => {
             let (folded, rest) = read_groups(input, VARINT_BYTES_MAX)?;
             // Five groups are 35 bits: what does not fit 32 is not a varint.
-            u32::try_from(folded)
-                .ok()
-                .map(|folded| (unzigzag(u64::from(folded)) as i32, rest))
+            let folded = u32::try_from(folded).ok()?;
+            Some((unzigzag(u64::from(folded)) as i32, rest))
         }
     }
 }
@@ -155,6 +147,8 @@ mod tests {
     /// From the tests of Kafka's `ByteUtils`.
     #[test]
     fn known_encodings() {
+        let largest = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
+        let smallest = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
         let cases: &[(i64, &[u8])] = &[
             (0, &[0x00]),
             (-1, &[0x01]),
@@ -170,14 +164,8 @@ mod tests {
             (134_217_727, &[0xfe, 0xff, 0xff, 0x7f]),
             (i64::from(i32::MAX), &[0xfe, 0xff, 0xff, 0xff, 0x0f]),
             (i64::from(i32::MIN), &[0xff, 0xff, 0xff, 0xff, 0x0f]),
-            (
-                i64::MAX,
-                &[0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
-            ),
-            (
-                i64::MIN,
-                &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
-            ),
+            (i64::MAX, &largest),
+            (i64::MIN, &smallest),
         ];
         for (value, encoded) in cases {
             let mut out = [0; VARLONG_BYTES_MAX];

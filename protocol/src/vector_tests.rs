@@ -262,22 +262,18 @@ fn the_vectors_are_what_their_values_say() {
         json!({"name": name, "kind": kind, "about": comment, "bytes": hex(&bytes), "values": values})
     });
     let valid: Vec<_> = valid.collect();
-    let refused = vectors("vectors/refused")
-        .into_iter()
-        .map(|(name, comment, bytes)| {
-            let (about, expected) = comment.rsplit_once("\nerror: ").unwrap();
-            let code = refusal(&name, &bytes);
-            assert_eq!(code.name(), expected, "{name}");
-            let kind = if name.starts_with("batch_") {
-                "batch"
-            } else {
-                "frame"
-            };
-            json!({
-                "name": name, "kind": kind, "about": about, "bytes": hex(&bytes),
-                "error": code.code(), "error_name": expected,
-            })
-        });
+    let refused = vectors("vectors/refused").into_iter();
+    let refused = refused.map(|(name, comment, bytes)| {
+        let (about, expected) = comment.rsplit_once("\nerror: ").unwrap();
+        let code = refusal(&name, &bytes);
+        assert_eq!(code.name(), expected, "{name}");
+        let is_batch = name.starts_with("batch_");
+        let kind = if is_batch { "batch" } else { "frame" };
+        json!({
+            "name": name, "kind": kind, "about": about, "bytes": hex(&bytes),
+            "error": code.code(), "error_name": expected,
+        })
+    });
     let refused: Vec<_> = refused.collect();
     assert!(refused.len() > 20);
     let about = "The test vectors of protocol/vectors with their values, as schema.json lays them out: bytes as hex, \

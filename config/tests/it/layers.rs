@@ -178,9 +178,8 @@ fn what_is_left_to_the_cluster_is_none() {
     assert_eq!(value("default.replication.factor"), "auto");
     assert_eq!(value("min.insync.replicas"), "auto");
 
-    let set = load_sets(&["default.replication.factor=5", "min.insync.replicas=4"])
-        .unwrap()
-        .config;
+    let sets = ["default.replication.factor=5", "min.insync.replicas=4"];
+    let set = load_sets(&sets).unwrap().config;
     assert_eq!(set.new_topics.replicas, Some(5));
     assert_eq!(set.topic_defaults.min_insync_replicas, Some(4));
 }

@@ -256,22 +256,12 @@ impl Acl {
 /// `Allow User:alice Read on Topic prefix "orders."`
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            principal,
-            permission,
-            operation,
-            resource,
-            pattern,
-            name,
-        } = self;
-        write!(
-            f,
-            "{permission:?} {principal} {operation:?} on {resource:?}"
-        )?;
-        match (resource, pattern) {
+        write!(f, "{:?} {} ", self.permission, self.principal)?;
+        write!(f, "{:?} on {:?}", self.operation, self.resource)?;
+        match (self.resource, self.pattern) {
             (ResourceKind::Cluster, _) => Ok(()),
-            (_, AclPattern::Literal) => write!(f, " {name:?}"),
-            (_, AclPattern::Prefixed) => write!(f, " prefix {name:?}"),
+            (_, AclPattern::Literal) => write!(f, " {:?}", self.name),
+            (_, AclPattern::Prefixed) => write!(f, " prefix {:?}", self.name),
         }
     }
 }
@@ -292,15 +282,13 @@ impl AclFilter {
     #[must_use]
     pub fn selects(&self, acl: &Acl) -> bool {
         let has_name = |name: &String| *name == acl.name || self.covering && acl.covers(name);
+        let has_principal = |principal: &String| *principal == acl.principal;
         self.permission
             .is_none_or(|wanted| wanted == acl.permission)
             && self.operation.is_none_or(|wanted| wanted == acl.operation)
             && self.resource.is_none_or(|wanted| wanted == acl.resource)
             && self.pattern.is_none_or(|wanted| wanted == acl.pattern)
-            && self
-                .principal
-                .as_ref()
-                .is_none_or(|wanted| *wanted == acl.principal)
+            && self.principal.as_ref().is_none_or(has_principal)
             && self.name.as_ref().is_none_or(has_name)
     }
 }

@@ -73,49 +73,21 @@ impl Wire for OffsetSpec {
             holds,
             doc,
         };
+        let first = "The first that the partition still has.";
+        let watermark = "The end for consumers, the high watermark.";
+        let stable = "The end for consumers of committed transactions, the last stable offset.";
+        let log_end = "The end of the leader's log, committed or not.";
+        let newest = "The record with the largest timestamp.";
+        let by_time = "The first record at or after this time.";
+        let by_offset = "The first record at or after this offset.";
         let values = vec![
-            value(
-                0,
-                "Earliest",
-                None,
-                "The first that the partition still has.",
-            ),
-            value(
-                1,
-                "Latest",
-                None,
-                "The end for consumers, the high watermark.",
-            ),
-            value(
-                2,
-                "LastStable",
-                None,
-                "The end for consumers of committed transactions, the last stable offset.",
-            ),
-            value(
-                3,
-                "LogEnd",
-                None,
-                "The end of the leader's log, committed or not.",
-            ),
-            value(
-                4,
-                "MaxTimestamp",
-                None,
-                "The record with the largest timestamp.",
-            ),
-            value(
-                5,
-                "At",
-                Some(time),
-                "The first record at or after this time.",
-            ),
-            value(
-                6,
-                "FromOffset",
-                Some(offset),
-                "The first record at or after this offset.",
-            ),
+            value(0, "Earliest", None, first),
+            value(1, "Latest", None, watermark),
+            value(2, "LastStable", None, stable),
+            value(3, "LogEnd", None, log_end),
+            value(4, "MaxTimestamp", None, newest),
+            value(5, "At", Some(time), by_time),
+            value(6, "FromOffset", Some(offset), by_offset),
         ];
         schema.add_enum("OffsetSpec", "Which offset is wanted.", values)
     }

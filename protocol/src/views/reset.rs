@@ -118,9 +118,7 @@ mod tests {
             end: Offset::new(20),
         };
         let plan = |to| Reset::plan("t/0".parse().unwrap(), bounds, None, Offset::new(to));
-        assert_eq!(
-            [9, 10, 20, 21].map(|to| plan(to).is_ok()),
-            [false, true, true, false]
-        );
+        let accepted = [9, 10, 20, 21].map(|to| plan(to).is_ok());
+        assert_eq!(accepted, [false, true, true, false]);
     }
 }

@@ -293,6 +293,10 @@ fn ballot(term: u64, of: u32, committed: bool) -> RaftBallot {
     }
 }
 
+fn voters(ids: &[u32]) -> RaftVoters {
+    RaftVoters { voters: nodes(ids) }
+}
+
 fn raft_node(id: u32) -> RaftNode {
     RaftNode {
         node_id: node(id),
@@ -318,7 +322,6 @@ fn raft_append() {
             encoded(MetadataRecord::NodeRemoved { node_id: node(9) }),
         ],
     };
-    let voters = |ids| RaftVoters { voters: nodes(ids) };
     let membership = RaftMembership {
         configs: vec![voters(&[1, 2]), voters(&[1, 2, 3])],
         nodes: vec![raft_node(1), raft_node(4)],
@@ -373,9 +376,7 @@ fn raft_snapshot() {
         last: Some(log_id(4, 3, 90)),
         membership_id: None,
         membership: RaftMembership {
-            configs: vec![RaftVoters {
-                voters: nodes(&[1]),
-            }],
+            configs: vec![voters(&[1])],
             nodes: vec![],
         },
         offset: 4096,
@@ -407,25 +408,19 @@ fn replica_logs() {
     let request = ReplicaLogsRequest {
         topics: partitions(&[0, 1]),
     };
+    let log = |partition, error, last_epoch: Option<u32>, end, high_watermark| ReplicaLog {
+        topic_id: topic_id(),
+        partition: PartitionId::new(partition),
+        error,
+        last_epoch: last_epoch.map(LeaderEpoch::new),
+        end: Offset::new(end),
+        high_watermark: Offset::new(high_watermark),
+    };
     let response = ReplicaLogsResponse {
         broker_epoch: BrokerEpoch::new(230),
         logs: vec![
-            ReplicaLog {
-                topic_id: topic_id(),
-                partition: PartitionId::new(0),
-                error: ErrorCode::None,
-                last_epoch: Some(LeaderEpoch::new(4)),
-                end: Offset::new(5000),
-                high_watermark: Offset::new(4990),
-            },
-            ReplicaLog {
-                topic_id: topic_id(),
-                partition: PartitionId::new(1),
-                error: ErrorCode::PartitionOffline,
-                last_epoch: None,
-                end: Offset::ZERO,
-                high_watermark: Offset::ZERO,
-            },
+            log(0, ErrorCode::None, Some(4), 5000, 4990),
+            log(1, ErrorCode::PartitionOffline, None, 0, 0),
         ],
     };
     check(71, &request, &response);

@@ -43,6 +43,12 @@ fn describe_load() {
         detail: LoadDetail::Replicas,
         topics: Some(vec!["orders".into()]),
     };
+    let metric = |name: &str, labels: &str, value: &str, growth| MetricValue {
+        name: name.into(),
+        labels: labels.into(),
+        value: value.into(),
+        growth,
+    };
     let response = DescribeLoadResponse {
         node_id: NodeId::new(1),
         version: "0.1.0".into(),
@@ -78,18 +84,8 @@ fn describe_load() {
             latency: latency(5, 900, 2100),
         }],
         metrics: vec![
-            MetricValue {
-                name: "produce_refused".into(),
-                labels: "code=\"DiskFull\"".into(),
-                value: "3".into(),
-                growth: Some(2),
-            },
-            MetricValue {
-                name: "disk_low".into(),
-                labels: "".into(),
-                value: "0".into(),
-                growth: None,
-            },
+            metric("produce_refused", "code=\"DiskFull\"", "3", Some(2)),
+            metric("disk_low", "", "0", None),
         ],
         topics: vec![TopicLoad {
             name: "orders".into(),

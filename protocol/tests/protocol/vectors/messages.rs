@@ -95,10 +95,8 @@ pub(crate) fn check_in<R: Request>(
     let file = vector(&format!("{api}_request_v{number}"));
     let mut frame = frame_of(&file);
     let header = decode_request_header(&mut frame).unwrap();
-    assert_eq!(
-        (header.api, header.version, header.correlation),
-        (R::API.code(), version, correlation)
-    );
+    assert_eq!((header.api, header.version), (R::API.code(), version));
+    assert_eq!(header.correlation, correlation);
     assert_eq!(&decode_body::<R>(frame, version).unwrap(), request);
     let encoded = encode_request(request, version, correlation);
     assert_eq!(encoded.concat(), file, "{api} request");
