@@ -7,6 +7,7 @@
 //!   +- heartbeats   the task that keeps the member in the group
 //!   +- commits      what was handled, and the commits of it
 //!   +- start        where to begin in new partitions
+//!   +- returns      partitions that were given up and came back
 //! ```
 //!
 //! Records are fetched as for a [`Reader`](crate::Reader), with the same state.

@@ -164,7 +164,7 @@ const REFUSED: &[(&str, &str)] = &[
         "metric.reporters",
         "metrics are at `/metrics` of the admin endpoint; see `admin.listen`",
     ),
-    ("quota.", "quotas are not supported yet; remove the setting"),
+    ("quota.", "set quotas with `highwater quota set`"),
 ];
 
 /// What to say about a name that is none of ours but is known.

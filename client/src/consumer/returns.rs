@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::reader::Key;
 
-/// Longer than a transaction stays open.
+/// The largest `transaction.max.timeout`.
 const REMEMBERED_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Both maps have the time at which a partition was given up.
