@@ -38,10 +38,8 @@ pub fn binary() -> &'static Path {
 /// These settings, with `heal.disk.max.percent=100` unless they have that key: no test may depend on how full the disk
 /// of its machine is.
 pub(crate) fn on_any_disk(settings: &[&str]) -> Vec<String> {
-    let is_given = settings
-        .iter()
-        .any(|one| one.starts_with("heal.disk.max.percent="));
-    let default = (!is_given).then_some("heal.disk.max.percent=100");
+    let has_key = |one: &&str| one.starts_with("heal.disk.max.percent=");
+    let default = (!settings.iter().any(has_key)).then_some("heal.disk.max.percent=100");
     let all = settings.iter().copied().chain(default);
     all.map(str::to_owned).collect()
 }
@@ -52,6 +50,20 @@ pub fn start_fresh(settings: &[&str]) -> (TempDir, BrokerProcess) {
     let dir = tempfile::tempdir().expect("a directory");
     let broker = BrokerProcess::start(dir.path(), settings);
     (dir, broker)
+}
+
+/// Like [`start_fresh`], with a connection that has said Hello.
+pub fn start_connected(settings: &[&str]) -> (TempDir, BrokerProcess, RawClient) {
+    let (dir, broker) = start_fresh(settings);
+    let client = broker.client();
+    (dir, broker, client)
+}
+
+/// Starts a broker in a directory, and connects to it.
+pub fn start_connected_in(dir: &Path, settings: &[&str]) -> (BrokerProcess, RawClient) {
+    let broker = BrokerProcess::start(dir, settings);
+    let client = broker.client();
+    (broker, client)
 }
 
 /// A running broker process. Killed when dropped.
@@ -90,10 +102,8 @@ impl BrokerProcess {
     ) -> Self {
         let launch = Launch::new(binary(), listen, data_dir);
         let security = crate::secured::settings(highwater_rig::node_of(0), listen, &[]);
-        let launch = launch
-            .settings(security)
-            .settings(on_any_disk(settings))
-            .behind(prefix);
+        let launch = launch.settings(security).settings(on_any_disk(settings));
+        let launch = launch.behind(prefix);
         let started = highwater_rig::BrokerProcess::start(&launch, &Cleanup::default());
         Self(started.unwrap_or_else(|error| panic!("{error}")))
     }
@@ -165,10 +175,8 @@ impl BrokerProcess {
             let leaves = |limit: &u64| limit - used_below(*limit) as u64 >= count;
             (0..).find(leaves).expect("there is one")
         });
-        let limit = Rlimit {
-            current: current.or(maximum),
-            maximum,
-        };
+        let current = current.or(maximum);
+        let limit = Rlimit { current, maximum };
         let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw);
         prlimit(pid, Resource::Nofile, limit).expect("the limit of descriptors can be set");
     }

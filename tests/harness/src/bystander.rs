@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
 
-use crate::broker_process::BrokerProcess;
+use crate::broker_process::{BrokerProcess, start_connected_in};
 use crate::contention::Contention;
 use crate::http::get_blocking;
 use crate::raw::{RawClient, batch_of};
+use crate::waiting::DEADLINE;
 
 /// Number of restarts after an attack, each of which must find all records.
 const RESTARTS: usize = 2;
@@ -83,6 +84,14 @@ impl Bystander {
         }
     }
 
+    /// Like [`Self::end`], with the check of [`Served::assert_within`] for limits in seconds.
+    pub fn end_within(self, round_secs: u64, check_secs: u64) -> Served {
+        let served = self.end();
+        let [round_max, check_max] = [round_secs, check_secs].map(Duration::from_secs);
+        served.assert_within(round_max, check_max);
+        served
+    }
+
     /// Completes the current round, and returns the measurements.
     ///
     /// # Panics
@@ -110,9 +119,8 @@ impl Served {
                 let zero = PartitionId::ZERO;
                 match client.produce(self.topic_id, zero, Acks::All, batch.clone())? {
                     Ok(offset) => {
-                        let (bytes, _) = client
-                            .fetch(self.topic_id, zero, offset)
-                            .expect("acknowledged records can be read");
+                        let fetched = client.fetch(self.topic_id, zero, offset);
+                        let (bytes, _) = fetched.expect("acknowledged records can be read");
                         assert!(bytes.len() > value_bytes, "{offset} can be read");
                         Ok(Some(offset))
                     }
@@ -124,10 +132,8 @@ impl Served {
                 self.written.push((offset, value));
                 break;
             }
-            assert!(
-                began.elapsed() < Duration::from_secs(60),
-                "not served for a minute: {written:?}"
-            );
+            let is_in_time = began.elapsed() < DEADLINE;
+            assert!(is_in_time, "not served for a minute: {written:?}");
         }
         self.slowest_round = self.slowest_round.max(began.elapsed());
     }
@@ -157,16 +163,13 @@ impl Served {
     pub fn assert_survives_restarts(&self, broker: BrokerProcess, dir: &Path, settings: &[&str]) {
         broker.terminate();
         for _ in 0..RESTARTS {
-            let broker = BrokerProcess::start(dir, settings);
-            let mut client = RawClient::hello(broker.address());
+            let (broker, mut client) = start_connected_in(dir, settings);
             let found = client.read_all(self.topic_id, PartitionId::ZERO, Offset::ZERO);
             for (offset, value) in &self.written {
                 let place = found.binary_search_by_key(offset, |(offset, _)| *offset);
                 let place = place.unwrap_or_else(|_| panic!("the record at {offset} is missing"));
-                assert!(
-                    found[place].1 == *value,
-                    "the record at {offset} has another value"
-                );
+                let is_same = found[place].1 == *value;
+                assert!(is_same, "the record at {offset} has another value");
             }
             broker.terminate();
         }

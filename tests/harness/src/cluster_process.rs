@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use highwater_broker::free_loopback_addresses;
 use highwater_rig::{BrokerProcess, Cleanup, Cluster, ClusterPlan, Launch, node_of};
@@ -31,9 +31,8 @@ pub const PATIENT_QUORUM: &str = "cluster.election.timeout=3s";
 #[must_use]
 pub fn quick_but(settings: &[&'static str]) -> Vec<&'static str> {
     let key = |setting: &str| setting.split('=').next().map(str::to_owned);
-    let others = QUICK
-        .iter()
-        .filter(|quick| settings.iter().all(|other| key(quick) != key(other)));
+    let is_kept = |quick: &&&str| settings.iter().all(|other| key(quick) != key(other));
+    let others = QUICK.iter().filter(is_kept);
     others.chain(settings).copied().collect()
 }
 
@@ -270,10 +269,8 @@ impl ClusterProcess {
     pub fn copy(&self, index: usize, dir: &Path) -> Launch {
         let launch = self.launch_elsewhere(index, dir);
         self.pause(index);
-        let copied = std::process::Command::new("cp")
-            .arg("-a")
-            .args([self.data_dir(index), launch.data_dir()])
-            .status();
+        let dirs = [self.data_dir(index), launch.data_dir()];
+        let copied = Command::new("cp").arg("-a").args(dirs).status();
         self.resume(index);
         assert!(copied.expect("cp runs").success());
         launch
@@ -336,12 +333,8 @@ impl Drop for ClusterProcess {
             let _ = std::fs::remove_dir_all(self.data_dir(index));
             let log = std::fs::read_to_string(self.log_file(index)).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
-            let shown = &lines[lines.len().saturating_sub(LINES_SHOWN)..];
-            eprintln!(
-                "==== {}\n{}",
-                self.log_file(index).display(),
-                shown.join("\n")
-            );
+            let shown = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
+            eprintln!("==== {}\n{shown}", self.log_file(index).display());
         }
         if let Some(dir) = self.dir.take() {
             eprintln!("==== the logs are kept in {}", dir.keep().display());

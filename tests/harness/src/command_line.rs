@@ -105,12 +105,8 @@ pub fn run_command(command: &mut Command, input: &[u8]) -> Run {
 /// Like the above, with another time limit.
 #[track_caller]
 pub fn run_command_within(command: &mut Command, input: &[u8], deadline: Duration) -> Run {
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     let input = input.to_vec();
     let writing = std::thread::spawn(move || {

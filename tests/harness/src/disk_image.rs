@@ -36,9 +36,8 @@ impl DiskImage {
         image.as_file().set_len(IMAGE_BYTES).expect("it grows");
         let mkfs = format!("mkfs.{kind}");
         run(Command::new(mkfs).arg("-q").arg(image.path()));
-        run(Command::new("mount")
-            .args(["-o", "loop"])
-            .args([image.path(), path]));
+        let paths = [image.path(), path];
+        run(Command::new("mount").args(["-o", "loop"]).args(paths));
         let device = device_at(path);
         Self {
             image,
@@ -64,9 +63,8 @@ impl DiskImage {
     /// When a step fails.
     pub fn lose_power(&self) {
         self.assert_is_ours();
-        run(Command::new("xfs_io")
-            .args(["-x", "-c", "shutdown"])
-            .arg(&self.path));
+        let shutdown = ["-x", "-c", "shutdown"];
+        run(Command::new("xfs_io").args(shutdown).arg(&self.path));
         let written = fs::write(self.path.join("probe"), b"x");
         assert!(written.is_err(), "the file system has shut down");
         self.remount();
@@ -121,9 +119,8 @@ impl Drop for DiskImage {
 }
 
 fn device_at(mount_point: &Path) -> PathBuf {
-    let source = run(Command::new("findmnt")
-        .args(["--noheadings", "--output", "SOURCE", "--mountpoint"])
-        .arg(mount_point));
+    let options = ["--noheadings", "--output", "SOURCE", "--mountpoint"];
+    let source = run(Command::new("findmnt").args(options).arg(mount_point));
     PathBuf::from(source.trim())
 }
 

@@ -1,11 +1,13 @@
 //! Embedded brokers that follow the [security switch](crate::secured), and timeouts that are short enough for a test.
 
+use std::fmt::{Debug, Display};
 use std::time::Duration;
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster, EmbeddedError};
 use highwater_client::{Client, NewTopic, Until};
 use highwater_config::BrokerConfig;
 
+use crate::raw::RawClient;
 use crate::secured::{follow_switch, switched_on};
 
 /// Starts one broker with changed settings.
@@ -21,6 +23,26 @@ pub async fn start_broker(
         follow_switch(config);
     })
     .await
+}
+
+/// Starts one broker with the default settings, and connects to it.
+pub async fn connected() -> (EmbeddedBroker, RawClient) {
+    let broker = start_broker(|_| {}).await.expect("the broker starts");
+    let client = RawClient::hello(broker.address());
+    (broker, client)
+}
+
+/// Kills a broker, and starts it again.
+pub async fn kill_and_restart(broker: &mut EmbeddedBroker) {
+    broker.kill().await.expect("the broker is killed");
+    broker.restart().await.expect("the broker starts");
+}
+
+/// Asserts that an operation failed with a message that has all of these parts.
+#[track_caller]
+pub fn assert_fails<T: Debug, E: Display>(result: Result<T, E>, parts: &[&str]) {
+    let error = result.expect_err("it fails").to_string();
+    assert!(parts.iter().all(|part| error.contains(part)), "{error}");
 }
 
 /// Starts a cluster; `change` receives the index of each broker.
@@ -90,8 +112,12 @@ fn on_any_disk(config: &mut BrokerConfig) {
 /// # Panics
 /// When no broker answers.
 pub async fn client(cluster: &EmbeddedCluster) -> Client {
-    let seeds = cluster.addresses().to_vec();
-    let connected = Client::builder().seeds(seeds).connect().await;
+    client_at(cluster.addresses()).await
+}
+
+/// A client with these seeds, one of which must answer.
+pub async fn client_at(seeds: &[String]) -> Client {
+    let connected = Client::builder().seeds(seeds.to_vec()).connect().await;
     connected.expect("a broker answers")
 }
 
@@ -104,12 +130,19 @@ pub async fn client_of(broker: &EmbeddedBroker) -> Client {
     connected.expect("the broker answers")
 }
 
+/// A new topic with these settings.
+pub fn new_topic(name: &str, partitions: u32, replicas: u16, configs: &[(&str, &str)]) -> NewTopic {
+    let new = NewTopic::new(name).partitions(partitions);
+    let set = |new: NewTopic, (key, value): &(&str, &str)| new.config(*key, *value);
+    configs.iter().fold(new.replicas(replicas), set)
+}
+
 /// Creates a topic with three replicas.
 ///
 /// # Panics
 /// When it is refused.
 pub async fn create_replicated(client: &Client, name: &str, partitions: u32) {
-    let topic = NewTopic::new(name).partitions(partitions).replicas(3);
+    let topic = new_topic(name, partitions, 3, &[]);
     let created = client.admin().create_topic(topic).await;
     created.expect("a topic is created");
 }

@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::{Client, NewTopic, PartitionDescription, TopicDescription};
+use highwater_client::{Client, PartitionDescription, TopicDescription};
 use highwater_rig::{NotReached, Observer};
 pub use highwater_rig::{node_of as node, number_of as index};
+
+use crate::embedded::new_topic;
 
 /// Pause between two checks.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -24,18 +26,12 @@ impl Health {
     pub async fn of(seeds: &[String], within: Duration) -> Self {
         let began = Instant::now();
         loop {
-            let client = Client::builder()
-                .seeds(seeds.to_vec())
-                .client_name("health")
-                .request_timeout(Duration::from_secs(5))
-                .connect()
-                .await;
-            match client {
+            let builder = Client::builder().seeds(seeds).client_name("health");
+            let builder = builder.request_timeout(Duration::from_secs(5));
+            match builder.connect().await {
                 Ok(client) => {
-                    return Self {
-                        observer: Observer::new(client.admin(), within),
-                        client,
-                    };
+                    let observer = Observer::new(client.admin(), within);
+                    return Self { client, observer };
                 }
                 Err(error) => assert!(began.elapsed() < within, "no seed answers: {error}"),
             }
@@ -55,10 +51,7 @@ impl Health {
     /// # Panics
     /// When it is not done in time.
     pub async fn create(&self, topic: &str, partitions: u32, configs: &[(&str, &str)]) {
-        let mut new = NewTopic::new(topic).partitions(partitions).replicas(3);
-        for (key, value) in configs {
-            new = new.config(*key, *value);
-        }
+        let new = new_topic(topic, partitions, 3, configs);
         let admin = self.client.admin();
         admin.create_topic(new).await.expect("a topic is created");
         self.whole(topic).await;

@@ -53,9 +53,8 @@ pub fn request(
 /// # Panics
 /// When there is no response.
 pub async fn get(address: SocketAddr, path: &str) -> (u16, String) {
-    get_from(address, path, "localhost")
-        .await
-        .expect("the broker answers")
+    let response = get_from(address, path, "localhost").await;
+    response.expect("the broker answers")
 }
 
 /// Like [`get`], with this `Host`.
@@ -101,18 +100,15 @@ async fn send(
     body: &str,
 ) -> io::Result<Response> {
     let (method, path) = line.split_once(' ').expect("a method and a path");
-    let mut request = Request::builder()
-        .method(method)
-        .uri(path)
-        .header(CONNECTION, "close");
+    let request = Request::builder().method(method).uri(path);
+    let mut request = request.header(CONNECTION, "close");
     for (name, value) in headers {
         request = request.header(*name, *value);
     }
     let mut request = request.body(body.to_owned()).map_err(io::Error::other)?;
     if request.method() != Method::GET {
-        request
-            .headers_mut()
-            .insert(CONTENT_LENGTH, body.len().into());
+        let length = body.len().into();
+        request.headers_mut().insert(CONTENT_LENGTH, length);
     }
     let host = request.headers_mut().entry(HOST);
     host.or_insert(HeaderValue::from_static("localhost"));

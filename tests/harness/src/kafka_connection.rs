@@ -30,14 +30,11 @@ impl KafkaConnection {
     #[must_use]
     pub fn open(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).expect("the broker listens");
-        stream
-            .set_read_timeout(Some(TIMEOUT))
-            .expect("the time is not zero");
+        let limited = stream.set_read_timeout(Some(TIMEOUT));
+        limited.expect("the time is not zero");
         let shared = stream.try_clone().expect("a file descriptor");
-        let connection = Self {
-            stream,
-            connection: Connection::new(Box::new(shared)),
-        };
+        let connection = Connection::<Box<dyn Stream>>::new(Box::new(shared));
+        let connection = Self { stream, connection };
         match crate::secured::client_tls() {
             Some(tls) => connection.with_tls(&tls),
             None => connection,

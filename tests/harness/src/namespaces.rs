@@ -66,10 +66,10 @@ impl Namespaces {
         };
         for name in &made.names {
             ip(&format!("netns add {name}"));
-            ip(&format!("-n {name} link set lo up"));
+            ip_in(name, "link set lo up");
         }
-        ip(&format!("-n {} link add bridge type bridge", made.hub()));
-        ip(&format!("-n {} link set bridge up", made.hub()));
+        ip_in(made.hub(), "link add bridge type bridge");
+        ip_in(made.hub(), "link set bridge up");
         for index in 0..brokers {
             made.connect(index, brokers);
         }
@@ -79,45 +79,36 @@ impl Namespaces {
     fn connect(&self, index: usize, brokers: usize) {
         let (name, hub, number) = (self.name(index), self.hub(), self.number);
         let address = self.address(index);
-        ip(&format!("-n {name} addr add {address}/32 dev lo"));
+        ip_in(name, &format!("addr add {address}/32 dev lo"));
         // The system's own rule has the highest priority, and would deliver packets that are to be dropped. It is
         // replaced by one with a lower priority.
-        ip(&format!(
-            "-n {name} rule add pref {DELIVER_RULE} lookup local"
-        ));
-        ip(&format!("-n {name} rule del pref 0"));
+        ip_in(name, &format!("rule add pref {DELIVER_RULE} lookup local"));
+        ip_in(name, "rule del pref 0");
         // ARP requests use the address of the link, so they are never dropped.
         let announce = "echo 2 > /proc/sys/net/ipv4/conf/all/arp_announce";
         run("ip", &["netns", "exec", name, "sh", "-c", announce]);
 
-        ip(&format!(
-            "-n {name} link add brokers type veth peer name b{index} netns {hub}"
-        ));
-        ip(&format!("-n {hub} link set b{index} master bridge up"));
+        let pair = format!("link add brokers type veth peer name b{index} netns {hub}");
+        ip_in(name, &pair);
+        ip_in(hub, &format!("link set b{index} master bridge up"));
         let at = |index: usize| format!("198.19.{number}.{}", 129 + index);
-        ip(&format!("-n {name} addr add {}/25 dev brokers", at(index)));
-        ip(&format!("-n {name} link set brokers up"));
+        ip_in(name, &format!("addr add {}/25 dev brokers", at(index)));
+        ip_in(name, "link set brokers up");
         for other in (0..brokers).filter(|other| *other != index) {
             let (to, via) = (self.address(other), at(other));
-            ip(&format!(
-                "-n {name} route add {to} via {via} dev brokers src {address}"
-            ));
+            let route = format!("route add {to} via {via} dev brokers src {address}");
+            ip_in(name, &route);
         }
 
         let link = self.client_link(index);
-        let (ours, theirs) = (4 * index + 1, 4 * index + 2);
-        ip(&format!(
-            "link add {link} type veth peer name clients netns {name}"
-        ));
-        ip(&format!(
-            "-n {name} addr add 198.19.{number}.{theirs}/30 dev clients"
-        ));
-        ip(&format!("-n {name} link set clients up"));
-        ip(&format!("addr add 198.19.{number}.{ours}/30 dev {link}"));
+        let [ours, theirs] = [1, 2].map(|end| format!("198.19.{number}.{}", 4 * index + end));
+        let pair = format!("link add {link} type veth peer name clients netns {name}");
+        ip(&pair);
+        ip_in(name, &format!("addr add {theirs}/30 dev clients"));
+        ip_in(name, "link set clients up");
+        ip(&format!("addr add {ours}/30 dev {link}"));
         ip(&format!("link set {link} up"));
-        ip(&format!(
-            "route add {address} via 198.19.{number}.{theirs} dev {link}"
-        ));
+        ip(&format!("route add {address} via {theirs} dev {link}"));
     }
 
     /// Address of a broker, for clients and for other brokers.
@@ -133,9 +124,8 @@ impl Namespaces {
     /// The command prefix that runs a command in a broker's namespace.
     #[must_use]
     pub fn enter(&self, index: usize) -> Vec<String> {
-        ["ip", "netns", "exec", self.name(index)]
-            .map(str::to_owned)
-            .to_vec()
+        let prefix = ["ip", "netns", "exec", self.name(index)];
+        prefix.map(str::to_owned).to_vec()
     }
 
     /// Cuts a broker off from the other brokers, or connects it again.
@@ -143,11 +133,7 @@ impl Namespaces {
     /// # Panics
     /// When the system refuses it.
     pub fn set_brokers_link(&self, index: usize, link: Link) {
-        ip(&format!(
-            "-n {} link set b{index} {}",
-            self.hub(),
-            link.word()
-        ));
+        ip_in(self.hub(), &format!("link set b{index} {}", link.word()));
     }
 
     /// Drops the packets that one broker sends to another, but not those in the other direction; or lets them through
@@ -160,12 +146,10 @@ impl Namespaces {
             Link::Cut => "add",
             Link::Up => "del",
         };
-        ip(&format!(
-            "-n {} rule {change} pref {} from {} blackhole",
-            self.name(to),
-            DROP_RULE + u32::try_from(from).expect("few brokers"),
-            self.address(from)
-        ));
+        let priority = DROP_RULE + u32::try_from(from).expect("few brokers");
+        let sender = self.address(from);
+        let rule = format!("rule {change} pref {priority} from {sender} blackhole");
+        ip_in(self.name(to), &rule);
     }
 
     /// Limits the rate of a broker's link to the other brokers in both directions. `None` removes the limit.
@@ -194,11 +178,8 @@ impl Namespaces {
     /// When the system refuses it.
     pub fn set_clients_link(&self, index: usize, link: Link) {
         // At the broker's end, because the route to the broker must stay at ours, where it drops packets.
-        ip(&format!(
-            "-n {} link set clients {}",
-            self.name(index),
-            link.word()
-        ));
+        let change = format!("link set clients {}", link.word());
+        ip_in(self.name(index), &change);
     }
 
     fn hub(&self) -> &str {
@@ -314,6 +295,11 @@ fn ip(arguments: &str) -> String {
     run("ip", &arguments)
 }
 
+/// Runs `ip` for a namespace.
+fn ip_in(namespace: &str, arguments: &str) {
+    ip(&format!("-n {namespace} {arguments}"));
+}
+
 /// Runs a program of iproute2.
 ///
 /// # Panics
@@ -330,7 +316,6 @@ fn run(program: &str, arguments: &[&str]) -> String {
 }
 
 fn try_ip(arguments: &str) -> std::io::Result<Output> {
-    Command::new("ip")
-        .args(arguments.split_whitespace())
-        .output()
+    let arguments = arguments.split_whitespace();
+    Command::new("ip").args(arguments).output()
 }

@@ -1,5 +1,6 @@
 //! A minimal client on a socket, for requests that the client crate would never send.
 
+use std::fmt::Debug;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -66,6 +67,14 @@ pub struct Refused {
     pub code: ErrorCode,
     /// The message.
     pub message: String,
+}
+
+/// Asserts that a request was refused with this code, and returns the message.
+#[track_caller]
+pub fn assert_refused<T: Debug>(answer: Result<T, Refused>, code: ErrorCode) -> String {
+    let refused = answer.expect_err("the broker refuses it");
+    assert_eq!(refused.code, code, "{refused:?}");
+    refused.message
 }
 
 impl RawClient {
@@ -148,9 +157,8 @@ impl RawClient {
     /// When the broker is up and refuses it.
     pub fn try_hello(address: SocketAddr) -> io::Result<Self> {
         let mut client = Self::connect(address)?;
-        client
-            .try_call(&hello(None, None))?
-            .expect("the broker answers Hello");
+        let answer = client.try_call(&hello(None, None))?;
+        answer.expect("the broker answers Hello");
         Ok(client)
     }
 
@@ -199,9 +207,7 @@ impl RawClient {
         let described = self.try_call(&DescribeClusterRequest { include_fenced })?;
         let brokers = described.expect("the broker describes its cluster").brokers;
         let is_here = |one: &Listener| format!("{}:{}", one.host, one.port) == address.to_string();
-        let own = brokers
-            .iter()
-            .find(|broker| broker.listeners.iter().any(is_here));
+        let own = brokers.iter().find(|one| one.listeners.iter().any(is_here));
         let mut listeners = own.expect("the broker has registered").listeners.iter();
         let found = listeners.find(|one| one.name == Listener::BROKERS);
         let port = found.expect("the broker is closed").port;
@@ -312,13 +318,9 @@ impl RawClient {
             Err(refused) => return Ok(Err(refused)),
         };
         let result = response.topics[0].partitions.remove(0);
-        Ok(match (result.error, result.base_offset) {
-            (ErrorCode::None, Some(offset)) => Ok(offset),
-            (code, _) => Err(Refused {
-                code,
-                message: result.message.unwrap_or_default(),
-            }),
-        })
+        let (code, message) = (result.error, result.message.unwrap_or_default());
+        let offset = result.base_offset.filter(|_| code == ErrorCode::None);
+        Ok(offset.ok_or(Refused { code, message }))
     }
 
     /// Like [`Self::produce`], for batches that must be accepted.
@@ -370,12 +372,9 @@ impl RawClient {
         let request = fetch_request(topic_id, partition, offset, 0);
         let mut response = self.call(&request)?;
         let result = response.topics[0].partitions.remove(0);
-        match result.error {
-            ErrorCode::None => Ok((result.records, result.high_watermark)),
-            code => Err(Refused {
-                code,
-                message: result.message.unwrap_or_default(),
-            }),
+        match (result.error, result.message.unwrap_or_default()) {
+            (ErrorCode::None, _) => Ok((result.records, result.high_watermark)),
+            (code, message) => Err(Refused { code, message }),
         }
     }
 
@@ -421,6 +420,13 @@ impl RawClient {
             }
             assert!(!bytes.is_empty(), "there is more below the high watermark");
         }
+    }
+
+    /// The values of the first partition, which must be text.
+    pub fn read_texts(&mut self, topic_id: TopicId) -> Vec<String> {
+        let records = self.read_all(topic_id, PartitionId::ZERO, Offset::ZERO);
+        let text = |(_, value)| String::from_utf8(value).expect("text");
+        records.into_iter().map(text).collect()
     }
 
     /// Like [`Self::fetch`], with retries while the partition is not available.

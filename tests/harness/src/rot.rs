@@ -1,5 +1,6 @@
 //! Flips bits in the files of a broker.
 
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -15,10 +16,8 @@ pub fn partition_dir(data_dir: &Path, topic: TopicId, partition: PartitionId) ->
 #[must_use]
 pub fn files(dir: &Path, ending: &str) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let paths = entries.map(|entry| entry.path());
-    let mut found: Vec<PathBuf> = paths
-        .filter(|path| path.to_string_lossy().ends_with(ending))
-        .collect();
+    let mut found: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    found.retain(|path| path.to_string_lossy().ends_with(ending));
     found.sort();
     found
 }
@@ -29,10 +28,7 @@ pub fn files(dir: &Path, ending: &str) -> Vec<PathBuf> {
 /// # Panics
 /// When the file is empty or cannot be written.
 pub fn flip_bit(path: &Path, per_mille: u64) {
-    let file = std::fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .open(path);
+    let file = File::options().read(true).write(true).open(path);
     let file = file.expect("the file is there");
     let metadata = file.metadata().expect("it has a length");
     let at = metadata.len() * per_mille.min(999) / 1000;

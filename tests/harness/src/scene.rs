@@ -86,14 +86,20 @@ impl Scene {
         writes.in_flight = 8 * plan.partitions as usize;
         writes.rules.stale_ms_max = HANDOVER_MS_MAX;
         let load = Workload::start_plan(cluster.seeds(), writes).await;
+        Self::with_load(cluster, health, load).await
+    }
+
+    /// Waits for the first records of a load on [`TOPIC`].
+    pub async fn with_load(cluster: ClusterProcess, health: Health, load: Workload) -> Self {
         load.progress(300, DEADLINE).await;
         let topic = health.client().admin().describe_topic(TOPIC).await;
+        let topic = topic.expect("it was created");
         Self {
-            topic_id: topic.expect("it was created").topic_id,
+            topic_id: topic.topic_id,
             cluster,
             health,
             load,
-            partitions: plan.partitions,
+            partitions: topic.partitions.len() as u32,
         }
     }
 
@@ -163,14 +169,12 @@ impl Scene {
     /// When it does not in time.
     pub async fn give_lead(&self, partition: u32, to: usize) {
         let began = Instant::now();
-        let name = PartitionName::new(TOPIC, PartitionId::new(partition));
+        let names = [PartitionName::new(TOPIC, PartitionId::new(partition))];
         loop {
             let admin = self.health.client().admin();
             let election = Election::Node(node(to));
             // It may already be the leader, or not be in sync yet. Only the result counts.
-            let asked = admin
-                .elect_leaders(election, Some(std::slice::from_ref(&name)))
-                .await;
+            let asked = admin.elect_leaders(election, Some(&names)).await;
             let led = self.health.led(TOPIC, partition).await;
             if led.leader == Some(node(to)) {
                 return;
@@ -214,10 +218,8 @@ impl Scene {
     pub async fn wind_up(self) -> ClusterProcess {
         let began = Instant::now();
         self.health.whole(TOPIC).await;
-        println!(
-            "whole {} ms after the last fault",
-            began.elapsed().as_millis()
-        );
+        let took_ms = began.elapsed().as_millis();
+        println!("whole {took_ms} ms after the last fault");
         self.load.settle().await;
         self.progress(20).await;
         let outcome = self.load.stop().await;

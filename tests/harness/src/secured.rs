@@ -55,10 +55,8 @@ impl Secured {
     }
 
     fn issue_for<'a>(&self, holder: &Holder, addresses: impl IntoIterator<Item = &'a str>) {
-        let hosts: Vec<_> = addresses
-            .into_iter()
-            .map(|address| host_of(address).to_owned())
-            .collect();
+        let hosts = addresses.into_iter().map(host_of);
+        let hosts: Vec<_> = hosts.map(str::to_owned).collect();
         let issued = self.pki.issue(holder, &hosts, end_of(holder, YEAR));
         issued.expect("a certificate");
     }
@@ -89,10 +87,8 @@ impl Secured {
         let kafka = config.kafka.listeners.iter().flatten();
         let kafka = kafka.map(|listener| KafkaConfig::split(listener).1);
         let addresses = kafka.chain(config.admin.listen.as_deref());
-        self.issue_for(
-            &Holder::Node(node),
-            addresses.chain([config.listen.as_str()]),
-        );
+        let addresses = addresses.chain([config.listen.as_str()]);
+        self.issue_for(&Holder::Node(node), addresses);
         let files = self.pki.broker_files(node);
         config.tls.node_certificate = Some(files.node.certificate);
         config.tls.node_key = Some(files.node.key);
@@ -118,10 +114,8 @@ impl Secured {
         let mut settings: Vec<_> = self.pki.settings(node).into_iter().map(copy).collect();
         settings.push("security.mode=on".to_owned());
         settings.push("admin.metrics.open=on".to_owned());
-        settings.push(format!(
-            "security.first.user.password.file={}",
-            self.dir().join("password").display()
-        ));
+        let password = self.dir().join("password").display().to_string();
+        settings.push(format!("security.first.user.password.file={password}"));
         settings.push(match seeds {
             [] => "broker.listen=127.0.0.1:0".to_owned(),
             seeds => format!("cluster.seeds={}", for_brokers(seeds).join(",")),
@@ -144,11 +138,8 @@ impl Secured {
         *issued += 1;
         self.issue(&Holder::Node(node), "");
         let mut files = self.pki.broker_files(node);
-        for path in [
-            &mut files.node.certificate,
-            &mut files.node.key,
-            &mut files.node_trust,
-        ] {
+        let own = &mut files.node;
+        for path in [&mut own.certificate, &mut own.key, &mut files.node_trust] {
             *path = self.copy(*issued, path);
         }
         ClientTls::from_files(files.node_trust, Some(files.node)).expect("it has a certificate")

@@ -14,13 +14,10 @@ impl SmallDisk {
     /// not mount. Then use a limit of the file size ([`crate::broker_process::file_limit`]).
     #[must_use]
     pub fn mount(path: &Path, mib: u32) -> Option<Self> {
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o"])
-            .arg(format!("size={mib}m"))
-            .arg("highwater-test")
-            .arg(path)
-            .output()
-            .is_ok_and(|output| output.status.success());
+        let size = format!("size={mib}m");
+        let options = ["-t", "tmpfs", "-o", &size, "highwater-test"];
+        let output = Command::new("mount").args(options).arg(path).output();
+        let mounted = output.is_ok_and(|output| output.status.success());
         if !mounted {
             eprintln!(
                 "NOTE: mounting a small tmpfs was refused; a limit on the size of files \

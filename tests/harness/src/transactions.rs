@@ -41,6 +41,25 @@ pub enum Entry {
 }
 
 impl Brokers {
+    /// Asks the brokers in turn for the address that `find` names, until `attempt` has a result with it or the time is up.
+    fn with_found<T>(
+        &self,
+        find: impl Fn(&mut RawClient) -> io::Result<Option<SocketAddr>>,
+        mut attempt: impl FnMut(SocketAddr) -> Option<T>,
+    ) -> Option<T> {
+        let deadline = Instant::now() + WITHIN;
+        while Instant::now() < deadline {
+            for address in &self.addresses {
+                let found = RawClient::try_hello(*address).and_then(|mut any| find(&mut any));
+                if let Some(done) = found.ok().flatten().and_then(&mut attempt) {
+                    return Some(done);
+                }
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        None
+    }
+
     /// Sends a request to the broker that `find` names, until it is answered or refused for good.
     ///
     /// # Errors
@@ -53,25 +72,16 @@ impl Brokers {
         find: impl Fn(&mut RawClient) -> io::Result<Option<SocketAddr>>,
         request: &R,
     ) -> Result<R::Response, Refused> {
-        let deadline = Instant::now() + WITHIN;
         let mut last = None;
-        while Instant::now() < deadline {
-            for address in &self.addresses {
-                let found = RawClient::try_hello(*address).and_then(|mut any| find(&mut any));
-                let Ok(Some(responsible)) = found else {
-                    continue;
-                };
-                let answer =
-                    RawClient::try_hello(responsible).and_then(|mut one| one.try_call(request));
-                match answer {
-                    Ok(Err(refused)) if refused.code.is_retriable() => last = Some(refused),
-                    Ok(answer) => return answer,
-                    Err(_) => {}
-                }
+        let answer = self.with_found(find, |responsible| {
+            let mut responsible = RawClient::try_hello(responsible).ok()?;
+            match responsible.try_call(request).ok()? {
+                Err(refused) if refused.code.is_retriable() => last = Some(refused),
+                answer => return Some(answer),
             }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        panic!("no answer to {request:?}: {last:?}");
+            None
+        });
+        answer.unwrap_or_else(|| panic!("no answer to {request:?}: {last:?}"))
     }
 
     /// The address of a coordinator.
@@ -80,18 +90,8 @@ impl Brokers {
     /// When there is none in time.
     #[must_use]
     pub fn coordinator(&self, kind: CoordinatorKind, id: &str) -> SocketAddr {
-        let deadline = Instant::now() + WITHIN;
-        while Instant::now() < deadline {
-            for address in &self.addresses {
-                let found = RawClient::try_hello(*address)
-                    .and_then(|mut any| find_coordinator(&mut any, kind, id));
-                if let Ok(Some(found)) = found {
-                    return found;
-                }
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        panic!("{id} has no coordinator");
+        let found = self.with_found(|any| find_coordinator(any, kind, id), Some);
+        found.unwrap_or_else(|| panic!("{id} has no coordinator"))
     }
 
     /// Sends a request to a coordinator.
@@ -140,22 +140,13 @@ impl Brokers {
     /// When the partition cannot be read.
     #[must_use]
     pub fn read(&self, topic: &str, topic_id: TopicId, partition: PartitionId) -> Vec<Entry> {
-        let deadline = Instant::now() + WITHIN;
-        loop {
-            for address in &self.addresses {
-                let leader = RawClient::try_hello(*address)
-                    .and_then(|mut any| find_leader(&mut any, topic, partition));
-                let Ok(Some(leader)) = leader else { continue };
-                let Ok(mut leader) = RawClient::try_hello(leader) else {
-                    continue;
-                };
-                if let Ok((bytes, _)) = leader.fetch(topic_id, partition, Offset::ZERO) {
-                    return entries(&bytes);
-                }
-            }
-            assert!(Instant::now() < deadline, "{topic} cannot be read");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let fetch = |leader| {
+            let mut leader = RawClient::try_hello(leader).ok()?;
+            leader.fetch(topic_id, partition, Offset::ZERO).ok()
+        };
+        let fetched = self.with_found(|any| find_leader(any, topic, partition), fetch);
+        let (bytes, _) = fetched.unwrap_or_else(|| panic!("{topic} cannot be read"));
+        entries(&bytes)
     }
 }
 
@@ -166,10 +157,8 @@ fn find_coordinator(
 ) -> io::Result<Option<SocketAddr>> {
     let ids = vec![id.to_owned()];
     let answer = any.try_call(&FindCoordinatorRequest { kind, ids })?;
-    let found = answer
-        .ok()
-        .and_then(|found| found.coordinators.into_iter().next());
-    let broker = found.and_then(|found| found.broker);
+    let mut found = answer.into_iter().flat_map(|found| found.coordinators);
+    let broker = found.next().and_then(|found| found.broker);
     Ok(broker.and_then(|broker| format!("{}:{}", broker.host, broker.port).parse().ok()))
 }
 
@@ -183,9 +172,8 @@ fn find_leader(
         return Ok(None);
     };
     let partitions = metadata.topics.first().map(|topic| &topic.partitions);
-    let leader = partitions
-        .and_then(|partitions| partitions.get(partition.get() as usize))
-        .and_then(|partition| partition.leader);
+    let partition = partitions.and_then(|all| all.get(partition.get() as usize));
+    let leader = partition.and_then(|partition| partition.leader);
     let mut brokers = metadata.brokers.iter();
     let broker = brokers.find(|broker| Some(broker.node_id) == leader);
     Ok(broker.and_then(|broker| format!("{}:{}", broker.host, broker.port).parse().ok()))
@@ -319,10 +307,8 @@ impl RawProducer {
             identity: self.identity.clone(),
             result,
         };
-        let kind = CoordinatorKind::Transaction;
-        let answer = self
-            .brokers
-            .ask_coordinator(kind, &self.transactional_id, &request);
+        let (kind, id) = (CoordinatorKind::Transaction, &self.transactional_id);
+        let answer = self.brokers.ask_coordinator(kind, id, &request);
         self.identity = answer.map_err(|refused| refused.code)?.identity;
         self.sequences.clear();
         Ok(())

@@ -23,6 +23,21 @@ pub fn retry<T, E: Debug>(what: &str, mut attempt: impl FnMut() -> Result<T, E>)
     }
 }
 
+/// Like [`retry`], without blocking the thread.
+pub async fn retry_async<T, E: Debug, F>(what: &str, mut attempt: impl FnMut() -> F) -> T
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let began = Instant::now();
+    loop {
+        match attempt().await {
+            Ok(value) => return value,
+            Err(last) => assert!(began.elapsed() < DEADLINE, "not in time: {what}: {last:?}"),
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
 /// Waits for a condition, and blocks the thread meanwhile.
 #[track_caller]
 pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
