@@ -1,8 +1,10 @@
 //! The operator's view of a cluster through the admin endpoints, while brokers stop and start.
 
 use highwater_broker::EmbeddedCluster;
-use highwater_client::{Client, NewTopic, NodeId};
-use highwater_tests::embedded::{add_broker, client, create_replicated, quick, start_cluster};
+use highwater_client::NodeId;
+use highwater_tests::embedded::{
+    add_broker, client, client_at, create_replicated, quick, start_cluster,
+};
 use highwater_tests::http::{self, get};
 use highwater_tests::waiting::{DEADLINE, eventually};
 use highwater_tests::workload::Workload;
@@ -35,15 +37,12 @@ async fn a_broker_that_goes_and_comes_back_is_seen_by_the_others() {
     load.progress(200, DEADLINE).await;
 
     let all = [0, 1, 2];
-    eventually(
-        "one controller, and every replica has its role",
-        async || {
-            sum(&cluster, &all, "controller_active").await == 1.0
-                && sum(&cluster, &all, "partitions_led").await == 4.0
-                && sum(&cluster, &all, "replicas").await == 12.0
-        },
-    )
-    .await;
+    let have_roles = async || {
+        sum(&cluster, &all, "controller_active").await == 1.0
+            && sum(&cluster, &all, "partitions_led").await == 4.0
+            && sum(&cluster, &all, "replicas").await == 12.0
+    };
+    eventually("one controller, and every replica has its role", have_roles).await;
     for index in all {
         // Every broker learns of a change at its own time.
         eventually("the broker sees three voters that serve", async || {
@@ -87,10 +86,9 @@ async fn a_broker_that_goes_and_comes_back_is_seen_by_the_others() {
         assert_eq!(partition["offline"], Value::Null);
     }
     load.progress(200, DEADLINE).await;
-    eventually("it is behind", async || {
-        sum(&cluster, &left, "follower_lag_records{follower=\"3\"}").await > 0.0
-    })
-    .await;
+    let lag = "follower_lag_records{follower=\"3\"}";
+    let is_behind = async || sum(&cluster, &left, lag).await > 0.0;
+    eventually("it is behind", is_behind).await;
     let (status, moves) = json(&cluster, 0, "/v1/cluster/moves").await;
     assert_eq!((status, &moves["moves"]), (200, &Value::Array(Vec::new())));
     assert_eq!(moves["absent"][0]["node_id"], 3, "{moves}");
@@ -110,10 +108,8 @@ async fn a_broker_that_goes_and_comes_back_is_seen_by_the_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_a_broker_is_not_ready_and_says_why() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
-    eventually("three voters", async || {
-        sum(&cluster, &[0, 1, 2], "quorum_voter").await == 3.0
-    })
-    .await;
+    let all_vote = async || sum(&cluster, &[0, 1, 2], "quorum_voter").await == 3.0;
+    eventually("three voters", all_vote).await;
     cluster.kill(1).await.unwrap();
     cluster.kill(2).await.unwrap();
     eventually("its lease has expired", async || {
@@ -126,10 +122,8 @@ async fn without_a_majority_a_broker_is_not_ready_and_says_why() {
     assert!(waits_for.contains("lease"), "{ready}");
     let lease = metric(&cluster, 0, "lease_remaining_seconds").await;
     assert_eq!(lease, Some(0.0));
-    eventually("no leader is known", async || {
-        metric(&cluster, 0, "quorum_leader_known").await == Some(0.0)
-    })
-    .await;
+    let is_leaderless = async || metric(&cluster, 0, "quorum_leader_known").await == Some(0.0);
+    eventually("no leader is known", is_leaderless).await;
     let (status, _) = get(cluster.broker(0).admin_address(), "/healthz").await;
     assert_eq!(status, 200);
     let (status, view) = json(&cluster, 0, "/v1/cluster").await;
@@ -140,10 +134,8 @@ async fn without_a_majority_a_broker_is_not_ready_and_says_why() {
     assert_eq!(refused["error"]["code"], "NotController");
 
     cluster.restart(1).await.unwrap();
-    eventually("it serves again", async || {
-        json(&cluster, 0, "/readyz").await.0 == 200
-    })
-    .await;
+    let serves = async || json(&cluster, 0, "/readyz").await.0 == 200;
+    eventually("it serves again", serves).await;
     cluster.restart(2).await.unwrap();
     cluster.shutdown().await.unwrap();
 }
@@ -155,16 +147,12 @@ async fn a_broker_on_a_new_volume_serves_at_once_and_is_in_sync_only_with_its_re
     let probe = "/readyz?in_sync=true";
     assert!(manifest.contains(probe));
     let mut cluster = start_cluster(3, quick).await.unwrap();
-    let client = Client::builder().seeds(cluster.addresses()[..2].to_vec());
-    let client = client.connect().await.unwrap();
+    let client = client_at(&cluster.addresses()[..2]).await;
     let admin = client.admin();
-    let topic = NewTopic::new("t").partitions(2).replicas(3);
-    admin.create_topic(topic).await.unwrap();
+    create_replicated(&client, "t", 2).await;
     for index in 0..3 {
-        eventually("it is in sync", async || {
-            json(&cluster, index, probe).await.0 == 200
-        })
-        .await;
+        let is_in_sync = async || json(&cluster, index, probe).await.0 == 200;
+        eventually("it is in sync", is_in_sync).await;
     }
 
     cluster.kill(2).await.unwrap();
@@ -181,10 +169,8 @@ async fn a_broker_on_a_new_volume_serves_at_once_and_is_in_sync_only_with_its_re
     })
     .await;
 
-    eventually("the lost node is removed", async || {
-        admin.remove_node(NodeId::new(3), true).await.is_ok()
-    })
-    .await;
+    let is_removed = async || admin.remove_node(NodeId::new(3), true).await.is_ok();
+    eventually("the lost node is removed", is_removed).await;
     eventually("it has a vote and the replicas", async || {
         json(&cluster, new, probe).await.0 == 200
             && metric(&cluster, new, "replicas").await == Some(2.0)

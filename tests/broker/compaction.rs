@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 
 use highwater_client::{
     Client, Election, NewTopic, NodeId, PartitionId, PartitionName, Producer, ProducerRecord,
-    ReplicaMove, Until,
+    ReplicaMove, TopicDescription, Until,
 };
 use highwater_tests::broker_process::BrokerProcess;
-use highwater_tests::embedded::{client, quick, start_cluster, start_quick_cluster};
+use highwater_tests::embedded::{
+    client, create_replicated, quick, start_cluster, start_quick_cluster,
+};
 use highwater_tests::health::{Health, index};
 use highwater_tests::http;
 use highwater_tests::waiting::{DEADLINE, eventually};
@@ -21,6 +23,7 @@ const VALUE_BYTES: usize = 1000;
 /// The largest size of a log whose old versions were removed: the newest version of each key, the active segment, and
 /// what waits for the next pass.
 const SMALL_BYTES: u64 = 300_000;
+const SIZE: &str = "partition_size_bytes{topic=\"prices\",partition=\"0\"}";
 
 type Table = BTreeMap<String, Vec<u8>>;
 
@@ -42,14 +45,13 @@ fn key(n: u32) -> String {
 
 /// Writes a version of some keys, and waits until it is acknowledged.
 async fn write(producer: &Producer, table: &mut Table, keys: Range<u32>, version: u32) {
-    let records: Vec<_> = keys
-        .map(|n| {
-            let mut value = format!("{n} costs {version}").into_bytes();
-            value.resize(VALUE_BYTES, b'.');
-            table.insert(key(n), value.clone());
-            ProducerRecord::new(TOPIC, value).key(key(n))
-        })
-        .collect();
+    let record = |n: u32| {
+        let mut value = format!("{n} costs {version}").into_bytes();
+        value.resize(VALUE_BYTES, b'.');
+        table.insert(key(n), value.clone());
+        ProducerRecord::new(TOPIC, value).key(key(n))
+    };
+    let records: Vec<_> = keys.map(record).collect();
     for acknowledged in producer.send_all(records).await {
         acknowledged.unwrap();
     }
@@ -79,8 +81,7 @@ async fn metric(admin: SocketAddr, name: &str) -> u64 {
 }
 
 async fn is_small(admin: SocketAddr) -> bool {
-    let name = "partition_size_bytes{topic=\"prices\",partition=\"0\"}";
-    (1..SMALL_BYTES).contains(&metric(admin, name).await)
+    (1..SMALL_BYTES).contains(&metric(admin, SIZE).await)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -128,12 +129,11 @@ async fn a_compacted_topic_is_the_same_small_table_on_every_replica() {
         replicas: Some(vec![added, first[0]]),
     };
     admin.move_replicas(vec![moved]).await.unwrap();
-    health
-        .until(TOPIC, "the replica was moved", |topic| {
-            let partition = &topic.partitions[0];
-            partition.replicas == [added, first[0]] && partition.isr.contains(&added)
-        })
-        .await;
+    let is_moved = |topic: &TopicDescription| {
+        let partition = &topic.partitions[0];
+        partition.replicas == [added, first[0]] && partition.isr.contains(&added)
+    };
+    health.until(TOPIC, "the replica was moved", is_moved).await;
     eventually("the new replica leads", async || {
         let partition = [PartitionName::new(TOPIC, PartitionId::ZERO)];
         let election = admin.elect_leaders(Election::Node(added), Some(&partition));
@@ -164,10 +164,9 @@ async fn kills_during_passes_lose_nothing() {
     let mut version = 0;
     for life in 1..=KILLS {
         let began = Instant::now();
+        let read_bytes = "compaction_read_bytes_total";
         // Each kill comes later in the pass.
-        while metric(broker.admin_address(), "compaction_read_bytes_total").await
-            < life * STEP_BYTES
-        {
+        while metric(broker.admin_address(), read_bytes).await < life * STEP_BYTES {
             version += 1;
             write(&producer, &mut table, 0..KEYS, version).await;
             assert!(began.elapsed() < DEADLINE, "nothing is compacted");
@@ -192,16 +191,14 @@ async fn a_lower_retention_frees_the_newest_segment_on_every_replica() {
     .await;
     let client = client(&cluster).await;
     let admin = client.admin();
-    let topic = NewTopic::new(TOPIC).partitions(1).replicas(3);
-    admin.create_topic(topic).await.unwrap();
+    create_replicated(&client, TOPIC, 1).await;
     let producer = client.producer().batch_bytes(8 << 10).build();
     let mut table = Table::new();
     write(&producer, &mut table, 0..1000, 0).await;
     let all_have = async |bytes: Range<u64>| {
-        let name = "partition_size_bytes{topic=\"prices\",partition=\"0\"}";
         let mut all = true;
         for index in 0..3 {
-            all &= bytes.contains(&metric(cluster.broker(index).admin_address(), name).await);
+            all &= bytes.contains(&metric(cluster.broker(index).admin_address(), SIZE).await);
         }
         all
     };

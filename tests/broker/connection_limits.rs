@@ -15,7 +15,7 @@ use highwater_protocol::limits::REQUEST_ELEMENTS_MAX;
 use highwater_protocol::messages::{
     Acks, FetchRequest, MetadataRequest, ProducePartition, ProduceRequest,
 };
-use highwater_tests::raw::{RawClient, batch_of, numbered_frame};
+use highwater_tests::raw::{RawClient, assert_refused, batch_of, numbered_frame};
 use highwater_tests::requests;
 use highwater_tests::waiting::retry;
 
@@ -58,11 +58,8 @@ async fn requests_that_came_together_are_answered_without_waiting_for_more() {
             assert_eq!((correlation.get(), error), (n, ErrorCode::None));
         }
     }
-    let took = began.elapsed();
-    assert!(
-        took < Duration::from_secs(u64::from(ROUNDS)),
-        "took {took:?}"
-    );
+    let (took, limit) = (began.elapsed(), Duration::from_secs(u64::from(ROUNDS)));
+    assert!(took < limit, "took {took:?}");
     broker.shutdown().await.unwrap();
 }
 
@@ -87,10 +84,7 @@ async fn a_name_asked_for_many_times_is_answered_once() {
     names.push("none".to_owned());
     let topics = Some(names);
     let found = client.call(&MetadataRequest { topics }).unwrap().topics;
-    let found: Vec<_> = found
-        .iter()
-        .map(|one| (one.name.as_str(), one.error))
-        .collect();
+    let found: Vec<_> = found.iter().map(|one| (&*one.name, one.error)).collect();
     let unknown = ErrorCode::UnknownTopicOrPartition;
     assert_eq!(found, [("many", ErrorCode::None), ("none", unknown)]);
     broker.shutdown().await.unwrap();
@@ -100,10 +94,10 @@ async fn a_name_asked_for_many_times_is_answered_once() {
 async fn a_request_of_too_many_elements_is_refused_and_the_connection_lives() {
     let (broker, mut client) = connected().await;
     let topics = Some(vec![String::new(); REQUEST_ELEMENTS_MAX + 1]);
-    let refused = client.call(&MetadataRequest { topics }).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::MalformedRequest);
+    let answer = client.call(&MetadataRequest { topics });
+    let message = assert_refused(answer, ErrorCode::MalformedRequest);
     let limit = format!("{REQUEST_ELEMENTS_MAX} array elements");
-    assert!(refused.message.contains(&limit), "{}", refused.message);
+    assert!(message.contains(&limit), "{message}");
     client.assert_served();
     broker.shutdown().await.unwrap();
 }
@@ -135,10 +129,8 @@ async fn a_broker_on_all_addresses_is_where_the_client_reached_it() {
         let mut client = RawClient::hello(SocketAddr::from((host, port)));
         let metadata = client.call(&MetadataRequest { topics: None }).unwrap();
         let endpoint = &metadata.brokers[0];
-        assert_eq!(
-            (endpoint.host.as_str(), endpoint.port),
-            (host.to_string().as_str(), port)
-        );
+        assert_eq!(endpoint.host, host.to_string());
+        assert_eq!(endpoint.port, port);
     }
     broker.shutdown().await.unwrap();
 }
@@ -215,22 +207,19 @@ async fn frames_that_are_half_there_do_not_wait_for_each_other() {
     frame.resize(4 + FRAME, 0);
     frame[..4].copy_from_slice(&(FRAME as u32).to_be_bytes());
     let (first, second) = frame.split_at(FRAME / 2);
-    let mut writers = Vec::new();
-    for client in &mut clients {
-        let mut stream = client.stream().try_clone().unwrap();
-        let (first, second) = (first.to_vec(), second.to_vec());
-        writers.push(std::thread::spawn(move || {
-            stream.write_all(&first).unwrap();
-            stream.write_all(&second).unwrap();
-        }));
-    }
-    for client in &mut clients {
-        let ((correlation, error), _) = client.receive().unwrap();
-        assert_eq!((correlation.get(), error), (1, ErrorCode::MalformedRequest));
-    }
-    for writer in writers {
-        writer.join().unwrap();
-    }
+    std::thread::scope(|scope| {
+        for client in &mut clients {
+            let mut stream = client.stream().try_clone().unwrap();
+            scope.spawn(move || {
+                stream.write_all(first).unwrap();
+                stream.write_all(second).unwrap();
+            });
+        }
+        for client in &mut clients {
+            let ((correlation, error), _) = client.receive().unwrap();
+            assert_eq!((correlation.get(), error), (1, ErrorCode::MalformedRequest));
+        }
+    });
     broker.shutdown().await.unwrap();
 }
 
@@ -246,11 +235,8 @@ async fn clients_cannot_lock_other_brokers_out() {
     .unwrap();
     let address = broker.address();
     let cluster = Some(broker.running().cluster_id());
-    let connect = |node_id| {
-        retry("Hello", || {
-            RawClient::try_hello_as(address, node_id, cluster)
-        })
-    };
+    let greet = |node_id| RawClient::try_hello_as(address, node_id, cluster);
+    let connect = |node_id| retry("Hello", || greet(node_id));
     let mut served: Vec<_> = (0..4).map(|_| RawClient::hello(address)).collect();
     let mut silent = Vec::new();
     let mut brokers = Vec::new();
@@ -258,8 +244,7 @@ async fn clients_cannot_lock_other_brokers_out() {
         silent.extend((0..200).map(|_| RawClient::connect(address).unwrap()));
         brokers.push(connect(Some(NodeId::new(7))).unwrap());
     }
-    let refused = connect(None).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
+    assert_refused(connect(None), ErrorCode::Busy);
     for client in &mut served {
         client.assert_served();
     }
@@ -278,19 +263,14 @@ async fn what_was_appended_is_acknowledged_without_memory() {
     let mut client = RawClient::hello(broker.address());
     let topic = client.create_topic("t", 1);
     let half = vec![0; FRAME - 1000];
-    let _holders: Vec<_> = (0..3)
-        .map(|_| {
-            let mut holder = RawClient::hello(broker.address());
-            let stream = holder.stream();
-            stream.write_all(&(FRAME as u32).to_be_bytes()).unwrap();
-            stream
-                .set_write_timeout(Some(Duration::from_millis(300)))
-                .unwrap();
-            // The broker does not read the last frames, because they wait for memory.
-            let _ = stream.write_all(&half);
-            holder
-        })
-        .collect();
+    let mut holders: Vec<_> = (0..3).map(|_| RawClient::hello(broker.address())).collect();
+    for stream in holders.iter_mut().map(RawClient::stream) {
+        stream.write_all(&(FRAME as u32).to_be_bytes()).unwrap();
+        let patience = Some(Duration::from_millis(300));
+        stream.set_write_timeout(patience).unwrap();
+        // The broker does not read the last frames, because they wait for memory.
+        let _ = stream.write_all(&half);
+    }
     let request = produce_request(topic, Acks::All, 300, b"a");
     for _ in 0..PIPELINED {
         client.send(&request);
@@ -336,13 +316,12 @@ async fn the_batches_of_a_request_decompress_to_a_limited_size() {
     builder.push(moment::now(), None, Some(&zeros), &[]);
     let bomb = builder.build();
     let mut produce = |batches: &[usize]| {
-        let partitions = (0..)
-            .zip(batches)
-            .map(|(number, batches)| ProducePartition {
-                partition: PartitionId::new(number),
-                leader_epoch: None,
-                records: bomb.repeat(*batches).into(),
-            });
+        let numbered = (0..).zip(batches);
+        let partitions = numbered.map(|(number, batches)| ProducePartition {
+            partition: PartitionId::new(number),
+            leader_epoch: None,
+            records: bomb.repeat(*batches).into(),
+        });
         let mut request = requests::produce_request(topic_id, ZERO, Acks::All, Bytes::new());
         request.topics[0].partitions = partitions.collect();
         let response = client.call(&request).unwrap();

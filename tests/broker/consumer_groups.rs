@@ -11,7 +11,7 @@ use highwater_client::{
     PartitionName, ReadBatch, Rebalance, Start,
 };
 use highwater_tests::embedded::{
-    client, client_of, create_replicated, start_broker, start_quick_cluster,
+    client, client_at, client_of, create_replicated, start_broker, start_quick_cluster,
 };
 use highwater_tests::waiting::{DEADLINE, eventually};
 use tokio::runtime::{Builder, Runtime};
@@ -42,9 +42,8 @@ impl Handled {
         let end = ends.entry(batch.partition()).or_default();
         if batch.base_offset() > *end {
             let (partition, next) = (batch.partition(), batch.base_offset());
-            self.add_problem(format!(
-                "partition {partition}: {end} to {next} were skipped"
-            ));
+            let problem = format!("partition {partition}: {end} to {next} were skipped");
+            self.add_problem(problem);
         }
         *end = batch.next_offset().max(*end);
     }
@@ -122,24 +121,23 @@ async fn handle(
     handled: &Handled,
     mut leaving: oneshot::Receiver<()>,
 ) -> Result<(), ConsumeError> {
-    let client = Client::builder().seeds(seeds).connect().await.unwrap();
+    let client = client_at(&seeds).await;
     let mut consumer = consumer(&client).build().await?;
     loop {
         let batch = tokio::select! {
             batch = consumer.next_batch() => batch,
             _ = &mut leaving => return consumer.close(DEADLINE).await,
         };
-        match batch {
-            Ok(Some(batch)) => {
-                handled.add(&batch);
-                match consumer.commit(&batch).await {
-                    // The next owner handles the batch again.
-                    Err(ConsumeError::Lost { .. }) | Ok(()) => {}
-                    Err(error) if error.is_retriable() => {}
-                    Err(error) => return Err(error),
-                }
-            }
+        let batch = match batch {
+            Ok(Some(batch)) => batch,
             Ok(None) => return Ok(()),
+            Err(error) if error.is_retriable() => continue,
+            Err(error) => return Err(error),
+        };
+        handled.add(&batch);
+        match consumer.commit(&batch).await {
+            // The next owner handles the batch again.
+            Err(ConsumeError::Lost { .. }) | Ok(()) => {}
             Err(error) if error.is_retriable() => {}
             Err(error) => return Err(error),
         }

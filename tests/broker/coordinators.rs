@@ -6,15 +6,15 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::PartitionId;
 use highwater_protocol::messages::{
     Coordinator, CoordinatorKind, DescribeGroupsRequest, FindCoordinatorRequest, ListGroupsRequest,
-    ListGroupsResponse, MetadataRequest, TopicMetadata,
+    MetadataRequest, TopicMetadata,
 };
-use highwater_tests::broker_process::{BrokerProcess, start_fresh};
-use highwater_tests::embedded::{add_broker, client, quick, start_broker, start_quick_cluster};
-use highwater_tests::raw::RawClient;
+use highwater_tests::broker_process::{BrokerProcess, start_connected};
+use highwater_tests::embedded::{add_broker, client, connected, quick, start_quick_cluster};
+use highwater_tests::raw::{RawClient, assert_refused};
 use highwater_tests::requests::{
     create_request, delete_request, more_partitions_request, trim_request,
 };
-use highwater_tests::waiting::{DEADLINE, eventually};
+use highwater_tests::waiting::{DEADLINE, eventually, until};
 
 const OFFSETS: &str = CoordinatorKind::Group.topic();
 
@@ -33,35 +33,22 @@ fn topics(client: &mut RawClient, names: Option<&[&str]>) -> Vec<TopicMetadata> 
 
 #[tokio::test]
 async fn the_first_use_creates_the_coordinators_whose_topic_clients_cannot_change() {
-    let broker = start_broker(|_| {}).await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     let unknown = topics(&mut client, Some(&[OFFSETS]));
     assert_eq!(unknown[0].error, ErrorCode::UnknownTopicOrPartition);
     for found in find(&mut client, &["billing", "shipping"]) {
-        let at = found.broker.unwrap();
-        assert_eq!(
-            (found.error, at.port),
-            (ErrorCode::None, broker.address().port())
-        );
+        assert_eq!(found.error, ErrorCode::None);
+        assert_eq!(found.broker.unwrap().port, broker.address().port());
     }
 
     assert!(topics(&mut client, None).is_empty(), "it is not listed");
     let topic = topics(&mut client, Some(&[OFFSETS])).remove(0);
     assert_eq!(topic.partitions.len(), 16);
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let ListGroupsResponse { groups, loading } =
-            client.call(&ListGroupsRequest { states: vec![] }).unwrap();
-        assert!(groups.is_empty());
-        if loading == 0 {
-            break;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "{loading} coordinators are loading"
-        );
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    until("no coordinator is loading", || {
+        let listed = client.call(&ListGroupsRequest { states: vec![] }).unwrap();
+        assert!(listed.groups.is_empty());
+        listed.loading == 0
+    });
 
     let topic_id = topic.topic_id.unwrap();
     let create = create_request(CoordinatorKind::Transaction.topic(), 1, None, &[]);
@@ -82,13 +69,10 @@ async fn the_first_use_creates_the_coordinators_whose_topic_clients_cannot_chang
 
 #[tokio::test]
 async fn a_request_about_very_many_groups_is_refused() {
-    let broker = start_broker(|_| {}).await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let many = DescribeGroupsRequest {
-        groups: vec!["billing".to_owned(); 1001],
-    };
-    let refused = client.call(&many).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::InvalidRequest);
+    let (broker, mut client) = connected().await;
+    let groups = vec!["billing".to_owned(); 1001];
+    let many = DescribeGroupsRequest { groups };
+    assert_refused(client.call(&many), ErrorCode::InvalidRequest);
     broker.shutdown().await.unwrap();
 }
 
@@ -98,9 +82,8 @@ async fn the_topics_of_a_first_broker_get_replicas_on_the_next_ones() {
         start_quick_cluster(1, |config| config.coordinators.group_partitions = 3).await;
     find(&mut RawClient::hello(cluster.broker(0).address()), &["a"]);
     for index in 1..3 {
-        add_broker(&mut cluster, |config| quick(index, config))
-            .await
-            .unwrap();
+        let added = add_broker(&mut cluster, |config| quick(index, config));
+        added.await.unwrap();
     }
     let client = client(&cluster).await;
     eventually("every replica is in sync", async || {
@@ -133,8 +116,7 @@ fn sleeps_per_second(broker: &BrokerProcess) -> u64 {
 fn coordinators_rest_until_a_request_comes() {
     // Each tick wakes two threads. There are ten ticks a second, and two at rest.
     const BUSY: u64 = 15;
-    let (_dir, broker) = start_fresh(&[]);
-    let mut client = RawClient::hello(broker.address());
+    let (_dir, broker, mut client) = start_connected(&[]);
     find(&mut client, &["billing"]);
     let deadline = Instant::now() + DEADLINE;
     for _ in 0..2 {

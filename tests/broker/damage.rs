@@ -4,17 +4,16 @@
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
 use highwater_protocol::record_batch::Batches;
-use highwater_tests::broker_process::{BrokerProcess, start_fresh};
+use highwater_tests::broker_process::{BrokerProcess, start_connected_in, start_fresh};
 use highwater_tests::command_line::command;
 use highwater_tests::raw::{RawClient, batch_of};
 use highwater_tests::rot::{files, partition_dir};
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::retry;
 
 const HEALTHY: PartitionId = PartitionId::new(0);
 const HURT: PartitionId = PartitionId::new(1);
@@ -54,8 +53,7 @@ fn assert_reads(client: &mut RawClient, topic: TopicId, partition: PartitionId, 
 /// A data directory whose broker was killed, with all data below the recovery point, because the last clean shutdown
 /// has moved it to the log end.
 fn killed_with_everything_synced(dir: &Path) -> TopicId {
-    let broker = BrokerProcess::start(dir, &[]);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(dir, &[]);
     let topic = client.create_topic("t", 2);
     produce(&mut client, topic, 0);
     drop(client);
@@ -75,34 +73,26 @@ fn damage_below_the_recovery_point_takes_one_partition_offline_and_is_never_cut(
     let damaged = fs::read(&path).unwrap();
 
     for _ in 0..2 {
-        let broker = BrokerProcess::start(dir.path(), &[]);
-        let mut client = broker.client();
+        let (broker, mut client) = start_connected_in(dir.path(), &[]);
         assert_reads(&mut client, topic, HEALTHY, BATCHES);
         // Segments that the start did not read are verified while the broker is already serving.
-        let deadline = Instant::now() + DEADLINE;
-        let refused = loop {
-            match client.fetch(topic, HURT, Offset::ZERO) {
-                Ok(_) => assert!(Instant::now() < deadline, "the damage is not noticed"),
-                Err(refused) => break refused,
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        };
+        let refused = retry("the damage is noticed", || {
+            let answer = client.fetch(topic, HURT, Offset::ZERO);
+            answer.err().ok_or("it is served")
+        });
         assert_eq!(refused.code, ErrorCode::PartitionOffline);
         assert!(refused.message.contains("damaged"), "{}", refused.message);
         let refused = client.offer(topic, HURT, b"x");
         assert_eq!(refused.unwrap_err().code, ErrorCode::PartitionOffline);
         broker.kill();
-        assert!(
-            fs::read(&path).unwrap() == damaged,
-            "the damaged file is left as it is"
-        );
+        let is_unchanged = fs::read(&path).unwrap() == damaged;
+        assert!(is_unchanged, "the damaged file is left as it is");
     }
 
     // After a manual repair, the partition is served again.
     fs::write(&path, &before).unwrap();
     fs::remove_file(path.with_file_name("damaged")).unwrap();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(dir.path(), &[]);
     assert_reads(&mut client, topic, HURT, BATCHES);
     produce(&mut client, topic, BATCHES);
     broker.terminate();
@@ -120,14 +110,12 @@ fn a_torn_tail_is_cut_and_appends_go_on_behind_it() {
     let torn = batch_of([&[b'z'; 500][..]]);
     overwrite(&path, end, &torn[..300]);
 
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(dir.path(), &[]);
     assert_reads(&mut client, topic, HURT, BATCHES);
     produce(&mut client, topic, BATCHES);
     assert_reads(&mut client, topic, HURT, 2 * BATCHES);
     broker.kill();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(dir.path(), &[]);
     assert_reads(&mut client, topic, HURT, 2 * BATCHES);
     broker.terminate();
 }
@@ -135,12 +123,9 @@ fn a_torn_tail_is_cut_and_appends_go_on_behind_it() {
 #[test]
 fn a_second_broker_is_kept_out_of_the_directory() {
     let (dir, broker) = start_fresh(&[]);
-    let output = command("broker --listen 127.0.0.1:0 --admin 127.0.0.1:0 --data-dir")
-        .arg(dir.path())
-        // Variables such as HIGHWATER_SEEDS are for tests, and a broker refuses them.
-        .env_clear()
-        .output()
-        .unwrap();
+    let mut second = command("broker --listen 127.0.0.1:0 --admin 127.0.0.1:0 --data-dir");
+    // Variables such as HIGHWATER_SEEDS are for tests, and a broker refuses them.
+    let output = second.arg(dir.path()).env_clear().output().unwrap();
     assert!(!output.status.success());
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(said.contains("in use by another process"), "{said}");

@@ -10,11 +10,10 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_request;
 use highwater_protocol::ids::{CorrelationId, Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{
-    Acks, DeleteTopicsRequest, DescribeClusterRequest, DescribeConfigsRequest, MetadataRequest,
-    OffsetSpec,
+    Acks, DescribeClusterRequest, DescribeConfigsRequest, MetadataRequest, OffsetSpec,
 };
-use highwater_tests::embedded::client_of;
-use highwater_tests::raw::{RawClient, batch_of};
+use highwater_tests::embedded::{client_of, kill_and_restart};
+use highwater_tests::raw::{RawClient, assert_refused, batch_of};
 use highwater_tests::requests::{
     alter_request, create_request, delete_request, fetch_request, more_partitions_request,
     offsets_request, trim_request,
@@ -52,13 +51,6 @@ fn append(client: &mut RawClient, topic: TopicId, values: &[&str]) {
     }
 }
 
-fn values(client: &mut RawClient, topic: TopicId) -> Vec<String> {
-    let read = client.read_all(topic, ZERO, Offset::ZERO);
-    read.into_iter()
-        .map(|(_, value)| String::from_utf8(value).unwrap())
-        .collect()
-}
-
 #[tokio::test]
 async fn a_log_stays_near_its_retention_size_between_two_checks() {
     let (_broker, mut client) = connected().await;
@@ -68,10 +60,8 @@ async fn a_log_stays_near_its_retention_size_between_two_checks() {
     // Half of the default of `storage.retention.check.interval`.
     let deadline = Instant::now() + Duration::from_secs(30);
     while client.fetch(topic, ZERO, Offset::ZERO).is_ok() {
-        assert!(
-            Instant::now() < deadline,
-            "the first segment is still there"
-        );
+        let is_in_time = Instant::now() < deadline;
+        assert!(is_in_time, "the first segment is still there");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(client.fetch(topic, ZERO, Offset::new(4)).is_ok());
@@ -79,27 +69,20 @@ async fn a_log_stays_near_its_retention_size_between_two_checks() {
 
 #[tokio::test]
 async fn records_outlive_orderly_stops_and_kills() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let (mut broker, mut client, topic) = with_topic().await;
     let address = broker.address();
-    let mut client = RawClient::hello(address);
-    let topic = client.create_topic("t", 1);
     append(&mut client, topic, &["a", "b"]);
-    assert_eq!(values(&mut client, topic), ["a", "b"]);
+    assert_eq!(client.read_texts(topic), ["a", "b"]);
 
-    broker.kill().await.unwrap();
-    broker.restart().await.unwrap();
-    assert_eq!(
-        broker.address(),
-        address,
-        "a restarted broker keeps its port"
-    );
+    kill_and_restart(&mut broker).await;
+    assert_eq!(broker.address(), address, "the broker keeps its port");
     let mut client = RawClient::hello(address);
-    assert_eq!(values(&mut client, topic), ["a", "b"]);
+    assert_eq!(client.read_texts(topic), ["a", "b"]);
     append(&mut client, topic, &["c"]);
 
     broker.restart().await.unwrap();
     let mut client = RawClient::hello(address);
-    assert_eq!(values(&mut client, topic), ["a", "b", "c"]);
+    assert_eq!(client.read_texts(topic), ["a", "b", "c"]);
     let dir = broker.data_dir().to_owned();
     broker.shutdown().await.unwrap();
     assert!(!dir.exists(), "the temporary directory is removed");
@@ -127,9 +110,8 @@ async fn a_broker_on_a_restored_identity_registers_again() {
 /// lost could be confused with records that are appended now.
 #[tokio::test]
 async fn every_life_of_a_broker_begins_leader_epochs_of_its_own() {
-    let mut broker = EmbeddedBroker::start().await.unwrap();
+    let (mut broker, _, _) = with_topic().await;
     let address = broker.address();
-    RawClient::hello(address).create_topic("t", 1);
     let epoch = || {
         let all = RawClient::hello(address).call(&MetadataRequest { topics: None });
         all.unwrap().topics[0].partitions[0].leader_epoch.get()
@@ -138,33 +120,27 @@ async fn every_life_of_a_broker_begins_leader_epochs_of_its_own() {
     broker.restart().await.unwrap();
     let second = epoch();
     assert!(second > first);
-    broker.kill().await.unwrap();
-    broker.restart().await.unwrap();
+    kill_and_restart(&mut broker).await;
     assert!(epoch() > second);
     broker.shutdown().await.unwrap();
 }
 
 #[tokio::test]
 async fn a_recreated_topic_never_meets_its_old_data() {
-    let (broker, mut client) = connected().await;
-    let old = client.create_topic("t", 1);
+    let (broker, mut client, old) = with_topic().await;
     append(&mut client, old, &["old"]);
-    let delete = delete_request("t");
+    let mut delete = delete_request("t");
     let response = client.call(&delete).unwrap();
     assert_eq!(response.topics[0].error, ErrorCode::None);
     let refused = client.fetch(old, ZERO, Offset::ZERO).unwrap_err();
     assert_eq!(refused.code, ErrorCode::UnknownTopicId);
     let new = client.create_topic("t", 1);
     assert_ne!(new, old);
-    let repeated = DeleteTopicsRequest {
-        ids: vec![Some(old)],
-        ..delete
-    };
-    let response = client.call(&repeated).unwrap();
+    delete.ids = vec![Some(old)];
+    let response = client.call(&delete).unwrap();
     assert_eq!(response.topics[0].error, ErrorCode::UnknownTopicId);
-    assert!(values(&mut client, new).is_empty());
-    let late = client.offer(old, ZERO, b"late");
-    assert_eq!(late.unwrap_err().code, ErrorCode::UnknownTopicId);
+    assert!(client.read_texts(new).is_empty());
+    assert_refused(client.offer(old, ZERO, b"late"), ErrorCode::UnknownTopicId);
     broker.shutdown().await.unwrap();
 }
 
@@ -183,17 +159,13 @@ async fn what_cannot_be_is_refused_with_a_reason() {
     assert!(message.contains("replication factor 2"), "{message}");
     let (code, message) = create(1, "retention.mss", "7d");
     assert_eq!(code, ErrorCode::InvalidConfig);
-    assert!(
-        message.contains("retention.ms"),
-        "the right name is suggested: {message}"
-    );
+    let has_right_name = message.contains("retention.ms");
+    assert!(has_right_name, "the right name is suggested: {message}");
     let (code, message) = create(1, "cleanup.policy", "compost");
     assert_eq!(code, ErrorCode::InvalidConfig);
     assert!(message.contains("compost"), "{message}");
-    assert_eq!(
-        create(1, "min.insync.replicas", "2").0,
-        ErrorCode::InvalidConfig
-    );
+    let (code, _) = create(1, "min.insync.replicas", "2");
+    assert_eq!(code, ErrorCode::InvalidConfig);
     broker.shutdown().await.unwrap();
 }
 
@@ -234,8 +206,7 @@ async fn settings_partitions_trimming_and_offsets() {
     let response = client.call(&request).unwrap();
     assert_eq!(response.topics[0].error, ErrorCode::None);
 
-    broker.kill().await.unwrap();
-    broker.restart().await.unwrap();
+    kill_and_restart(&mut broker).await;
     let mut client = RawClient::hello(broker.address());
     assert_eq!(offset(&mut client, OffsetSpec::Earliest), Some(2));
     assert_eq!(offset(&mut client, OffsetSpec::Latest), Some(4));
@@ -244,10 +215,8 @@ async fn settings_partitions_trimming_and_offsets() {
     let cluster = client.call(&request).unwrap();
     assert_eq!((cluster.topics, cluster.partitions), (1, 3));
     let keys = Some(vec!["retention.bytes".to_owned()]);
-    let request = DescribeConfigsRequest {
-        topics: vec!["t".to_owned()],
-        keys,
-    };
+    let topics = vec!["t".to_owned()];
+    let request = DescribeConfigsRequest { topics, keys };
     let described = client.call(&request).unwrap();
     assert_eq!(described.topics[0].configs[0].value, "1GiB");
     broker.shutdown().await.unwrap();
@@ -274,9 +243,8 @@ async fn stopping_answers_long_polls() {
     let (broker, mut client, topic) = with_topic().await;
     client.long_poll(topic, ZERO, 200_000);
     let stopped = tokio::time::timeout(Duration::from_secs(20), broker.shutdown()).await;
-    stopped
-        .expect("the stop does not wait for the poll")
-        .unwrap();
+    let stopped = stopped.expect("the stop does not wait for the poll");
+    stopped.unwrap();
     client.receive().expect("the poll was answered");
 }
 
@@ -290,7 +258,7 @@ async fn a_broker_whose_clock_is_set_goes_on_serving() {
     append(&mut client, topic, &["b"]);
     broker.running().jump_clock(-2 * JUMP_MS);
     append(&mut client, topic, &["c"]);
-    assert_eq!(values(&mut client, topic), ["a", "b", "c"]);
+    assert_eq!(client.read_texts(topic), ["a", "b", "c"]);
     broker.shutdown().await.unwrap();
 }
 
@@ -349,9 +317,8 @@ async fn every_stored_batch_can_be_fetched() {
 /// A response of version 1 has no list of aborted transactions, so it must leave out their records.
 #[tokio::test]
 async fn an_old_fetch_of_committed_records_gets_no_aborted_ones() {
-    let broker = EmbeddedBroker::start().await.unwrap();
-    let mut raw = RawClient::hello(broker.address());
-    let mut request = fetch_request(raw.create_topic("t", 1), ZERO, Offset::ZERO, 30_000);
+    let (broker, mut raw, topic) = with_topic().await;
+    let mut request = fetch_request(topic, ZERO, Offset::ZERO, 30_000);
     request.isolation = Isolation::ReadCommitted;
     let client = client_of(&broker).await;
     let mut producer = client.transactional("copy").build().await.unwrap();

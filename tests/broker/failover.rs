@@ -1,20 +1,16 @@
 //! Three brokers with faults, and a workload that may see nothing worse than a pause: no acknowledged record is lost,
 //! none is duplicated, and all are in order.
 
-use std::time::{Duration, Instant};
-
 use highwater_broker::EmbeddedCluster;
-use highwater_client::NewTopic;
-use highwater_tests::embedded::{client, quick, start_cluster};
+use highwater_client::TopicDescription;
+use highwater_tests::embedded::{client, new_topic, quick, start_cluster};
+use highwater_tests::health::index;
 use highwater_tests::waiting::{DEADLINE, until_topic};
 use highwater_tests::workload::Workload;
 
 async fn create(cluster: &EmbeddedCluster, topic: &str, partitions: u32, durability: &str) {
-    let topic = NewTopic::new(topic)
-        .partitions(partitions)
-        .replicas(3)
-        .config("durability", durability)
-        .config("segment.bytes", "2MiB");
+    let configs = [("durability", durability), ("segment.bytes", "2MiB")];
+    let topic = new_topic(topic, partitions, 3, &configs);
     let admin = client(cluster).await.admin();
     admin.create_topic(topic).await.unwrap();
 }
@@ -31,24 +27,17 @@ async fn whole(cluster: &EmbeddedCluster, topic: &str) {
 
 /// The index of the broker that leads a partition.
 async fn leader(cluster: &EmbeddedCluster, topic: &str, partition: usize) -> usize {
-    let client = client(cluster).await;
-    let began = Instant::now();
-    loop {
-        let described = client.admin().describe_topic(topic).await.unwrap();
-        if let Some(leader) = described.partitions[partition].leader {
-            return leader.get() as usize - 1;
-        }
-        assert!(began.elapsed() < DEADLINE, "no leader");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let admin = client(cluster).await.admin();
+    let is_led = |topic: &TopicDescription| topic.partitions[partition].leader.is_some();
+    let described = until_topic(&admin, topic, "it has a leader", is_led).await;
+    index(described.partitions[partition].leader.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_brokers_form_one_cluster_and_replicate() {
     let cluster = start_cluster(3, quick).await.unwrap();
-    let ids: std::collections::BTreeSet<_> = (0..3)
-        .map(|index| cluster.broker(index).running().cluster_id())
-        .collect();
+    let ids = (0..3).map(|index| cluster.broker(index).running().cluster_id());
+    let ids: std::collections::BTreeSet<_> = ids.collect();
     assert_eq!(ids.len(), 1, "one cluster");
     create(&cluster, "t", 3, "synced").await;
     let load = Workload::start(cluster.addresses(), "t", 3, 2).await;
@@ -77,11 +66,8 @@ async fn kill_the_leader_again_and_again(durability: &str, orderly: bool) {
         whole(&cluster, "t").await;
     }
     let outcome = load.stop().await;
-    println!(
-        "{durability}, orderly {orderly}: {} records, longest pause {} ms",
-        outcome.acked(),
-        outcome.gap_ms_max
-    );
+    let (acked, pause) = (outcome.acked(), outcome.gap_ms_max);
+    println!("{durability}, orderly {orderly}: {acked} records, longest pause {pause} ms");
     outcome.check(cluster.addresses()).await;
     cluster.shutdown().await.unwrap();
 }

@@ -1,10 +1,10 @@
 //! Retries of an idempotent producer are appended once and acknowledged every time, even after restarts and failovers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use highwater_broker::EmbeddedBroker;
-use highwater_client::NewTopic;
+use highwater_client::TopicDescription;
 use highwater_config::BrokerConfig;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
@@ -12,10 +12,12 @@ use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp, TopicId};
 use highwater_protocol::messages::{Acks, InitProducerIdRequest, InitProducerIdResponse};
 use highwater_protocol::record_batch::{BatchHeader, ProducerStamp, set_producer};
-use highwater_tests::embedded::{client, start_broker, start_cluster};
+use highwater_tests::embedded::{
+    client, connected, kill_and_restart, new_topic, start_broker, start_cluster,
+};
 use highwater_tests::raw::{RawClient, Refused, stamp_of};
 use highwater_tests::rot::{files, partition_dir};
-use highwater_tests::waiting::{DEADLINE, until_topic};
+use highwater_tests::waiting::{retry, until_topic};
 
 const ZERO: PartitionId = PartitionId::ZERO;
 /// Number of records per batch.
@@ -66,16 +68,13 @@ impl Producer {
     /// Sends a batch until the result is final. On a busy machine, a broker may lose its session for a moment and
     /// return a retriable error. Sequence numbers make the retry safe.
     fn send_bytes(&self, client: &mut RawClient, batch: &Bytes) -> Result<Offset, Refused> {
-        let began = Instant::now();
-        loop {
+        retry("a final result", || {
             let answer = client.produce(self.topic, ZERO, Acks::All, batch.clone());
-            let answer = answer.unwrap();
-            if !matches!(&answer, Err(refused) if FOR_NOW.contains(&refused.code)) {
-                return answer;
+            match answer.unwrap() {
+                Err(refused) if FOR_NOW.contains(&refused.code) => Err(refused),
+                answer => Ok(answer),
             }
-            assert!(began.elapsed() < DEADLINE, "{answer:?}");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        })
     }
 
     #[track_caller]
@@ -102,8 +101,7 @@ fn code(answer: Result<Offset, Refused>) -> ErrorCode {
 
 /// A broker with a topic of small segments, and a producer for it.
 async fn set_up() -> (EmbeddedBroker, RawClient, Producer) {
-    let broker = start_broker(|_| {}).await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (broker, mut client) = connected().await;
     let configs = [
         ("retention.ms", "-1"),
         ("segment.bytes", "64KiB"),
@@ -259,8 +257,7 @@ async fn retries_are_recognized_after_a_roll_and_a_restart() {
         producer.send_all(&mut client, sent..sent + 1);
         sent += 1;
     }
-    broker.kill().await.unwrap();
-    broker.restart().await.unwrap();
+    kill_and_restart(&mut broker).await;
     let mut client = RawClient::hello(address);
     producer.send_all(&mut client, sent - 5..sent);
     producer.send_all(&mut client, sent..sent + 1);
@@ -300,11 +297,8 @@ fn quick(index: usize, config: &mut BrokerConfig) {
 async fn retries_are_recognized_by_every_next_leader() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client(&cluster).await;
-    let topic = NewTopic::new("t")
-        .partitions(1)
-        .replicas(3)
-        .config("segment.bytes", "64KiB")
-        .config("max.message.bytes", "32KiB");
+    let configs = [("segment.bytes", "64KiB"), ("max.message.bytes", "32KiB")];
+    let topic = new_topic("t", 1, 3, &configs);
     client.admin().create_topic(topic).await.unwrap();
     let mut producer = None;
     let mut sent: u32 = 0;
@@ -339,10 +333,8 @@ async fn retries_are_recognized_by_every_next_leader() {
         sent = next;
         if let Some(back) = dead {
             cluster.restart(back as usize - 1).await.unwrap();
-            until_topic(&client.admin(), "t", "all are in sync", |topic| {
-                topic.partitions[0].isr.len() == 3
-            })
-            .await;
+            let is_whole = |topic: &TopicDescription| topic.partitions[0].isr.len() == 3;
+            until_topic(&client.admin(), "t", "all are in sync", is_whole).await;
         }
         cluster.kill(leader as usize - 1).await.unwrap();
         dead = Some(leader);

@@ -7,36 +7,25 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use highwater_broker::EmbeddedBroker;
 use highwater_kafka::api::{ApiKey, encode_request};
-use highwater_kafka::error::codes::{
-    COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, INVALID_REQUIRED_ACKS, NONE,
-    NOT_COORDINATOR, OFFSET_OUT_OF_RANGE, UNKNOWN_MEMBER_ID, UNKNOWN_TOPIC_ID,
-    UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
-};
-use highwater_kafka::messages::alter_configs::{
-    AlterConfigsRequest, AlterConfigsResource, AlterableConfig,
-};
+use highwater_kafka::error::codes::*;
+use highwater_kafka::messages::alter_configs::*;
 use highwater_kafka::messages::api_versions::ApiVersionsRequest;
 use highwater_kafka::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use highwater_kafka::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
+use highwater_kafka::messages::create_topics::*;
 use highwater_kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use highwater_kafka::messages::find_coordinator::FindCoordinatorRequest;
 use highwater_kafka::messages::init_producer_id::InitProducerIdRequest;
 use highwater_kafka::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
-use highwater_kafka::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
+use highwater_kafka::messages::list_offsets::*;
 use highwater_kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use highwater_kafka::messages::produce::{
-    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
-};
+use highwater_kafka::messages::produce::*;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::Timestamp;
-use highwater_protocol::record_batch::set_max_timestamp;
+use highwater_protocol::ids::{ProducerId, Timestamp};
+use highwater_protocol::record_batch::{set_max_timestamp, set_producer, set_transactional};
 use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::raw::stamp_of;
 use uuid::Uuid;
 
 mod amplification;
@@ -70,19 +59,29 @@ fn named(id: Uuid, version: i16, ids_from: i16) -> (String, Uuid) {
 
 fn produce(id: Uuid, version: i16, acks: i16, records: &Bytes) -> ProduceRequest {
     let (name, topic_id) = named(id, version, 13);
+    let (index, records) = (0, Some(records.clone()));
     ProduceRequest {
         acks,
         timeout_ms: 10_000,
         topic_data: vec![TopicProduceData {
             name,
             topic_id,
-            partition_data: vec![PartitionProduceData {
-                index: 0,
-                records: Some(records.clone()),
-            }],
+            partition_data: vec![PartitionProduceData { index, records }],
         }],
         ..ProduceRequest::default()
     }
+}
+
+/// The first record of a producer, with its id and epoch, in a transaction of `copy`.
+fn produce_in_transaction(id: Uuid, version: i16, by: (i64, i16), value: &str) -> ProduceRequest {
+    let mut records = batch(&[value]).to_vec();
+    let producer_id = ProducerId::new(by.0.try_into().unwrap());
+    let stamp = stamp_of(producer_id, by.1.try_into().unwrap(), 0);
+    set_producer(&mut records, Some(stamp));
+    set_transactional(&mut records);
+    let mut request = produce(id, version, -1, &records.into());
+    request.transactional_id = Some("copy".to_owned());
+    request
 }
 
 fn fetch(id: Uuid, version: i16, offset: i64, max_wait_ms: i32) -> FetchRequest {
@@ -161,13 +160,10 @@ fn create(client: &mut KafkaConnection) -> Uuid {
     let [topic] = &metadata.topics[..] else {
         panic!("{metadata:?}");
     };
-    assert_eq!(
-        (topic.error_code, topic.partitions[0].error_code),
-        (NONE, NONE)
-    );
-    let leader = topic.partitions[0].leader_id;
+    let partition = &topic.partitions[0];
+    assert_eq!((topic.error_code, partition.error_code), (NONE, NONE));
     let mut brokers = metadata.brokers.iter();
-    assert!(brokers.any(|broker| broker.node_id == leader));
+    assert!(brokers.any(|broker| broker.node_id == partition.leader_id));
     topic.topic_id
 }
 
@@ -306,11 +302,8 @@ async fn a_full_fetch_may_have_any_session_id() {
     for version in ApiKey::Fetch.versions().filter(|version| *version >= 7) {
         for session_id in [-1, 0, 77] {
             for (session_epoch, code, topics) in [(-1, NONE, 1), (0, NONE, 1), (3, NO_SESSION, 0)] {
-                let request = FetchRequest {
-                    session_id,
-                    session_epoch,
-                    ..fetch(id, version, 0, 0)
-                };
+                let mut request = fetch(id, version, 0, 0);
+                (request.session_id, request.session_epoch) = (session_id, session_epoch);
                 let fetched = client.ask(&request, version);
                 let count = fetched.responses.len();
                 assert_eq!(
@@ -358,10 +351,8 @@ async fn responses_and_effects_have_the_order_of_the_requests() {
         client.send(&latest(-1), 7);
         let fetched = client.receive::<FetchRequest>(12);
         let result = &fetched.responses[0].partitions[0];
-        assert_eq!(
-            (result.error_code, result.high_watermark),
-            (NONE, round * 10)
-        );
+        assert_eq!(result.error_code, NONE);
+        assert_eq!(result.high_watermark, round * 10);
         for number in 0..10 {
             let produced = client.receive::<ProduceRequest>(9);
             let result = &produced.responses[0].partition_responses[0];
@@ -424,10 +415,7 @@ async fn the_announced_versions_are_those_on_file() {
 
 #[tokio::test]
 async fn what_has_no_response_ends_the_connection() {
-    let broker = start_broker(|_| {}).await.unwrap();
-    let address = broker.kafka_address();
-    let mut client = KafkaConnection::open(address);
-    let id = create(&mut client);
+    let (broker, mut client, id) = with_topic().await;
     let records = batch(&["a"]);
     // Without acknowledgement there is no response, and the next request is answered.
     client.write(&encode_request(&produce(id, 9, 0, &records), 9, 7, "test").concat());
@@ -446,7 +434,7 @@ async fn what_has_no_response_ends_the_connection() {
         &[0, 0, 0, 14, 0, 1, 0, 4, 0, 0, 0, 1, 0xff, 0xff, 1, 2, 3, 4],
         &[0, 0, 0, 2, 0, 0],
     ] {
-        let mut client = KafkaConnection::open(address);
+        let mut client = KafkaConnection::open(broker.kafka_address());
         client.write(request);
         assert_eq!(client.frame(), None, "{request:?}");
     }
@@ -521,10 +509,8 @@ async fn members_of_consumer_groups_can_be_removed() {
         }],
         ..LeaveGroupRequest::default()
     };
-    let of_no_group = LeaveGroupRequest {
-        group_id: "absent".to_owned(),
-        ..leave.clone()
-    };
+    let mut of_no_group = leave.clone();
+    of_no_group.group_id = "absent".to_owned();
     for (leave, expected) in [
         (&leave, NONE),
         (&leave, UNKNOWN_MEMBER_ID),
@@ -536,10 +522,8 @@ async fn members_of_consumer_groups_can_be_removed() {
             assert!(began.elapsed() < Duration::from_secs(60), "{left:?}");
             left = client.ask(leave, 5);
         }
-        assert_eq!(
-            (left.error_code, left.members[0].error_code),
-            (NONE, expected)
-        );
+        assert_eq!(left.error_code, NONE);
+        assert_eq!(left.members[0].error_code, expected);
     }
     broker.shutdown().await.unwrap();
 }

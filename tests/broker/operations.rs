@@ -40,19 +40,14 @@ fn sources() -> String {
 
 /// The strings in backquotes in the first column of the table after a heading.
 fn first_column(text: &str, heading: &str) -> Vec<String> {
-    let (_, rest) = text
-        .split_once(heading)
-        .unwrap_or_else(|| panic!("the document has no {heading:?}"));
-    let table = rest
-        .lines()
-        .skip_while(|line| !line.starts_with('|'))
-        .skip(2)
-        .take_while(|line| line.starts_with('|'));
-    let cells = table.filter_map(|line| line.split('|').nth(1));
-    let names: Vec<String> = cells
-        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
-        .map(str::to_owned)
-        .collect();
+    let Some((_, rest)) = text.split_once(heading) else {
+        panic!("the document has no {heading:?}");
+    };
+    let table = rest.lines().skip_while(|line| !line.starts_with('|'));
+    let rows = table.skip(2).take_while(|line| line.starts_with('|'));
+    let cells = rows.filter_map(|line| line.split('|').nth(1));
+    let names = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2));
+    let names: Vec<String> = names.map(str::to_owned).collect();
     assert!(names.len() > 2, "the table after {heading:?} has {names:?}");
     names
 }

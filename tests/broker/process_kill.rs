@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
-use highwater_tests::broker_process::{BrokerProcess, start_fresh};
+use highwater_tests::broker_process::{
+    BrokerProcess, start_connected, start_connected_in, start_fresh,
+};
 use highwater_tests::raw::{RawClient, batch_of};
 
 const PRODUCERS: u64 = 4;
@@ -52,15 +54,11 @@ fn produce(
         };
         let partition = PartitionId::new((number % u64::from(PARTITIONS)) as u32);
         let count = 1 + number % 7;
-        let values: Vec<Vec<u8>> = (0..count)
-            .map(|n| format!("{producer}:{}:{}", number + n, "x".repeat(100)).into_bytes())
-            .collect();
+        let value = |n: u64| format!("{producer}:{n}:{}", "x".repeat(100)).into_bytes();
+        let values: Vec<Vec<u8>> = (number..number + count).map(value).collect();
         number += count;
-        let acks = if number.is_multiple_of(2) {
-            Acks::Leader
-        } else {
-            Acks::All
-        };
+        let is_even = number.is_multiple_of(2);
+        let acks = if is_even { Acks::Leader } else { Acks::All };
         let batch = batch_of(values.iter().map(Vec::as_slice));
         match connected.produce(topic, partition, acks, batch) {
             Ok(Ok(base)) => {
@@ -86,11 +84,10 @@ fn produce(
 }
 
 fn kill_in_a_loop(durability: &str) {
-    let dir = tempfile::tempdir().unwrap();
-    // Small segments, so that some kills interrupt rolling and sealing.
-    let mut broker = BrokerProcess::start(dir.path(), &[]);
+    let (dir, mut broker) = start_fresh(&[]);
     let address = broker.address();
     let listen = address.to_string();
+    // Small segments, so that some kills interrupt rolling and sealing.
     let configs = [("durability", durability), ("segment.bytes", "2MiB")];
     let topic = broker.client().create_topic_with("t", PARTITIONS, &configs);
     let stop = Arc::new(AtomicBool::new(false));
@@ -142,10 +139,8 @@ fn kill_in_a_loop(durability: &str) {
             "acknowledged record at {partition}/{offset} ({durability})"
         );
     }
-    assert!(
-        times.values().all(|times| *times == 1),
-        "each value was sent once"
-    );
+    let are_unique = times.values().all(|times| *times == 1);
+    assert!(are_unique, "each value was sent once");
     let unknown: Vec<_> = sent.iter().flat_map(|sent| &sent.unknown).collect();
     let known: usize = times.len() - unknown.iter().filter(|v| times.contains_key(**v)).count();
     assert_eq!(known, acked, "nothing is there that nobody sent");
@@ -166,19 +161,15 @@ fn replicated_keeps_what_it_acknowledged_over_kill_9() {
 /// After a clean shutdown, no recovery is needed and no record is lost.
 #[test]
 fn a_clean_restart_finds_everything() {
-    let (dir, broker) = start_fresh(&[]);
-    let mut client = broker.client();
+    let (dir, broker, mut client) = start_connected(&[]);
     let topic = client.create_topic("t", 1);
-    let values: Vec<Vec<u8>> = (0..100u32).map(|n| n.to_string().into_bytes()).collect();
+    let values: Vec<String> = (0..100u32).map(|n| n.to_string()).collect();
     for value in &values {
-        client.append_value(topic, value.as_slice());
+        client.append_value(topic, value.as_bytes());
     }
     drop(client);
     broker.terminate();
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = broker.client();
-    let read = client.read_all(topic, PartitionId::ZERO, Offset::ZERO);
-    let read: Vec<Vec<u8>> = read.into_iter().map(|(_, value)| value).collect();
-    assert_eq!(read, values);
+    let (broker, mut client) = start_connected_in(dir.path(), &[]);
+    assert_eq!(client.read_texts(topic), values);
     broker.terminate();
 }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::{Acks, FetchRequest};
-use highwater_tests::broker_process::{BrokerProcess, start_fresh};
+use highwater_tests::broker_process::{BrokerProcess, start_connected};
 use highwater_tests::raw::{RawClient, batch_of};
 use highwater_tests::requests::{delete_request, fetch_request, produce_request};
 
@@ -37,8 +37,7 @@ fn ends_with_batch(records: &[u8], batch: &[u8]) -> bool {
 
 #[test]
 fn a_consumer_gets_large_batches_from_the_file() {
-    let (_dir, broker) = start_fresh(&[]);
-    let mut client = broker.client();
+    let (_dir, broker, mut client) = start_connected(&[]);
     let (topic, large) = fill(&mut client);
     let before = bytes_read(&broker);
     for offset in [0, 1].map(Offset::new) {
@@ -53,8 +52,7 @@ fn a_consumer_gets_large_batches_from_the_file() {
 #[test]
 fn a_slow_consumer_gets_the_rest_from_the_map_when_the_file_is_gone() {
     const FETCHES: usize = 8;
-    let (_dir, broker) = start_fresh(&[]);
-    let mut client = broker.client();
+    let (_dir, broker, mut client) = start_connected(&[]);
     let (topic, large) = fill(&mut client);
     let slow = RawClient::connect_with_small_buffers(Ipv4Addr::LOCALHOST.into(), broker.address());
     let mut slow = slow.unwrap().greeted();
@@ -70,9 +68,7 @@ fn a_slow_consumer_gets_the_rest_from_the_map_when_the_file_is_gone() {
     client.call(&delete_request(TOPIC)).unwrap();
     for _ in 0..FETCHES {
         let response = slow.any_answer::<FetchRequest>().unwrap();
-        assert!(ends_with_batch(
-            &response.topics[0].partitions[0].records,
-            &large
-        ));
+        let records = &response.topics[0].partitions[0].records;
+        assert!(ends_with_batch(records, &large));
     }
 }

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::MetadataRequest;
-use highwater_tests::embedded::start_broker;
-use highwater_tests::raw::RawClient;
+use highwater_tests::embedded::{assert_fails, connected, kill_and_restart};
+use highwater_tests::raw::{RawClient, assert_refused};
 use highwater_tests::requests::delete_request;
-use highwater_tests::rot::dir_of_topic;
+use highwater_tests::rot::{dir_of_topic, files};
 
 const ZERO: PartitionId = PartitionId::ZERO;
 
@@ -35,8 +35,7 @@ fn copy_dir(from: &Path, to: &Path) {
 
 #[tokio::test]
 async fn a_partition_that_lost_its_directory_is_offline_and_never_begins_anew() {
-    let mut broker = start_broker(|_| {}).await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (mut broker, mut client) = connected().await;
     let lost = client.create_topic("lost", 1);
     let whole = client.create_topic("whole", 1);
     client.append_value(lost, b"a");
@@ -46,9 +45,8 @@ async fn a_partition_that_lost_its_directory_is_offline_and_never_begins_anew() 
     broker.restart().await.unwrap();
 
     let mut client = RawClient::hello(broker.address());
-    let refused = client.offer(lost, ZERO, b"b").unwrap_err();
-    assert_eq!(refused.code, ErrorCode::PartitionOffline, "{refused:?}");
-    assert!(refused.message.contains("missing"), "{}", refused.message);
+    let message = assert_refused(client.offer(lost, ZERO, b"b"), ErrorCode::PartitionOffline);
+    assert!(message.contains("missing"), "{message}");
     let all = client.call(&MetadataRequest { topics: None }).unwrap();
     let errors: Vec<_> = all.topics.iter().map(|t| t.partitions[0].error).collect();
     assert_eq!(errors, [ErrorCode::PartitionOffline, ErrorCode::None]);
@@ -63,8 +61,7 @@ async fn a_partition_that_lost_its_directory_is_offline_and_never_begins_anew() 
 
 #[tokio::test]
 async fn what_a_deletion_left_behind_is_removed_by_the_next_start() {
-    let mut broker = start_broker(|_| {}).await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (mut broker, mut client) = connected().await;
     let topic = client.create_topic("t", 1);
     client.append_value(topic, b"a");
     let dir = partition_dir(broker.data_dir(), topic);
@@ -81,8 +78,7 @@ async fn what_a_deletion_left_behind_is_removed_by_the_next_start() {
 
 #[tokio::test]
 async fn of_a_creation_that_was_cut_off_nothing_stays_but_records_are_never_removed() {
-    let mut broker = start_broker(|_| {}).await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (mut broker, mut client) = connected().await;
     let topic = client.create_topic("t", 1);
     client.append_value(topic, b"a");
     let dir = partition_dir(broker.data_dir(), topic);
@@ -93,19 +89,15 @@ async fn of_a_creation_that_was_cut_off_nothing_stays_but_records_are_never_remo
         let text = std::fs::read_to_string(&meta).unwrap();
         std::fs::write(&meta, text.replace(&topic.to_string(), &id.to_string())).unwrap();
         if !with_records {
-            for entry in std::fs::read_dir(&to).unwrap() {
-                let path = entry.unwrap().path();
-                if path != meta {
-                    std::fs::remove_file(path).unwrap();
-                }
+            for path in files(&to, "").iter().filter(|path| **path != meta) {
+                std::fs::remove_file(path).unwrap();
             }
         }
         to
     };
     let empty = stray(TopicId::from_bytes([7; 16]), false);
     let full = stray(TopicId::from_bytes([8; 16]), true);
-    broker.kill().await.unwrap();
-    broker.restart().await.unwrap();
+    kill_and_restart(&mut broker).await;
     assert!(!empty.exists(), "a cut-off creation is cleaned up");
     assert!(full.exists(), "records of an unknown topic are kept");
     let mut client = RawClient::hello(broker.address());
@@ -115,13 +107,9 @@ async fn of_a_creation_that_was_cut_off_nothing_stays_but_records_are_never_remo
 
 #[tokio::test]
 async fn a_data_directory_without_its_metadata_is_refused() {
-    let mut broker = start_broker(|_| {}).await.unwrap();
-    let mut client = RawClient::hello(broker.address());
+    let (mut broker, mut client) = connected().await;
     client.create_topic("t", 1);
     broker.stop().await.unwrap();
     std::fs::remove_dir_all(dir_of_topic(broker.data_dir(), "__metadata")).unwrap();
-    let error = broker.restart().await.unwrap_err();
-    let error = error.to_string();
-    assert!(error.contains("metadata log"), "{error}");
-    assert!(error.contains("missing"), "{error}");
+    assert_fails(broker.restart().await, &["metadata log", "missing"]);
 }

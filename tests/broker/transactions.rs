@@ -1,7 +1,5 @@
 //! Transactions with real brokers, at the level of the protocol.
 
-use std::time::{Duration, Instant};
-
 use highwater_broker::EmbeddedBroker;
 use highwater_protocol::api_key::ApiKey;
 use highwater_protocol::error_code::ErrorCode;
@@ -9,19 +7,19 @@ use highwater_protocol::frame::decode_body;
 use highwater_protocol::ids::{NodeId, PartitionId, TopicId};
 use highwater_protocol::messages::{
     AbortHangingTransactionRequest, AbortTransactionRequest, Acks, CommitInTransaction,
-    CoordinatorKind, ListTransactionsRequest, OffsetCommitRequest, OffsetFetchGroup,
-    OffsetFetchPartition, OffsetFetchRequest, OpenTransaction, OpenTransactionsRequest,
-    PartitionsOfTopic, ProduceResponse, VerifyTransactionRequest,
+    CoordinatorKind, ListTransactionsRequest, OffsetFetchGroup, OffsetFetchPartition,
+    OffsetFetchRequest, OpenTransaction, OpenTransactionsRequest, PartitionsOfTopic,
+    ProduceResponse, VerifyTransactionRequest,
 };
 use highwater_protocol::record_batch::set_producer;
 use highwater_protocol::transaction_record::{
     TransactionResult, TransactionState, TransactionTopic, TransactionVersion,
 };
-use highwater_tests::embedded::{create_replicated, quick, start_broker, start_cluster};
-use highwater_tests::raw::{RawClient, batch_of, stamp_of};
+use highwater_tests::embedded::{connected, create_replicated, quick, start_cluster};
+use highwater_tests::raw::{RawClient, assert_refused, batch_of, stamp_of};
 use highwater_tests::requests::commit_request;
 use highwater_tests::transactions::{Brokers, Entry, RawProducer, after};
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::retry;
 
 const ABORT: TransactionResult = TransactionResult::Abort;
 const COMMIT: TransactionResult = TransactionResult::Commit;
@@ -41,9 +39,12 @@ fn first_partition(topic_id: TopicId) -> Vec<PartitionsOfTopic> {
     }]
 }
 
-fn alone(broker: &EmbeddedBroker) -> Brokers {
+/// One broker with the topic `orders`, and a connection to it.
+async fn alone(partitions: u32) -> (EmbeddedBroker, RawClient, TopicId, Brokers) {
+    let (broker, mut client) = connected().await;
+    let orders = client.create_topic("orders", partitions);
     let addresses = vec![broker.address()];
-    Brokers { addresses }
+    (broker, client, orders, Brokers { addresses })
 }
 
 fn value(value: &str) -> Entry {
@@ -52,36 +53,26 @@ fn value(value: &str) -> Entry {
 
 /// Waits until all partitions of the last transaction have the marker.
 fn wait_for_end(brokers: &Brokers, transactional_id: &str, result: TransactionResult) {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
+    retry("the transaction has ended", || {
         let state = brokers.describe(transactional_id).state;
-        if state.result() == Some(result) && !state.is_prepared() {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{state:?}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+        let has_ended = state.result() == Some(result) && !state.is_prepared();
+        has_ended.then_some(()).ok_or(state)
+    });
 }
 
 /// The open transactions of partition 0.
 fn open(brokers: &Brokers, topic: &str, topic_id: TopicId) -> Vec<OpenTransaction> {
-    let request = OpenTransactionsRequest {
-        topics: first_partition(topic_id),
-    };
-    let mut answer = brokers
-        .ask_leader(topic, PartitionId::ZERO, &request)
-        .unwrap();
-    let partition = answer.topics.remove(0).partitions.remove(0);
+    let topics = first_partition(topic_id);
+    let request = OpenTransactionsRequest { topics };
+    let answer = brokers.ask_leader(topic, PartitionId::ZERO, &request);
+    let partition = answer.unwrap().topics[0].partitions.remove(0);
     assert_eq!(partition.error, ErrorCode::None);
     partition.transactions
 }
 
 #[tokio::test]
 async fn the_coordinator_gives_identities_and_ends_transactions() {
-    let broker = start_broker(|_| {}).await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let topic_id = client.create_topic("orders", 1);
-    let brokers = alone(&broker);
+    let (broker, mut client, topic_id, brokers) = alone(1).await;
     let too_long = RawProducer::start(&brokers, "billing", 15 * 60 * 1000 + 1).unwrap_err();
     assert_eq!(too_long.code, ErrorCode::InvalidTransactionTimeout);
     let mut old = RawProducer::start(&brokers, "billing", 60_000).unwrap();
@@ -106,17 +97,14 @@ async fn the_coordinator_gives_identities_and_ends_transactions() {
         is_addition: false,
         topics: part_of(topic_id),
     };
-    let refused = leader.call(&verify).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::InvalidTransactionState);
+    assert_refused(leader.call(&verify), ErrorCode::InvalidTransactionState);
     verify.is_addition = true;
     leader.call(&verify).unwrap();
     let refused = client.call(&verify).unwrap_err();
     assert_eq!(refused.code, ErrorCode::InvalidRequest, "clients must not");
     let described = brokers.describe("billing");
-    assert_eq!(
-        (described.state, described.topics),
-        (TransactionState::Ongoing, part_of(topic_id))
-    );
+    assert_eq!(described.state, TransactionState::Ongoing);
+    assert_eq!(described.topics, part_of(topic_id));
     let unknown = brokers.describe("shipping");
     assert_eq!(unknown.error, ErrorCode::TransactionNotFound);
     RawProducer::start(&brokers, "shipping", 60_000).unwrap();
@@ -146,20 +134,15 @@ async fn the_coordinator_gives_identities_and_ends_transactions() {
 
 #[tokio::test]
 async fn a_transaction_ends_in_all_of_its_partitions() {
-    let broker = start_broker(|_| {}).await.unwrap();
-    let mut client = RawClient::hello(broker.address());
-    let orders = client.create_topic("orders", 3);
-    let brokers = alone(&broker);
+    let (broker, mut client, orders, brokers) = alone(3).await;
     let mut producer = RawProducer::start(&brokers, "billing", 60_000).unwrap();
     // The first request waits for the coordinator, and the next ones wait for the first.
-    let sent: Vec<_> = (0..20)
-        .map(|number| {
-            let partition = PartitionId::new(number % 2);
-            client.send(&producer.next(orders, partition, &number.to_string()))
-        })
-        .collect();
+    for number in 0..20 {
+        let partition = PartitionId::new(number % 2);
+        client.send(&producer.next(orders, partition, &number.to_string()));
+    }
     let mut errors = std::collections::BTreeMap::new();
-    for _ in &sent {
+    for _ in 0..20 {
         let ((correlation, error), body) = client.receive().unwrap();
         let body: ProduceResponse = decode_body(body, ApiKey::Produce.versions().1).unwrap();
         errors.insert(correlation, (error, body.topics[0].partitions[0].error));
@@ -175,11 +158,7 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
     wait_for_end(&brokers, "billing", ABORT);
     assert!(open(&brokers, "orders", orders).is_empty());
     let read = |partition| brokers.read("orders", orders, PartitionId::new(partition));
-    let numbers = |from: u32| {
-        (from..20)
-            .step_by(2)
-            .map(|number| value(&number.to_string()))
-    };
+    let numbers = |from: u32| (from..20).step_by(2).map(|one| value(&one.to_string()));
     let committed = [Entry::End(COMMIT)];
     let aborted = [value("next"), Entry::End(ABORT)];
     let expected = numbers(0).chain(committed.clone()).chain(aborted);
@@ -206,12 +185,8 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
     slow.send("orders", orders, 2, "again").unwrap();
     slow.end(COMMIT).unwrap();
     wait_for_end(&brokers, "slow", COMMIT);
-    let expected = [
-        value("slow"),
-        Entry::End(ABORT),
-        value("again"),
-        Entry::End(COMMIT),
-    ];
+    let (aborted, committed) = (Entry::End(ABORT), Entry::End(COMMIT));
+    let expected = [value("slow"), aborted, value("again"), committed];
     assert_eq!(read(2), expected);
 
     // Another client writes with the producer's id and the last epoch. That keeps no transaction from beginning.
@@ -230,33 +205,26 @@ async fn a_transaction_ends_in_all_of_its_partitions() {
         partition: PartitionId::ZERO,
         identity: producer.identity.clone(),
     };
-    let refused = client.call(&hanging).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::PreconditionFailed);
+    assert_refused(client.call(&hanging), ErrorCode::PreconditionFailed);
     hanging.partition = PartitionId::new(1);
-    let refused = client.call(&hanging).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::InvalidTransactionState);
+    assert_refused(client.call(&hanging), ErrorCode::InvalidTransactionState);
     broker.shutdown().await.unwrap();
 }
 
 #[tokio::test]
 async fn offsets_count_when_their_transaction_commits() {
-    let broker = start_broker(|_| {}).await.unwrap();
-    let orders = RawClient::hello(broker.address()).create_topic("orders", 1);
-    let brokers = alone(&broker);
+    let (broker, _, orders, brokers) = alone(1).await;
     let group = CoordinatorKind::Group;
     let commit = |producer: &RawProducer, offset| {
-        let request = OffsetCommitRequest {
-            transaction: Some(CommitInTransaction {
-                transactional_id: "billing".to_owned(),
-                producer_id: producer.identity.producer_id,
-                producer_epoch: producer.identity.producer_epoch,
-            }),
-            ..commit_request("readers", orders, offset)
-        };
+        let mut request = commit_request("readers", orders, offset);
+        request.transaction = Some(CommitInTransaction {
+            transactional_id: "billing".to_owned(),
+            producer_id: producer.identity.producer_id,
+            producer_epoch: producer.identity.producer_epoch,
+        });
         let answer = brokers.ask_coordinator(group, "readers", &request);
-        answer
-            .map(|answer| answer.topics[0].partitions[0].error)
-            .map_err(|refused| refused.code)
+        let error = answer.map(|answer| answer.topics[0].partitions[0].error);
+        error.map_err(|refused| refused.code)
     };
     let fetch = || -> OffsetFetchPartition {
         let request = OffsetFetchRequest {
@@ -322,10 +290,8 @@ async fn transactions_go_on_when_their_coordinator_is_killed() {
     for (partition, name) in [(0, "a"), (1, "b")] {
         let expected =
             (0..3).flat_map(|step| [value(&format!("{name}{step}")), Entry::End(COMMIT)]);
-        assert_eq!(
-            brokers.read("orders", orders, PartitionId::new(partition)),
-            expected.collect::<Vec<_>>()
-        );
+        let read = brokers.read("orders", orders, PartitionId::new(partition));
+        assert_eq!(read, expected.collect::<Vec<_>>());
     }
     cluster.shutdown().await.unwrap();
 }

@@ -1,10 +1,9 @@
 //! The last resort: the only complete replica is lost, and an operator gives up its latest records.
 
 use highwater_client::{
-    Client, Election, ErrorCode, NewTopic, PartitionDescription, PartitionId, PartitionName,
-    ProducerRecord,
+    Client, Election, ErrorCode, PartitionDescription, PartitionId, PartitionName, ProducerRecord,
 };
-use highwater_tests::embedded::{client, quick, read_texts, start_cluster};
+use highwater_tests::embedded::{client, new_topic, quick, read_texts, start_cluster};
 use highwater_tests::health::index;
 use highwater_tests::waiting::{DEADLINE, until_topic};
 
@@ -21,8 +20,7 @@ async fn produce(client: &Client, values: &[&str]) {
 async fn an_operator_may_give_up_what_nobody_has_any_more_and_the_old_leader_follows() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client(&cluster).await;
-    let topic = NewTopic::new("t").partitions(1).replicas(2);
-    let topic = topic.config("min.insync.replicas", "1");
+    let topic = new_topic("t", 1, 2, &[("min.insync.replicas", "1")]);
     let admin = client.admin();
     admin.create_topic(topic).await.unwrap();
     let until = async |what: &str, is_so: &dyn Fn(&PartitionDescription) -> bool| {
@@ -47,12 +45,8 @@ async fn an_operator_may_give_up_what_nobody_has_any_more_and_the_old_leader_fol
 
     let name = [PartitionName::new("t", PartitionId::ZERO)];
     let elect = |election| admin.elect_leaders(election, Some(&name));
-    let clean = elect(Election::Node(second)).await.unwrap();
-    assert_ne!(
-        clean[0].error,
-        ErrorCode::None,
-        "it does not have everything"
-    );
+    let clean = elect(Election::Node(second)).await.unwrap()[0].error;
+    assert_ne!(clean, ErrorCode::None, "it does not have everything");
     let unclean = elect(Election::Unclean).await.unwrap();
     assert_eq!(unclean[0].error, ErrorCode::None, "{unclean:?}");
     until("it leads", &|one| one.leader == Some(second)).await;

@@ -6,7 +6,7 @@ use highwater_client::{AdminError, Client, ErrorCode, NewTopic, ProducerRecord};
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::messages::{Acks, ProduceRequest};
 use highwater_protocol::metadata_version::MetadataVersions;
-use highwater_tests::embedded::client_of;
+use highwater_tests::embedded::{assert_fails, client_of};
 use highwater_tests::health::Health;
 use highwater_tests::raw::RawClient;
 use highwater_tests::waiting::DEADLINE;
@@ -39,8 +39,7 @@ async fn formats_change_by_command_when_every_broker_knows_them_and_shut_old_bui
     }
     // One member still has the old build, whether it is running or not.
     assert_eq!(raise(client, None).await.unwrap(), OLD);
-    let refused = raise(client, Some(NEW)).await.unwrap_err().to_string();
-    assert!(refused.contains("node 3"), "{refused}");
+    assert_fails(raise(client, Some(NEW)).await, &["node 3"]);
     cluster.stop(2).await.unwrap();
     assert!(raise(client, Some(NEW)).await.is_err());
     // A downgrade is possible until the command is run.
@@ -53,19 +52,15 @@ async fn formats_change_by_command_when_every_broker_knows_them_and_shut_old_bui
     health.whole("t").await;
     assert_eq!(raise(client, None).await.unwrap(), NEW);
     assert_eq!(raise(client, Some(NEW)).await.unwrap(), NEW, "a retry");
-    assert!(
-        raise(client, Some(OLD)).await.is_err(),
-        "it never goes back"
-    );
+    let lowered = raise(client, Some(OLD)).await;
+    assert!(lowered.is_err(), "it never goes back");
     let described = client.admin().describe_cluster().await.unwrap();
     assert_eq!(described.metadata_version, NEW);
 
     cluster.broker_mut(2).install_build(OLD);
-    let refused = cluster.restart(2).await.unwrap_err().to_string();
     let remedy = format!("start the broker with {}", needed_build());
-    assert!(refused.contains(&remedy), "{refused}");
-    let joining = cluster.add(|_| {}).await.unwrap_err().to_string();
-    assert!(joining.contains(&needed_build()), "{joining}");
+    assert_fails(cluster.restart(2).await, &[&remedy]);
+    assert_fails(cluster.add(|_| {}).await, &[&needed_build()]);
     // The other brokers continue, and the broker comes back with its data.
     cluster.broker_mut(2).install_build(NEW);
     cluster.restart(2).await.unwrap();
@@ -85,8 +80,7 @@ async fn a_broker_that_is_alone_does_not_start_with_a_build_that_is_too_old() {
     RawClient::hello(broker.address()).create_topic("t", 1);
     broker.install_build(OLD);
     for _ in 0..2 {
-        let refused = broker.restart().await.unwrap_err().to_string();
-        assert!(refused.contains(&needed_build()), "{refused}");
+        assert_fails(broker.restart().await, &[&needed_build()]);
     }
     broker.install_build(NEW);
     broker.restart().await.unwrap();

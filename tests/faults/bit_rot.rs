@@ -6,13 +6,14 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use highwater_client::{ErrorCode, NewTopic, Offset, PartitionId, TopicDescription, TopicId};
-use highwater_tests::cluster_process::{ClusterProcess, QUICK};
+use highwater_client::{ErrorCode, Offset, PartitionId, TopicDescription, TopicId};
+use highwater_tests::cluster_process::{ClusterProcess, quick_but};
+use highwater_tests::embedded::new_topic;
 use highwater_tests::health::{Health, index, node};
 use highwater_tests::raw::RawClient;
 use highwater_tests::rot::{files, flip_bit, partition_dir};
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::{DEADLINE, eventually};
 use highwater_tests::workload::Workload;
 
 /// Sealed segments of a partition before its files are damaged.
@@ -42,8 +43,7 @@ const PLAN: Plan<'_> = Plan {
 };
 
 fn cluster() -> ClusterProcess {
-    let mut settings = QUICK.to_vec();
-    settings.extend(["storage.scrub.interval=1s", "storage.scrub.rate=64MiB"]);
+    let settings = quick_but(&["storage.scrub.interval=1s", "storage.scrub.rate=64MiB"]);
     ClusterProcess::start(3, &settings)
 }
 
@@ -73,14 +73,11 @@ fn set_aside(data_dir: &Path) -> Vec<String> {
 async fn until_set_aside(cluster: &ClusterProcess, broker: usize, topic: TopicId, partition: u32) {
     let began = Instant::now();
     let prefix = format!("{topic}-{partition}.");
-    let is_there = || {
+    let is_there = async || {
         let names = set_aside(cluster.data_dir(broker));
         names.iter().any(|name| name.starts_with(&prefix))
     };
-    while !is_there() {
-        assert!(began.elapsed() < DEADLINE, "the damage is not repaired");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("the damage is repaired", is_there).await;
     println!("set aside after {:?}", began.elapsed());
 }
 
@@ -148,11 +145,7 @@ async fn whatever_rots_on_one_broker_is_found_and_repaired_from_the_others() {
 async fn a_damaged_replica_is_not_elected_although_it_was_the_last() {
     let mut cluster = cluster();
     let health = Health::of(cluster.seeds(), DEADLINE).await;
-    let mut new = NewTopic::new(TOPIC).partitions(1).replicas(2);
-    for (key, value) in PLAN.configs {
-        new = new.config(*key, *value);
-    }
-    let new = new.config("min.insync.replicas", "2");
+    let new = new_topic(TOPIC, 1, 2, PLAN.configs).config("min.insync.replicas", "2");
     let admin = health.client().admin();
     admin.create_topic(new).await.unwrap();
     health.voters(3).await;
@@ -175,9 +168,8 @@ async fn a_damaged_replica_is_not_elected_although_it_was_the_last() {
     let alone = |topic: &TopicDescription| {
         topic.partitions[0].isr == [node(last)] && topic.partitions[0].elr == [node(first)]
     };
-    health
-        .until(TOPIC, "the other may lead as well", alone)
-        .await;
+    let what = "the other may lead as well";
+    health.until(TOPIC, what, alone).await;
     cluster.kill(last);
     let segment = files(&log, ".seal").remove(0).with_extension("log");
     let file = std::fs::OpenOptions::new().write(true).open(&segment);
@@ -193,13 +185,10 @@ async fn a_damaged_replica_is_not_elected_although_it_was_the_last() {
     let mut raw = RawClient::hello(cluster.address(last));
     let refused = raw.fetch(topic.topic_id, PartitionId::ZERO, Offset::ZERO);
     let code = refused.unwrap_err().code;
-    assert!(
-        matches!(code, ErrorCode::PartitionOffline | ErrorCode::NotLeader),
-        "{code}"
-    );
+    let expected = [ErrorCode::PartitionOffline, ErrorCode::NotLeader];
+    assert!(expected.contains(&code), "{code}");
     tokio::task::block_in_place(|| cluster.restart(first));
-    let led = health.leader(TOPIC, 0).await;
-    assert_eq!(led, first);
+    assert_eq!(health.leader(TOPIC, 0).await, first);
     until_set_aside(&cluster, last, topic.topic_id, 0).await;
     health.until(TOPIC, "both are in sync", both).await;
     load.progress(50, DEADLINE).await;

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
-use highwater_tests::broker_process::{BrokerProcess, file_limit, start_fresh};
+use highwater_tests::broker_process::{
+    BrokerProcess, file_limit, start_connected, start_connected_in,
+};
 use highwater_tests::http;
 use highwater_tests::raw::{RawClient, Refused};
 use highwater_tests::small_disk::SmallDisk;
@@ -108,8 +110,7 @@ fn full_disk(durability: &str) {
 
     // After a crash, the records that were acknowledged while the disk was nearly full exist.
     broker.kill();
-    let broker = BrokerProcess::start(dir.path(), &settings);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(dir.path(), &settings);
     assert_holds(&mut client, topic, count + 1);
     broker.terminate();
 }
@@ -137,8 +138,7 @@ fn a_broker_starts_on_a_full_disk() {
     let filler = dir.path().join("filler");
     let mut file = fs::File::create(&filler).unwrap();
     file.write_all(&vec![1; 16 << 20]).unwrap();
-    let broker = BrokerProcess::start(dir.path(), &settings);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(dir.path(), &settings);
     let topic = client.create_topic("t", 1);
     let count = fill(&mut client, topic, 0);
     broker.kill();
@@ -147,8 +147,7 @@ fn a_broker_starts_on_a_full_disk() {
     }
     // The space of a removed file is only free after the file is closed.
     drop(file);
-    let broker = BrokerProcess::start(dir.path(), &settings);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(dir.path(), &settings);
     assert_holds(&mut client, topic, count);
     fs::remove_file(&filler).unwrap();
     goes_on(&mut client, topic, count);
@@ -159,8 +158,7 @@ fn a_broker_starts_on_a_full_disk() {
 /// metadata and indexes.
 #[test]
 fn appends_stop_before_the_last_bytes_are_gone() {
-    let (_dir, broker) = start_fresh(&["storage.min.free.bytes=1000TiB"]);
-    let mut client = broker.client();
+    let (_dir, broker, mut client) = start_connected(&["storage.min.free.bytes=1000TiB"]);
     let topic = client.create_topic("t", 1);
     let Refused { code, message } = retry("the check of free space runs", || {
         let answer = client.offer(topic, PartitionId::ZERO, b"x");

@@ -9,7 +9,9 @@ use highwater_broker::EmbeddedCluster;
 use highwater_client::{
     Client, Consumer, ProducerRecord, ReadBatch, Start, TransactionError, TransactionalProducer,
 };
-use highwater_tests::embedded::{client, create_replicated, quick, read_texts, start_cluster};
+use highwater_tests::embedded::{
+    client, client_at, create_replicated, quick, read_texts, start_cluster,
+};
 use highwater_tests::waiting::eventually;
 use tokio::sync::oneshot;
 
@@ -35,7 +37,7 @@ async fn copy(
 }
 
 async fn work(seeds: Vec<String>, instance: usize, copied: &AtomicU32) {
-    let client = Client::builder().seeds(seeds).connect().await.unwrap();
+    let client = client_at(&seeds).await;
     let copier = client.transactional(format!("copier-{instance}"));
     let mut copier = copier.build().await.unwrap();
     let input = client.consumer("copiers").topics(["in"]);
@@ -126,10 +128,8 @@ async fn every_record_has_one_result_whatever_is_killed() {
 
     let progress = async |more: usize| {
         let before = read(&client, "left").await.len();
-        eventually("the application goes on", async || {
-            read(&client, "left").await.len() >= before + more
-        })
-        .await;
+        let goes_on = async || read(&client, "left").await.len() >= before + more;
+        eventually("the application goes on", goes_on).await;
     };
     progress(10).await;
     // It leads partitions and coordinates transactions. The instance leaves an open transaction behind.
@@ -143,10 +143,8 @@ async fn every_record_has_one_result_whatever_is_killed() {
     progress(10).await;
     is_over.store(true, Ordering::Relaxed);
     let sent = feeding.await.unwrap();
-    eventually("everything is copied", async || {
-        read(&client, "right").await.len() >= sent as usize
-    })
-    .await;
+    let is_copied = async || read(&client, "right").await.len() >= sent as usize;
+    eventually("everything is copied", is_copied).await;
     workers.into_iter().for_each(Worker::kill);
     let expected: Vec<u32> = (0..sent).collect();
     assert_eq!(read(&client, "left").await, expected);

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use highwater_client::TopicDescription;
 use highwater_tests::broker_process::file_limit;
-use highwater_tests::cluster_process::{ClusterProcess, QUICK};
+use highwater_tests::cluster_process::{ClusterProcess, quick_but};
 use highwater_tests::health::{Health, index, node};
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
 use highwater_tests::small_disk::SmallDisk;
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::{DEADLINE, eventually, retry_async};
 
 const DISK_MIB: u32 = 192;
 
@@ -24,8 +24,7 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// Starts brokers on small disks, if this user may mount them.
 fn cluster(disks: &mut Vec<Option<SmallDisk>>) -> ClusterProcess {
-    let mut settings = QUICK.to_vec();
-    settings.push("storage.min.free.bytes=0");
+    let settings = quick_but(&["storage.min.free.bytes=0"]);
     ClusterProcess::start_prepared(3, &settings, |_, data_dir: &Path| {
         let disk = SmallDisk::mount(data_dir, DISK_MIB);
         let prefix = disk.is_none().then(|| file_limit(None));
@@ -74,11 +73,8 @@ const SETTINGS: [&str; 5] = [
 
 /// Changes settings until the full disk has no space for the metadata log either.
 async fn until_metadata_waits(scene: &Scene, full: usize, disks: &[Option<SmallDisk>]) {
-    let waits = || {
-        let log = scene.cluster.log(full);
-        log.matches("the metadata log is waiting for disk space")
-            .count()
-    };
+    let line = "the metadata log is waiting for disk space";
+    let waits = || scene.cluster.log(full).matches(line).count();
     let (before, began) = (waits(), Instant::now());
     for change in 0u64.. {
         fill(&scene.cluster, full, disks);
@@ -103,10 +99,7 @@ async fn decide_something(scene: &Scene, full: usize) {
     let elsewhere = Health::of(&scene.cluster.seeds_without(full), DEADLINE).await;
     let admin = elsewhere.client().admin();
     let unset = SETTINGS.map(|setting| (setting, None::<&str>));
-    while let Err(error) = admin.alter_configs(TOPIC, unset).await {
-        assert!(began.elapsed() < DEADLINE, "nobody decides: {error}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    retry_async("somebody decides", || admin.alter_configs(TOPIC, unset)).await;
     println!("decided after {:?}", began.elapsed());
 }
 
@@ -141,19 +134,14 @@ async fn a_full_disk_of_one_broker_stops_nobody_else() {
             scene.fault("full disk", full);
             let began = Instant::now();
             let others: Vec<u32> = (0..3).filter(|p| *p as usize != full).collect();
-            loop {
+            let is_out = async || {
                 fill(&scene.cluster, full, &disks);
                 let topic = scene.health.client().admin().describe_topic(TOPIC).await;
-                if topic.is_ok_and(|topic| goes_on_without(&topic, full)) {
-                    break;
-                }
-                assert!(began.elapsed() < DEADLINE, "it stays in sync");
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-            println!(
-                "controller {is_controller}: out after {:?}",
-                began.elapsed()
-            );
+                topic.is_ok_and(|topic| goes_on_without(&topic, full))
+            };
+            eventually("it leaves the in-sync replicas", is_out).await;
+            let took = began.elapsed();
+            println!("controller {is_controller}: out after {took:?}");
             scene.load.progress_in(&others, 300, DEADLINE).await;
             fill(&scene.cluster, full, &disks);
             scene.load.progress_in(&others, 300, DEADLINE).await;

@@ -27,6 +27,15 @@ struct Group {
     is_over: AtomicBool,
 }
 
+/// Raises the end of a partition, and returns the one before.
+fn raise(ends: &Mutex<Ends>, partition: PartitionId, end: Offset) -> Offset {
+    let mut ends = ends.lock().unwrap();
+    let known = ends.entry(partition).or_default();
+    let before = *known;
+    *known = end.max(before);
+    before
+}
+
 impl Group {
     fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
@@ -42,22 +51,10 @@ impl Group {
                 break;
             };
             let (partition, end) = (batch.partition(), batch.next_offset());
-            {
-                let mut handled = self.handled.lock().unwrap();
-                let handled = handled.entry(partition).or_default();
-                let first = batch.base_offset();
-                assert!(
-                    first <= *handled,
-                    "{partition}: {handled} to {first} were skipped"
-                );
-                *handled = end.max(*handled);
-            }
+            let (first, last) = (batch.base_offset(), raise(&self.handled, partition, end));
+            assert!(first <= last, "{partition}: {last} to {first} were skipped");
             match consumer.commit(&batch).await {
-                Ok(()) => {
-                    let mut acknowledged = self.acknowledged.lock().unwrap();
-                    let highest = acknowledged.entry(partition).or_default();
-                    *highest = end.max(*highest);
-                }
+                Ok(()) => _ = raise(&self.acknowledged, partition, end),
                 // The next owner handles the batch again.
                 Err(ConsumeError::Lost { .. }) => {}
                 Err(error) if error.is_retriable() => {}
@@ -89,10 +86,8 @@ impl Group {
 
 async fn committed(client: &Client) -> Ends {
     let positions = client.admin().group_positions("billing").await.unwrap();
-    let committed = positions.into_iter().filter_map(|position| {
-        let partition = position.partition.partition;
-        Some((partition, position.committed?))
-    });
+    let positions = positions.into_iter();
+    let committed = positions.filter_map(|one| Some((one.partition.partition, one.committed?)));
     committed.collect()
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use highwater_broker::EmbeddedCluster;
 use highwater_config::BrokerConfig;
+use highwater_protocol::api_key::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{
     BrokerEpoch, ClusterId, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionId, StartNumber,
@@ -20,7 +21,8 @@ use highwater_protocol::messages::{
 };
 use highwater_tests::broker_process::start_fresh;
 use highwater_tests::embedded::start_cluster;
-use highwater_tests::raw::{RawClient, Refused, bare_frame};
+use highwater_tests::health::index;
+use highwater_tests::raw::{RawClient, Refused, assert_refused, bare_frame};
 use highwater_tests::requests::{
     alter_request, create_request, fetch_request, heartbeat_request, register_request,
 };
@@ -56,63 +58,54 @@ impl Target {
     }
 
     fn address(&self, node: NodeId) -> SocketAddr {
-        self.cluster.broker(node.get() as usize - 1).address()
+        self.cluster.broker(index(node)).address()
     }
 
     fn client(&self) -> RawClient {
         RawClient::hello(self.address(NodeId::new(1)))
     }
 
+    /// A connection to a broker that claims to belong to a node.
+    fn peer(&self, broker: NodeId, claimed: NodeId) -> RawClient {
+        RawClient::hello_as(self.address(broker), claimed, Some(self.id)).unwrap()
+    }
+
     fn controller(&self) -> NodeId {
-        let began = Instant::now();
-        loop {
-            if let Some(controller) = self.client().describe_cluster().controller_id {
-                return controller;
-            }
-            assert!(began.elapsed() < DEADLINE, "there is a controller");
-        }
+        let known = || self.client().describe_cluster().controller_id;
+        retry("there is a controller", || known().ok_or("none is known"))
     }
 
     /// Sends a request to the current controller, on a connection that claims to belong to a node.
-    fn ask_as<R: highwater_protocol::api_key::Request>(
-        &self,
-        node: NodeId,
-        request: &R,
-    ) -> Result<R::Response, Refused> {
-        let began = Instant::now();
-        loop {
-            let address = self.address(self.controller());
-            let mut peer = RawClient::hello_as(address, node, Some(self.id)).unwrap();
-            match peer.call(request) {
-                Err(refused) if refused.code == ErrorCode::NotController => {
-                    assert!(began.elapsed() < DEADLINE, "{refused:?}");
-                }
-                answer => return answer,
+    fn ask_as<R: Request>(&self, node: NodeId, request: &R) -> Result<R::Response, Refused> {
+        retry("the controller answers", || {
+            match self.peer(self.controller(), node).call(request) {
+                Err(refused) if refused.code == ErrorCode::NotController => Err(refused),
+                answer => Ok(answer),
             }
-        }
+        })
     }
 
-    /// A topic with one partition, its leader and the leader's epoch.
+    /// A topic with one partition and the record `before`, its leader and the leader's epoch.
     fn topic(&self, name: &str, replicas: u16) -> (TopicId, NodeId, LeaderEpoch, Vec<NodeId>) {
         let mut client = self.client();
         let (code, message) = create(&mut client, name, Some(replicas), &[]);
         assert_eq!(code, ErrorCode::None, "{message}");
-        let request = MetadataRequest {
-            topics: Some(vec![name.to_owned()]),
-        };
-        let topic = client.call(&request).unwrap().topics.remove(0);
+        let topics = Some(vec![name.to_owned()]);
+        let mut metadata = client.call(&MetadataRequest { topics }).unwrap();
+        let topic = metadata.topics.remove(0);
         let partition = &topic.partitions[0];
         let leader = partition.leader.unwrap();
         let (epoch, replicas) = (partition.leader_epoch, partition.replicas.clone());
-        (topic.topic_id.unwrap(), leader, epoch, replicas)
+        let topic_id = topic.topic_id.unwrap();
+        self.append(topic_id, leader, "before");
+        (topic_id, leader, epoch, replicas)
     }
 
     /// Appends with `acks=all`, as soon as the broker knows that it is the leader.
     fn append(&self, topic: TopicId, leader: NodeId, value: &str) -> Offset {
         let mut client = RawClient::hello(self.address(leader));
-        retry("a record is accepted", || {
-            client.offer(topic, ZERO, value.as_bytes())
-        })
+        let offer = || client.offer(topic, ZERO, value.as_bytes());
+        retry("a record is accepted", offer)
     }
 
     /// Checks that the partition still takes records and has no others, and stops the cluster.
@@ -123,10 +116,7 @@ impl Target {
     }
 
     fn values(&self, topic: TopicId, leader: NodeId) -> Vec<String> {
-        let mut client = RawClient::hello(self.address(leader));
-        let records = client.read_all(topic, ZERO, Offset::ZERO);
-        let text = |value: Vec<u8>| String::from_utf8(value).unwrap();
-        records.into_iter().map(|(_, value)| text(value)).collect()
+        RawClient::hello(self.address(leader)).read_texts(topic)
     }
 }
 
@@ -168,11 +158,10 @@ async fn a_broker_of_another_cluster_or_in_the_name_of_another_is_refused() {
     let (one, two, three) = (NodeId::new(1), NodeId::new(2), NodeId::new(3));
     let address = target.address(one);
     for cluster in [None, Some(ClusterId::random())] {
-        let refused = RawClient::hello_as(address, two, cluster).unwrap_err();
-        assert_eq!(refused.code, ErrorCode::WrongCluster, "{refused:?}");
+        let answer = RawClient::hello_as(address, two, cluster);
+        assert_refused(answer, ErrorCode::WrongCluster);
     }
     let (topic, leader, ..) = target.topic("t", 3);
-    target.append(topic, leader, "before");
     let epoch = target.epochs[&three];
     let beat = heartbeat(three, epoch);
     let register = registration(three, DirectoryId::from_bytes([1; 16]));
@@ -185,37 +174,21 @@ async fn a_broker_of_another_cluster_or_in_the_name_of_another_is_refused() {
         node_id: three,
         broker_epoch: epoch,
     };
-    let probe = RaftProbeRequest {
-        target: one,
-        from: three,
-    };
+    let probe_of = |target, from| RaftProbeRequest { target, from };
+    let probe = probe_of(one, three);
     // As a client, and as a broker that sends requests for another one.
-    let peers = [
-        RawClient::hello(address),
-        RawClient::hello_as(address, two, Some(target.id)).unwrap(),
-    ];
-    for mut peer in peers {
-        let refused = [
-            peer.call(&beat).unwrap_err(),
-            peer.call(&register).unwrap_err(),
-            peer.call(&alter).unwrap_err(),
-            peer.call(&ids).unwrap_err(),
-            peer.call(&probe).unwrap_err(),
-        ];
-        for refused in refused {
-            assert_eq!(refused.code, ErrorCode::InvalidRequest, "{refused:?}");
-        }
+    for mut peer in [RawClient::hello(address), target.peer(one, two)] {
+        assert_refused(peer.call(&beat), ErrorCode::InvalidRequest);
+        assert_refused(peer.call(&register), ErrorCode::InvalidRequest);
+        assert_refused(peer.call(&alter), ErrorCode::InvalidRequest);
+        assert_refused(peer.call(&ids), ErrorCode::InvalidRequest);
+        assert_refused(peer.call(&probe), ErrorCode::InvalidRequest);
         // The connection stays usable.
         peer.call(&probe).unwrap_err();
     }
     // A probe for another node, which used to have this address.
-    let misled = RaftProbeRequest {
-        target: two,
-        from: three,
-    };
-    let mut peer = RawClient::hello_as(address, three, Some(target.id)).unwrap();
-    let refused = peer.call(&misled).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::NodeRefused, "{refused:?}");
+    let misled = target.peer(one, three).call(&probe_of(two, three));
+    assert_refused(misled, ErrorCode::NodeRefused);
     target.wind_up(topic, leader).await;
 }
 
@@ -224,22 +197,18 @@ async fn what_an_earlier_life_or_another_process_sends_changes_nothing() {
     let target = Target::start().await;
     let two = NodeId::new(2);
     let (topic, leader, ..) = target.topic("t", 3);
-    target.append(topic, leader, "before");
     // Heartbeats of an earlier incarnation, and of incarnations that never existed.
     for epoch in [0, target.epochs[&two].get() - 1, u64::MAX] {
         let beat = heartbeat(two, BrokerEpoch::new(epoch));
-        let refused = target.ask_as(two, &beat).unwrap_err();
-        assert_eq!(refused.code, ErrorCode::StaleBrokerEpoch, "{refused:?}");
+        assert_refused(target.ask_as(two, &beat), ErrorCode::StaleBrokerEpoch);
     }
     let non_member = NodeId::new(99);
     let beat = heartbeat(non_member, BrokerEpoch::new(1));
-    let refused = target.ask_as(non_member, &beat).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::UnknownNode, "{refused:?}");
+    assert_refused(target.ask_as(non_member, &beat), ErrorCode::UnknownNode);
     // A registration with another data directory.
     let register = registration(two, DirectoryId::from_bytes([9; 16]));
-    let refused = target.ask_as(two, &register).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::NodeRefused, "{refused:?}");
-    assert!(refused.message.contains("directory"), "{refused:?}");
+    let message = assert_refused(target.ask_as(two, &register), ErrorCode::NodeRefused);
+    assert!(message.contains("directory"), "{message}");
     let register = registration(non_member, DirectoryId::from_bytes([9; 16]));
     let refused = target.ask_as(non_member, &register).unwrap_err();
     assert!(refused.message.contains("not part of"), "{refused:?}");
@@ -256,7 +225,6 @@ async fn what_an_earlier_life_or_another_process_sends_changes_nothing() {
 async fn a_proposal_that_is_late_or_comes_twice_changes_nothing() {
     let target = Target::start().await;
     let (topic, leader, leader_epoch, replicas) = target.topic("t", 3);
-    target.append(topic, leader, "before");
     let propose = |of: NodeId, epoch: BrokerEpoch, change: &dyn Fn(&mut IsrProposal)| {
         let member = |node: &NodeId| IsrMember {
             node_id: *node,
@@ -333,10 +301,9 @@ async fn a_proposal_that_is_late_or_comes_twice_changes_nothing() {
 async fn who_is_no_follower_or_lies_gets_no_records_and_commits_none() {
     let target = Target::start().await;
     let (topic, leader, leader_epoch, replicas) = target.topic("t", 2);
-    target.append(topic, leader, "before");
     let follower = *replicas.iter().find(|node| **node != leader).unwrap();
-    let all = target.epochs.keys();
-    let outsider = *all.clone().find(|node| !replicas.contains(node)).unwrap();
+    let mut all = target.epochs.keys();
+    let outsider = *all.find(|node| !replicas.contains(node)).unwrap();
     let as_replica = |node_id: NodeId| {
         Some(FetchReplica {
             node_id,
@@ -353,7 +320,7 @@ async fn who_is_no_follower_or_lies_gets_no_records_and_commits_none() {
         asked.durable_end = Some(Offset::ZERO);
         asked.bytes_max = 1 << 20;
         change(&mut request);
-        let mut peer = RawClient::hello_as(target.address(leader), node, Some(target.id)).unwrap();
+        let mut peer = target.peer(leader, node);
         peer.call(&request).unwrap().topics[0].partitions.remove(0)
     };
     // A node that no longer has a replica, or never had one.
@@ -379,8 +346,7 @@ async fn who_is_no_follower_or_lies_gets_no_records_and_commits_none() {
     let mut stolen = fetch_request(topic, ZERO, Offset::ZERO, 0);
     (stolen.replica, stolen.bytes_max) = (as_replica(follower), 1);
     stolen.topics.clear();
-    let refused = client.call(&stolen).unwrap_err();
-    assert_eq!(refused.code, ErrorCode::InvalidRequest, "{refused:?}");
+    assert_refused(client.call(&stolen), ErrorCode::InvalidRequest);
     let (_, high_watermark) = client.fetch(topic, ZERO, Offset::ZERO).unwrap();
     assert_eq!(high_watermark, Offset::new(1));
     target.wind_up(topic, leader).await;
@@ -403,7 +369,6 @@ async fn settings_that_contradict_each_other_are_refused_with_the_remedy() {
     assert!(message.contains("2 replicas"), "{message}");
 
     let (topic, leader, ..) = target.topic("t", 2);
-    target.append(topic, leader, "before");
     let alter = alter_request("t", three.0, three.1);
     let altered = client.call(&alter).unwrap().topics.remove(0);
     assert_eq!(altered.error, ErrorCode::InvalidConfig);
@@ -417,8 +382,7 @@ async fn settings_that_contradict_each_other_are_refused_with_the_remedy() {
 #[test]
 fn garbage_between_brokers_gets_an_error_and_costs_bounded_memory() {
     let (_dir, broker) = start_fresh(&[]);
-    let described = RawClient::hello(broker.address()).describe_cluster();
-    let id = described.cluster_id;
+    let id = broker.client().describe_cluster().cluster_id;
     let mut peer = RawClient::hello_as(broker.address(), NodeId::new(7), Some(id)).unwrap();
     let before = broker.anonymous_bytes();
     let mut noise = vec![0; 4 << 10];

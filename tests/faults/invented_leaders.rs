@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -66,16 +65,9 @@ impl Attacker {
                 node: self.name,
                 committed,
             };
-            let previous = RaftLogId {
-                term: self.led.term,
-                node: self.led.by,
-                index: self.led.last_index + 1000,
-            };
-            let last = RaftLogId {
-                term: self.led.term + later,
-                node: self.name,
-                index: previous.index + 1,
-            };
+            let log_id = |term, node, index| RaftLogId { term, node, index };
+            let previous = log_id(self.led.term, self.led.by, self.led.last_index + 1000);
+            let last = log_id(self.led.term + later, self.name, previous.index + 1);
             let vote = self.send(&RaftVoteRequest {
                 target: self.target,
                 ballot: ballot(false),
@@ -96,6 +88,7 @@ impl Attacker {
                     commit: Some(last.clone()),
                 });
             }
+            let voters = vec![self.name];
             self.assert_rejected(&RaftSnapshotRequest {
                 target: self.target,
                 ballot: ballot(true),
@@ -103,9 +96,7 @@ impl Attacker {
                 last: Some(last.clone()),
                 membership_id: None,
                 membership: RaftMembership {
-                    configs: vec![RaftVoters {
-                        voters: vec![self.name],
-                    }],
+                    configs: vec![RaftVoters { voters }],
                     nodes: vec![RaftNode {
                         node_id: self.name,
                         host: "127.0.0.1".to_owned(),
@@ -157,21 +148,19 @@ async fn strangers_do_not_depose_the_controller() {
     let rejected = Arc::new(AtomicUsize::new(0));
     let names = [1, 2, 3, NOBODY];
     let pairs = (1..=3).flat_map(|target| names.map(|name| (target, name)));
-    let attackers: Vec<JoinHandle<()>> = pairs
-        .filter(|(target, name)| target != name)
-        .map(|(target, name)| {
-            let attacker = Attacker {
-                broker: scene.cluster.address(target as usize - 1),
-                target: NodeId::new(target),
-                name: NodeId::new(name),
-                cluster,
-                led: before,
-                stop: Arc::clone(&stop),
-                rejected: Arc::clone(&rejected),
-            };
-            std::thread::spawn(move || attacker.run())
-        })
-        .collect();
+    let mut attackers = Vec::new();
+    for (target, name) in pairs.filter(|(target, name)| target != name) {
+        let attacker = Attacker {
+            broker: scene.cluster.address(target as usize - 1),
+            target: NodeId::new(target),
+            name: NodeId::new(name),
+            cluster,
+            led: before,
+            stop: Arc::clone(&stop),
+            rejected: Arc::clone(&rejected),
+        };
+        attackers.push(std::thread::spawn(move || attacker.run()));
+    }
     let began = Instant::now();
     let mut topics = 0;
     while began.elapsed() < ATTACK {

@@ -1,6 +1,7 @@
 //! `kill -9` of broker processes in a cluster. New leaders take over shortly after the session timeout, and no
 //! acknowledged record is lost.
 
+use highwater_client::TopicDescription;
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
 use highwater_tests::health::{Health, index};
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
@@ -58,11 +59,8 @@ async fn all_brokers_killed_at_once_come_back_by_themselves() {
         load.progress(300, DEADLINE).await;
         let outcome = load.stop().await;
         health.whole(topic).await;
-        println!(
-            "{topic}: {} records, longest pause {} ms",
-            outcome.acked(),
-            outcome.gap_ms_max
-        );
+        let (acked, pause) = (outcome.acked(), outcome.gap_ms_max);
+        println!("{topic}: {acked} records, longest pause {pause} ms");
         outcome.check(cluster.seeds()).await;
     }
 }
@@ -77,13 +75,12 @@ async fn the_leader_of_one_partition_is_chased() {
     for _ in 0..5 * rounds() {
         let victim = scene.health.leader(TOPIC, 0).await;
         scene.kill(victim);
+        let is_so = |topic: &TopicDescription| {
+            let leader = topic.partitions[0].leader.map(index);
+            leader.is_some_and(|leader| leader != victim)
+        };
         let what = "another leads";
-        scene
-            .until_seen_without(victim, what, |topic| {
-                let leader = topic.partitions[0].leader.map(index);
-                leader.is_some_and(|leader| leader != victim)
-            })
-            .await;
+        scene.until_seen_without(victim, what, is_so).await;
         scene.load.progress_in(&[0], 20, DEADLINE).await;
         scene.restart(victim);
     }

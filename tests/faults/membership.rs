@@ -3,7 +3,7 @@
 use highwater_config::BrokerConfig;
 use highwater_protocol::ids::NodeId;
 use highwater_tests::embedded::{
-    add_broker, client, create_replicated, quick, start_broker, start_cluster,
+    add_broker, assert_fails, client, create_replicated, quick, start_broker, start_cluster,
 };
 use highwater_tests::secured::follow_switch;
 use highwater_tests::waiting::{DEADLINE, eventually};
@@ -21,9 +21,7 @@ async fn a_taken_id_and_an_empty_disk_are_refused_with_the_remedy() {
         config.seeds = seeds;
         config.node_id = Some(NodeId::new(3));
     });
-    let refused = started.await.unwrap_err().to_string();
-    assert!(refused.contains("node id 3"), "{refused}");
-    assert!(refused.contains("node remove 3 --force"), "{refused}");
+    assert_fails(started.await, &["node id 3", "node remove 3 --force"]);
     cluster.restart(2).await.unwrap();
     cluster.shutdown().await.unwrap();
 }
@@ -38,8 +36,7 @@ async fn seeds_of_two_clusters_are_refused() {
         quick(0, config);
         config.seeds = seeds;
     });
-    let refused = started.await.unwrap_err().to_string();
-    assert!(refused.contains("two clusters"), "{refused}");
+    assert_fails(started.await, &["two clusters"]);
     one.shutdown().await.unwrap();
     other.shutdown().await.unwrap();
 }
@@ -61,9 +58,7 @@ async fn the_data_of_another_cluster_is_refused() {
     config.admin.listen = None;
     follow_switch(&mut config);
     let started = highwater_broker::Broker::start(config).await;
-    let refused = started.unwrap_err().to_string();
-    assert!(refused.contains("belongs to cluster"), "{refused}");
-    assert!(refused.contains(&own.to_string()), "{refused}");
+    assert_fails(started, &["belongs to cluster", &own.to_string()]);
     std::fs::remove_dir_all(kept).unwrap();
     cluster.shutdown().await.unwrap();
 }
@@ -90,25 +85,20 @@ async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
             return false;
         };
         let mut partitions = topic.partitions.iter();
-        let held = partitions
-            .clone()
-            .filter(|one| one.replicas.contains(&id) && one.isr.contains(&id));
+        let held = partitions.clone();
+        let held = held.filter(|one| one.replicas.contains(&id) && one.isr.contains(&id));
         partitions.all(|one| one.isr.len() == 3 && one.replicas.len() == 3) && wanted(held.count())
     };
     eventually("the new broker has its share", || holds(|held| held >= 5)).await;
     load.progress(200, DEADLINE).await;
 
     admin.drain_node(id, true).await.unwrap();
-    eventually("the drained broker holds nothing", || {
-        holds(|held| held == 0)
-    })
-    .await;
+    let is_drained = || holds(|held| held == 0);
+    eventually("the drained broker holds nothing", is_drained).await;
     load.progress(200, DEADLINE).await;
     cluster.stop(added).await.unwrap();
-    eventually("the stopped node can be removed", || async {
-        admin.remove_node(id, false).await.is_ok()
-    })
-    .await;
+    let is_removed = || async { admin.remove_node(id, false).await.is_ok() };
+    eventually("the stopped node can be removed", is_removed).await;
     let described = admin.describe_cluster().await.unwrap();
     assert!(described.brokers.iter().all(|broker| broker.node_id != id));
 
@@ -120,9 +110,8 @@ async fn a_broker_is_added_gets_its_share_is_drained_and_removed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_quorum_grows_to_three_voters_and_can_be_changed() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
-    add_broker(&mut cluster, |config| quick(3, config))
-        .await
-        .unwrap();
+    let added = add_broker(&mut cluster, |config| quick(3, config));
+    added.await.unwrap();
     let admin = client(&cluster).await.admin();
     let voters = || async {
         let members = admin.describe_quorum().await.ok()?.members;
@@ -141,11 +130,8 @@ async fn the_quorum_grows_to_three_voters_and_can_be_changed() {
     let leaves = *now.iter().find(|node| **node != leader).unwrap();
     let (added, removed) = ([NodeId::new(learner)], [NodeId::new(leaves)]);
     admin.alter_voters(&added, &removed).await.unwrap();
-    eventually("the vote has moved", || async {
-        voters()
-            .await
-            .is_some_and(|voters| voters.contains(&learner) && !voters.contains(&leaves))
-    })
-    .await;
+    let has_moved = |voters: Vec<u32>| voters.contains(&learner) && !voters.contains(&leaves);
+    let is_so = || async { voters().await.is_some_and(has_moved) };
+    eventually("the vote has moved", is_so).await;
     cluster.shutdown().await.unwrap();
 }

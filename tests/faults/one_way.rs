@@ -6,9 +6,9 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::TopicDescription;
-use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, QUICK, quick_but};
-use highwater_tests::health::{index, node};
+use highwater_client::{PartitionDescription, TopicDescription};
+use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, quick_but};
+use highwater_tests::health::{Health, index, node};
 use highwater_tests::namespaces::Link;
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
 use highwater_tests::waiting::DEADLINE;
@@ -28,6 +28,12 @@ const SESSION: Duration = Duration::from_millis(1500);
 
 /// For tests in which no broker may be fenced, either.
 const PATIENT_SESSION: &str = "cluster.session.timeout=10s";
+
+/// Three brokers under load, with the quick settings except for these.
+async fn set_up(settings: &[&'static str]) -> Scene {
+    let cluster = ClusterProcess::start_in_namespaces(3, &quick_but(settings));
+    Scene::set_up(cluster, PLAN).await
+}
 
 /// Cuts or restores the paths from one group of brokers to another.
 fn set_paths(scene: &Scene, from: &[usize], to: &[usize], link: Link) {
@@ -67,7 +73,7 @@ async fn roles(scene: &Scene) -> (usize, usize, usize) {
 
 async fn term(scene: &Scene, broker: usize) -> u64 {
     let there = [scene.cluster.seeds()[broker].clone()];
-    let there = highwater_tests::health::Health::of(&there, DEADLINE).await;
+    let there = Health::of(&there, DEADLINE).await;
     there.client().admin().describe_quorum().await.unwrap().term
 }
 
@@ -75,9 +81,7 @@ async fn term(scene: &Scene, broker: usize) -> u64 {
 /// other, no broker is fenced, and there is no election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_heartbeats_and_cannot_replicate_goes_on_without_that_follower() {
-    let cluster =
-        ClusterProcess::start_in_namespaces(3, &quick_but(&[PATIENT_QUORUM, PATIENT_SESSION]));
-    let scene = Scene::set_up(cluster, PLAN).await;
+    let scene = set_up(&[PATIENT_QUORUM, PATIENT_SESSION]).await;
     for _ in 0..rounds() {
         let (controller, leader, follower) = roles(&scene).await;
         let before = term(&scene, controller).await;
@@ -90,19 +94,15 @@ async fn a_leader_that_heartbeats_and_cannot_replicate_goes_on_without_that_foll
             let led = scene.health.whole_now(TOPIC).await;
             set(Link::Cut);
             let cut = Instant::now();
-            let seen = scene
-                .health
-                .until(TOPIC, "leader and follower go on apart", |topic| {
-                    let [a, b, c] = topic.partitions.as_slice() else {
-                        return false;
-                    };
-                    a.isr.len() == 2
-                        && !a.isr.contains(&node(follower))
-                        && b.isr.len() == 2
-                        && !b.isr.contains(&node(leader))
-                        && c.isr.len() == 3
-                })
-                .await;
+            let lacks = |one: &PartitionDescription, broker: usize| {
+                one.isr.len() == 2 && !one.isr.contains(&node(broker))
+            };
+            let are_apart = |topic: &TopicDescription| match &topic.partitions[..] {
+                [a, b, c] => lacks(a, follower) && lacks(b, leader) && c.isr.len() == 3,
+                _ => false,
+            };
+            let what = "leader and follower go on apart";
+            let seen = scene.health.until(TOPIC, what, are_apart).await;
             println!("out of the in-sync replicas after {:?}", cut.elapsed());
             scene.progress(30).await;
             assert_eq!(epochs(&seen), epochs(&led), "nobody was elected");
@@ -119,8 +119,7 @@ async fn a_leader_that_heartbeats_and_cannot_replicate_goes_on_without_that_foll
 /// brokers take over its partitions. The controller stays the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_replicates_and_cannot_heartbeat_is_fenced() {
-    let cluster = ClusterProcess::start_in_namespaces(3, &quick_but(&[PATIENT_QUORUM]));
-    let scene = Scene::set_up(cluster, PLAN).await;
+    let scene = set_up(&[PATIENT_QUORUM]).await;
     for _ in 0..rounds() {
         let (controller, leader, _) = roles(&scene).await;
         let before = term(&scene, controller).await;
@@ -143,8 +142,7 @@ async fn a_leader_that_replicates_and_cannot_heartbeat_is_fenced() {
 /// A controller whose messages reach no broker, or that receives none, is replaced.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_controller_that_is_not_heard_or_hears_nobody_is_replaced() {
-    let cluster = ClusterProcess::start_in_namespaces(3, QUICK);
-    let scene = Scene::set_up(cluster, PLAN).await;
+    let scene = set_up(&[]).await;
     for _ in 0..rounds() {
         for is_heard in [false, true] {
             let (controller, one, other) = roles(&scene).await;
@@ -181,17 +179,13 @@ async fn of_five_brokers_the_majority_goes_on_and_the_minority_acknowledges_noth
         let topic = scene.health.whole_now(TOPIC).await;
         let controller = scene.health.controller().await;
         let in_minority = |other: usize| {
-            let lost = move |partition: &highwater_client::PartitionDescription| {
-                partition.replicas.contains(&node(controller))
-                    && partition.replicas.contains(&node(other))
-            };
-            let partitions = topic.partitions.iter().filter(move |p| lost(p));
-            partitions.map(|p| p.partition.get()).collect::<Vec<_>>()
+            let has = |one: &PartitionDescription, broker| one.replicas.contains(&node(broker));
+            let partitions = topic.partitions.iter();
+            let lost = partitions.filter(|one| has(one, controller) && has(one, other));
+            lost.map(|one| one.partition.get()).collect::<Vec<_>>()
         };
         let others = (0..5).filter(|broker| *broker != controller);
-        let other = others
-            .max_by_key(|other| in_minority(*other).len())
-            .unwrap();
+        let other = others.max_by_key(|one| in_minority(*one).len()).unwrap();
         let (minority, frozen) = ([controller, other], in_minority(other));
         let majority: Vec<usize> = (0..5).filter(|b| !minority.contains(b)).collect();
         let alive: Vec<u32> = (0..10).filter(|p| !frozen.contains(p)).collect();
@@ -201,15 +195,12 @@ async fn of_five_brokers_the_majority_goes_on_and_the_minority_acknowledges_noth
         set_paths(&scene, &majority, &minority, Link::Cut);
         let seed = |broker: &usize| scene.cluster.seeds()[*broker].clone();
         let seeds: Vec<_> = majority.iter().map(seed).collect();
-        let there = highwater_tests::health::Health::of(&seeds, DEADLINE).await;
-        there
-            .until(TOPIC, "the majority leads", |topic| {
-                topic.partitions.iter().all(|partition| {
-                    let leader = partition.leader.map(index);
-                    leader.is_some_and(|leader| majority.contains(&leader))
-                })
-            })
-            .await;
+        let there = Health::of(&seeds, DEADLINE).await;
+        let is_so = |topic: &TopicDescription| {
+            let mut leaders = topic.partitions.iter().map(|one| one.leader.map(index));
+            leaders.all(|leader| leader.is_some_and(|leader| majority.contains(&leader)))
+        };
+        there.until(TOPIC, "the majority leads", is_so).await;
         scene.load.progress_in(&alive, 30, DEADLINE).await;
         // By now, requests that were in transit have ended, on the other side, too.
         tokio::time::sleep(SESSION).await;

@@ -5,18 +5,18 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::{ErrorCode, TopicDescription};
-use highwater_protocol::ids::{Offset, PartitionId, TopicId};
+use highwater_client::ErrorCode;
+use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::Acks;
 use highwater_tests::cluster_process::{ClusterProcess, PATIENT_QUORUM, QUICK, quick_but};
-use highwater_tests::health::{Health, is_led_by_others};
+use highwater_tests::health::Health;
 use highwater_tests::namespaces::Link;
-use highwater_tests::raw::{RawClient, Refused, batch_of};
+use highwater_tests::raw::{RawClient, assert_refused, batch_of};
+use highwater_tests::scene::{Scene, TOPIC};
 use highwater_tests::waiting::DEADLINE;
 use highwater_tests::workload::Workload;
 use highwater_verify::{AccountsPlan, CopyPlan, GroupPlan, Plan, TablePlan};
 
-const TOPIC: &str = "t";
 const PARTITIONS: u32 = 3;
 
 /// The session timeout of the quick settings.
@@ -35,101 +35,73 @@ const TABLE: [(&str, &str); 6] = [
     ("delete.retention.ms", "10s"),
 ];
 
-struct Scene {
-    cluster: ClusterProcess,
-    health: Health,
-    load: Workload,
-    topic_id: TopicId,
+async fn set_up(settings: &[&str]) -> Scene {
+    let cluster = ClusterProcess::start_in_namespaces(3, settings);
+    let health = Health::of(cluster.seeds(), DEADLINE).await;
+    let configs = [("durability", "synced"), ("segment.bytes", "2MiB")];
+    health.create(TOPIC, PARTITIONS, &configs).await;
+    let load = Workload::start(cluster.seeds(), TOPIC, PARTITIONS, 3).await;
+    Scene::with_load(cluster, health, load).await
 }
 
-impl Scene {
-    async fn set_up(settings: &[&str]) -> Self {
-        let cluster = ClusterProcess::start_in_namespaces(3, settings);
-        let health = Health::of(cluster.seeds(), DEADLINE).await;
-        let configs = [("durability", "synced"), ("segment.bytes", "2MiB")];
-        health.create(TOPIC, PARTITIONS, &configs).await;
-        let load = Workload::start(cluster.seeds(), TOPIC, PARTITIONS, 3).await;
-        Self::with_load(cluster, health, load).await
+/// With a consumer group, a table, an application that copies a topic exactly once, and transfers between accounts.
+async fn set_up_with_groups() -> Scene {
+    let cluster = ClusterProcess::start_in_namespaces(3, QUICK);
+    let health = Health::of(cluster.seeds(), DEADLINE).await;
+    health.create(TOPIC, PARTITIONS, &[]).await;
+    health.create("table", OTHERS, &TABLE).await;
+    for topic in ["source", "copy", "accounts"] {
+        health.create(topic, OTHERS, &[]).await;
     }
+    let group = |name: &str| GroupPlan {
+        name: name.to_owned(),
+        members: 3,
+        turnover: true,
+    };
+    let mut plan = Plan::new(TOPIC, PARTITIONS);
+    plan.rate = Some(1000);
+    plan.group = Some(group("readers"));
+    plan.table = Some(TablePlan {
+        topic: "table".to_owned(),
+        partitions: OTHERS,
+        rate: 200,
+    });
+    plan.copy = Some(CopyPlan {
+        source: "source".to_owned(),
+        copy: "copy".to_owned(),
+        partitions: OTHERS,
+        rate: 200,
+        group: group("copiers"),
+    });
+    plan.accounts = Some(AccountsPlan {
+        topic: "accounts".to_owned(),
+        partitions: OTHERS,
+        tellers: 2,
+    });
+    let load = Workload::start_plan(cluster.seeds(), plan).await;
+    Scene::with_load(cluster, health, load).await
+}
 
-    /// With a consumer group, a table, an application that copies a topic exactly once, and transfers between accounts.
-    async fn set_up_with_groups() -> Self {
-        let cluster = ClusterProcess::start_in_namespaces(3, QUICK);
-        let health = Health::of(cluster.seeds(), DEADLINE).await;
-        health.create(TOPIC, PARTITIONS, &[]).await;
-        health.create("table", OTHERS, &TABLE).await;
-        for topic in ["source", "copy", "accounts"] {
-            health.create(topic, OTHERS, &[]).await;
-        }
-        let group = |name: &str| GroupPlan {
-            name: name.to_owned(),
-            members: 3,
-            turnover: true,
-        };
-        let mut plan = Plan::new(TOPIC, PARTITIONS);
-        plan.rate = Some(1000);
-        plan.group = Some(group("readers"));
-        plan.table = Some(TablePlan {
-            topic: "table".to_owned(),
-            partitions: OTHERS,
-            rate: 200,
-        });
-        plan.copy = Some(CopyPlan {
-            source: "source".to_owned(),
-            copy: "copy".to_owned(),
-            partitions: OTHERS,
-            rate: 200,
-            group: group("copiers"),
-        });
-        plan.accounts = Some(AccountsPlan {
-            topic: "accounts".to_owned(),
-            partitions: OTHERS,
-            tellers: 2,
-        });
-        let load = Workload::start_plan(cluster.seeds(), plan).await;
-        Self::with_load(cluster, health, load).await
-    }
+/// A broker that is the controller and leads a partition, and that partition.
+async fn leading_controller(scene: &Scene) -> (usize, u32) {
+    let victim = scene.health.controller().await;
+    (victim, scene.health.led_by(TOPIC, victim).await)
+}
 
-    async fn with_load(cluster: ClusterProcess, health: Health, load: Workload) -> Self {
-        load.progress(300, DEADLINE).await;
-        let admin = health.client().admin();
-        let topic_id = admin.describe_topic(TOPIC).await.unwrap().topic_id;
-        Self {
-            cluster,
-            health,
-            load,
-            topic_id,
-        }
-    }
+/// Cuts or restores the link of a broker to the others, with a note in its log.
+fn set_link(scene: &Scene, broker: usize, link: Link, note: &str) {
+    scene.cluster.note(broker, note);
+    scene.cluster.network().set_brokers_link(broker, link);
+}
 
-    /// A broker that is the controller and leads a partition, and that partition.
-    async fn victim(&self) -> (usize, u32) {
-        let victim = self.health.controller().await;
-        (victim, self.health.led_by(TOPIC, victim).await)
-    }
-
-    /// Cuts or restores the link of a broker to the others, with a note in its log.
-    fn set_link(&self, broker: usize, link: Link, note: &str) {
-        self.cluster.note(broker, note);
-        self.cluster.network().set_brokers_link(broker, link);
-    }
-
-    /// Waits until the other two brokers lead all partitions, and this one is in no ISR.
-    async fn others_lead(&self, without: usize) {
-        let elsewhere = Health::of(&self.cluster.seeds_without(without), DEADLINE).await;
-        let is_so = |topic: &TopicDescription| is_led_by_others(topic, without);
-        elsewhere.until(TOPIC, "the others lead", is_so).await;
-    }
-
-    async fn wind_up(self) {
-        let began = Instant::now();
-        self.health.whole(TOPIC).await;
-        println!("whole {} ms after the network", began.elapsed().as_millis());
-        self.load.progress(300, DEADLINE).await;
-        let outcome = self.load.stop().await;
-        outcome.print();
-        outcome.check(self.cluster.seeds()).await;
-    }
+async fn wind_up(scene: Scene) {
+    let began = Instant::now();
+    scene.health.whole(TOPIC).await;
+    println!("whole {} ms after the network", began.elapsed().as_millis());
+    scene.load.progress(300, DEADLINE).await;
+    let outcome = scene.load.stop().await;
+    outcome.print();
+    outcome.check(scene.cluster.seeds()).await;
 }
 
 /// Clients reach the old leader, but it reaches no other broker. It must not acknowledge records, nor return stale
@@ -137,21 +109,19 @@ impl Scene {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_only_clients_reach_acknowledges_nothing() {
     // Six election timeouts, as by default: heartbeats are then confirmed by Raft's own rounds.
-    let scene = Scene::set_up(&quick_but(&["cluster.session.timeout=3s"])).await;
+    let scene = set_up(&quick_but(&["cluster.session.timeout=3s"])).await;
     for _ in 0..2 {
-        let (victim, partition) = scene.victim().await;
+        let (victim, partition) = leading_controller(&scene).await;
         let (cluster, at) = (&scene.cluster, PartitionId::new(partition));
         let mut raw = RawClient::hello(cluster.address(victim));
-        scene.set_link(victim, Link::Cut, "cut off from the other brokers");
+        set_link(&scene, victim, Link::Cut, "cut off from the other brokers");
         let cut = Instant::now();
         // The old leader cannot commit new records. It says so when its lease ends, long before the timeout of the
         // request.
         let value = b"to one who is cut off".as_slice();
         let refused = raw.offer(scene.topic_id, at, value).unwrap_err();
-        println!(
-            "acks=all was declined after {:?}: {refused:?}",
-            cut.elapsed()
-        );
+        let took = cut.elapsed();
+        println!("acks=all was declined after {took:?}: {refused:?}");
         assert_eq!(refused.code, ErrorCode::NotLeader, "{refused:?}");
         scene.others_lead(victim).await;
         scene.load.progress(300, DEADLINE).await;
@@ -161,77 +131,75 @@ async fn a_leader_that_only_clients_reach_acknowledges_nothing() {
             let refused = answer.unwrap().unwrap_err();
             assert_eq!(refused.code, ErrorCode::NotLeader, "{acks:?}: {refused:?}");
         }
-        match raw.fetch(scene.topic_id, at, Offset::ZERO) {
-            Err(Refused { code, .. }) => assert_eq!(code, ErrorCode::NotLeader),
-            Ok(_) => panic!("it was overtaken, and answers"),
-        }
-        scene.set_link(victim, Link::Up, "connected again");
+        let fetched = raw.fetch(scene.topic_id, at, Offset::ZERO);
+        assert_refused(fetched, ErrorCode::NotLeader);
+        set_link(&scene, victim, Link::Up, "connected again");
         scene.health.whole(TOPIC).await;
     }
-    scene.wind_up().await;
+    wind_up(scene).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_nobody_reaches_is_replaced() {
-    let scene = Scene::set_up(QUICK).await;
+    let scene = set_up(QUICK).await;
     for _ in 0..2 {
-        let (victim, _) = scene.victim().await;
+        let (victim, _) = leading_controller(&scene).await;
         let network = scene.cluster.network();
-        scene.set_link(victim, Link::Cut, "cut off from everybody");
+        set_link(&scene, victim, Link::Cut, "cut off from everybody");
         network.set_clients_link(victim, Link::Cut);
         scene.others_lead(victim).await;
         scene.load.progress(300, DEADLINE).await;
-        scene.set_link(victim, Link::Up, "connected again");
+        set_link(&scene, victim, Link::Up, "connected again");
         network.set_clients_link(victim, Link::Up);
         scene.health.whole(TOPIC).await;
     }
-    scene.wind_up().await;
+    wind_up(scene).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_is_cut_off_holds_nobody_up_and_deposes_nobody() {
-    let scene = Scene::set_up(&quick_but(&[PATIENT_QUORUM])).await;
+    let scene = set_up(&quick_but(&[PATIENT_QUORUM])).await;
     for _ in 0..2 {
         let controller = scene.health.controller().await;
         let victim = (0..3).find(|broker| *broker != controller).unwrap();
-        scene.set_link(victim, Link::Cut, "cut off from the other brokers");
+        set_link(&scene, victim, Link::Cut, "cut off from the other brokers");
         scene.others_lead(victim).await;
         scene.load.progress(300, DEADLINE).await;
-        scene.set_link(victim, Link::Up, "connected again");
+        set_link(&scene, victim, Link::Up, "connected again");
         scene.health.whole(TOPIC).await;
         // Its pre-vote has failed, because the others have a leader, so it has not started an election.
         assert_eq!(scene.health.controller().await, controller);
     }
-    scene.wind_up().await;
+    wind_up(scene).await;
 }
 
 /// Each broker is cut off once, from the other brokers alone or from everybody. Each leads coordinators, and one is the
 /// controller.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_tables_and_transactions_survive_partitions() {
-    let scene = Scene::set_up_with_groups().await;
+    let scene = set_up_with_groups().await;
     for (victim, with_clients) in [true, false, true].into_iter().enumerate() {
         let network = scene.cluster.network();
-        scene.set_link(victim, Link::Cut, "cut off");
+        set_link(&scene, victim, Link::Cut, "cut off");
         if !with_clients {
             network.set_clients_link(victim, Link::Cut);
         }
         scene.others_lead(victim).await;
         scene.load.progress(1000, DEADLINE).await;
-        scene.set_link(victim, Link::Up, "connected again");
+        set_link(&scene, victim, Link::Up, "connected again");
         network.set_clients_link(victim, Link::Up);
         scene.health.whole(TOPIC).await;
     }
     scene.load.settle().await;
-    scene.wind_up().await;
+    wind_up(scene).await;
 }
 
 /// No two brokers reach each other, so nothing can be acknowledged. Afterwards, the cluster recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn brokers_that_do_not_reach_each_other_acknowledge_nothing() {
-    let scene = Scene::set_up(QUICK).await;
+    let scene = set_up(QUICK).await;
     for broker in 0..3 {
-        scene.set_link(broker, Link::Cut, "all cut off");
+        set_link(&scene, broker, Link::Cut, "all cut off");
     }
     // By now, requests that were in transit when the links were cut have ended.
     tokio::time::sleep(SESSION).await;
@@ -239,16 +207,16 @@ async fn brokers_that_do_not_reach_each_other_acknowledge_nothing() {
     tokio::time::sleep(SESSION * 2).await;
     assert_eq!(scene.load.acked(), acked, "nobody can commit anything");
     for broker in 0..3 {
-        scene.set_link(broker, Link::Up, "all connected");
+        set_link(&scene, broker, Link::Up, "all connected");
     }
     scene.load.progress(300, DEADLINE).await;
-    scene.wind_up().await;
+    wind_up(scene).await;
 }
 
 /// Links that fail and recover faster than any timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_that_flaps_loses_nothing() {
-    let scene = Scene::set_up(QUICK).await;
+    let scene = set_up(QUICK).await;
     for round in 0..12u64 {
         let broker = (round % 3) as usize;
         scene.cluster.network().set_brokers_link(broker, Link::Cut);
@@ -256,5 +224,5 @@ async fn a_link_that_flaps_loses_nothing() {
         scene.cluster.network().set_brokers_link(broker, Link::Up);
         scene.load.progress(20, DEADLINE).await;
     }
-    scene.wind_up().await;
+    wind_up(scene).await;
 }

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use highwater_client::{Client, ErrorCode, OffsetSpec, ProducerRecord, Start, TopicDescription};
-use highwater_protocol::ids::{CorrelationId, NodeId, Offset, PartitionId, TopicId};
-use highwater_protocol::messages::{Acks, ListOffsetsRequest, ProduceRequest};
+use highwater_protocol::ids::{NodeId, Offset, PartitionId, TopicId};
+use highwater_protocol::messages::{Acks, FetchRequest, ListOffsetsRequest, ProduceRequest};
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
 use highwater_tests::health::{Health, node};
 use highwater_tests::raw::{RawClient, Refused, batch_of};
@@ -44,36 +44,12 @@ async fn wind_up(cluster: ClusterProcess, health: &Health, load: Workload) {
     outcome.check(cluster.seeds()).await;
 }
 
-/// A connection with a pending request, which the broker reads only when it is resumed.
-struct Question<R> {
-    client: RawClient,
-    asked: CorrelationId,
-    request: std::marker::PhantomData<R>,
-}
-
-impl<R: highwater_protocol::api_key::Request> Question<R> {
-    fn ask(mut client: RawClient, request: &R) -> Self {
-        let asked = client.send(request);
-        Self {
-            client,
-            asked,
-            request: std::marker::PhantomData,
-        }
-    }
-
-    fn answer(mut self) -> R::Response {
-        let answer = self.client.answer::<R>(self.asked).unwrap();
-        answer.unwrap()
-    }
-}
-
 fn produce(topic_id: TopicId, partition: PartitionId, acks: Acks) -> ProduceRequest {
     // The check of the workload fails if this record is ever read.
     let records = batch_of([b"from one who has been overtaken".as_slice()]);
-    ProduceRequest {
-        timeout_ms: 5_000,
-        ..produce_request(topic_id, partition, acks, records)
-    }
+    let mut request = produce_request(topic_id, partition, acks, records);
+    request.timeout_ms = 5_000;
+    request
 }
 
 fn list(topic_id: TopicId, partition: PartitionId) -> ListOffsetsRequest {
@@ -103,28 +79,31 @@ async fn a_leader_that_stood_still_serves_nothing_stale(durability: &str) {
         let partition = health.led_by(TOPIC, paused).await;
         let at = PartitionId::new(partition);
         let connect = || RawClient::hello(cluster.address(paused));
-        let (a, b, c, d) = (connect(), connect(), connect(), connect());
-        let mut later = connect();
+        let [mut a, mut b, mut c, mut d, mut later] = [(); 5].map(|()| connect());
 
         cluster.pause(paused);
         let elsewhere = Health::of(&cluster.seeds_without(paused), DEADLINE).await;
         elsewhere.others_lead(TOPIC, paused).await;
         load.progress(300, DEADLINE).await;
-        let fetch = Question::ask(a, &fetch_request(topic_id, at, Offset::ZERO, 0));
-        let all = Question::ask(b, &produce(topic_id, at, Acks::All));
-        let leader = Question::ask(c, &produce(topic_id, at, Acks::Leader));
-        let list_offsets = Question::ask(d, &list(topic_id, at));
+        // The broker reads these requests only when it is resumed.
+        let fetch = a.send(&fetch_request(topic_id, at, Offset::ZERO, 0));
+        let all = b.send(&produce(topic_id, at, Acks::All));
+        let leader = c.send(&produce(topic_id, at, Acks::Leader));
+        let list_offsets = d.send(&list(topic_id, at));
         cluster.resume(paused);
 
-        let fetched = &fetch.answer().topics[0].partitions[0];
+        let fetched = a.answer::<FetchRequest>(fetch).unwrap().unwrap();
+        let fetched = &fetched.topics[0].partitions[0];
         assert!(is_declined(fetched.error), "{fetched:?}");
         assert!(fetched.records.is_empty(), "{fetched:?}");
-        for produced in [all, leader] {
-            let produced = &produced.answer().topics[0].partitions[0];
+        for (mut client, asked) in [(b, all), (c, leader)] {
+            let produced = client.answer::<ProduceRequest>(asked).unwrap().unwrap();
+            let produced = &produced.topics[0].partitions[0];
             assert!(is_declined(produced.error), "{produced:?}");
             assert_eq!(produced.base_offset, None);
         }
-        for listed in &list_offsets.answer().topics[0].partitions {
+        let listed = d.answer::<ListOffsetsRequest>(list_offsets).unwrap();
+        for listed in &listed.unwrap().topics[0].partitions {
             assert!(is_declined(listed.error), "{listed:?}");
             assert_eq!(listed.offset, None);
         }
@@ -136,11 +115,11 @@ async fn a_leader_that_stood_still_serves_nothing_stale(durability: &str) {
                 // On a busy machine, another broker may also lose its session, and this one may be elected again. Then
                 // the other brokers know it as the leader.
                 Ok(_) => {
-                    elsewhere
-                        .until(TOPIC, "it answers because it leads again", |topic| {
-                            topic.partitions[partition as usize].leader == Some(node(paused))
-                        })
-                        .await;
+                    let leads = |topic: &TopicDescription| {
+                        topic.partitions[partition as usize].leader == Some(node(paused))
+                    };
+                    let what = "it answers because it leads again";
+                    elsewhere.until(TOPIC, what, leads).await;
                     break;
                 }
             }
@@ -184,9 +163,8 @@ async fn a_follower_that_stands_still_holds_nobody_up() {
             let mut partitions = topic.partitions.iter();
             partitions.all(|partition| !partition.isr.contains(&node(paused)))
         };
-        health
-            .until(TOPIC, "it is out of the in-sync replicas", without)
-            .await;
+        let what = "it is out of the in-sync replicas";
+        health.until(TOPIC, what, without).await;
         load.progress(300, DEADLINE).await;
         cluster.resume(paused);
         health.whole(TOPIC).await;

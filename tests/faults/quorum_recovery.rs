@@ -2,18 +2,20 @@
 //! old voters that come back join it without harm.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use highwater_broker::{EmbeddedCluster, LostQuorum, QuorumRecoveryError};
 use highwater_client::{
-    Client, Election, ErrorCode, NewTopic, NodeId, PartitionDescription, PartitionId,
-    PartitionName, ProducerRecord, TopicDescription,
+    Client, Election, ErrorCode, NodeId, PartitionDescription, PartitionId, PartitionName,
+    ProducerRecord, TopicDescription,
 };
 use highwater_config::BrokerConfig;
-use highwater_tests::embedded::{create_replicated, quick, read_texts, start_cluster};
+use highwater_tests::embedded::{
+    assert_fails, client_at, create_replicated, new_topic, quick, read_texts, start_cluster,
+};
 use highwater_tests::http::get;
 use highwater_tests::secured::follow_switch;
-use highwater_tests::waiting::{DEADLINE, until_topic};
+use highwater_tests::waiting::{DEADLINE, retry_async, until_topic};
 
 const TOPIC: &str = "t";
 const PARTITIONS: u32 = 4;
@@ -32,21 +34,16 @@ fn recover(data_dir: &Path) {
 /// The settings with which `highwater quorum recover` asks the other nodes.
 fn config_of_tool(node: u32) -> BrokerConfig {
     let mut config = BrokerConfig {
-        node_id: Some(highwater_client::NodeId::new(node)),
+        node_id: Some(NodeId::new(node)),
         ..BrokerConfig::default()
     };
     follow_switch(&mut config);
     config
 }
 
-async fn connect(seeds: &[String]) -> Client {
-    let client = Client::builder().seeds(seeds.to_vec()).connect();
-    client.await.unwrap()
-}
-
 /// Produces records that all in-sync replicas acknowledge.
 async fn produce(seeds: &[String], prefix: &str) {
-    let client = connect(seeds).await;
+    let client = client_at(seeds).await;
     let producer = client.producer().build();
     for number in 0..RECORDS {
         let record =
@@ -58,7 +55,7 @@ async fn produce(seeds: &[String], prefix: &str) {
 
 /// The number of records with each prefix.
 async fn count(seeds: &[String], prefixes: &[&str]) -> Vec<usize> {
-    let values = read_texts(&connect(seeds).await, TOPIC).await;
+    let values = read_texts(&client_at(seeds).await, TOPIC).await;
     let count = |prefix: &str| values.iter().filter(|one| one.starts_with(prefix)).count();
     prefixes.iter().copied().map(count).collect()
 }
@@ -75,15 +72,13 @@ fn seeds_of(cluster: &mut EmbeddedCluster, broker: usize, seeds: &[usize]) {
 
 /// Waits until a broker has stopped serving for this reason.
 async fn until_ended(cluster: &EmbeddedCluster, broker: usize, reason: &str) {
-    let began = Instant::now();
-    loop {
-        let (status, text) = get(cluster.broker(broker).admin_address(), "/readyz").await;
-        if status == 503 && text.contains(reason) {
-            return;
+    retry_async(reason, || async {
+        match get(cluster.broker(broker).admin_address(), "/readyz").await {
+            (503, text) if text.contains(reason) => Ok(()),
+            other => Err(other),
         }
-        assert!(began.elapsed() < DEADLINE, "{status} {text}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    })
+    .await;
 }
 
 /// Waits until every partition is in the expected state.
@@ -102,19 +97,14 @@ fn partitions() -> impl Iterator<Item = PartitionName> {
 }
 
 async fn elect_longest_logs(seeds: &[String]) {
-    let client = connect(seeds).await;
+    let client = client_at(seeds).await;
     let partitions: Vec<_> = partitions().collect();
     let admin = client.admin();
     let elected = admin.elect_leaders(Election::Unclean, Some(&partitions));
     let elected = elected.await.unwrap();
-    assert!(
-        elected.iter().all(|one| one.error == ErrorCode::None),
-        "{elected:?}"
-    );
-    until_all(&client, "all partitions have a leader", |one| {
-        one.leader.is_some()
-    })
-    .await;
+    let are_elected = elected.iter().all(|one| one.error == ErrorCode::None);
+    assert!(are_elected, "{elected:?}");
+    until_all(&client, "all have a leader", |one| one.leader.is_some()).await;
 }
 
 async fn assert_two_nodes_have_everything(cluster: &EmbeddedCluster) {
@@ -127,22 +117,17 @@ async fn assert_two_nodes_have_everything(cluster: &EmbeddedCluster) {
 /// Then the other two stop as well.
 async fn disaster() -> EmbeddedCluster {
     let mut cluster = start_cluster(3, quick).await.unwrap();
-    let client = connect(cluster.addresses()).await;
-    let topic = |name: &str, partitions, replicas| {
-        NewTopic::new(name)
-            .partitions(partitions)
-            .replicas(replicas)
-            .config("min.insync.replicas", "1")
-    };
+    let client = client_at(cluster.addresses()).await;
+    let configs = [("min.insync.replicas", "1")];
     let admin = client.admin();
-    let known = topic(TOPIC, PARTITIONS, 3);
+    let known = new_topic(TOPIC, PARTITIONS, 3, &configs);
     admin.create_topic(known).await.unwrap();
     produce(cluster.addresses(), "early-").await;
     until_in_sync(&client, 3).await;
     cluster.kill(0).await.unwrap();
     produce(&cluster.addresses()[1..], "late-").await;
-    let others = connect(&cluster.addresses()[1..]).await;
-    let unknown = topic("unknown-to-the-first", 1, 2);
+    let others = client_at(&cluster.addresses()[1..]).await;
+    let unknown = new_topic("unknown-to-the-first", 1, 2, &configs);
     others.admin().create_topic(unknown).await.unwrap();
     cluster.kill(1).await.unwrap();
     cluster.kill(2).await.unwrap();
@@ -161,7 +146,7 @@ async fn a_remaining_node_serves_again_and_an_old_voter_joins_without_harm() {
 
     // It belonged to the lost majority, and has records that are no longer valid.
     cluster.restart(1).await.unwrap();
-    let client = connect(&first).await;
+    let client = client_at(&first).await;
     until_in_sync(&client, 2).await;
     produce(&first, "newer-").await;
     cluster.stop(0).await.unwrap();
@@ -186,8 +171,7 @@ async fn two_recovered_quorums_reject_each_other_until_one_is_repeated() {
     recover(cluster.broker(0).data_dir());
     recover(cluster.broker(1).data_dir());
     cluster.restart(1).await.unwrap();
-    let refused = cluster.restart(0).await.unwrap_err().to_string();
-    assert!(refused.contains("recovered on two nodes"), "{refused}");
+    assert_fails(cluster.restart(0).await, &["recovered on two nodes"]);
     cluster.stop(1).await.unwrap();
     let lost = LostQuorum::read(cluster.broker(1).data_dir()).unwrap();
     lost.recover().unwrap();
@@ -209,7 +193,7 @@ async fn what_an_undone_recovery_left_does_no_harm() {
     cluster.restart(1).await.unwrap();
     cluster.restart(0).await.unwrap();
     for asked in &cluster.addresses()[..2] {
-        let client = connect(std::slice::from_ref(asked)).await;
+        let client = client_at(std::slice::from_ref(asked)).await;
         let described = client.admin().describe_cluster().await.unwrap();
         let controller = described.controller_id.map(NodeId::get);
         assert_eq!(controller, Some(2), "{asked}: {described:?}");
@@ -241,7 +225,7 @@ async fn two_quorums_that_both_served_end_in_one() {
     cluster.restart(0).await.unwrap();
     let left = &cluster.addresses()[..2];
     elect_longest_logs(left).await;
-    let client = connect(left).await;
+    let client = client_at(left).await;
     until_in_sync(&client, 2).await;
     let mut seen = Vec::new();
     for node in [1, 2].map(NodeId::new) {
@@ -260,7 +244,7 @@ async fn two_quorums_that_both_served_end_in_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quorum_that_is_not_lost_is_given_up_only_by_force_and_then_for_good() {
     let mut cluster = start_cluster(3, quick).await.unwrap();
-    let client = connect(cluster.addresses()).await;
+    let client = client_at(cluster.addresses()).await;
     create_replicated(&client, TOPIC, PARTITIONS).await;
     produce(cluster.addresses(), "early-").await;
     cluster.stop(0).await.unwrap();

@@ -6,9 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use highwater_client::{Admin, NewTopic};
+use highwater_client::Admin;
 use highwater_protocol::ids::NodeId;
-use highwater_tests::embedded::{client, start_quick_cluster};
+use highwater_tests::embedded::{client, new_topic, start_quick_cluster};
+use highwater_tests::rot::files;
 use highwater_tests::waiting::{DEADLINE, until_topic};
 use highwater_tests::workload::Workload;
 
@@ -32,7 +33,7 @@ async fn replicas_of_a_broker_that_is_gone_are_rebuilt_on_others() {
     })
     .await;
     let admin = client(&cluster).await.admin();
-    let topic = NewTopic::new("t").partitions(6).replicas(3);
+    let topic = new_topic("t", 6, 3, &[]);
     admin.create_topic(topic).await.unwrap();
     whole_without(&admin, "t", None).await;
     let load = Workload::start(cluster.addresses(), "t", 6, 2).await;
@@ -46,17 +47,6 @@ async fn replicas_of_a_broker_that_is_gone_are_rebuilt_on_others() {
     cluster.restart(1).await.unwrap();
     outcome.check(cluster.addresses()).await;
     cluster.shutdown().await.unwrap();
-}
-
-fn files(dir: &Path, extension: &str, found: &mut Vec<PathBuf>) {
-    for entry in read_dir(dir).unwrap().flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            files(&path, extension, found);
-        } else if path.extension().is_some_and(|ext| ext == extension) {
-            found.push(path);
-        }
-    }
 }
 
 /// Flips a bit in the middle of a file.
@@ -78,19 +68,15 @@ async fn a_damaged_replica_is_found_and_rebuilt_from_its_peers() {
     })
     .await;
     let admin = client(&cluster).await.admin();
-    let topic = NewTopic::new("t")
-        .partitions(1)
-        .replicas(3)
-        .config("segment.bytes", "64KiB")
-        .config("max.message.bytes", "16KiB");
+    let configs = [("segment.bytes", "64KiB"), ("max.message.bytes", "16KiB")];
+    let topic = new_topic("t", 1, 3, &configs);
     admin.create_topic(topic).await.unwrap();
     whole_without(&admin, "t", None).await;
     let load = Workload::start(cluster.addresses(), "t", 1, 2).await;
     let data_dir = cluster.broker(1).data_dir().to_owned();
-    let sealed = || {
-        let mut seals = Vec::new();
-        files(&data_dir, "seal", &mut seals);
-        seals
+    let sealed = || -> Vec<PathBuf> {
+        let dirs = files(&data_dir, "");
+        dirs.iter().flat_map(|dir| files(dir, ".seal")).collect()
     };
     let began = Instant::now();
     while sealed().len() < 2 {

@@ -123,9 +123,9 @@ async fn a_slow_link_of_one_broker_slows_down_and_shakes_nobody_off() {
                 scene.lifted("cut off", slow);
             }
             let changes = watch(&scene).await;
+            let acked = scene.load.acked() - acked;
             println!(
-                "controller {is_controller}, behind {is_behind}: {} records, {changes:?}",
-                scene.load.acked() - acked
+                "controller {is_controller}, behind {is_behind}: {acked} records, {changes:?}"
             );
             scene.lifted("slow link", slow);
             network.set_brokers_rate(slow, None);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use highwater_broker::EmbeddedCluster;
 use highwater_client::{Admin, Election, NewTopic, PartitionName, ReplicaMove};
 use highwater_config::BrokerConfig;
-use highwater_protocol::ids::{NodeId, PartitionId};
+use highwater_protocol::ids::PartitionId;
 use highwater_protocol::random::Random;
 use highwater_tests::embedded::start_cluster;
 use highwater_tests::health::{Health, node};
@@ -124,11 +124,10 @@ impl Swarm {
             }
             Act::Delete(name) => asked(admin.delete_topic(name)).await,
             Act::Move(topic, partition, to) => {
-                let to: Vec<NodeId> = to.iter().copied().map(node).collect();
                 let wanted = ReplicaMove {
                     topic: (*topic).to_owned(),
                     partition: PartitionId::new(*partition),
-                    replicas: Some(to),
+                    replicas: Some(to.iter().copied().map(node).collect()),
                 };
                 asked(admin.move_replicas(vec![wanted])).await;
             }
@@ -136,9 +135,7 @@ impl Swarm {
                 let name = PartitionName::new(*topic, PartitionId::new(*partition));
                 asked(admin.elect_leaders(Election::Node(node(*to)), Some(&[name]))).await;
             }
-            Act::ElectPreferred => {
-                asked(admin.elect_leaders(Election::Preferred, None)).await;
-            }
+            Act::ElectPreferred => asked(admin.elect_leaders(Election::Preferred, None)).await,
             Act::SetMinIsr(topic, count) => {
                 let value = count.to_string();
                 let change = [("min.insync.replicas", Some(value.as_str()))];

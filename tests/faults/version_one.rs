@@ -3,7 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use highwater_client::Client;
 use highwater_protocol::ids::{NodeId, PartitionId};
 use highwater_protocol::internal_topics::partition_of_id;
 use highwater_protocol::messages::{
@@ -13,7 +12,8 @@ use highwater_protocol::transaction_record::{
     TransactionResult, TransactionState, TransactionTopic, TransactionVersion,
 };
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
-use highwater_tests::health::Health;
+use highwater_tests::embedded::client_at;
+use highwater_tests::health::{Health, index, node};
 use highwater_tests::raw::RawClient;
 use highwater_tests::transactions::{Brokers, Entry, RawProducer};
 
@@ -40,26 +40,22 @@ async fn a_marker_for_a_paused_leader_goes_to_its_successor() {
 /// Ends a transaction while the leader of its partition is paused. `then` runs when the result is decided.
 async fn lose_a_response(then: fn(&mut ClusterProcess, usize)) {
     let mut cluster = ClusterProcess::start(4, QUICK);
-    let client = Client::builder().seeds(cluster.seeds()).connect();
-    let client = client.await.unwrap();
-    let admin = client.admin();
+    let admin = client_at(cluster.seeds()).await.admin();
     // Waits until there are three voters: the first broker is a quorum of its own before.
     let health = Health::of(cluster.seeds(), WITHIN).await;
     health.create("orders", 1, &[]).await;
     let topic = admin.describe_topic("orders").await.unwrap();
     let (topic_id, leader) = (topic.topic_id, topic.partitions[0].leader.unwrap());
-    let leader = leader.get() as usize - 1;
+    let leader = index(leader);
     let others = (0..4).filter(|index| *index != leader);
-    let brokers = Brokers {
-        addresses: others.map(|index| cluster.address(index)).collect(),
-    };
+    let addresses = others.map(|index| cluster.address(index)).collect();
+    let brokers = Brokers { addresses };
     // The coordinator must not need the leader for its own log. Otherwise it would decide only when there is another one.
     let _exists = brokers.coordinator(KIND, "any");
     let shards = admin.describe_topic(KIND.topic()).await.unwrap().partitions;
     let is_apart = |id: &String| {
         let shard = partition_of_id(id, shards.len() as u32).get() as usize;
-        let leader = NodeId::new(leader as u32 + 1);
-        !shards[shard].replicas.contains(&leader)
+        !shards[shard].replicas.contains(&node(leader))
     };
     let mut ids = (0..1000).map(|number| format!("billing-{number}"));
     let id = ids.find(is_apart).unwrap();

@@ -1,15 +1,13 @@
 //! A broker whose disk was replaced by an empty one. It is rejected under its old node id, and the
 //! message names the remedy, which restores all replicas.
 
-use std::time::Duration;
-
 use highwater_client::TopicDescription;
 use highwater_tests::broker_process::refused;
 use highwater_tests::cluster_process::{ClusterProcess, QUICK};
 use highwater_tests::health::node;
 use highwater_tests::rot::{dir_of_topic, files, flip_bit};
 use highwater_tests::scene::{Plan, Scene, TOPIC};
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::retry_async;
 
 const PLAN: Plan<'_> = Plan {
     partitions: 3,
@@ -22,10 +20,7 @@ async fn replace(scene: &mut Scene, gone: usize) {
     let admin = scene.health.client().admin();
     let began = std::time::Instant::now();
     // Only possible after its session has ended.
-    while let Err(error) = admin.remove_node(node(gone), true).await {
-        assert!(began.elapsed() < DEADLINE, "{error}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    retry_async("it is removed", || admin.remove_node(node(gone), true)).await;
     let new = tokio::task::block_in_place(|| scene.cluster.add());
     let without = |topic: &TopicDescription| {
         topic.partitions.iter().all(|partition| {

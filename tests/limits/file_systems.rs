@@ -5,21 +5,22 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use highwater_client::TopicDescription;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{LeaderEpoch, Offset, PartitionId, Timestamp, TopicId, TopicName};
 use highwater_storage::disk::{Disk, FsDisk};
 use highwater_storage::{
     AppendError, Engine, EngineOptions, Log, LogOptions, OpenError, PartitionMeta,
 };
-use highwater_tests::broker_process::BrokerProcess;
+use highwater_tests::broker_process::start_connected_in;
 use highwater_tests::cluster_process::{ClusterProcess, quick_but};
 use highwater_tests::disk_image::{DiskImage, run};
 use highwater_tests::raw::batch_of;
 use highwater_tests::requests::delete_request;
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::{DEADLINE, retry, until};
 use tokio::sync::RwLock;
 use tokio::task::block_in_place;
 
@@ -87,12 +88,9 @@ async fn a_replica_that_lost_its_page_cache_does_not_lead() {
             scene.cluster.restart_all();
         });
         assert_eq!(doubts(&scene), before + 1);
-        scene
-            .until_seen_without(complete, "nobody leads", |topic| {
-                let mut partitions = topic.partitions.iter();
-                partitions.all(|partition| partition.leader.is_none())
-            })
-            .await;
+        let is_so = |topic: &TopicDescription| topic.partitions.iter().all(|p| p.leader.is_none());
+        let what = "nobody leads";
+        scene.until_seen_without(complete, what, is_so).await;
         scene.resume(complete);
         scene.lifted("stopped", stopped);
         scene.health.whole(TOPIC).await;
@@ -198,13 +196,9 @@ fn appends_wait_for_space(disk: &DiskImage, data: &Path, share: impl Fn()) {
         };
         assert!(matches!(refused, AppendError::DiskFull { .. }), "{refused}");
         disk.make_room();
-        while let Err(error) = append(&log) {
-            assert!(
-                error.is_retriable() && began.elapsed() < DEADLINE,
-                "{error}"
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        retry("an append is accepted", || {
+            append(&log).inspect_err(|error| assert!(error.is_retriable(), "{error}"))
+        });
     }
     // Not synced and not closed: the next start verifies these batches and what follows them.
     for _ in 0..10 {
@@ -239,9 +233,8 @@ fn a_full_disk_refuses_appends_to_blocks_that_a_copy_shares() {
         let disk = DiskImage::mount(kind, dir.path());
         let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
         appends_wait_for_space(&disk, &data, || {
-            run(Command::new("cp")
-                .args(["-rT", "--reflink=always"])
-                .args([&data, &copy]));
+            let options = ["-rT", "--reflink=always"];
+            run(Command::new("cp").args(options).args([&data, &copy]));
         });
     }
 }
@@ -260,8 +253,7 @@ fn a_broker_lives_through_a_full_btrfs() {
     let _shared = MOUNTS.blocking_read();
     let dir = tempfile::tempdir().unwrap();
     let disk = DiskImage::mount("btrfs", dir.path());
-    let broker = BrokerProcess::start(&dir.path().join("data"), &NO_LIMITS);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(&dir.path().join("data"), &NO_LIMITS);
     let topic = client.create_topic(TOPIC, 1);
     let mut count = 0;
     // Returns whether the record was stored.
@@ -283,10 +275,7 @@ fn a_broker_lives_through_a_full_btrfs() {
         assert!(began.elapsed() < DEADLINE, "no record is refused");
     }
     disk.make_room();
-    while !produce() {
-        assert!(began.elapsed() < DEADLINE, "no record is accepted");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    until("a record is accepted", produce);
     client.create_topic("another", 1);
     let read = client.read_all(topic, PartitionId::ZERO, Offset::ZERO);
     assert_eq!(read.len() as u64, count);
@@ -302,15 +291,13 @@ fn a_broker_starts_and_deletes_a_topic_on_a_full_disk() {
             let dir = tempfile::tempdir().unwrap();
             let disk = DiskImage::mount(kind, dir.path());
             let data = dir.path().join("data");
-            let mut broker = BrokerProcess::start(&data, &NO_LIMITS);
-            let mut client = broker.client();
+            let (mut broker, mut client) = start_connected_in(&data, &NO_LIMITS);
             let topic = client.create_topic(TOPIC, 1);
             client.append_value(topic, value(0).as_slice());
             if is_restarted {
                 broker.kill();
                 disk.fill();
-                broker = BrokerProcess::start(&data, &NO_LIMITS);
-                client = broker.client();
+                (broker, client) = start_connected_in(&data, &NO_LIMITS);
             } else {
                 disk.fill();
             }

@@ -14,16 +14,23 @@ use highwater_protocol::frame::{decode_error_message, decode_response_header, en
 use highwater_protocol::ids::{CorrelationId, Offset, PartitionId, ProducerId};
 use highwater_protocol::messages::{Acks, InitProducerIdRequest, MetadataRequest};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, set_producer};
-use highwater_tests::broker_process::{BrokerProcess, start_fresh};
+use highwater_tests::broker_process::{BrokerProcess, start_connected, start_fresh};
 use highwater_tests::bystander::Bystander;
 use highwater_tests::http::get_blocking;
 use highwater_tests::raw::{RawClient, bare_frame, batch_of, hello, stamp_of};
 use highwater_tests::requests::produce_request;
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 fn error_of(said: &[u8]) -> (ErrorCode, String) {
     let mut input = Decoder::new(Bytes::copy_from_slice(&said[4..]));
     let header = decode_response_header(&mut input).unwrap();
     (header.error, decode_error_message(input).unwrap())
+}
+
+#[track_caller]
+fn assert_grown_less(broker: &BrokerProcess, before: u64, bytes_max: u64, what: &str) {
+    let grown = broker.anonymous_bytes().saturating_sub(before);
+    assert!(grown < bytes_max, "{what} cost {grown} bytes");
 }
 
 /// Sends raw bytes on a new connection, and returns the response bytes until the broker closes the connection.
@@ -37,9 +44,8 @@ fn say(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn garbage_is_closed_with_one_error_and_others_are_served() {
-    let (_dir, broker) = start_fresh(&[]);
+    let (_dir, broker, mut other) = start_connected(&[]);
     let address = broker.address();
-    let mut other = RawClient::hello(address);
 
     let said = say(address, b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let (code, message) = error_of(&said);
@@ -79,8 +85,7 @@ fn garbage_is_closed_with_one_error_and_others_are_served() {
 
 #[test]
 fn every_request_with_garbage_for_a_body_gets_an_error_and_the_connection_lives() {
-    let (_dir, broker) = start_fresh(&[]);
-    let mut client = broker.client();
+    let (_dir, broker, mut client) = start_connected(&[]);
     for api in 1u16..=20 {
         for body in [&b""[..], &[0xff; 64], &[0x7f, 0xff, 0xff, 0xff], &[0; 300]] {
             client.write_all(&bare_frame(api, body)).unwrap();
@@ -108,14 +113,11 @@ fn a_request_before_hello_and_a_second_hello_are_refused() {
 fn announced_frames_cost_nothing_until_they_arrive() {
     let (_dir, broker) = start_fresh(&[]);
     let before = broker.anonymous_bytes();
-    let mut slow: Vec<RawClient> = (0..30)
-        .map(|_| {
-            let mut client = broker.client();
-            client.write_all(&(64u32 << 20).to_be_bytes()).unwrap();
-            client.write_all(&[0; 1000]).unwrap();
-            client
-        })
-        .collect();
+    let mut slow: Vec<RawClient> = (0..30).map(|_| broker.client()).collect();
+    for client in &mut slow {
+        client.write_all(&(64u32 << 20).to_be_bytes()).unwrap();
+        client.write_all(&[0; 1000]).unwrap();
+    }
     let mut other = broker.client();
     // One byte at a time, like a slowloris attack.
     for _ in 0..50 {
@@ -124,11 +126,7 @@ fn announced_frames_cost_nothing_until_they_arrive() {
         }
         other.assert_served();
     }
-    let grown = broker.anonymous_bytes().saturating_sub(before);
-    assert!(
-        grown < 32 << 20,
-        "30 announced frames of 64 MiB cost {grown} bytes"
-    );
+    assert_grown_less(&broker, before, 32 << 20, "30 announced frames");
     drop(slow);
     other.assert_served();
     broker.terminate();
@@ -147,13 +145,11 @@ fn a_client_that_never_says_hello_is_dropped() {
 /// The broker stops reading from a client that sends requests and never reads a response.
 #[test]
 fn a_client_that_does_not_read_costs_bounded_memory() {
-    let (_dir, broker) = start_fresh(&[]);
-    let mut deaf = broker.client();
+    let (_dir, broker, mut deaf) = start_connected(&[]);
     deaf.create_topic("many", 2000);
     let before = broker.anonymous_bytes();
-    deaf.stream()
-        .set_write_timeout(Some(Duration::from_millis(500)))
-        .unwrap();
+    let patience = Some(Duration::from_millis(500));
+    deaf.stream().set_write_timeout(patience).unwrap();
     let request = MetadataRequest { topics: None };
     let frame = encode_request(&request, ApiVersion(1), CorrelationId::new(9)).concat();
     // Each response has about 60 KB. The broker must stop reading long before all of them are requested.
@@ -165,8 +161,7 @@ fn a_client_that_does_not_read_costs_bounded_memory() {
     assert!(sent > 10);
     let mut other = broker.client();
     other.assert_served();
-    let grown = broker.anonymous_bytes().saturating_sub(before);
-    assert!(grown < 160 << 20, "unread answers cost {grown} bytes");
+    assert_grown_less(&broker, before, 160 << 20, "unread answers");
     // The shutdown would wait for it to read.
     drop(deaf);
     broker.terminate();
@@ -174,8 +169,7 @@ fn a_client_that_does_not_read_costs_bounded_memory() {
 
 #[test]
 fn damaged_and_oversized_batches_are_refused_by_name() {
-    let (_dir, broker) = start_fresh(&[]);
-    let mut client = broker.client();
+    let (_dir, broker, mut client) = start_connected(&[]);
     let topic_id = client.create_topic("t", 1);
     let mut builder = BatchBuilder::new(Compression::None, None);
     let now = moment::now();
@@ -196,10 +190,8 @@ fn damaged_and_oversized_batches_are_refused_by_name() {
             assert_ne!(error, ErrorCode::None, "a flipped bit at {at}");
         }
     }
-    assert_eq!(
-        produce(good.slice(..good.len() - 1)),
-        ErrorCode::CorruptBatch
-    );
+    let cut_off = good.slice(..good.len() - 1);
+    assert_eq!(produce(cut_off), ErrorCode::CorruptBatch);
     assert_eq!(produce(Bytes::new()), ErrorCode::InvalidBatch);
     let large = vec![0u8; 3 << 20];
     builder.push(now, None, Some(&large), &[]);
@@ -241,19 +233,15 @@ fn batches_that_nobody_could_read_are_refused() {
     assert_eq!(produce(plain, batch(0, 1, b"")), refused);
     // Compressed records are validated if the topic requires it.
     for codec in 1..5 {
-        assert_eq!(
-            produce(verified, batch(codec, 1, &garbage)),
-            refused,
-            "codec {codec}"
-        );
+        let compressed = batch(codec, 1, &garbage);
+        assert_eq!(produce(verified, compressed), refused, "codec {codec}");
     }
     let good = batch_of([&b"good"[..]]).to_vec();
     for topic in [plain, verified] {
         assert_eq!(produce(topic, good.clone()), Ok(Offset::ZERO));
     }
     assert_eq!(produce(plain, batch(3, 1, &garbage)), Ok(Offset::new(1)));
-    let served = bystander.end();
-    served.assert_within(Duration::from_secs(3), Duration::from_secs(3));
+    let served = bystander.end_within(3, 3);
     served.assert_survives_restarts(broker, dir.path(), &[]);
 }
 
@@ -289,8 +277,7 @@ fn producer_ids_of_others_cost_no_record() {
     assert_eq!(produce(invented.into()), Ok(Offset::new(2)));
     // A retry is still recognized.
     assert_eq!(produce(batch(own, 0, b"own")), Ok(Offset::ZERO));
-    let served = bystander.end();
-    served.assert_within(Duration::from_secs(3), Duration::from_secs(3));
+    let served = bystander.end_within(3, 3);
     served.assert_survives_restarts(broker, dir.path(), &[]);
 }
 
@@ -309,33 +296,24 @@ fn web_pages_cannot_read_the_admin_endpoint() {
 #[test]
 fn ten_thousand_connections() {
     const CONNECTIONS: usize = 10_000;
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-    let raised = rustix::process::Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-    rustix::process::setrlimit(rustix::process::Resource::Nofile, raised).unwrap();
+    let mut limit = getrlimit(Resource::Nofile);
     let may = limit.maximum.unwrap_or(u64::MAX);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).unwrap();
     assert!(
         may >= CONNECTIONS as u64 + 200,
         "this test needs {CONNECTIONS} descriptors, the hard limit is {may}: raise it (ulimit -Hn)"
     );
-    let dir = tempfile::tempdir().unwrap();
     // The connections say nothing until the last one is open, which takes long on a busy machine.
-    let broker = BrokerProcess::start(dir.path(), &["network.handshake.timeout=5m"]);
+    let (_dir, broker) = start_fresh(&["network.handshake.timeout=5m"]);
     let before = broker.anonymous_bytes();
     // A single address may not have that many connections.
     let sources = [IpAddr::from([127, 0, 0, 1]), IpAddr::from([127, 0, 0, 2])];
-    let mut clients: Vec<RawClient> = (0..CONNECTIONS)
-        .map(|number| RawClient::connect_from(sources[number % 2], broker.address()).unwrap())
-        .collect();
+    let connect = |number: usize| RawClient::connect_from(sources[number % 2], broker.address());
+    let mut clients: Vec<_> = (0..CONNECTIONS).map(|n| connect(n).unwrap()).collect();
     let mut other = broker.client();
     other.assert_served();
-    let grown = broker.anonymous_bytes().saturating_sub(before);
-    assert!(
-        grown < 100 << 20,
-        "{CONNECTIONS} connections cost {grown} bytes"
-    );
+    assert_grown_less(&broker, before, 100 << 20, "the connections");
     // Some of the idle connections send a request.
     for client in clients.iter_mut().step_by(500) {
         client.call(&hello(None, None)).unwrap();

@@ -14,9 +14,10 @@ use highwater_protocol::ids::{BrokerEpoch, DirectoryId, NodeId};
 use highwater_protocol::messages::DescribeQuorumRequest;
 use highwater_rig::Launch;
 use highwater_tests::broker_process::{BrokerProcess, binary};
-use highwater_tests::raw::{RawClient, Refused};
+use highwater_tests::embedded::assert_fails;
+use highwater_tests::raw::{RawClient, Refused, assert_refused};
 use highwater_tests::requests::{heartbeat_request, join_request, register_request};
-use highwater_tests::waiting::DEADLINE;
+use highwater_tests::waiting::{DEADLINE, retry};
 use highwater_tests::workload::Workload;
 use tokio::time::timeout;
 
@@ -52,8 +53,7 @@ impl Invented {
     /// have all metadata, are ignored.
     fn assert_rejected(&mut self) {
         let registration = register_request(self.node, self.directory, 1);
-        let refused = self.connection.call(&registration).unwrap_err();
-        assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
+        assert_refused(self.connection.call(&registration), ErrorCode::Busy);
         let beat = heartbeat_request(self.node, BrokerEpoch::ZERO);
         self.connection.call(&beat).unwrap_err();
     }
@@ -96,8 +96,7 @@ async fn nodes_that_do_not_exist_get_neither_votes_nor_replicas() {
 
     // An administrator cannot give it a vote either, because the vote could be missing permanently.
     let refused = admin.alter_voters(&[invented[0].node], &[]).await;
-    let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("not active"), "{refused}");
+    assert_fails(refused, &["not active"]);
 
     // The number of such nodes is limited, and the limit does not keep a real node out.
     let more = std::iter::repeat_with(|| Invented::join(address));
@@ -111,13 +110,11 @@ async fn nodes_that_do_not_exist_get_neither_votes_nor_replicas() {
     added.expect("a real node joins").unwrap();
 
     // The first of them had to make room. Its id is free for a node that is configured with it.
-    let began = Instant::now();
     let claim = || join_request(DirectoryId::random(), Some(invented[0].node), 1);
-    while let Err(refused) = RawClient::hello(address).call(&claim()) {
-        assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
-        assert!(began.elapsed() < DEADLINE);
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    retry("its id is free", || {
+        let answer = RawClient::hello(address).call(&claim());
+        answer.inspect_err(|refused| assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}"))
+    });
     cluster.shutdown().await.unwrap();
 }
 

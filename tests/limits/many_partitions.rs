@@ -1,23 +1,16 @@
 //! Ten thousand idle partitions on one broker cost little memory, little disk space and no time.
 
-use std::time::{Duration, Instant};
-
 use highwater_protocol::ids::{Offset, PartitionId, TopicId};
 use highwater_protocol::messages::Acks;
-use highwater_tests::broker_process::{BrokerProcess, start_fresh};
+use highwater_tests::broker_process::{BrokerProcess, start_connected, start_connected_in};
 use highwater_tests::raw::{RawClient, batch_of};
+use highwater_tests::waiting::retry;
 
 const PARTITIONS: u32 = 10_000;
 
 /// On a busy machine, a broker may have no lease until it has taken all its roles. It then returns a retriable error.
-const SERVED_WITHIN: Duration = Duration::from_secs(60);
-
 fn until_served(client: &mut RawClient, topic: TopicId, partition: PartitionId) {
-    let began = Instant::now();
-    while let Err(refused) = client.fetch(topic, partition, Offset::ZERO) {
-        assert!(began.elapsed() < SERVED_WITHIN, "{refused:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    retry("it serves", || client.fetch(topic, partition, Offset::ZERO));
 }
 
 #[track_caller]
@@ -28,8 +21,7 @@ fn assert_small(broker: &BrokerProcess) {
 
 #[test]
 fn ten_thousand_idle_partitions_start_and_run_in_little_memory() {
-    let (dir, broker) = start_fresh(&[]);
-    let mut client = broker.client();
+    let (dir, broker, mut client) = start_connected(&[]);
     let topic = client.create_topic("wide", PARTITIONS);
     let one = PartitionId::new(PARTITIONS - 1);
     until_served(&mut client, topic, one);
@@ -39,15 +31,13 @@ fn ten_thousand_idle_partitions_start_and_run_in_little_memory() {
     drop(client);
     broker.terminate();
 
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(dir.path(), &[]);
     until_served(&mut client, topic, one);
     assert_eq!(client.read_all(topic, one, Offset::ZERO).len(), 1);
     assert_small(&broker);
     broker.kill();
 
-    let broker = BrokerProcess::start(dir.path(), &[]);
-    let mut client = broker.client();
+    let (broker, mut client) = start_connected_in(dir.path(), &[]);
     until_served(&mut client, topic, one);
     assert_eq!(client.read_all(topic, one, Offset::ZERO).len(), 1);
     broker.terminate();

@@ -32,10 +32,7 @@ async fn producers_see_no_error_when_all_brokers_are_restarted_in_turn() {
     load.progress(300, DEADLINE).await;
     let outcome = load.stop().await;
     assert_eq!(outcome.in_doubt(), 0, "records whose producer saw an error");
-    assert!(
-        outcome.gap_ms_max < PAUSE_MAX_MS,
-        "nothing was acknowledged for {} ms",
-        outcome.gap_ms_max
-    );
+    let gap = outcome.gap_ms_max;
+    assert!(gap < PAUSE_MAX_MS, "nothing was acknowledged for {gap} ms");
     outcome.check(cluster.seeds()).await;
 }

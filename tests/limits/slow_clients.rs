@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId};
 use highwater_protocol::messages::{Acks, MetadataRequest};
-use highwater_tests::broker_process::{BrokerProcess, start_fresh};
+use highwater_tests::broker_process::{BrokerProcess, start_connected, start_fresh};
 use highwater_tests::bystander::Bystander;
 use highwater_tests::raw::{RawClient, batch_of, frame_of};
 use highwater_tests::requests::{fetch_all_request, produce_request, trim_request};
@@ -68,9 +68,8 @@ fn unread_responses_use_no_more_than_the_memory_budget() {
     broker.client().create_topic("wide", 2000);
     let bystander = Bystander::start(&broker, "bystander", 100);
     let before = broker.anonymous_bytes();
-    let frame = frame_of(&MetadataRequest {
-        topics: Some(vec!["wide".to_owned()]),
-    });
+    let topics = Some(vec!["wide".to_owned()]);
+    let frame = frame_of(&MetadataRequest { topics });
     let mut unread: Vec<_> = (0..UNREAD).map(|_| connect_deaf(&broker)).collect();
     for client in &mut unread {
         client.write_all(&frame.repeat(1000)).unwrap();
@@ -83,22 +82,16 @@ fn unread_responses_use_no_more_than_the_memory_budget() {
         unread.retain_mut(|client| !is_closed(client));
         most = most.max(broker.anonymous_bytes().saturating_sub(before));
         assert!(most < 100 << 20, "unread responses use {most} bytes");
-        let left = unread.len();
-        assert!(
-            Instant::now() < deadline,
-            "{left} connections are still open"
-        );
+        let (left, is_in_time) = (unread.len(), Instant::now() < deadline);
+        assert!(is_in_time, "{left} connections are still open");
         std::thread::sleep(Duration::from_millis(20));
     }
-    println!(
-        "unread responses use at most {most} bytes; half of the clients are closed after {:?}",
-        began.elapsed()
-    );
+    let took = began.elapsed();
+    println!("unread responses use at most {most} bytes; half are closed after {took:?}");
     // The shutdown would wait for them to read.
     drop(unread);
-    let served = bystander.end();
     // It needs no memory of which there is too little. It only waits while responses are encoded.
-    served.assert_within(Duration::from_secs(5), Duration::from_secs(5));
+    let served = bystander.end_within(5, 5);
     served.assert_survives_restarts(broker, dir.path(), &LITTLE_MEMORY);
 }
 
@@ -128,9 +121,8 @@ fn incomplete_frames_do_not_starve_other_clients() {
     assert_eq!(error, ErrorCode::None);
     // The shutdown would wait for the rest.
     drop(slow);
-    let served = bystander.end();
+    let served = bystander.end_within(3, 3);
     assert!(served.rounds > 10, "{} rounds", served.rounds);
-    served.assert_within(Duration::from_secs(3), Duration::from_secs(3));
     served.assert_survives_restarts(broker, dir.path(), &LITTLE_MEMORY);
 }
 
@@ -151,9 +143,8 @@ fn producers_that_send_byte_by_byte_do_not_hold_the_memory_of_others() {
     assert!(used < 100 << 20, "incomplete requests use {used} bytes");
     // The shutdown would wait for the rest.
     drop(slow);
-    let served = bystander.end();
     // The minimum rate for clients whose memory no one needs would free it only after half a minute.
-    served.assert_within(Duration::from_secs(15), Duration::from_secs(3));
+    let served = bystander.end_within(15, 3);
     served.assert_survives_restarts(broker, dir.path(), &LITTLE_MEMORY);
 }
 
@@ -164,17 +155,15 @@ fn long_polls_are_answered_early_when_others_need_their_memory() {
     /// A poll of so many partitions holds 1 MiB, so 16 polls are the share of an address, and 32 the whole budget.
     const PARTITIONS: u32 = 2048;
     const PATIENCE: Duration = Duration::from_secs(30);
-    let (_dir, broker) = start_fresh(&LITTLE_MEMORY);
-    let mut client = broker.client();
+    let (_dir, broker, mut client) = start_connected(&LITTLE_MEMORY);
     let idle = client.create_topic("idle", PARTITIONS);
     let poll = fetch_all_request(idle, PARTITIONS, 300_000);
-    let mut pollers: Vec<_> = (0..32)
-        .map(|number| {
-            let mut poller = connect_attacker(1 + number % 2, broker.address());
-            poller.send(&poll);
-            poller
-        })
-        .collect();
+    let mut pollers = Vec::new();
+    for number in 0..32 {
+        let mut poller = connect_attacker(1 + number % 2, broker.address());
+        poller.send(&poll);
+        pollers.push(poller);
+    }
     let topics = Some(vec!["idle".to_owned()]);
     let large = MetadataRequest { topics };
     // First the polls fill the memory, then they release it.
@@ -188,10 +177,8 @@ fn long_polls_are_answered_early_when_others_need_their_memory() {
             if let Err(refused) = response {
                 assert_eq!(refused.code, ErrorCode::Busy, "{refused:?}");
             }
-            assert!(
-                began.elapsed() < PATIENCE,
-                "not in time: served {is_served}"
-            );
+            let is_in_time = began.elapsed() < PATIENCE;
+            assert!(is_in_time, "not in time: served {is_served}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -228,15 +215,13 @@ fn deleted_segments(broker: &BrokerProcess) -> usize {
 #[test]
 fn unread_responses_do_not_keep_deleted_segments_on_a_full_disk() {
     const SEGMENTS: u64 = 8;
-    let dir = tempfile::tempdir().unwrap();
     let settings = [
         "max.message.bytes=1MiB",
         "segment.bytes=1MiB",
         "network.handshake.timeout=5s",
         "network.idle.timeout=5s",
     ];
-    let broker = BrokerProcess::start(dir.path(), &settings);
-    let mut client = broker.client();
+    let (dir, broker, mut client) = start_connected(&settings);
     let topic_id = client.create_topic("t", 1);
     let value = vec![b'.'; 900 << 10];
     for _ in 0..SEGMENTS {

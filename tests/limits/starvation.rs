@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicId};
-use highwater_protocol::messages::{Acks, FetchRequest, ListOffsetsRequest, OffsetSpec};
-use highwater_tests::broker_process::{BrokerProcess, start_fresh};
+use highwater_protocol::messages::{Acks, ListOffsetsRequest, OffsetSpec};
+use highwater_tests::broker_process::{
+    BrokerProcess, start_connected, start_connected_in, start_fresh,
+};
 use highwater_tests::bystander::Bystander;
 use highwater_tests::contention::Contention;
 use highwater_tests::raw::{RawClient, batch_of, frame_of};
@@ -34,13 +36,10 @@ fn connections_leave_descriptors_for_the_log() {
     let _idle: Vec<_> = (0..DESCRIPTORS + 100).map(connect).collect();
     std::thread::sleep(Duration::from_secs(3));
     let open = broker.descriptors().len();
-    assert!(
-        open > 200 && open < DESCRIPTORS * 3 / 4,
-        "{open} descriptors"
-    );
-    let served = bystander.end();
+    let expected = 201..DESCRIPTORS * 3 / 4;
+    assert!(expected.contains(&open), "{open} descriptors");
+    let served = bystander.end_within(3, 3);
     assert!(served.rounds > 5, "{} rounds", served.rounds);
-    served.assert_within(Duration::from_secs(3), Duration::from_secs(3));
     served.assert_survives_restarts(broker, dir.path(), &settings);
 }
 
@@ -49,8 +48,7 @@ fn connections_leave_descriptors_for_the_log() {
 #[test]
 fn a_topic_created_without_descriptors_comes_online_later() {
     const PARTITIONS: u32 = 64;
-    let (dir, broker) = start_fresh(&[]);
-    let mut client = broker.client();
+    let (dir, broker, mut client) = start_connected(&[]);
     // Enough for the metadata log, and for a few of the threads that create logs.
     broker.leave_descriptors(Some(3));
     let topic_id = client.create_topic("late", PARTITIONS);
@@ -64,8 +62,7 @@ fn a_topic_created_without_descriptors_comes_online_later() {
     }
     broker.terminate();
     for _ in 0..2 {
-        let broker = BrokerProcess::start(dir.path(), &[]);
-        let mut client = broker.client();
+        let (broker, mut client) = start_connected_in(dir.path(), &[]);
         for partition in (0..PARTITIONS).map(PartitionId::new) {
             let found = client.read_all(topic_id, partition, Offset::ZERO);
             assert_eq!(found.len(), 1, "partition {partition}");
@@ -90,8 +87,7 @@ fn incomplete_requests_do_not_delay_health_checks() {
         }
         std::thread::sleep(Duration::from_millis(500));
     }
-    let served = bystander.end();
-    served.assert_within(Duration::from_secs(3), Duration::from_secs(2));
+    let served = bystander.end_within(3, 2);
     served.assert_survives_restarts(broker, dir.path(), &[]);
 }
 
@@ -106,8 +102,7 @@ fn offsets_of(topic_id: TopicId, specs: impl Iterator<Item = OffsetSpec>) -> Lis
 fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
     const COPIES: usize = 50_000;
     const RECORDS: usize = 50_000;
-    let (dir, broker) = start_fresh(&[]);
-    let mut client = broker.client();
+    let (dir, broker, mut client) = start_connected(&[]);
     let topic_id = client.create_topic("t", 1);
     let value = vec![b'.'; 1000];
     for _ in 0..500 {
@@ -118,21 +113,17 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
     let large = client.create_topic("large", 1);
     let batch = batch_of(std::iter::repeat_n(b"a".as_slice(), RECORDS));
     client.append(large, PartitionId::ZERO, Acks::Leader, batch);
-    client
-        .call(&trim_request(large, RECORDS as u64 - 1))
-        .unwrap();
+    let trim = trim_request(large, RECORDS as u64 - 1);
+    client.call(&trim).unwrap();
     let bystander = Bystander::start(&broker, "bystander", 100);
     let copies = std::iter::repeat_n(OffsetSpec::MaxTimestamp, COPIES);
     let mut flood = frame_of(&offsets_of(topic_id, copies));
     let times = (0..16).map(|ms| OffsetSpec::At(Timestamp::from_millis(ms)));
     flood.extend(frame_of(&offsets_of(large, times)).repeat(400));
-    let attackers: Vec<_> = (0..40)
-        .map(|_| {
-            let mut attacker = broker.client();
-            attacker.write_all(&flood).unwrap();
-            attacker
-        })
-        .collect();
+    let mut attackers: Vec<_> = (0..40).map(|_| broker.client()).collect();
+    for attacker in &mut attackers {
+        attacker.write_all(&flood).unwrap();
+    }
     let contention = Contention::of(broker.pid());
     let deadline = Instant::now() + Duration::from_secs(5);
     let mut slowest = Duration::ZERO;
@@ -144,9 +135,8 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
         let found = found.unwrap();
         assert_eq!(found.topics[0].partitions[0].error, ErrorCode::None);
         before += 1;
-        let trimmed = client
-            .call(&trim_request(topic_id, before.min(400)))
-            .unwrap();
+        let trim = trim_request(topic_id, before.min(400));
+        let trimmed = client.call(&trim).unwrap();
         assert_eq!(trimmed.topics[0].partitions[0].error, ErrorCode::None);
         slowest = slowest.max(began.elapsed());
         std::thread::sleep(Duration::from_millis(10));
@@ -162,8 +152,7 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
     let times = (0..1000).map(|ms| OffsetSpec::At(Timestamp::from_millis(ms)));
     let refused = client.call(&offsets_of(topic_id, times)).unwrap_err();
     assert_eq!(refused.code, ErrorCode::InvalidRequest, "{refused:?}");
-    let served = bystander.end();
-    served.assert_within(Duration::from_secs(3), Duration::from_secs(3));
+    let served = bystander.end_within(3, 3);
     served.assert_survives_restarts(broker, dir.path(), &[]);
 }
 
@@ -173,22 +162,17 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
 fn an_append_does_not_wake_long_polls_that_wait_for_more() {
     const CONNECTIONS: usize = 40;
     const POLLS: usize = 1000;
-    let (_dir, broker) = start_fresh(&[]);
-    let mut client = broker.client();
+    let (_dir, broker, mut client) = start_connected(&[]);
     let topic_id = client.create_topic("t", 1);
-    let poll = frame_of(&FetchRequest {
-        bytes_min: 32 << 20,
-        ..fetch_all_request(topic_id, 1, 300_000)
-    });
-    let pollers: Vec<_> = (0..CONNECTIONS)
-        .map(|_| {
-            let mut poller = broker.client();
-            poller.write_all(&poll.repeat(POLLS)).unwrap();
-            // When a later request is answered, the broker has read all of them.
-            poller.assert_answered_after(POLLS);
-            poller
-        })
-        .collect();
+    let mut poll = fetch_all_request(topic_id, 1, 300_000);
+    poll.bytes_min = 32 << 20;
+    let poll = frame_of(&poll);
+    let mut pollers: Vec<_> = (0..CONNECTIONS).map(|_| broker.client()).collect();
+    for poller in &mut pollers {
+        poller.write_all(&poll.repeat(POLLS)).unwrap();
+        // When a later request is answered, the broker has read all of them.
+        poller.assert_answered_after(POLLS);
+    }
     let before = broker.processor_time();
     const APPENDS: u32 = 50;
     for _ in 0..APPENDS {
@@ -221,8 +205,7 @@ fn a_topic_with_too_many_partitions_is_rejected() {
         assert!(refused.message.unwrap().contains("add brokers"));
     }
     assert_eq!(create(2000).error, ErrorCode::None);
-    let served = bystander.end();
-    served.assert_within(Duration::from_secs(5), Duration::from_secs(3));
+    let served = bystander.end_within(5, 3);
     served.assert_survives_restarts(broker, dir.path(), &[]);
 }
 
@@ -236,17 +219,15 @@ fn a_long_poll_that_is_woken_in_vain_does_not_occupy_its_thread() {
     const APPENDS: usize = 4000;
     /// A request is too slow if it takes longer than this number of appends. Then it has waited for the long poll.
     const LONG_WAIT: usize = 50;
-    let (_dir, broker) = start_fresh(&["network.threads=2"]);
-    let address = broker.address();
-    let mut client = RawClient::hello(address);
+    let (_dir, broker, mut client) = start_connected(&["network.threads=2"]);
     let busy = client.create_topic("busy", 1);
     let idle = client.create_topic("idle", IDLE);
     let mut poll = fetch_all_request(busy, 1, 60_000);
     poll.bytes_min = 60 << 20;
     poll.topics.extend(fetch_all_request(idle, IDLE, 0).topics);
-    let others: Vec<_> = (0..4).map(|_| RawClient::hello(address)).collect();
-    let mut served: Vec<_> = (0..4).map(|_| RawClient::hello(address)).collect();
-    let mut poller = RawClient::hello(address);
+    let others: Vec<_> = (0..4).map(|_| broker.client()).collect();
+    let mut served: Vec<_> = (0..4).map(|_| broker.client()).collect();
+    let mut poller = broker.client();
     poller.send(&poll);
     let appends = AtomicUsize::new(0);
     std::thread::scope(|scope| {

@@ -30,10 +30,8 @@ async fn a_cluster_with_hundreds_of_partitions_forms_and_survives_its_leaders() 
         health.others_lead("wide", victim).await;
         let led = began.elapsed();
         send_to_all(&producer).await;
-        println!(
-            "others led after {led:?}, all took a record after {:?}",
-            began.elapsed()
-        );
+        let took = began.elapsed();
+        println!("others led after {led:?}, all took a record after {took:?}");
         tokio::task::block_in_place(|| cluster.restart(victim));
         health.whole("wide").await;
     }

@@ -6,18 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use highwater_broker::free_loopback_addresses;
 use highwater_kafka::api::encode_request;
 use highwater_kafka::error::codes::INVALID_REQUEST;
-use highwater_kafka::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
-use highwater_kafka::messages::describe_log_dirs::{
-    DescribableLogDirTopic, DescribeLogDirsRequest,
-};
-use highwater_kafka::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use highwater_kafka::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-};
+use highwater_kafka::messages::alter_partition_reassignments::*;
+use highwater_kafka::messages::describe_log_dirs::*;
+use highwater_kafka::messages::incremental_alter_configs::*;
 use highwater_kafka::messages::metadata::MetadataRequest;
-use highwater_kafka::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use highwater_tests::broker_process::BrokerProcess;
 use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
@@ -25,7 +17,9 @@ use highwater_tests::raw::RawClient;
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use super::{TOPIC, batch, find_request, produce};
+use super::groups::old_offset_fetch;
+use super::topics::election;
+use super::{TOPIC, batch, connected, find_request, produce};
 
 /// A broker in a new directory, and the address of its Kafka listener.
 fn start_process(settings: &[&str]) -> (TempDir, BrokerProcess, SocketAddr) {
@@ -42,13 +36,7 @@ fn a_long_name_is_not_copied_for_each_partition() {
     let (_dir, broker, address) = start_process(&[]);
     let mut client = KafkaConnection::open(address);
     let (topic, partitions) = ("x".repeat(30_000), (0..10_000).collect::<Vec<_>>());
-    let elect = ElectLeadersRequest {
-        topic_partitions: Some(vec![TopicPartitions {
-            topic: topic.clone(),
-            partitions: partitions.clone(),
-        }]),
-        ..ElectLeadersRequest::default()
-    };
+    let elect = election(&topic, partitions.clone());
     assert_eq!(client.ask(&elect, 2).error_code, INVALID_REQUEST);
     let reassign = AlterPartitionReassignmentsRequest {
         topics: vec![ReassignableTopic {
@@ -61,10 +49,8 @@ fn a_long_name_is_not_copied_for_each_partition() {
     let topics = Some(vec![DescribableLogDirTopic { topic, partitions }]);
     client.ask(&DescribeLogDirsRequest { topics }, 4);
     let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).unwrap();
-    let mut words = status
-        .split_whitespace()
-        .skip_while(|word| *word != "VmHWM:");
-    let peak_kib: u64 = words.nth(1).unwrap().parse().unwrap();
+    let (_, peak) = status.split_once("VmHWM:").unwrap();
+    let peak_kib: u64 = peak.split_whitespace().next().unwrap().parse().unwrap();
     assert!(peak_kib < 200 << 10, "{peak_kib} KiB");
 }
 
@@ -74,22 +60,13 @@ async fn repeated_entries_do_not_multiply_the_work() {
     let configs = [("cleanup.policy", "compact")];
     RawClient::hello(broker.address()).create_topic_with(TOPIC, 1, &configs);
     let mut client = KafkaConnection::open(broker.kafka_address());
-    let offsets = OffsetFetchRequest {
-        group_id: "billing".to_owned(),
-        topics: Some(vec![OffsetFetchRequestTopic {
-            name: TOPIC.to_owned(),
-            partition_indexes: vec![0; 1000],
-        }]),
-        ..OffsetFetchRequest::default()
-    };
+    let offsets = old_offset_fetch(vec![0; 1000]);
     assert_eq!(client.ask(&offsets, 7).topics[0].partitions.len(), 1);
 
     let mut keyless = produce(Uuid::nil(), 12, -1, &batch(&[""; 600]));
     keyless.topic_data = vec![keyless.topic_data.remove(0); 3];
-    let refused = client.ask(&keyless, 12).responses;
-    let named = refused
-        .iter()
-        .map(|topic| topic.partition_responses[0].record_errors.len());
+    let refused = client.ask(&keyless, 12).responses.into_iter();
+    let named = refused.map(|topic| topic.partition_responses[0].record_errors.len());
     assert_eq!(named.collect::<Vec<_>>(), [600, 400, 0]);
 
     let append = AlterableConfig {
@@ -106,10 +83,8 @@ async fn repeated_entries_do_not_multiply_the_work() {
         resources,
         validate_only: false,
     };
-    assert_eq!(
-        client.ask(&change, 1).responses[0].error_code,
-        INVALID_REQUEST
-    );
+    let refused = client.ask(&change, 1);
+    assert_eq!(refused.responses[0].error_code, INVALID_REQUEST);
     broker.shutdown().await.unwrap();
 }
 
@@ -149,9 +124,8 @@ fn large_responses_end_the_turn_of_their_connection() {
 
 #[tokio::test]
 async fn too_many_coordinators_are_refused_without_a_message_for_each() {
-    let broker = start_broker(|_| {}).await.unwrap();
-    let request = find_request(0, "", 10_000);
-    let response = KafkaConnection::open(broker.kafka_address()).ask(&request, 4);
+    let (broker, mut client) = connected().await;
+    let response = client.ask(&find_request(0, "", 10_000), 4);
     let refused = response.coordinators.iter();
     assert!(refused.clone().all(|one| one.error_code == INVALID_REQUEST));
     assert_eq!(refused.filter(|one| one.error_message.is_some()).count(), 1);

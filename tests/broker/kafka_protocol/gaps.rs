@@ -1,9 +1,7 @@
 //! Idempotent producers that send further batches before they know that the first one was refused.
 
 use highwater_kafka::api::encode_request;
-use highwater_kafka::error::codes::{
-    NONE, NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER, UNKNOWN_TOPIC_OR_PARTITION,
-};
+use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::produce::ProduceRequest;
 use highwater_protocol::ids::ProducerId;
 use highwater_protocol::record_batch::set_producer;
@@ -12,7 +10,7 @@ use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::{RawClient, stamp_of};
 use uuid::Uuid;
 
-use super::{TOPIC, append, batch, connected, create, produce};
+use super::{TOPIC, append, batch, connected, create, produce, with_topic};
 
 fn numbered(sequence: u32) -> ProduceRequest {
     let mut records = batch(&["a"]).to_vec();
@@ -44,18 +42,15 @@ async fn a_batch_does_not_overtake_one_that_came_before_its_topic() {
     assert_eq!(early, (UNKNOWN_TOPIC_OR_PARTITION, -1));
     create(&mut client);
     let outcomes = [1, 0, 1].map(|sequence| outcome(&mut client, &numbered(sequence)));
-    assert_eq!(
-        outcomes,
-        [(NOT_LEADER_OR_FOLLOWER, -1), (NONE, 0), (NONE, 1)]
-    );
+    let expected = [(NOT_LEADER_OR_FOLLOWER, -1), (NONE, 0), (NONE, 1)];
+    assert_eq!(outcomes, expected);
     broker.shutdown().await.unwrap();
 }
 
 /// After `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka begins a new epoch, and writes a batch again that has timed out.
 #[tokio::test]
 async fn a_batch_behind_a_refused_one_is_not_called_out_of_order() {
-    let (broker, mut client) = connected().await;
-    create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     assert_eq!(outcome(&mut client, &numbered(0)), (NONE, 0));
     assert_ne!(outcome(&mut client, &damaged(numbered(1))).0, NONE);
     // A producer that does not go back to the gap has really skipped numbers.
@@ -68,8 +63,8 @@ async fn a_batch_behind_a_refused_one_is_not_called_out_of_order() {
 /// KafkaJS does not cope with a request of which only a part succeeds, so nothing is refused without need.
 #[tokio::test]
 async fn a_gap_that_another_connection_has_filled_holds_nothing_back() {
-    let broker = start_broker(|_| {}).await.unwrap();
-    let [mut client, mut other] = [(); 2].map(|()| KafkaConnection::open(broker.kafka_address()));
+    let (broker, mut client) = connected().await;
+    let mut other = KafkaConnection::open(broker.kafka_address());
     client.ask(&numbered(0), 12);
     create(&mut other);
     assert_eq!(outcome(&mut other, &numbered(0)), (NONE, 0));

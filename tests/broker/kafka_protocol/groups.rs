@@ -1,22 +1,14 @@
 //! Groups, as clients and tools of Kafka see them.
 
 use bytes::Bytes;
-use highwater_kafka::error::codes::{
-    GROUP_ID_NOT_FOUND, INVALID_REGULAR_EXPRESSION, INVALID_REQUEST, NONE,
-};
+use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use highwater_kafka::messages::describe_groups::DescribeGroupsRequest;
 use highwater_kafka::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use highwater_kafka::messages::list_groups::ListGroupsRequest;
-use highwater_kafka::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use highwater_kafka::messages::offset_delete::{
-    OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
-};
-use highwater_kafka::messages::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
+use highwater_kafka::messages::offset_commit::*;
+use highwater_kafka::messages::offset_delete::*;
+use highwater_kafka::messages::offset_fetch::*;
 use highwater_kafka::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{PartitionId, TopicId};
@@ -26,14 +18,13 @@ use highwater_tests::raw::RawClient;
 use highwater_tests::requests::commit_request;
 
 use super::transactions::offset_commit;
-use super::{
-    TOPIC, connected, create, first_heartbeat, init_transactions, with_coordinator, with_topic,
-};
+use super::{TOPIC, connected, first_heartbeat, init_transactions, with_coordinator, with_topic};
 
 const GROUP: &str = "billing";
 
-fn commit(client: &mut KafkaConnection, offset: i64) -> i16 {
-    let request = OffsetCommitRequest {
+/// A commit without a member.
+pub(super) fn simple_commit(offset: i64) -> OffsetCommitRequest {
+    OffsetCommitRequest {
         group_id: GROUP.to_owned(),
         topics: vec![OffsetCommitRequestTopic {
             name: TOPIC.to_owned(),
@@ -44,7 +35,23 @@ fn commit(client: &mut KafkaConnection, offset: i64) -> i16 {
             ..OffsetCommitRequestTopic::default()
         }],
         ..OffsetCommitRequest::default()
-    };
+    }
+}
+
+/// Asks for the offsets of the group in the way of the versions before 8.
+pub(super) fn old_offset_fetch(partition_indexes: Vec<i32>) -> OffsetFetchRequest {
+    OffsetFetchRequest {
+        group_id: GROUP.to_owned(),
+        topics: Some(vec![OffsetFetchRequestTopic {
+            name: TOPIC.to_owned(),
+            partition_indexes,
+        }]),
+        ..OffsetFetchRequest::default()
+    }
+}
+
+fn commit(client: &mut KafkaConnection, offset: i64) -> i16 {
+    let request = simple_commit(offset);
     with_coordinator(client, |client| {
         client.ask(&request, 9).topics[0].partitions[0].error_code
     })
@@ -159,13 +166,10 @@ async fn tools_see_which_groups_have_consumers() {
     assert_eq!(listed.collect::<Vec<_>>(), expected);
     let request = describing(&[GROUP, "unknown"]);
     let described = client.ask(&request, 5).groups;
-    let states = described
-        .iter()
-        .map(|group| (group.error_code, &*group.group_state));
-    assert_eq!(
-        states.collect::<Vec<_>>(),
-        [(NONE, "Empty"), (NONE, "Dead")]
-    );
+    let groups = described.iter();
+    let states = groups.map(|group| (group.error_code, &*group.group_state));
+    let states: Vec<_> = states.collect();
+    assert_eq!(states, [(NONE, "Empty"), (NONE, "Dead")]);
     broker.shutdown().await.unwrap();
 }
 
@@ -174,8 +178,8 @@ async fn tools_see_which_groups_have_consumers() {
 async fn a_list_of_too_many_groups_is_refused() {
     const GROUPS: usize = 50_000;
     const AT_ONCE: usize = 500;
-    let (broker, mut client) = connected().await;
-    let topic_id = TopicId::from_bytes(create(&mut client).into_bytes());
+    let (broker, mut client, id) = with_topic().await;
+    let topic_id = TopicId::from_bytes(id.into_bytes());
     assert_eq!(commit(&mut client, 5), NONE);
     // Highwater's own protocol decides on many requests at once.
     let mut many = RawClient::hello(broker.address());
@@ -219,10 +223,8 @@ async fn operators_see_the_partitions_of_classic_members() {
     assert_eq!(client.ask(&sync, 3).error_code, NONE);
     let groups = vec![GROUP.to_owned()];
     let described = RawClient::hello(broker.address()).call(&m::DescribeGroupsRequest { groups });
-    assert_eq!(
-        described.unwrap().groups[0].members[0].assigned[0].partitions,
-        [PartitionId::ZERO]
-    );
+    let member = described.unwrap().groups[0].members.remove(0);
+    assert_eq!(member.assigned[0].partitions, [PartitionId::ZERO]);
     broker.shutdown().await.unwrap();
 }
 
@@ -284,10 +286,8 @@ async fn a_group_with_only_commits_is_a_simple_classic_one() {
 #[tokio::test]
 async fn the_id_of_a_static_member_begins_with_its_instance_id() {
     let (broker, mut client) = connected().await;
-    let join = JoinGroupRequest {
-        group_instance_id: Some("pod-7".to_owned()),
-        ..joining()
-    };
+    let mut join = joining();
+    join.group_instance_id = Some("pod-7".to_owned());
     let mut member_id = String::new();
     let code = with_coordinator(&mut client, |client| {
         let joined = client.ask(&join, 5);

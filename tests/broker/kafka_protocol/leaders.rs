@@ -2,16 +2,14 @@
 
 use highwater_kafka::error::codes::{FENCED_LEADER_EPOCH, NONE, NOT_LEADER_OR_FOLLOWER};
 use highwater_kafka::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
-use highwater_kafka::messages::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use highwater_protocol::ids::ProducerId;
-use highwater_protocol::record_batch::{set_producer, set_transactional};
-use highwater_tests::embedded::{start_broker, start_cluster};
+use highwater_kafka::messages::offset_for_leader_epoch::*;
+use highwater_tests::embedded::start_cluster;
 use highwater_tests::kafka_connection::KafkaConnection;
-use highwater_tests::raw::stamp_of;
 
-use super::{TOPIC, append, batch, connected, create, fetch, init_transactions, metadata, produce};
+use super::{
+    TOPIC, append, batch, connected, create, fetch, init_transactions, metadata, produce,
+    produce_in_transaction, with_topic,
+};
 
 pub(super) fn end_of_epoch(leader_epoch: i32) -> OffsetForLeaderEpochRequest {
     OffsetForLeaderEpochRequest {
@@ -72,8 +70,7 @@ async fn clients_are_told_the_new_leader() {
 /// After a restart, a broker leads its partitions in a later epoch.
 #[tokio::test]
 async fn clients_are_told_the_new_epoch_of_the_same_leader() {
-    let mut broker = start_broker(|_| {}).await.unwrap();
-    let id = create(&mut KafkaConnection::open(broker.kafka_address()));
+    let (mut broker, _, id) = with_topic().await;
     broker.stop().await.unwrap();
     broker.restart().await.unwrap();
     let mut client = KafkaConnection::open(broker.kafka_address());
@@ -100,26 +97,17 @@ async fn an_epoch_ends_where_the_next_one_begins() {
     let request = end_of_epoch(0);
     for version in 2..=4 {
         let end = &client.ask(&request, version).topics[0].partitions[0];
-        assert_eq!(
-            (end.error_code, end.leader_epoch, end.end_offset),
-            (NONE, 0, 2)
-        );
+        let found = (end.error_code, end.leader_epoch, end.end_offset);
+        assert_eq!(found, (NONE, 0, 2));
     }
     broker.shutdown().await.unwrap();
 }
 
 #[tokio::test]
 async fn tools_find_the_transaction_that_holds_back_readers() {
-    let (broker, mut client) = connected().await;
-    let id = create(&mut client);
-    let (producer_id, epoch) = init_transactions(&mut client, "copy");
-    let mut records = batch(&["a"]).to_vec();
-    let stamped = ProducerId::new(producer_id.try_into().unwrap());
-    let stamp = stamp_of(stamped, epoch.try_into().unwrap(), 0);
-    set_producer(&mut records, Some(stamp));
-    set_transactional(&mut records);
-    let mut request = produce(id, 13, -1, &records.into());
-    request.transactional_id = Some("copy".to_owned());
+    let (broker, mut client, id) = with_topic().await;
+    let producer = init_transactions(&mut client, "copy");
+    let request = produce_in_transaction(id, 13, producer, "a");
     assert_eq!(append(&mut client, &request, 13).error_code, NONE);
 
     let request = DescribeProducersRequest {
@@ -134,9 +122,7 @@ async fn tools_find_the_transaction_that_holds_back_readers() {
     let [state] = &partition.active_producers[..] else {
         panic!("{partition:?}");
     };
-    assert_eq!(
-        (state.producer_id, state.current_txn_start_offset),
-        (producer_id, 0)
-    );
+    assert_eq!(state.producer_id, producer.0);
+    assert_eq!(state.current_txn_start_offset, 0);
     broker.shutdown().await.unwrap();
 }

@@ -1,11 +1,11 @@
 //! The versions of requests that Kafka 3 serves and Kafka 4 does not.
 
 use highwater_kafka::api::ApiKey;
-use highwater_kafka::error::codes::{
-    NONE, TOPIC_ALREADY_EXISTS, UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_VERSION,
-};
+use highwater_kafka::error::codes::*;
 use highwater_kafka::messages as k;
 
+use super::groups::{old_offset_fetch, simple_commit};
+use super::settings::describing;
 use super::{TOPIC, batch, connected, latest, new_topic, produce, with_coordinator, with_topic};
 
 fn creation(name: &str) -> k::create_topics::CreateTopicsRequest {
@@ -51,11 +51,8 @@ async fn offsets_come_in_a_list() {
         let mut request = latest(timestamp);
         request.topics[0].partitions[0].max_num_offsets = count;
         let found = client.ask(&request, 0).topics[0].partitions.remove(0);
-        assert_eq!(
-            (found.error_code, found.old_style_offsets),
-            (code, offsets),
-            "{timestamp} {count}"
-        );
+        let found = (found.error_code, found.old_style_offsets);
+        assert_eq!(found, (code, offsets), "{timestamp} {count}");
     }
     let mut unknown = latest(-1);
     unknown.topics[0].partitions[0].partition_index = 99;
@@ -84,32 +81,15 @@ async fn epochs_have_an_end_and_replicas_a_directory() {
 #[tokio::test]
 async fn a_commit_may_have_a_timestamp() {
     let (broker, mut client, _) = with_topic().await;
-    let commit = k::offset_commit::OffsetCommitRequest {
-        group_id: "billing".to_owned(),
-        topics: vec![k::offset_commit::OffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![k::offset_commit::OffsetCommitRequestPartition {
-                committed_offset: 5,
-                commit_timestamp: 1_700_000_000_000,
-                committed_metadata: Some("note".to_owned()),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
+    let mut commit = simple_commit(5);
+    let partition = &mut commit.topics[0].partitions[0];
+    partition.commit_timestamp = 1_700_000_000_000;
+    partition.committed_metadata = Some("note".to_owned());
     let code = with_coordinator(&mut client, |client| {
         client.ask(&commit, 1).topics[0].partitions[0].error_code
     });
     assert_eq!(code, NONE);
-    let request = k::offset_fetch::OffsetFetchRequest {
-        group_id: "billing".to_owned(),
-        topics: Some(vec![k::offset_fetch::OffsetFetchRequestTopic {
-            name: TOPIC.to_owned(),
-            partition_indexes: vec![0],
-        }]),
-        ..Default::default()
-    };
+    let request = old_offset_fetch(vec![0]);
     let found = client.ask(&request, 1).topics[0].partitions.remove(0);
     assert_eq!(found.committed_offset, 5);
     assert_eq!(found.metadata.as_deref(), Some("note"));
@@ -121,14 +101,7 @@ async fn settings_say_whether_they_are_defaults() {
     let (broker, mut client) = connected().await;
     assert_eq!(client.ask(&creation(TOPIC), 1).topics[0].error_code, NONE);
     for (key, is_default) in [("retention.ms", false), ("retention.bytes", true)] {
-        let request = k::describe_configs::DescribeConfigsRequest {
-            resources: vec![k::describe_configs::DescribeConfigsResource {
-                resource_type: 2,
-                resource_name: TOPIC.to_owned(),
-                configuration_keys: Some(vec![key.to_owned()]),
-            }],
-            ..Default::default()
-        };
+        let request = describing(TOPIC, Some(vec![key.to_owned()]));
         let found = client.ask(&request, 0).results[0].configs.remove(0);
         assert_eq!((found.name.as_str(), found.is_default), (key, is_default));
     }

@@ -1,16 +1,9 @@
 //! Requests that say which brokers hold the replicas of new partitions, as tools for moves and mirrors do.
 
 use highwater_broker::EmbeddedBroker;
-use highwater_kafka::error::codes::{
-    INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR, INVALID_REQUEST, NONE,
-    UNSUPPORTED_VERSION,
-};
-use highwater_kafka::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
-use highwater_kafka::messages::create_partitions::{
-    CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
-};
+use highwater_kafka::error::codes::*;
+use highwater_kafka::messages::alter_partition_reassignments::*;
+use highwater_kafka::messages::create_partitions::*;
 use highwater_kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use highwater_kafka::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use highwater_kafka::messages::metadata::MetadataRequest;
@@ -19,24 +12,22 @@ use highwater_tests::embedded::start_cluster;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::waiting::until;
 
+use super::topics::growth;
 use super::{TOPIC, connected, creation, metadata};
 
 /// Partitions with their replicas.
 type Named<'a> = &'a [(i32, &'a [i32])];
 
 fn create(client: &mut KafkaConnection, assignments: Named<'_>, count: i32) -> (i16, i32) {
-    let assignments =
-        assignments
-            .iter()
-            .map(|(partition_index, broker_ids)| CreatableReplicaAssignment {
-                partition_index: *partition_index,
-                broker_ids: broker_ids.to_vec(),
-            });
+    let assignment = |(index, nodes): &(i32, &[i32])| CreatableReplicaAssignment {
+        partition_index: *index,
+        broker_ids: nodes.to_vec(),
+    };
     let request = creation(vec![CreatableTopic {
         name: TOPIC.to_owned(),
         num_partitions: count,
         replication_factor: -1,
-        assignments: assignments.collect(),
+        assignments: assignments.iter().map(assignment).collect(),
         ..CreatableTopic::default()
     }]);
     let created = client.ask(&request, 7).topics.remove(0);
@@ -47,15 +38,8 @@ fn add(client: &mut KafkaConnection, count: i32, assignments: &[&[i32]]) -> i16 
     let assignments = assignments.iter().map(|nodes| CreatePartitionsAssignment {
         broker_ids: nodes.to_vec(),
     });
-    let request = CreatePartitionsRequest {
-        topics: vec![CreatePartitionsTopic {
-            name: TOPIC.to_owned(),
-            count,
-            assignments: Some(assignments.collect()),
-        }],
-        timeout_ms: 10_000,
-        ..CreatePartitionsRequest::default()
-    };
+    let mut request = growth(&[count]);
+    request.topics[0].assignments = Some(assignments.collect());
     client.ask(&request, 3).results[0].error_code
 }
 
@@ -75,9 +59,8 @@ fn replicas(client: &mut KafkaConnection) -> Vec<(Vec<i32>, i32)> {
     let mut partitions = client.ask(&metadata(), 12).topics.remove(0).partitions;
     partitions.sort_by_key(|partition| partition.partition_index);
     let partitions = partitions.into_iter();
-    partitions
-        .map(|partition| (partition.replica_nodes, partition.leader_id))
-        .collect()
+    let replicas = partitions.map(|one| (one.replica_nodes, one.leader_id));
+    replicas.collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,11 +89,8 @@ async fn new_partitions_get_the_replicas_that_a_request_names() {
         // The order of the partitions in the request has no meaning.
         let created = create(&mut client, &[(1, &[b, c]), (0, &[c, a])], -1);
         assert_eq!(created, (NONE, 2));
-        assert_eq!(
-            replicas(&mut client),
-            [(vec![c, a], c), (vec![b, c], b)],
-            "the first replica leads"
-        );
+        let expected = [(vec![c, a], c), (vec![b, c], b)];
+        assert_eq!(replicas(&mut client), expected, "the first replica leads");
 
         let refused: [&[&[i32]]; 5] = [&[], &[&[a, b], &[b, a]], &[&[a]], &[&[b, b]], &[&[b, 99]]];
         for assignments in refused {
@@ -142,12 +122,10 @@ fn reassign(client: &mut KafkaConnection, targets: Named<'_>, may_change: bool) 
         partition_index: *index,
         replicas: Some(nodes.to_vec()),
     });
+    let (name, partitions) = (TOPIC.to_owned(), partitions.collect());
     let request = AlterPartitionReassignmentsRequest {
         allow_replication_factor_change: may_change,
-        topics: vec![ReassignableTopic {
-            name: TOPIC.to_owned(),
-            partitions: partitions.collect(),
-        }],
+        topics: vec![ReassignableTopic { name, partitions }],
         ..AlterPartitionReassignmentsRequest::default()
     };
     let results = client.ask(&request, 1).responses.remove(0).partitions;
@@ -183,9 +161,8 @@ async fn reassignments_change_the_replication_factor() {
 
     let raised = reassign(&mut client, &[(0, &[1, 2, 3]), (1, &[2, 3, 1])], true);
     assert_eq!(raised, [NONE; 2]);
-    until("a new partition gets three replicas", || {
-        add(&mut client, 3, &[&[3, 1, 2]]) == NONE
-    });
+    let is_added = || add(&mut client, 3, &[&[3, 1, 2]]) == NONE;
+    until("a new partition gets three replicas", is_added);
 
     let lowered = reassign(&mut client, &[(0, &[2]), (1, &[2]), (2, &[3])], true);
     assert_eq!(lowered, [NONE; 3]);

@@ -5,15 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use highwater_broker::EmbeddedBroker;
 use highwater_kafka::api::ApiKey;
-use highwater_kafka::error::codes::{
-    INVALID_CONFIG, INVALID_RECORD, INVALID_TIMESTAMP, NONE, OFFSET_OUT_OF_RANGE, POLICY_VIOLATION,
-};
-use highwater_kafka::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
-use highwater_kafka::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
+use highwater_kafka::error::codes::*;
+use highwater_kafka::messages::delete_records::*;
+use highwater_kafka::messages::describe_configs::*;
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
 use highwater_protocol::ids::{ProducerId, Timestamp};
@@ -23,7 +17,9 @@ use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::stamp_of;
 use uuid::Uuid;
 
-use super::{TOPIC, append, batch, connected, creation, fetch, latest, new_topic, produce};
+use super::{
+    TOPIC, append, batch, connected, creation, fetch, latest, new_topic, produce, with_topic,
+};
 
 const TOPIC_RESOURCE: i8 = 2;
 const OF_TOPIC: i8 = 1;
@@ -32,6 +28,18 @@ const DEFAULT: i8 = 5;
 fn create(client: &mut KafkaConnection, name: &str, configs: &[(&str, &str)]) -> i16 {
     let request = creation(vec![new_topic(name, configs)]);
     client.ask(&request, 7).topics[0].error_code
+}
+
+/// Asks for these settings of a topic, or for all.
+pub(super) fn describing(topic: &str, keys: Option<Vec<String>>) -> DescribeConfigsRequest {
+    DescribeConfigsRequest {
+        resources: vec![DescribeConfigsResource {
+            resource_type: TOPIC_RESOURCE,
+            resource_name: topic.to_owned(),
+            configuration_keys: keys,
+        }],
+        ..DescribeConfigsRequest::default()
+    }
 }
 
 async fn with_setting(key: &str, value: &str) -> (EmbeddedBroker, KafkaConnection, Uuid) {
@@ -66,10 +74,8 @@ async fn records_can_have_the_time_of_their_append() {
     let hour_ago = hour_ago.duration_since(UNIX_EPOCH).unwrap().as_millis();
     assert_eq!(times.len(), 2);
     assert_eq!(told, [times[0].millis(), -1]);
-    assert!(
-        times.iter().all(|time| time.millis() as u128 > hour_ago),
-        "{times:?}"
-    );
+    let are_recent = times.iter().all(|time| time.millis() as u128 > hour_ago);
+    assert!(are_recent, "{times:?}");
     let found = client.ask(&latest(times[0].millis()), 7);
     assert_eq!(found.topics[0].partitions[0].offset, 0);
     broker.shutdown().await.unwrap();
@@ -156,8 +162,7 @@ async fn deleting_records_of_a_compacted_topic_violates_its_policy() {
 /// librdkafka sends -1001 for an offset that was not set. That must not delete all records.
 #[tokio::test]
 async fn records_are_not_deleted_without_an_offset() {
-    let (broker, mut client) = connected().await;
-    let id = super::create(&mut client);
+    let (broker, mut client, id) = with_topic().await;
     client.ask(&produce(id, 9, -1, &batch(&["a", "b"])), 9);
     for (offset, expected) in [
         (-1001, (OFFSET_OUT_OF_RANGE, -1)),
@@ -183,28 +188,16 @@ async fn topics_show_the_settings_that_they_were_given() {
     let unknown = create(&mut client, "x", &[("compression.type", "rar")]);
     assert_eq!(unknown, INVALID_CONFIG);
 
-    let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: "lz4".to_owned(),
-            configuration_keys: None,
-        }],
-        ..DescribeConfigsRequest::default()
-    };
-    let described = client.ask(&request, 4).results.remove(0);
+    let described = client.ask(&describing("lz4", None), 4).results.remove(0);
     assert_eq!(described.error_code, NONE);
     let configs = described.configs.into_iter();
     let configs: BTreeMap<_, _> = configs
         .map(|config| (config.name, (config.value.unwrap(), config.config_source)))
         .collect();
-    assert_eq!(
-        configs["compression.type"],
-        ("producer".to_owned(), DEFAULT)
-    );
+    let of_producer = ("producer".to_owned(), DEFAULT);
+    assert_eq!(configs["compression.type"], of_producer);
     assert_eq!(configs["cleanup.policy"], ("compact".to_owned(), OF_TOPIC));
-    let own = configs
-        .iter()
-        .filter(|(_, (_, source))| *source == OF_TOPIC);
+    let own = configs.values().filter(|(_, source)| *source == OF_TOPIC);
     assert_eq!(own.count(), 1, "{configs:?}");
     broker.shutdown().await.unwrap();
 }

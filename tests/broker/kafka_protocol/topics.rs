@@ -1,20 +1,17 @@
 //! Requests for topics and partitions that are refused, with the codes that clients expect.
 
 use highwater_kafka::api::ApiKey;
-use highwater_kafka::error::codes::{
-    ELECTION_NOT_NEEDED, INVALID_PARTITIONS, INVALID_REQUEST, NONE, TOPIC_ALREADY_EXISTS,
-    UNKNOWN_TOPIC_OR_PARTITION,
-};
-use highwater_kafka::messages::create_partitions::{
-    CreatePartitionsRequest, CreatePartitionsTopic,
-};
+use highwater_kafka::error::codes::*;
+use highwater_kafka::messages::create_partitions::*;
 use highwater_kafka::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
 use highwater_tests::waiting::until;
 use uuid::Uuid;
 
-use super::{TOPIC, batch, connected, creation, metadata_of, new_topic, produce};
+use super::{
+    TOPIC, append, batch, connected, creation, metadata_of, new_topic, produce, with_topic,
+};
 
 /// Creates topics with one partition. Returns the code of each result.
 fn create(client: &mut KafkaConnection, names: &[&str], version: i16) -> Vec<i16> {
@@ -23,20 +20,32 @@ fn create(client: &mut KafkaConnection, names: &[&str], version: i16) -> Vec<i16
     results.iter().map(|result| result.error_code).collect()
 }
 
-/// Asks for each of these totals of partitions in one request. Returns the code of each result.
-fn grow(client: &mut KafkaConnection, totals: &[i32], version: i16) -> Vec<i16> {
+/// Asks for each of these totals of partitions in one request.
+pub(super) fn growth(totals: &[i32]) -> CreatePartitionsRequest {
     let topics = totals.iter().map(|total| CreatePartitionsTopic {
         name: TOPIC.to_owned(),
         count: *total,
         assignments: None,
     });
-    let request = CreatePartitionsRequest {
+    CreatePartitionsRequest {
         topics: topics.collect(),
         timeout_ms: 10_000,
         ..CreatePartitionsRequest::default()
-    };
-    let results = client.ask(&request, version).results;
+    }
+}
+
+/// Returns the code of each result of [`growth`].
+fn grow(client: &mut KafkaConnection, totals: &[i32], version: i16) -> Vec<i16> {
+    let results = client.ask(&growth(totals), version).results;
     results.iter().map(|result| result.error_code).collect()
+}
+
+pub(super) fn election(topic: &str, partitions: Vec<i32>) -> ElectLeadersRequest {
+    let topic = topic.to_owned();
+    ElectLeadersRequest {
+        topic_partitions: Some(vec![TopicPartitions { topic, partitions }]),
+        ..ElectLeadersRequest::default()
+    }
 }
 
 /// The code of a topic in Metadata, and the number of its partitions.
@@ -87,10 +96,8 @@ async fn kafkas_internal_topics_are_not_created() {
         assert_eq!(create(&mut client, &[name], 7), [TOPIC_ALREADY_EXISTS]);
         let mut request = produce(Uuid::nil(), 12, -1, &batch(&["a"]));
         name.clone_into(&mut request.topic_data[0].name);
-        until("the topic takes records", || {
-            let produced = client.ask(&request, 12);
-            produced.responses[0].partition_responses[0].error_code == NONE
-        });
+        let is_taken = || append(&mut client, &request, 12).error_code == NONE;
+        until("the topic takes records", is_taken);
     }
     broker.shutdown().await.unwrap();
 }
@@ -111,18 +118,11 @@ async fn the_number_of_partitions_must_grow() {
 
 #[tokio::test]
 async fn a_partition_with_the_right_leader_needs_no_election() {
-    let (broker, mut client) = connected().await;
-    super::create(&mut client);
+    let (broker, mut client, _) = with_topic().await;
     // Version 0 has only elections of the preferred leader.
     for (version, election_type) in [(0, 0), (1, 0), (1, 1), (2, 0), (2, 1)] {
-        let request = ElectLeadersRequest {
-            election_type,
-            topic_partitions: Some(vec![TopicPartitions {
-                topic: TOPIC.to_owned(),
-                partitions: vec![99, 0],
-            }]),
-            ..ElectLeadersRequest::default()
-        };
+        let mut request = election(TOPIC, vec![99, 0]);
+        request.election_type = election_type;
         let elected = client.ask(&request, version);
         let results = elected.replica_election_results[0].partition_result.iter();
         let codes: Vec<_> = results.map(|result| result.error_code).collect();

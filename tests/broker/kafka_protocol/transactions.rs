@@ -2,28 +2,17 @@
 
 use highwater_client::ProducerRecord;
 use highwater_kafka::api::ApiKey;
-use highwater_kafka::error::codes::{
-    INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, INVALID_TOPIC, NONE, NOT_COORDINATOR,
-    PRODUCER_FENCED,
-};
+use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
-use highwater_kafka::messages::add_partitions_to_txn::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
-};
+use highwater_kafka::messages::add_partitions_to_txn::*;
 use highwater_kafka::messages::end_txn::EndTxnRequest;
-use highwater_kafka::messages::txn_offset_commit::{
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
-use highwater_protocol::batch_builder::BatchBuilder;
-use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{ProducerId, Timestamp};
+use highwater_kafka::messages::txn_offset_commit::*;
 use highwater_tests::embedded::{client_of, start_broker};
 use highwater_tests::kafka_connection::KafkaConnection;
-use highwater_tests::raw::stamp_of;
 use highwater_tests::waiting::{eventually, until};
 
 use super::{
-    TOPIC, connected, create, init_transactions, init_with_timeout, latest, produce,
+    TOPIC, append, init_transactions, init_with_timeout, latest, produce_in_transaction,
     with_coordinator, with_topic,
 };
 
@@ -82,16 +71,9 @@ fn commit_offset(client: &mut KafkaConnection, producer: Producer, version: i16)
     })
 }
 
-fn write_record(client: &mut KafkaConnection, (id, epoch): Producer, version: i16) -> i16 {
-    let mut builder = BatchBuilder::new(Compression::None, None);
-    let id = ProducerId::new(id.try_into().unwrap());
-    builder.set_producer(Some(stamp_of(id, epoch.try_into().unwrap(), 0)));
-    builder.set_transactional(true);
-    let time = Timestamp::from_millis(1_700_000_000_000);
-    builder.push(time, None, Some(b"late".as_slice()), &[]);
-    let mut request = produce(uuid::Uuid::nil(), version, -1, &builder.build());
-    request.transactional_id = Some("copy".to_owned());
-    client.ask(&request, version).responses[0].partition_responses[0].error_code
+fn write_record(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
+    let request = produce_in_transaction(uuid::Uuid::nil(), version, producer, "late");
+    append(client, &request, version).error_code
 }
 
 fn commit_transaction(client: &mut KafkaConnection, producer: Producer, version: i16) -> i16 {
@@ -114,9 +96,8 @@ async fn a_producer_whose_transaction_has_timed_out_is_fenced() {
     let (broker, mut client, _) = with_topic().await;
     let producer = init_with_timeout(&mut client, "copy", 1);
     assert_eq!(add_partition(&mut client, producer, 3), NONE);
-    until("the transaction has timed out", || {
-        add_partition(&mut client, producer, 3) == PRODUCER_FENCED
-    });
+    let is_fenced = || add_partition(&mut client, producer, 3) == PRODUCER_FENCED;
+    until("the transaction has timed out", is_fenced);
     let fenced = |version: i16| match version {
         ..2 => INVALID_PRODUCER_EPOCH,
         2.. => PRODUCER_FENCED,
@@ -186,8 +167,7 @@ async fn a_transaction_with_the_log_of_the_coordinators_is_refused() {
 /// A first attempt of a commit that arrives during the next transaction must not commit half of it.
 #[tokio::test]
 async fn an_end_on_a_connection_that_its_producer_has_given_up_is_refused() {
-    let (broker, mut given_up) = connected().await;
-    create(&mut given_up);
+    let (broker, mut given_up, _) = with_topic().await;
     let producer = init_transactions(&mut given_up, "copy");
     assert_eq!(add_partition(&mut given_up, producer, 3), NONE);
     let mut client = KafkaConnection::open(broker.kafka_address());
@@ -210,10 +190,8 @@ async fn offsets_in_a_transaction_create_the_coordinators_of_groups() {
     };
     KafkaConnection::open(broker.kafka_address()).ask(&request, 3);
     let native = client_of(&broker).await;
-    eventually("their topic exists", || async {
-        native.admin().describe_topic("__offsets").await.is_ok()
-    })
-    .await;
+    let exists = || async { native.admin().describe_topic("__offsets").await.is_ok() };
+    eventually("their topic exists", exists).await;
     broker.shutdown().await.unwrap();
 }
 

@@ -10,9 +10,7 @@ use highwater_config::{BrokerConfig, SecurityMode};
 use highwater_protocol::api_key::Request;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::ids::{BrokerEpoch, ClusterId, DirectoryId, NodeId};
-use highwater_protocol::messages::{
-    BrokerHeartbeatRequest, RaftAppendRequest, RaftBallot, RaftLogId, RaftVoteRequest,
-};
+use highwater_protocol::messages::{RaftAppendRequest, RaftBallot, RaftLogId, RaftVoteRequest};
 use highwater_security::pki::Holder;
 use highwater_tests::raw::{RawClient, frame_of, hello};
 use highwater_tests::requests::{heartbeat_request, join_request, register_request};
@@ -46,14 +44,8 @@ impl Attempt<'_> {
         let greeting = frame_of(&hello(self.claim, Some(self.cluster)));
         let is_served =
             is_accepted(&mut client, greeting) && is_accepted(&mut client, frame_of(request));
-        assert!(
-            !is_served,
-            "{:?} with {} as {:?} at {}",
-            R::API,
-            self.credentials,
-            self.claim,
-            self.address
-        );
+        let (api, with, claim, at) = (R::API, self.credentials, self.claim, self.address);
+        assert!(!is_served, "{api:?} with {with} as {claim:?} at {at}");
     }
 
     /// Joins a node, registers it, and claims that it has all metadata: the steps to a vote in the quorum.
@@ -67,11 +59,9 @@ impl Attempt<'_> {
 
     /// A heartbeat with the right epoch, which would make a member give up its leaderships.
     fn shut_down(&self, node_id: NodeId, broker_epoch: BrokerEpoch) {
-        self.assert_refused(&BrokerHeartbeatRequest {
-            wants_fence: true,
-            wants_shutdown: true,
-            ..heartbeat_request(node_id, broker_epoch)
-        });
+        let mut beat = heartbeat_request(node_id, broker_epoch);
+        (beat.wants_fence, beat.wants_shutdown) = (true, true);
+        self.assert_refused(&beat);
     }
 
     /// Asks for a vote and sends entries, in the name of `node`.
@@ -81,11 +71,8 @@ impl Attempt<'_> {
             node,
             committed,
         };
-        let last = Some(RaftLogId {
-            term,
-            node,
-            index: 1 << 20,
-        });
+        let index = 1 << 20;
+        let last = Some(RaftLogId { term, node, index });
         self.assert_refused(&RaftVoteRequest {
             target,
             ballot: ballot(false),
@@ -167,10 +154,8 @@ async fn no_credentials_of_a_client_invent_a_node_or_depose_the_controller() {
     let topic = NewTopic::new("after").replicas(3);
     operator.create_topic(topic).await.unwrap();
     let now = operator.describe_quorum().await.unwrap();
-    assert_eq!(
-        (now.leader_id, now.term, now.members.len()),
-        (quorum.leader_id, quorum.term, 3)
-    );
+    assert_eq!((now.leader_id, now.term), (quorum.leader_id, quorum.term));
+    assert_eq!(now.members.len(), 3);
     let brokers = operator.describe_cluster().await.unwrap().brokers;
     assert_eq!(brokers.len(), 3);
     for (now, before) in brokers.iter().zip(&members) {

@@ -12,6 +12,7 @@ use highwater_config::SecurityMode;
 use highwater_protocol::masked::Masked;
 use highwater_protocol::messages::{AuthenticateRequest, MetadataRequest};
 use highwater_security::scram::ClientStart;
+use highwater_tests::embedded::{assert_fails, kill_and_restart};
 use highwater_tests::raw::{RawClient, hello};
 use highwater_tests::secured::{PASSWORD, Secured};
 use highwater_tests::waiting::eventually;
@@ -91,8 +92,7 @@ async fn the_first_administrator_makes_users_who_outlast_a_restart() {
     let changed = UserChange::new("admin").password("second");
     admin.alter_user(changed).await.unwrap();
 
-    broker.kill().await.unwrap();
-    broker.restart().await.unwrap();
+    kill_and_restart(&mut broker).await;
     for hash in ScramHash::ALL {
         let alice = Credentials::scram(hash, "alice", "grüße, =");
         files.connect(&broker, alice).await.unwrap();
@@ -117,8 +117,7 @@ async fn a_password_file_that_is_needed_and_missing_stops_the_start() {
     let broker = EmbeddedBroker::start_with(|config| {
         config.login.first_user_password_file = Some(config.data_dir.join("missing"));
     });
-    let error = broker.await.unwrap_err().to_string();
-    assert!(error.contains("first.user.password.file"), "{error}");
+    assert_fails(broker.await, &["first.user.password.file"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use highwater_broker::EmbeddedCluster;
-use highwater_client::{Client, ClientConfig, NewTopic, NodeId, ProducerRecord, Start, Until};
+use highwater_client::{Client, ClientConfig, NodeId, ProducerRecord};
 use highwater_config::SecurityMode;
 use highwater_security::pki::{Holder, Rotation, YEAR};
-use highwater_tests::embedded::quick;
+use highwater_tests::embedded::{assert_fails, create_replicated, quick, read_texts};
 use highwater_tests::secured::{Secured, admin, for_brokers};
 use highwater_tests::waiting::eventually;
 use tokio::task::JoinHandle;
@@ -29,8 +29,7 @@ struct Load {
 
 impl Load {
     async fn start(client: Client, topic: &'static str) -> Self {
-        let new = NewTopic::new(topic).partitions(3).replicas(3);
-        client.admin().create_topic(new).await.unwrap();
+        create_replicated(&client, topic, 3).await;
         let acked = Arc::new(AtomicU64::new(0));
         let stop = Arc::new(AtomicBool::new(false));
         let (counted, stopped) = (Arc::clone(&acked), Arc::clone(&stop));
@@ -68,15 +67,8 @@ impl Load {
     async fn check(self) {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.unwrap();
-        let reader = self.client.reader(self.topic);
-        let reader = reader.start(Start::Beginning).until(Until::End);
-        let (mut reader, mut numbers) = (reader.build().await.unwrap(), Vec::<u64>::new());
-        while let Some(batch) = reader.next_batch().await.unwrap() {
-            for record in &batch {
-                let value = record.unwrap().value.unwrap();
-                numbers.push(str::from_utf8(value).unwrap().parse().unwrap());
-            }
-        }
+        let texts = read_texts(&self.client, self.topic).await;
+        let mut numbers: Vec<u64> = texts.iter().map(|text| text.parse().unwrap()).collect();
         numbers.sort_unstable();
         let acked = self.acked.load(Ordering::Relaxed);
         assert!(numbers.into_iter().eq(0..acked));
@@ -99,20 +91,18 @@ async fn twenty_changes_of_certificates_fail_no_request() {
             3 => secured.pki.rotate(Rotation::Drop, YEAR).unwrap(),
             _ => {
                 for node in nodes {
-                    std::fs::write(secured.pki.key_files(&Holder::Node(node)).key, "broken")
-                        .unwrap();
+                    let key = secured.pki.key_files(&Holder::Node(node)).key;
+                    std::fs::write(key, "broken").unwrap();
                 }
             }
         }
         // New connections, so each broker presents what it has in force.
         let admin = connect(&cluster, secured.client(&admin())).await.admin();
         for node in nodes {
-            match admin.reload_certificates(node).await {
-                Ok(_) => assert_ne!(change % 5, 4),
-                Err(error) => assert!(
-                    change % 5 == 4 && error.to_string().contains("node.key"),
-                    "{error}"
-                ),
+            let reloaded = admin.reload_certificates(node).await;
+            match change % 5 {
+                4 => assert_fails(reloaded, &["node.key"]),
+                _ => assert!(reloaded.is_ok(), "{reloaded:?}"),
             }
         }
         load.progress().await;
@@ -130,17 +120,13 @@ async fn new_files_are_noticed_without_a_signal_and_broken_ones_are_counted() {
     let broker = broker.await.unwrap();
     let metric = |name| super::tls::metric(&broker, name);
     std::fs::write(secured.pki.broker_files(NodeId::new(1)).node_trust, "").unwrap();
-    eventually("the failure is counted", || async {
-        metric("tls_reload_failures_total").await > 0
-    })
-    .await;
+    let is_counted = || async { metric("tls_reload_failures_total").await > 0 };
+    eventually("the failure is counted", is_counted).await;
     assert_eq!(metric("tls_reloads_total").await, 0);
     secured.pki.renew(Duration::from_secs(3600)).unwrap();
     let left = || metric("tls_certificate_expiry_seconds{certificate=\"node\"}");
-    eventually("the new certificate is in force", || async {
-        left().await < 7200
-    })
-    .await;
+    let is_new = || async { left().await < 7200 };
+    eventually("the new certificate is in force", is_new).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,7 +13,9 @@ use highwater_config::{BrokerConfig, ClientCertificates, SecurityMode};
 use highwater_kafka::api::{encode_request, read_response};
 use highwater_kafka::messages::api_versions::ApiVersionsRequest;
 use highwater_protocol::ids::MetadataVersion;
+use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_security::pki::Holder;
+use highwater_tests::embedded::assert_fails;
 use highwater_tests::http::{self, get};
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::RawClient;
@@ -101,8 +103,7 @@ async fn a_client_is_told_what_does_not_fit() {
         config
     };
     let assert_told = async |address: &str, config: ClientConfig, words: &str| {
-        let error = connect(address, config).await.unwrap_err();
-        assert!(error.contains(words), "{error}");
+        assert_fails(connect(address, config).await, &[words]);
     };
     let (here, plain) = (broker.address().to_string(), open.address().to_string());
     let by_name = format!("localhost:{}", broker.address().port());
@@ -122,9 +123,8 @@ async fn kafka_and_admin_listeners_use_tls_and_plain_text_only_while_permissive(
         let (secured, broker) = start(mode, |_| {}).await;
         let mut kafka = encrypted(broker.kafka_address(), &secured);
         let request = ApiVersionsRequest::default();
-        kafka
-            .write_all(&encode_request(&request, 0, 7, "test").concat())
-            .unwrap();
+        let sent = encode_request(&request, 0, 7, "test").concat();
+        kafka.write_all(&sent).unwrap();
         let mut length = [0; 4];
         kafka.read_exact(&mut length).unwrap();
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
@@ -133,9 +133,8 @@ async fn kafka_and_admin_listeners_use_tls_and_plain_text_only_while_permissive(
         assert!(!answer.unwrap().1.api_keys.is_empty());
 
         let (mut https, mut answer) = (encrypted(broker.admin_address(), &secured), String::new());
-        https
-            .write_all(b"GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-            .unwrap();
+        let sent = b"GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+        https.write_all(sent).unwrap();
         https.read_to_string(&mut answer).unwrap();
         assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
         assert_eq!(get(broker.admin_address(), "/readyz").await.0, 200);
@@ -164,9 +163,8 @@ async fn slow_handshakes_are_ended_and_keep_nobody_else_out() {
     })
     .await;
     let stranger = [127, 0, 0, 9].into();
-    let mut slow: Vec<_> = (0..100)
-        .map(|_| RawClient::connect_from(stranger, broker.address()).unwrap())
-        .collect();
+    let connect = |_| RawClient::connect_from(stranger, broker.address()).unwrap();
+    let mut slow: Vec<_> = (0..100).map(connect).collect();
     let began = Instant::now();
     for one in &mut slow {
         // The start of a record of 512 bytes.
@@ -175,15 +173,11 @@ async fn slow_handshakes_are_ended_and_keep_nobody_else_out() {
     administrator(&broker, &secured).await;
     let last = slow.last_mut().unwrap().stream();
     last.set_nonblocking(true).unwrap();
-    assert!(
-        last.peek(&mut [0]).is_err(),
-        "the client had to wait for the slow ones"
-    );
+    let is_open = last.peek(&mut [0]).is_err();
+    assert!(is_open, "the client had to wait for the slow ones");
     while !slow.is_empty() {
-        assert!(
-            began.elapsed() < limit * 10,
-            "a byte now and then keeps a handshake open"
-        );
+        let is_in_time = began.elapsed() < limit * 10;
+        assert!(is_in_time, "a byte now and then keeps a handshake open");
         slow.retain_mut(|one| one.stream().write_all(&[1]).is_ok());
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
@@ -217,9 +211,7 @@ async fn a_broker_beyond_loopback_starts_only_with_a_mode() {
             config.security.mode = mode;
         })
     };
-    let error = start(None).await.unwrap_err().to_string();
-    assert!(error.contains("--secure"), "{error}");
-    assert!(error.contains("security.mode=off"), "{error}");
+    assert_fails(start(None).await, &["--secure", "security.mode=off"]);
     let open = start(Some(SecurityMode::Off)).await.unwrap();
     assert_eq!(metric(&open, "security_mode{mode=\"off\"}").await, 1);
 }
@@ -227,17 +219,15 @@ async fn a_broker_beyond_loopback_starts_only_with_a_mode() {
 #[tokio::test]
 async fn a_broker_does_not_start_with_the_certificate_of_another_or_before_the_upgrade() {
     let secured = Secured::default();
-    let mut broker = EmbeddedBroker::start_build(MetadataVersion::new(2))
-        .await
-        .unwrap();
+    let old = EmbeddedBroker::start_build(MetadataVersion::new(2));
+    let mut broker = old.await.unwrap();
     broker.stop().await.unwrap();
-    broker.install_build(highwater_protocol::metadata_version::MetadataVersions::KNOWN.highest);
+    broker.install_build(MetadataVersions::KNOWN.highest);
     broker.configure(|config| {
         secured.configure(config, SecurityMode::Permissive);
         config.tls.broker_listen = Some("127.0.0.1:0".to_owned());
     });
-    let error = broker.restart().await.unwrap_err().to_string();
-    assert!(error.contains("highwater cluster upgrade"), "{error}");
+    assert_fails(broker.restart().await, &["highwater cluster upgrade"]);
 
     let two = Holder::Node(NodeId::new(2));
     secured.issue(&two, "127.0.0.1:1");
@@ -246,6 +236,5 @@ async fn a_broker_does_not_start_with_the_certificate_of_another_or_before_the_u
         (config.tls.node_certificate, config.tls.node_key) =
             (Some(files.certificate), Some(files.key));
     });
-    let error = broker.restart().await.unwrap_err().to_string();
-    assert!(error.contains("node"), "{error}");
+    assert_fails(broker.restart().await, &["node"]);
 }
