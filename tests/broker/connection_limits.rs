@@ -121,9 +121,8 @@ async fn a_broker_on_all_addresses_is_where_the_client_reached_it() {
     let broker = EmbeddedBroker::start_with(|config| {
         config.listen = "0.0.0.0:0".to_owned();
         config.security.mode = Some(highwater_config::SecurityMode::Off);
-    })
-    .await
-    .unwrap();
+    });
+    let broker = broker.await.unwrap();
     let port = broker.address().port();
     for host in [Ipv4Addr::LOCALHOST, Ipv4Addr::new(127, 0, 0, 2)] {
         let mut client = RawClient::hello(SocketAddr::from((host, port)));
@@ -230,9 +229,8 @@ async fn clients_cannot_lock_other_brokers_out() {
     let broker = EmbeddedBroker::start_with(|config| {
         config.network.connections_max = 4;
         config.network.connections_per_ip_max = 4;
-    })
-    .await
-    .unwrap();
+    });
+    let broker = broker.await.unwrap();
     let address = broker.address();
     let cluster = Some(broker.running().cluster_id());
     let greet = |node_id| RawClient::try_hello_as(address, node_id, cluster);
@@ -263,13 +261,16 @@ async fn what_was_appended_is_acknowledged_without_memory() {
     let mut client = RawClient::hello(broker.address());
     let topic = client.create_topic("t", 1);
     let half = vec![0; FRAME - 1000];
-    let mut holders: Vec<_> = (0..3).map(|_| RawClient::hello(broker.address())).collect();
-    for stream in holders.iter_mut().map(RawClient::stream) {
+    let mut holders = Vec::new();
+    for _ in 0..3 {
+        let mut holder = RawClient::hello(broker.address());
+        let stream = holder.stream();
         stream.write_all(&(FRAME as u32).to_be_bytes()).unwrap();
         let patience = Some(Duration::from_millis(300));
         stream.set_write_timeout(patience).unwrap();
         // The broker does not read the last frames, because they wait for memory.
         let _ = stream.write_all(&half);
+        holders.push(holder);
     }
     let request = produce_request(topic, Acks::All, 300, b"a");
     for _ in 0..PIPELINED {

@@ -92,7 +92,7 @@ impl Member {
         let (leave, leaving) = oneshot::channel();
         let (seeds, handled) = (seeds.to_vec(), Arc::clone(handled));
         let left = runtime.spawn(async move {
-            if let Err(error) = handle(seeds, &handled, leaving).await {
+            if let Err(error) = handle(&seeds, &handled, leaving).await {
                 handled.add_problem(format!("a member stopped: {error}"));
             }
         });
@@ -117,11 +117,11 @@ impl Member {
 
 /// Handles records until the member is told to leave.
 async fn handle(
-    seeds: Vec<String>,
+    seeds: &[String],
     handled: &Handled,
     mut leaving: oneshot::Receiver<()>,
 ) -> Result<(), ConsumeError> {
-    let client = client_at(&seeds).await;
+    let client = client_at(seeds).await;
     let mut consumer = consumer(&client).build().await?;
     loop {
         let batch = tokio::select! {

@@ -19,10 +19,9 @@ use highwater_tests::waiting::{DEADLINE, eventually, until};
 const OFFSETS: &str = CoordinatorKind::Group.topic();
 
 fn find(client: &mut RawClient, ids: &[&str]) -> Vec<Coordinator> {
-    let request = FindCoordinatorRequest {
-        kind: CoordinatorKind::Group,
-        ids: ids.iter().map(|id| (*id).to_owned()).collect(),
-    };
+    let kind = CoordinatorKind::Group;
+    let ids = ids.iter().map(|id| (*id).to_owned()).collect();
+    let request = FindCoordinatorRequest { kind, ids };
     client.call(&request).unwrap().coordinators
 }
 

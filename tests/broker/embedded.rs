@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use highwater_broker::{EmbeddedBroker, EmbeddedCluster};
 use highwater_client::{Isolation, ProducerRecord};
+use highwater_config::BrokerConfig;
 use highwater_protocol::codec::ApiVersion;
 use highwater_protocol::error_code::ErrorCode;
 use highwater_protocol::frame::encode_request;
@@ -268,11 +269,8 @@ async fn a_broker_whose_clock_is_set_goes_on_serving() {
 async fn every_stored_batch_can_be_fetched() {
     const LARGE: usize = 8 << 20;
     const SMALL: usize = 3 << 20;
-    let mut cluster = EmbeddedCluster::start_with(2, |_, config| {
-        config.network.frame_bytes_max = LARGE as u32;
-    })
-    .await
-    .unwrap();
+    let large = |_, config: &mut BrokerConfig| config.network.frame_bytes_max = LARGE as u32;
+    let mut cluster = EmbeddedCluster::start_with(2, large).await.unwrap();
     let mut client = RawClient::hello(cluster.broker(0).address());
     let mut create = |replicas: u16, batch_bytes_max: usize| {
         let (bytes_max, isr_min) = (batch_bytes_max.to_string(), replicas.to_string());

@@ -26,6 +26,7 @@ use highwater_protocol::record_batch::{set_max_timestamp, set_producer, set_tran
 use highwater_tests::embedded::start_broker;
 use highwater_tests::kafka_connection::KafkaConnection;
 use highwater_tests::raw::stamp_of;
+use highwater_tests::waiting::until;
 use uuid::Uuid;
 
 mod amplification;
@@ -103,15 +104,14 @@ fn fetch(id: Uuid, version: i16, offset: i64, max_wait_ms: i32) -> FetchRequest 
 }
 
 fn latest(timestamp: i64) -> ListOffsetsRequest {
+    let name = TOPIC.to_owned();
+    let partitions = vec![ListOffsetsPartition {
+        timestamp,
+        ..ListOffsetsPartition::default()
+    }];
     ListOffsetsRequest {
         replica_id: -1,
-        topics: vec![ListOffsetsTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![ListOffsetsPartition {
-                timestamp,
-                ..ListOffsetsPartition::default()
-            }],
-        }],
+        topics: vec![ListOffsetsTopic { name, partitions }],
         ..ListOffsetsRequest::default()
     }
 }
@@ -495,12 +495,10 @@ async fn members_of_consumer_groups_can_be_removed() {
     // The first one who looks for a coordinator makes the broker create all of them.
     let find = find_request(0, "group", 1);
     let began = Instant::now();
-    while client.ask(&find, 4).coordinators[0].error_code != NONE
-        || client.ask(&join, 1).error_code != NONE
-    {
-        assert!(began.elapsed() < Duration::from_secs(60));
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    until("the member has joined", || {
+        client.ask(&find, 4).coordinators[0].error_code == NONE
+            && client.ask(&join, 1).error_code == NONE
+    });
     let leave = LeaveGroupRequest {
         group_id: "group".to_owned(),
         members: vec![MemberIdentity {

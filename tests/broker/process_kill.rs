@@ -92,12 +92,11 @@ fn kill_in_a_loop(durability: &str) {
     let topic = broker.client().create_topic_with("t", PARTITIONS, &configs);
     let stop = Arc::new(AtomicBool::new(false));
     let acked_batches = Arc::new(AtomicU64::new(0));
-    let producers: Vec<_> = (0..PRODUCERS)
-        .map(|producer| {
-            let (stop, acked_batches) = (Arc::clone(&stop), Arc::clone(&acked_batches));
-            std::thread::spawn(move || produce(producer, address, topic, &stop, &acked_batches))
-        })
-        .collect();
+    let start = |producer| {
+        let (stop, acked_batches) = (Arc::clone(&stop), Arc::clone(&acked_batches));
+        std::thread::spawn(move || produce(producer, address, topic, &stop, &acked_batches))
+    };
+    let producers: Vec<_> = (0..PRODUCERS).map(start).collect();
     let deadline = Instant::now() + DEADLINE;
     for life in 1..=KILLS {
         while acked_batches.load(Ordering::Relaxed) < life * BATCHES_PER_LIFE {

@@ -36,8 +36,8 @@ async fn copy(
     transaction.commit().await
 }
 
-async fn work(seeds: Vec<String>, instance: usize, copied: &AtomicU32) {
-    let client = client_at(&seeds).await;
+async fn work(seeds: &[String], instance: usize, copied: &AtomicU32) {
+    let client = client_at(seeds).await;
     let copier = client.transactional(format!("copier-{instance}"));
     let mut copier = copier.build().await.unwrap();
     let input = client.consumer("copiers").topics(["in"]);
@@ -72,7 +72,7 @@ impl Worker {
             runtime.block_on(async {
                 tokio::select! {
                     _ = killed => {}
-                    () = work(seeds, instance, &copied) => {}
+                    () = work(&seeds, instance, &copied) => {}
                 }
             });
             // Nobody aborts the transaction or leaves the group: the tasks that would do so never run.

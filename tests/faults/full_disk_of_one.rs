@@ -15,7 +15,7 @@ use highwater_tests::cluster_process::{ClusterProcess, quick_but};
 use highwater_tests::health::{Health, index, node};
 use highwater_tests::scene::{Plan, Scene, TOPIC, rounds};
 use highwater_tests::small_disk::SmallDisk;
-use highwater_tests::waiting::{DEADLINE, eventually, retry_async};
+use highwater_tests::waiting::{DEADLINE, retry_async};
 
 const DISK_MIB: u32 = 192;
 
@@ -134,12 +134,14 @@ async fn a_full_disk_of_one_broker_stops_nobody_else() {
             scene.fault("full disk", full);
             let began = Instant::now();
             let others: Vec<u32> = (0..3).filter(|p| *p as usize != full).collect();
-            let is_out = async || {
+            let is_out = || async {
                 fill(&scene.cluster, full, &disks);
-                let topic = scene.health.client().admin().describe_topic(TOPIC).await;
-                topic.is_ok_and(|topic| goes_on_without(&topic, full))
+                match scene.health.client().admin().describe_topic(TOPIC).await {
+                    Ok(topic) if goes_on_without(&topic, full) => Ok(()),
+                    other => Err(other),
+                }
             };
-            eventually("it leaves the in-sync replicas", is_out).await;
+            retry_async("it leaves the in-sync replicas", is_out).await;
             let took = began.elapsed();
             println!("controller {is_controller}: out after {took:?}");
             scene.load.progress_in(&others, 300, DEADLINE).await;

@@ -46,9 +46,8 @@ async fn produce(seeds: &[String], prefix: &str) {
     let client = client_at(seeds).await;
     let producer = client.producer().build();
     for number in 0..RECORDS {
-        let record =
-            ProducerRecord::new(TOPIC, format!("{prefix}{number}")).key(format!("{number}"));
-        producer.send(record).await.unwrap();
+        let record = ProducerRecord::new(TOPIC, format!("{prefix}{number}"));
+        producer.send(record.key(number.to_string())).await.unwrap();
     }
     producer.close(DEADLINE).await.unwrap();
 }
@@ -114,8 +113,8 @@ async fn assert_two_nodes_have_everything(cluster: &EmbeddedCluster) {
 }
 
 /// Three brokers with records. The first one stops, and misses further records and a whole topic.
-/// Then the other two stop as well.
-async fn disaster() -> EmbeddedCluster {
+/// Then the other two stop as well, and the quorum is recovered on each of the nodes `recovered`.
+async fn disaster(recovered: &[usize]) -> EmbeddedCluster {
     let mut cluster = start_cluster(3, quick).await.unwrap();
     let client = client_at(cluster.addresses()).await;
     let configs = [("min.insync.replicas", "1")];
@@ -131,13 +130,15 @@ async fn disaster() -> EmbeddedCluster {
     others.admin().create_topic(unknown).await.unwrap();
     cluster.kill(1).await.unwrap();
     cluster.kill(2).await.unwrap();
+    for broker in recovered {
+        recover(cluster.broker(*broker).data_dir());
+    }
     cluster
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_remaining_node_serves_again_and_an_old_voter_joins_without_harm() {
-    let mut cluster = disaster().await;
-    recover(cluster.broker(0).data_dir());
+    let mut cluster = disaster(&[0]).await;
     cluster.restart(0).await.unwrap();
     let first = [cluster.addresses()[0].clone()];
     elect_longest_logs(&first).await;
@@ -158,8 +159,7 @@ async fn a_remaining_node_serves_again_and_an_old_voter_joins_without_harm() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_longest_log_wins_wherever_it_is() {
-    let mut cluster = disaster().await;
-    recover(cluster.broker(0).data_dir());
+    let mut cluster = disaster(&[0]).await;
     cluster.restart(0).await.unwrap();
     cluster.restart(1).await.unwrap();
     assert_two_nodes_have_everything(&cluster).await;
@@ -167,9 +167,7 @@ async fn the_longest_log_wins_wherever_it_is() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_recovered_quorums_reject_each_other_until_one_is_repeated() {
-    let mut cluster = disaster().await;
-    recover(cluster.broker(0).data_dir());
-    recover(cluster.broker(1).data_dir());
+    let mut cluster = disaster(&[0, 1]).await;
     cluster.restart(1).await.unwrap();
     assert_fails(cluster.restart(0).await, &["recovered on two nodes"]);
     cluster.stop(1).await.unwrap();
@@ -184,7 +182,7 @@ async fn two_recovered_quorums_reject_each_other_until_one_is_repeated() {
 /// node a second quorum when it joins that of another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_an_undone_recovery_left_does_no_harm() {
-    let mut cluster = disaster().await;
+    let mut cluster = disaster(&[]).await;
     let identity = cluster.broker(0).data_dir().join("identity");
     let before = std::fs::read(&identity).unwrap();
     recover(cluster.broker(0).data_dir());
@@ -205,9 +203,7 @@ async fn what_an_undone_recovery_left_does_no_harm() {
 /// joined the other, all replicas have the same records.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_quorums_that_both_served_end_in_one() {
-    let mut cluster = disaster().await;
-    recover(cluster.broker(0).data_dir());
-    recover(cluster.broker(1).data_dir());
+    let mut cluster = disaster(&[0, 1]).await;
     seeds_of(&mut cluster, 1, &[1]);
     cluster.restart(0).await.unwrap();
     let each = [0, 1].map(|broker| [cluster.addresses()[broker].clone()]);

@@ -87,7 +87,9 @@ fn unread_responses_use_no_more_than_the_memory_budget() {
         std::thread::sleep(Duration::from_millis(20));
     }
     let took = began.elapsed();
-    println!("unread responses use at most {most} bytes; half are closed after {took:?}");
+    println!(
+        "unread responses use at most {most} bytes; half of the clients are closed after {took:?}"
+    );
     // The shutdown would wait for them to read.
     drop(unread);
     // It needs no memory of which there is too little. It only waits while responses are encoded.

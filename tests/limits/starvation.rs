@@ -120,9 +120,11 @@ fn a_flood_of_offset_look_ups_does_not_delay_other_requests() {
     let mut flood = frame_of(&offsets_of(topic_id, copies));
     let times = (0..16).map(|ms| OffsetSpec::At(Timestamp::from_millis(ms)));
     flood.extend(frame_of(&offsets_of(large, times)).repeat(400));
-    let mut attackers: Vec<_> = (0..40).map(|_| broker.client()).collect();
-    for attacker in &mut attackers {
+    let mut attackers = Vec::new();
+    for _ in 0..40 {
+        let mut attacker = broker.client();
         attacker.write_all(&flood).unwrap();
+        attackers.push(attacker);
     }
     let contention = Contention::of(broker.pid());
     let deadline = Instant::now() + Duration::from_secs(5);
@@ -167,11 +169,13 @@ fn an_append_does_not_wake_long_polls_that_wait_for_more() {
     let mut poll = fetch_all_request(topic_id, 1, 300_000);
     poll.bytes_min = 32 << 20;
     let poll = frame_of(&poll);
-    let mut pollers: Vec<_> = (0..CONNECTIONS).map(|_| broker.client()).collect();
-    for poller in &mut pollers {
+    let mut pollers = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let mut poller = broker.client();
         poller.write_all(&poll.repeat(POLLS)).unwrap();
         // When a later request is answered, the broker has read all of them.
         poller.assert_answered_after(POLLS);
+        pollers.push(poller);
     }
     let before = broker.processor_time();
     const APPENDS: u32 = 50;

@@ -44,9 +44,8 @@ async fn a_cluster_with_hundreds_of_partitions_forms_and_survives_its_leaders() 
 
 /// Sends a record to each used partition. All in-sync replicas must acknowledge it.
 async fn send_to_all(producer: &Producer) {
-    let records = (0..PARTITIONS)
-        .step_by(USED)
-        .map(|partition| ProducerRecord::new("wide", "x").partition(PartitionId::new(partition)));
+    let used = (0..PARTITIONS).step_by(USED).map(PartitionId::new);
+    let records = used.map(|partition| ProducerRecord::new("wide", "x").partition(partition));
     let sent = producer.send_all(records);
     for sent in tokio::time::timeout(DEADLINE, sent).await.unwrap() {
         sent.unwrap();

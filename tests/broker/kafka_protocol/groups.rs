@@ -71,15 +71,13 @@ fn classic_join(
     (protocol_type, protocol): (&str, &str),
     metadata: &'static [u8],
 ) -> JoinGroupRequest {
+    let (name, metadata) = (protocol.to_owned(), Bytes::from_static(metadata));
     JoinGroupRequest {
         group_id: group.to_owned(),
         session_timeout_ms: timeout_ms,
         rebalance_timeout_ms: timeout_ms,
         protocol_type: protocol_type.to_owned(),
-        protocols: vec![JoinGroupRequestProtocol {
-            name: protocol.to_owned(),
-            metadata: Bytes::from_static(metadata),
-        }],
+        protocols: vec![JoinGroupRequestProtocol { name, metadata }],
         ..JoinGroupRequest::default()
     }
 }
@@ -239,18 +237,15 @@ async fn a_running_classic_group_loses_the_offsets_of_a_topic_that_it_does_not_r
     let (broker, mut client, _) = with_topic().await;
     assert_eq!(commit(&mut client, 5), NONE);
     assert_eq!(client.ask(&joining(), 3).error_code, NONE);
-    let own = m::OffsetDeleteRequest {
-        group_id: GROUP.to_owned(),
-        topics: Vec::new(),
-    };
+    let (group_id, topics) = (GROUP.to_owned(), Vec::new());
+    let own = m::OffsetDeleteRequest { group_id, topics };
     let refused = RawClient::hello(broker.address()).call(&own).unwrap_err();
     assert_eq!(refused.code, ErrorCode::GroupNotEmpty);
+    let name = TOPIC.to_owned();
+    let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let request = OffsetDeleteRequest {
         group_id: GROUP.to_owned(),
-        topics: vec![OffsetDeleteRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],
-        }],
+        topics: vec![OffsetDeleteRequestTopic { name, partitions }],
     };
     let deleted = client.ask(&request, 0);
     assert_eq!(deleted.error_code, NONE);

@@ -5,6 +5,7 @@ use highwater_kafka::messages::describe_producers::{DescribeProducersRequest, To
 use highwater_kafka::messages::offset_for_leader_epoch::*;
 use highwater_tests::embedded::start_cluster;
 use highwater_tests::kafka_connection::KafkaConnection;
+use highwater_tests::waiting::retry;
 
 use super::{
     TOPIC, append, batch, connected, create, fetch, init_transactions, metadata, produce,
@@ -12,14 +13,13 @@ use super::{
 };
 
 pub(super) fn end_of_epoch(leader_epoch: i32) -> OffsetForLeaderEpochRequest {
+    let topic = TOPIC.to_owned();
+    let partitions = vec![OffsetForLeaderPartition {
+        leader_epoch,
+        ..OffsetForLeaderPartition::default()
+    }];
     OffsetForLeaderEpochRequest {
-        topics: vec![OffsetForLeaderTopic {
-            topic: TOPIC.to_owned(),
-            partitions: vec![OffsetForLeaderPartition {
-                leader_epoch,
-                ..OffsetForLeaderPartition::default()
-            }],
-        }],
+        topics: vec![OffsetForLeaderTopic { topic, partitions }],
         ..OffsetForLeaderEpochRequest::default()
     }
 }
@@ -33,14 +33,11 @@ async fn clients_are_told_the_new_leader() {
     let mut others = 0;
     for client in &mut clients {
         // A broker may hear of the topic later than the first one.
-        let partition = loop {
-            let mut metadata = client.ask(&metadata(), 12);
-            let partition = metadata.topics.remove(0).partitions.into_iter().next();
-            if let Some(partition) = partition.filter(|found| found.error_code == NONE) {
-                break partition;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        };
+        let partition = retry("it knows the partition", || {
+            let topic = client.ask(&metadata(), 12).topics.remove(0);
+            let partition = topic.partitions.into_iter().next();
+            partition.filter(|found| found.error_code == NONE).ok_or(())
+        });
         let fetched = client.ask(&fetch(id, 16, 0, 0), 16);
         let result = &fetched.responses[0].partitions[0];
         if result.error_code == NONE {

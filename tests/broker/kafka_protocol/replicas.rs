@@ -3,7 +3,7 @@
 use highwater_broker::EmbeddedBroker;
 use highwater_kafka::error::codes::*;
 use highwater_kafka::messages::alter_partition_reassignments::*;
-use highwater_kafka::messages::create_partitions::*;
+use highwater_kafka::messages::create_partitions::CreatePartitionsAssignment;
 use highwater_kafka::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic};
 use highwater_kafka::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use highwater_kafka::messages::metadata::MetadataRequest;
@@ -59,8 +59,8 @@ fn replicas(client: &mut KafkaConnection) -> Vec<(Vec<i32>, i32)> {
     let mut partitions = client.ask(&metadata(), 12).topics.remove(0).partitions;
     partitions.sort_by_key(|partition| partition.partition_index);
     let partitions = partitions.into_iter();
-    let replicas = partitions.map(|one| (one.replica_nodes, one.leader_id));
-    replicas.collect()
+    let with_leader = partitions.map(|one| (one.replica_nodes, one.leader_id));
+    with_leader.collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -134,14 +134,13 @@ async fn every_record_of_a_batch_must_be_recent_enough() {
 
 /// The error code, and the new log start.
 fn delete_records(client: &mut KafkaConnection, offset: i64, version: i16) -> (i16, i64) {
+    let name = TOPIC.to_owned();
+    let partitions = vec![DeleteRecordsPartition {
+        partition_index: 0,
+        offset,
+    }];
     let request = DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index: 0,
-                offset,
-            }],
-        }],
+        topics: vec![DeleteRecordsTopic { name, partitions }],
         timeout_ms: 10_000,
     };
     let response = client.ask(&request, version);
@@ -191,9 +190,8 @@ async fn topics_show_the_settings_that_they_were_given() {
     let described = client.ask(&describing("lz4", None), 4).results.remove(0);
     assert_eq!(described.error_code, NONE);
     let configs = described.configs.into_iter();
-    let configs: BTreeMap<_, _> = configs
-        .map(|config| (config.name, (config.value.unwrap(), config.config_source)))
-        .collect();
+    let configs = configs.map(|one| (one.name, (one.value.unwrap(), one.config_source)));
+    let configs: BTreeMap<_, _> = configs.collect();
     let of_producer = ("producer".to_owned(), DEFAULT);
     assert_eq!(configs["compression.type"], of_producer);
     assert_eq!(configs["cleanup.policy"], ("compact".to_owned(), OF_TOPIC));

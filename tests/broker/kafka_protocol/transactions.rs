@@ -24,14 +24,12 @@ fn add_partition(client: &mut KafkaConnection, producer: Producer, version: i16)
 }
 
 fn add_topic(client: &mut KafkaConnection, topic: &str, producer: Producer, version: i16) -> i16 {
+    let (name, partitions) = (topic.to_owned(), vec![0]);
     let request = AddPartitionsToTxnRequest {
         transactional_id: "copy".to_owned(),
         producer_id: producer.0,
         producer_epoch: producer.1,
-        topics: vec![AddPartitionsToTxnTopic {
-            name: topic.to_owned(),
-            partitions: vec![0],
-        }],
+        topics: vec![AddPartitionsToTxnTopic { name, partitions }],
     };
     let added = client.ask(&request, version);
     added.results_by_topic[0].results_by_partition[0].partition_error_code
@@ -48,18 +46,17 @@ fn add_offsets(client: &mut KafkaConnection, producer: Producer, version: i16) -
 }
 
 pub(super) fn offset_commit(producer: Producer, offset: i64) -> TxnOffsetCommitRequest {
+    let name = TOPIC.to_owned();
+    let partitions = vec![TxnOffsetCommitRequestPartition {
+        committed_offset: offset,
+        ..TxnOffsetCommitRequestPartition::default()
+    }];
     TxnOffsetCommitRequest {
         transactional_id: "copy".to_owned(),
         group_id: "billing".to_owned(),
         producer_id: producer.0,
         producer_epoch: producer.1,
-        topics: vec![TxnOffsetCommitRequestTopic {
-            name: TOPIC.to_owned(),
-            partitions: vec![TxnOffsetCommitRequestPartition {
-                committed_offset: offset,
-                ..TxnOffsetCommitRequestPartition::default()
-            }],
-        }],
+        topics: vec![TxnOffsetCommitRequestTopic { name, partitions }],
         ..TxnOffsetCommitRequest::default()
     }
 }

@@ -10,7 +10,6 @@ use highwater_client::{
     Client, ClientConfig, ClientTls, NewTopic, NodeId, ProducerRecord, Start, Until,
 };
 use highwater_config::{BrokerConfig, ClientCertificates, SecurityMode};
-use highwater_kafka::api::{encode_request, read_response};
 use highwater_kafka::messages::api_versions::ApiVersionsRequest;
 use highwater_protocol::ids::MetadataVersion;
 use highwater_protocol::metadata_version::MetadataVersions;
@@ -121,16 +120,10 @@ async fn a_client_is_told_what_does_not_fit() {
 async fn kafka_and_admin_listeners_use_tls_and_plain_text_only_while_permissive() {
     for mode in [SecurityMode::Permissive, SecurityMode::On] {
         let (secured, broker) = start(mode, |_| {}).await;
-        let mut kafka = encrypted(broker.kafka_address(), &secured);
+        let tls = secured.client(&admin()).tls.unwrap();
+        let mut kafka = KafkaConnection::open(broker.kafka_address()).with_tls(&tls);
         let request = ApiVersionsRequest::default();
-        let sent = encode_request(&request, 0, 7, "test").concat();
-        kafka.write_all(&sent).unwrap();
-        let mut length = [0; 4];
-        kafka.read_exact(&mut length).unwrap();
-        let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        kafka.read_exact(&mut frame).unwrap();
-        let answer = read_response::<ApiVersionsRequest>(frame.into(), 0, 1 << 20);
-        assert!(!answer.unwrap().1.api_keys.is_empty());
+        assert!(!kafka.ask(&request, 0).api_keys.is_empty());
 
         let (mut https, mut answer) = (encrypted(broker.admin_address(), &secured), String::new());
         let sent = b"GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
@@ -233,8 +226,8 @@ async fn a_broker_does_not_start_with_the_certificate_of_another_or_before_the_u
     secured.issue(&two, "127.0.0.1:1");
     let files = secured.pki.key_files(&two);
     broker.configure(|config| {
-        (config.tls.node_certificate, config.tls.node_key) =
-            (Some(files.certificate), Some(files.key));
+        config.tls.node_certificate = Some(files.certificate);
+        config.tls.node_key = Some(files.key);
     });
     assert_fails(broker.restart().await, &["node"]);
 }

@@ -103,19 +103,15 @@ pub fn more_partitions_request(name: &str, total: u32) -> m::CreatePartitionsReq
 /// Deletes a topic.
 #[must_use]
 pub fn delete_request(name: &str) -> m::DeleteTopicsRequest {
-    m::DeleteTopicsRequest {
-        topics: vec![name.to_owned()],
-        ids: Vec::new(),
-    }
+    let (topics, ids) = (vec![name.to_owned()], Vec::new());
+    m::DeleteTopicsRequest { topics, ids }
 }
 
 /// Changes a setting of a topic.
 #[must_use]
 pub fn alter_request(name: &str, key: &str, value: &str) -> m::AlterConfigsRequest {
-    let changes = vec![m::ConfigChange {
-        key: key.to_owned(),
-        value: Some(value.to_owned()),
-    }];
+    let (key, value) = (key.to_owned(), Some(value.to_owned()));
+    let changes = vec![m::ConfigChange { key, value }];
     let name = name.to_owned();
     m::AlterConfigsRequest {
         topics: vec![m::TopicConfigChanges { name, changes }],
@@ -126,10 +122,8 @@ pub fn alter_request(name: &str, key: &str, value: &str) -> m::AlterConfigsReque
 /// Deletes the records of the first partition before an offset.
 #[must_use]
 pub fn trim_request(topic_id: TopicId, before: u64) -> m::DeleteRecordsRequest {
-    let partitions = vec![m::DeleteRecordsPartition {
-        partition: PartitionId::ZERO,
-        before: Some(Offset::new(before)),
-    }];
+    let (partition, before) = (PartitionId::ZERO, Some(Offset::new(before)));
+    let partitions = vec![m::DeleteRecordsPartition { partition, before }];
     m::DeleteRecordsRequest {
         topics: vec![m::DeleteRecordsTopic {
             topic_id,

@@ -190,8 +190,8 @@ impl Scene {
     /// When that takes too long.
     pub async fn others_lead(&self, without: usize) -> TopicDescription {
         let is_so = |topic: &TopicDescription| is_led_by_others(topic, without);
-        self.until_seen_without(without, "the others lead", is_so)
-            .await
+        let what = "the others lead";
+        self.until_seen_without(without, what, is_so).await
     }
 
     /// Waits until the topic is in the expected state, as seen by the other brokers.

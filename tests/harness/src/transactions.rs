@@ -20,6 +20,7 @@ use highwater_protocol::transaction_record::TransactionResult;
 
 use crate::raw::{RawClient, Refused, batch_of, stamp_of};
 use crate::requests::produce_request;
+use crate::waiting::retry;
 
 /// Time limit of every request, with its repetitions.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -126,9 +127,8 @@ impl Brokers {
     /// When the coordinator refuses to tell.
     #[must_use]
     pub fn describe(&self, transactional_id: &str) -> TransactionDescription {
-        let request = DescribeTransactionsRequest {
-            transactional_ids: vec![transactional_id.to_owned()],
-        };
+        let transactional_ids = vec![transactional_id.to_owned()];
+        let request = DescribeTransactionsRequest { transactional_ids };
         let answer = self.ask_coordinator(CoordinatorKind::Transaction, transactional_id, &request);
         let mut answer = answer.expect("the coordinator answers");
         answer.transactions.remove(0)
@@ -246,10 +246,9 @@ impl RawProducer {
         *sequence += 1;
         set_producer(&mut batch, Some(stamp));
         set_transactional(&mut batch);
-        ProduceRequest {
-            transactional_id: Some(self.transactional_id.clone()),
-            ..produce_request(topic_id, partition, Acks::All, batch.into())
-        }
+        let mut request = produce_request(topic_id, partition, Acks::All, batch.into());
+        request.transactional_id = Some(self.transactional_id.clone());
+        request
     }
 
     /// Sends a record until it is in the partition, or refused for good.
@@ -268,33 +267,21 @@ impl RawProducer {
     ) -> Result<(), ErrorCode> {
         let partition = PartitionId::new(partition);
         let request = self.next(topic_id, partition, value);
-        let sent = self.send_until_done(topic, partition, &request);
-        if sent.is_err() {
-            // Nothing was appended, so the next record is the first one again.
-            self.sequences.remove(&(topic_id, partition));
-        }
-        sent
-    }
-
-    fn send_until_done(
-        &self,
-        topic: &str,
-        partition: PartitionId,
-        request: &ProduceRequest,
-    ) -> Result<(), ErrorCode> {
-        let deadline = Instant::now() + WITHIN;
-        loop {
-            let answer = self.brokers.ask_leader(topic, partition, request);
-            let answer = answer.map_err(|refused| refused.code)?;
-            match answer.topics[0].partitions[0].error {
-                ErrorCode::None => return Ok(()),
-                code if code.is_retriable() => {
-                    assert!(Instant::now() < deadline, "{code}");
-                    std::thread::sleep(Duration::from_millis(10));
-                }
-                code => return Err(code),
+        let code = retry("a final result", || {
+            match self.brokers.ask_leader(topic, partition, &request) {
+                Err(refused) => Ok(refused.code),
+                Ok(answer) => match answer.topics[0].partitions[0].error {
+                    code if code != ErrorCode::None && code.is_retriable() => Err(code),
+                    code => Ok(code),
+                },
             }
+        });
+        if code == ErrorCode::None {
+            return Ok(());
         }
+        // Nothing was appended, so the next record is the first one again.
+        self.sequences.remove(&(topic_id, partition));
+        Err(code)
     }
 
     /// Ends the transaction. The next one begins with another identity.
