@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use highwater_simulation::{Outcome, run};
 
 /// Number of seeds, unless `SIMULATION_SEEDS` names others, such as `1000..5000`.
-const SEEDS: u64 = 30;
+const SEEDS: u64 = 100;
 /// A tenth as many seeds are run twice, up to this number.
 const SEEDS_TWICE_MAX: u64 = 20;
 
