@@ -5,7 +5,6 @@
 //! that was ever written remains valid, so an old value only costs time. Where that does not hold (a truncation),
 //! *both* slots are written and synced first: `write_both`.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,7 +12,7 @@ use highwater_protocol::ids::Offset;
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::IoError;
-use crate::small_file::{self, Fields, Kind, SmallFileError};
+use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const KIND: Kind = *b"HWcp";
 const VERSION: u16 = 1;
@@ -75,40 +74,37 @@ pub struct Checkpoint {
 impl Default for Checkpoint {
     /// The checkpoint of a new log.
     fn default() -> Self {
-        Self {
-            sequence: 0,
-            log_start: Offset::ZERO,
-            high_watermark: Offset::ZERO,
-            recovery_point: RecoveryPoint::at_start(Offset::ZERO),
-            index_crc: 0,
-            time_index_crc: 0,
-        }
+        Self::of_empty_log(Offset::ZERO, 0)
     }
 }
 
 impl Checkpoint {
+    /// The checkpoint of an empty log that begins at `offset`.
+    pub(crate) const fn of_empty_log(offset: Offset, sequence: u64) -> Self {
+        Self {
+            sequence,
+            log_start: offset,
+            high_watermark: offset,
+            recovery_point: RecoveryPoint::at_start(offset),
+            index_crc: 0,
+            time_index_crc: 0,
+        }
+    }
+
     fn encode(&self) -> Vec<u8> {
         let mut payload = Vec::with_capacity(PAYLOAD_BYTES);
         let point = &self.recovery_point;
-        for number in [
-            self.sequence,
-            self.log_start.get(),
-            self.high_watermark.get(),
-            point.offset.get(),
-            point.segment.get(),
-            point.position,
-        ] {
-            payload.extend_from_slice(&number.to_le_bytes());
-        }
+        payload.extend_from_slice(&self.sequence.to_le_bytes());
+        payload.extend_from_slice(&self.log_start.get().to_le_bytes());
+        payload.extend_from_slice(&self.high_watermark.get().to_le_bytes());
+        payload.extend_from_slice(&point.offset.get().to_le_bytes());
+        payload.extend_from_slice(&point.segment.get().to_le_bytes());
+        payload.extend_from_slice(&point.position.to_le_bytes());
         payload.extend_from_slice(&point.max_timestamp_ms.unwrap_or(i64::MIN).to_le_bytes());
-        for number in [
-            point.index_entries,
-            point.time_entries,
-            self.index_crc,
-            self.time_index_crc,
-        ] {
-            payload.extend_from_slice(&number.to_le_bytes());
-        }
+        payload.extend_from_slice(&point.index_entries.to_le_bytes());
+        payload.extend_from_slice(&point.time_entries.to_le_bytes());
+        payload.extend_from_slice(&self.index_crc.to_le_bytes());
+        payload.extend_from_slice(&self.time_index_crc.to_le_bytes());
         small_file::wrap(KIND, VERSION, &payload)
     }
 
@@ -131,18 +127,14 @@ impl Checkpoint {
         };
         fields.finish()?;
         let point = checkpoint.recovery_point;
-        if point.segment > point.offset || checkpoint.log_start > point.offset {
-            return Err(SmallFileError::Content);
-        }
+        require(point.segment <= point.offset && checkpoint.log_start <= point.offset)?;
         Ok(checkpoint)
     }
 }
 
 /// Decodes the newest valid slot of a checkpoint file.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Checkpoint, SmallFileError> {
-    let second = bytes
-        .get(usize::try_from(SLOT_BYTES).unwrap_or(usize::MAX)..)
-        .unwrap_or(&[]);
+    let second = bytes.get(SLOT_BYTES as usize..).unwrap_or(&[]);
     match (Checkpoint::decode(bytes), Checkpoint::decode(second)) {
         (Ok(a), Ok(b)) => Ok(if b.sequence > a.sequence { b } else { a }),
         (Ok(one), Err(_)) | (Err(_), Ok(one)) => Ok(one),
@@ -153,25 +145,16 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Checkpoint, SmallFileError> {
 /// Reads a checkpoint file. An unreadable file counts as missing, which is always safe: recovery scans more.
 pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Checkpoint>, IoError> {
     // The file has its name before its content.
-    let Some(bytes) = small_file::read_all(disk, path)?.filter(|bytes| !bytes.is_empty()) else {
-        return Ok(None);
+    let bytes = small_file::read_all(disk, path)?.filter(|bytes| !bytes.is_empty());
+    let warn = |error: &SmallFileError| {
+        tracing::warn!(path = %path.display(), %error, "checkpoint is unreadable; scanning all");
     };
-    match parse(&bytes) {
-        Ok(checkpoint) => Ok(Some(checkpoint)),
-        Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "checkpoint is unreadable; scanning all");
-            Ok(None)
-        }
-    }
+    Ok(bytes.and_then(|bytes| parse(&bytes).inspect_err(warn).ok()))
 }
 
 /// Opens the file, and creates it empty if it is missing.
 pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
-    match disk.open(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(path),
-        answer => answer,
-    }
-    .map_err(IoError::on("open", path))
+    disk.open_or_create(path).map_err(IoError::on("open", path))
 }
 
 /// Overwrites the older slot and syncs it. The caller makes the file name durable.
@@ -246,10 +229,8 @@ mod tests {
         write_both(&FsDisk, &path, &mut lower).unwrap();
         let bytes = std::fs::read(&path).unwrap();
         for slot in [&bytes[..4096], &bytes[4096..]] {
-            assert_eq!(
-                Checkpoint::decode(slot).unwrap().recovery_point,
-                lower.recovery_point
-            );
+            let found = Checkpoint::decode(slot).unwrap();
+            assert_eq!(found.recovery_point, lower.recovery_point);
         }
     }
 

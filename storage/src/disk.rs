@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use rustix::fs::FallocateFlags;
 
 use crate::error::IoError;
+use crate::layout::{SegmentFileKind, SegmentName, parse_segment_name};
 use crate::map::{Map, MapWriter};
 use crate::mutant::{Mutant, is_on};
 
@@ -116,6 +117,32 @@ impl dyn Disk + '_ {
         self.open_read_only(path).map_err(IoError::on("open", path))
     }
 
+    pub(crate) fn create_file(&self, path: &Path) -> Result<Arc<dyn DiskFile>, IoError> {
+        self.create(path).map_err(IoError::on("create", path))
+    }
+
+    /// Opens a file for writing, and creates it empty if it is missing. The caller names the action.
+    pub(crate) fn open_or_create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        match self.open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.create(path),
+            opened => opened,
+        }
+    }
+
+    /// The names in a directory, in no particular order.
+    pub(crate) fn names_in(&self, dir: &Path) -> Result<Vec<String>, IoError> {
+        let entries = self.list(dir).map_err(IoError::on("list", dir))?;
+        Ok(entries.into_iter().map(|entry| entry.name).collect())
+    }
+
+    /// The segments whose batches are in a directory, in no particular order.
+    pub(crate) fn segments_in(&self, dir: &Path) -> Result<Vec<SegmentName>, IoError> {
+        let names = self.names_in(dir)?;
+        let files = names.iter().filter_map(|name| parse_segment_name(name));
+        let logs = files.filter(|(_, kind)| *kind == SegmentFileKind::Log);
+        Ok(logs.map(|(name, _)| name).collect())
+    }
+
     /// Makes the names in a directory durable.
     pub(crate) fn sync_names(&self, dir: &Path) -> Result<(), IoError> {
         self.sync_dir(dir).map_err(IoError::on("sync", dir))
@@ -167,15 +194,16 @@ struct FsFile {
     leftover_end: AtomicU64,
 }
 
+/// Opens a file for reading and writing, and creates it if it is missing.
+fn create_file(path: &Path, truncate: bool) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true);
+    options.create(true).truncate(truncate).open(path)
+}
+
 impl Disk for FsDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(path)?;
-        Ok(FsFile::shared(file))
+        Ok(FsFile::shared(create_file(path, true)?))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
@@ -213,10 +241,8 @@ impl Disk for FsDisk {
             let entry = entry?;
             // The engine creates no names that are not valid text.
             if let Ok(name) = entry.file_name().into_string() {
-                entries.push(DirEntry {
-                    name,
-                    is_dir: entry.file_type()?.is_dir(),
-                });
+                let is_dir = entry.file_type()?.is_dir();
+                entries.push(DirEntry { name, is_dir });
             }
         }
         Ok(entries)
@@ -236,12 +262,7 @@ impl Disk for FsDisk {
             Err(TryLockError::Error(_)) => None,
         };
         let existed = path.exists();
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path)?;
+        let file = create_file(path, false)?;
         match file.try_lock() {
             Ok(()) => Ok(Lock {
                 is_conclusive: existed && dir.is_some(),
@@ -270,10 +291,8 @@ impl Disk for FsDisk {
 
 impl FsFile {
     fn shared(file: File) -> Arc<dyn DiskFile> {
-        Arc::new(Self {
-            file,
-            leftover_end: AtomicU64::new(0),
-        })
+        let leftover_end = AtomicU64::new(0);
+        Arc::new(Self { file, leftover_end })
     }
 
     /// Writes the bytes of an append, and notes how far it got if it fails. File and map share the page cache: the map
@@ -340,10 +359,7 @@ impl FsFile {
         let mut position = range.start;
         while position < range.end {
             let step = (range.end - position).min(ZEROS.len() as u64);
-            self.file.write_all_at(
-                &ZEROS[..usize::try_from(step).unwrap_or(ZEROS.len())],
-                position,
-            )?;
+            self.file.write_all_at(&ZEROS[..step as usize], position)?;
             position += step;
         }
         Ok(())
@@ -426,10 +442,8 @@ impl DiskFile for FsFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut filled = 0;
         while filled < buffer.len() {
-            match self
-                .file
-                .read_at(&mut buffer[filled..], position + filled as u64)
-            {
+            let at = position + filled as u64;
+            match self.file.read_at(&mut buffer[filled..], at) {
                 Ok(0) => break,
                 Ok(bytes) => filled += bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

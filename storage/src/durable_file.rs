@@ -78,13 +78,11 @@ pub fn read(
     let Some(bytes) = small_file::read_all(disk, path)? else {
         return Ok(None);
     };
-    match small_file::unwrap(kind, version, &bytes) {
-        Ok(payload) => Ok(Some(payload.to_vec())),
-        Err(reason) => Err(DurableFileError::Damaged {
-            path: path.to_owned(),
-            reason,
-        }),
-    }
+    let payload = small_file::unwrap(kind, version, &bytes).map_err(|reason| {
+        let path = path.to_owned();
+        DurableFileError::Damaged { path, reason }
+    })?;
+    Ok(Some(payload.to_vec()))
 }
 
 /// Replaces the content of a file, and creates it if missing. Durable when this returns. The directory must exist; two
@@ -146,18 +144,14 @@ mod tests {
         }
         std::fs::write(&path, b"").unwrap();
         let error = read(&FsDisk, &path, KIND, 3).unwrap_err();
-        assert!(
-            matches!(error, DurableFileError::Damaged { .. }),
-            "an empty file is not an absent one: {error}"
-        );
+        let is_damaged = matches!(error, DurableFileError::Damaged { .. });
+        assert!(is_damaged, "an empty file is not an absent one: {error}");
         remove(&FsDisk, &path).unwrap();
         remove(&FsDisk, &path).unwrap();
         assert_eq!(read(&FsDisk, &path, KIND, 3).unwrap(), None);
         let error = replace(&FsDisk, &path, KIND, 1, &vec![0; PAYLOAD_BYTES_MAX + 1]).unwrap_err();
-        assert!(
-            matches!(error, DurableFileError::TooLarge { .. }),
-            "{error}"
-        );
+        let is_too_large = matches!(error, DurableFileError::TooLarge { .. });
+        assert!(is_too_large, "{error}");
     }
 
     /// A power loss at any step leaves the old or the new content, and the new one once `replace` has returned.

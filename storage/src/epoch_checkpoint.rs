@@ -9,7 +9,7 @@ use highwater_protocol::ids::{LeaderEpoch, Offset};
 
 use crate::disk::Disk;
 use crate::error::IoError;
-use crate::small_file::{self, Fields, Kind, SmallFileError};
+use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const KIND: Kind = *b"HWep";
 const VERSION: u16 = 1;
@@ -45,9 +45,8 @@ impl EpochCache {
     /// Whether [`EpochCache::assign`] would change nothing.
     #[must_use]
     pub fn knows(&self, epoch: LeaderEpoch, start: Offset) -> bool {
-        self.entries
-            .last()
-            .is_some_and(|(last, from)| *last == epoch && *from <= start)
+        let last = self.entries.last();
+        last.is_some_and(|(last, from)| *last == epoch && *from <= start)
     }
 
     /// Begins an epoch at `start`. Entries that contradict this are dropped. Returns whether anything changed.
@@ -86,20 +85,14 @@ impl EpochCache {
     #[must_use]
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         if self.latest()? == epoch {
-            return Some(EpochEnd {
-                epoch,
-                end_offset: log_end,
-            });
+            let end_offset = log_end;
+            return Some(EpochEnd { epoch, end_offset });
         }
         let higher = self.entries.partition_point(|(other, _)| *other <= epoch);
         let (_, end_offset) = *self.entries.get(higher)?;
-        let floor = higher
-            .checked_sub(1)
-            .map_or(epoch, |index| self.entries[index].0);
-        Some(EpochEnd {
-            epoch: floor,
-            end_offset,
-        })
+        let floor = self.entries[..higher].last();
+        let epoch = floor.map_or(epoch, |(floor, _)| *floor);
+        Some(EpochEnd { epoch, end_offset })
     }
 
     /// Encodes the file.
@@ -120,18 +113,12 @@ impl EpochCache {
         let mut fields = Fields::new(payload);
         let count = fields.u32()? as usize;
         // Checked against the available bytes before memory is reserved.
-        if payload.len() != 4 + count.saturating_mul(12) {
-            return Err(SmallFileError::Content);
-        }
+        require(payload.len() == 4 + count.saturating_mul(12))?;
         let mut entries: Vec<(LeaderEpoch, Offset)> = Vec::with_capacity(count);
         for _ in 0..count {
-            let entry = (LeaderEpoch::new(fields.u32()?), Offset::new(fields.u64()?));
-            let grows = entries
-                .last()
-                .is_none_or(|last| last.0 < entry.0 && last.1 < entry.1);
-            if !grows || entry.1 > Offset::MAX {
-                return Err(SmallFileError::Content);
-            }
+            let entry = (LeaderEpoch::new(fields.u32()?), fields.offset()?);
+            let previous = entries.last();
+            require(previous.is_none_or(|last| last.0 < entry.0 && last.1 < entry.1))?;
             entries.push(entry);
         }
         Ok(Self { entries })
@@ -139,16 +126,9 @@ impl EpochCache {
 
     /// Reads the file of a log. `None`: it is missing or cannot be trusted.
     pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Self>, IoError> {
-        let Some(bytes) = small_file::read_all(disk, path)? else {
-            return Ok(None);
-        };
-        match Self::decode(&bytes) {
-            Ok(cache) => Ok(Some(cache)),
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "leader epochs are unreadable; rebuilding");
-                Ok(None)
-            }
-        }
+        small_file::read_or_warn(disk, path, Self::decode, &|error| {
+            tracing::warn!(path = %path.display(), %error, "leader epochs are unreadable; rebuilding");
+        })
     }
 
     /// Replaces the file of a log, durably.
@@ -188,19 +168,15 @@ mod tests {
         assert_eq!(ask(2), end(2, 10));
         assert_eq!(ask(3), end(2, 10), "the floor");
         assert_eq!(ask(6), end(4, 25));
-        assert_eq!(
-            EpochCache::default().end_offset_for(LeaderEpoch::new(0), Offset::new(1)),
-            None
-        );
+        let unknown = EpochCache::default().end_offset_for(LeaderEpoch::new(0), Offset::new(1));
+        assert_eq!(unknown, None);
     }
 
     #[test]
     fn assign_drops_what_contradicts_it() {
         let mut epochs = cache(&[(1, 0), (3, 10), (5, 20)]);
-        assert!(
-            !epochs.assign(LeaderEpoch::new(5), Offset::new(22)),
-            "known"
-        );
+        let has_changed = epochs.assign(LeaderEpoch::new(5), Offset::new(22));
+        assert!(!has_changed, "known");
         assert!(epochs.assign(LeaderEpoch::new(4), Offset::new(15)));
         assert_eq!(epochs, cache(&[(1, 0), (3, 10), (4, 15)]));
         assert!(epochs.assign(LeaderEpoch::new(9), Offset::new(10)));

@@ -20,7 +20,7 @@ use crate::engine::Engine;
 use crate::error::{IoError, OpenError, StorageError};
 use crate::layout::{self, SegmentFileKind, SegmentName};
 use crate::mutant::{Mutant, is_on};
-use crate::small_file::{self, Fields, Kind, SmallFileError};
+use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const IDENTITY_KIND: Kind = *b"HWid";
 const MARKER_KIND: Kind = *b"HWcm";
@@ -35,7 +35,7 @@ pub(crate) const COMPACTION_FORMAT: u16 = 2;
 const WITHOUT_START_BYTES: usize = 32;
 
 /// Id of a data directory, chosen when the directory was created.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct DirId(Uuid);
 
 impl DirId {
@@ -51,12 +51,6 @@ impl DirId {
     #[must_use]
     pub(crate) const fn into_bytes(self) -> [u8; 16] {
         self.0.into_bytes()
-    }
-}
-
-impl fmt::Debug for DirId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "DirId({})", self.0)
     }
 }
 
@@ -133,14 +127,10 @@ impl ClosedLogs {
         for ((topic, partition), log) in &self.logs {
             payload.extend_from_slice(&topic.into_bytes());
             payload.extend_from_slice(&partition.get().to_le_bytes());
-            for number in [
-                log.log_start.get(),
-                log.end.get(),
-                log.last_segment.get(),
-                log.last_segment_bytes,
-            ] {
-                payload.extend_from_slice(&number.to_le_bytes());
+            for offset in [log.log_start, log.end, log.last_segment] {
+                payload.extend_from_slice(&offset.get().to_le_bytes());
             }
+            payload.extend_from_slice(&log.last_segment_bytes.to_le_bytes());
         }
         small_file::wrap(MARKER_KIND, VERSION, &payload)
     }
@@ -156,11 +146,7 @@ impl ClosedLogs {
             };
             // The last segment may be a compacted one. Only then must the directory be listed.
             let is_compacted = || {
-                let entries = disk.list(&dir).unwrap_or_default();
-                let names = entries.iter().filter_map(|entry| {
-                    let (name, kind) = layout::parse_segment_name(&entry.name)?;
-                    (kind == SegmentFileKind::Log).then_some(name)
-                });
+                let names = disk.segments_in(&dir).unwrap_or_default().into_iter();
                 let mut last = names.filter(|name| name.base == log.last_segment);
                 last.any(is_long_enough)
             };
@@ -176,9 +162,7 @@ impl ClosedLogs {
         let mut fields = Fields::new(small_file::unwrap(MARKER_KIND, VERSION, bytes)?);
         let (directory, session) = (fields.bytes16()?, fields.bytes16()?);
         let is_ours = directory == identity.dir.into_bytes() && session == identity.session;
-        if !is_ours && !is_on(Mutant::MarkerByExistence) {
-            return Err(SmallFileError::Content);
-        }
+        require(is_ours || is_on(Mutant::MarkerByExistence))?;
         let mut logs = HashMap::new();
         for _ in 0..fields.u32()? {
             let topic = TopicId::from_bytes(fields.bytes16()?);
@@ -215,26 +199,20 @@ pub(crate) fn begin_session(
 ) -> Result<Begun, OpenError> {
     let identity_path = dir.join(layout::IDENTITY);
     let marker_path = dir.join(layout::CLEAN_SHUTDOWN);
-    let old = match small_file::read_all(disk, &identity_path)? {
-        None => None,
-        Some(bytes) => Some(
-            Identity::decode(&bytes).map_err(|error| OpenError::Identity {
-                path: identity_path.clone(),
-                reason: refusal(&bytes, &error),
-            })?,
-        ),
-    };
+    let old = small_file::read_all(disk, &identity_path)?.map(|bytes| {
+        Identity::decode(&bytes).map_err(|error| OpenError::Identity {
+            path: identity_path,
+            reason: refusal(&bytes, &error),
+        })
+    });
+    let old = old.transpose()?;
     let marker = small_file::read_all(disk, &marker_path)?;
-    let closed = match (&old, &marker) {
-        (Some(old), Some(bytes)) => match ClosedLogs::decode(bytes, old) {
-            Ok(closed) => Some(closed),
-            Err(error) => {
-                tracing::warn!(path = %marker_path.display(), %error, "clean-shutdown marker is not believed");
-                None
-            }
-        },
-        _ => None,
+    let warn = |error: &SmallFileError| {
+        tracing::warn!(path = %marker_path.display(), %error, "clean-shutdown marker is not believed");
     };
+    let both = old.as_ref().zip(marker.as_ref());
+    let closed =
+        both.and_then(|(old, bytes)| ClosedLogs::decode(bytes, old).inspect_err(warn).ok());
     let begun = Begun {
         identity: Identity {
             dir: old.map_or_else(DirId::random, |old| old.dir),
@@ -282,11 +260,8 @@ pub(crate) fn mark_clean(
     identity: &Identity,
     closed: &ClosedLogs,
 ) -> Result<(), IoError> {
-    small_file::replace(
-        disk,
-        &dir.join(layout::CLEAN_SHUTDOWN),
-        &closed.encode(identity),
-    )
+    let path = dir.join(layout::CLEAN_SHUTDOWN);
+    small_file::replace(disk, &path, &closed.encode(identity))
 }
 
 impl Engine {
@@ -357,26 +332,23 @@ mod tests {
         let path = dir.path();
         let first = begin(path).unwrap();
         assert_eq!(first.closed, None, "a new directory was not closed");
-        let mut logs = ClosedLogs::default();
-        logs.logs.insert(
-            (TopicId::random(), PartitionId::new(1)),
-            ClosedLog {
-                log_start: Offset::new(1),
-                end: Offset::new(9),
-                last_segment: Offset::new(4),
-                last_segment_bytes: 400,
-            },
-        );
+        let log = ClosedLog {
+            log_start: Offset::new(1),
+            end: Offset::new(9),
+            last_segment: Offset::new(4),
+            last_segment_bytes: 400,
+        };
+        let key = (TopicId::random(), PartitionId::new(1));
+        let logs = HashMap::from([(key, log)]);
+        let logs = ClosedLogs { logs };
         mark_clean(&FsDisk, path, &first.identity, &logs).unwrap();
         let marker = std::fs::read(path.join(layout::CLEAN_SHUTDOWN)).unwrap();
         let second = begin(path).unwrap();
         assert_eq!(second.closed, Some(logs));
         assert_eq!(second.before, Some(first.identity));
         assert_eq!(second.identity.dir, first.identity.dir);
-        assert_eq!(
-            (first.identity.start, second.identity.start),
-            (StartNumber::FIRST, StartNumber::new(2))
-        );
+        assert_eq!(first.identity.start, StartNumber::FIRST);
+        assert_eq!(second.identity.start, StartNumber::new(2));
         assert!(!path.join(layout::CLEAN_SHUTDOWN).exists());
         // Simulates a restored marker.
         std::fs::write(path.join(layout::CLEAN_SHUTDOWN), marker).unwrap();

@@ -92,13 +92,11 @@ impl KnownLogs {
             sessions: [before.session, begun.identity.session],
             ..known
         };
-        match taken.write(disk, dir) {
-            Ok(()) => Some(taken),
-            Err(error) => {
-                tracing::warn!(%error, "it cannot be noted which logs have existed here");
-                None
-            }
+        if let Err(error) = taken.write(disk, dir) {
+            tracing::warn!(%error, "it cannot be noted which logs have existed here");
+            return None;
         }
+        Some(taken)
     }
 }
 
@@ -107,9 +105,8 @@ impl Engine {
     #[must_use]
     pub fn never_had_log(&self, topic: TopicId, partition: PartitionId) -> bool {
         let known = self.known_logs.lock();
-        known
-            .as_ref()
-            .is_some_and(|known| !known.logs.contains(&(topic, partition)))
+        let lacks_it = |known: &KnownLogs| !known.logs.contains(&(topic, partition));
+        known.as_ref().is_some_and(lacks_it)
     }
 
     /// Starts the record of which logs have existed here: those that are open, and `others`, which must name every
@@ -128,10 +125,7 @@ impl Engine {
         };
         match begun.write(self.disk(), self.dir()) {
             Ok(()) => *known = Some(begun),
-            Err(error) => {
-                tracing::warn!(%error, "it cannot be noted which logs exist here");
-                self.forget_or_warn(&mut known);
-            }
+            Err(error) => self.give_up_known_logs(&mut known, &error),
         }
     }
 
@@ -169,8 +163,7 @@ impl Engine {
             .try_each(&found, |(_, dir)| self.disk().sync_names(dir))
             .and_then(|()| self.know_logs(found.iter().map(|(key, _)| *key)));
         if let Err(error) = known {
-            tracing::warn!(%error, "it cannot be noted which logs exist here");
-            self.forget_or_warn(&mut self.known_logs.lock());
+            self.give_up_known_logs(&mut self.known_logs.lock(), &error);
         }
     }
 
@@ -180,7 +173,8 @@ impl Engine {
         remove_if_there(self.disk(), &self.dir().join(layout::KNOWN_LOGS))
     }
 
-    fn forget_or_warn(&self, known: &mut Option<KnownLogs>) {
+    fn give_up_known_logs(&self, known: &mut Option<KnownLogs>, error: &IoError) {
+        tracing::warn!(%error, "it cannot be noted which logs exist here");
         if let Err(error) = self.forget(known) {
             tracing::warn!(%error, "the list of known logs cannot be removed");
         }
@@ -254,10 +248,8 @@ mod tests {
     fn an_older_list_proves_nothing() {
         let disk = SimDisk::new();
         let engine = start(&disk);
-        assert!(
-            !never_had(&engine, 0),
-            "nothing is known of a directory at first"
-        );
+        let is_known = never_had(&engine, 0);
+        assert!(!is_known, "nothing is known of a directory at first");
         engine.begin_known_logs([(TOPIC, PartitionId::new(7))]);
         assert!(never_had(&engine, 0) && !never_had(&engine, 7));
         let path = Path::new("/data").join(layout::KNOWN_LOGS);

@@ -162,11 +162,8 @@ fn parse_offset(stem: &str) -> Option<Offset> {
     if stem.len() != 20 || !stem.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let offset = stem
-        .parse::<u64>()
-        .ok()
-        .filter(|offset| *offset <= Offset::MAX.get())?;
-    Some(Offset::new(offset))
+    let offset = Offset::new(stem.parse().ok()?);
+    (offset <= Offset::MAX).then_some(offset)
 }
 
 /// Suffix of a producer snapshot.
@@ -267,10 +264,8 @@ mod tests {
     fn partition_directories_have_one_spelling() {
         let topic = TopicId::random();
         let name = partition_dir_name(topic, PartitionId::new(7));
-        assert_eq!(
-            parse_partition_dir_name(&name),
-            Some((topic, PartitionId::new(7)))
-        );
+        let parsed = parse_partition_dir_name(&name);
+        assert_eq!(parsed, Some((topic, PartitionId::new(7))));
         assert_eq!(parse_partition_dir_name(&format!("{topic}-07")), None);
         assert_eq!(parse_partition_dir_name(&name.to_uppercase()), None);
         assert_eq!(parse_partition_dir_name(&format!("{name}.x.deleted")), None);

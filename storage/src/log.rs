@@ -406,10 +406,9 @@ impl Log {
             | OfflineReason::SetAside
             | OfflineReason::Closed => false,
         };
-        if failed {
-            let data_dir = small_file::parent(&self.dir);
-            let noted = &self.shared.io_failed;
-            session::note_io_failure(self.shared.disk(), data_dir, noted, reason);
+        // Once per engine, and as well as a failing disk allows: see `session`.
+        if failed && !self.shared.io_failed.swap(true, Ordering::AcqRel) {
+            session::note(self.shared.disk(), small_file::parent(&self.dir), reason);
         }
     }
 

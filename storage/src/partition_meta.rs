@@ -55,16 +55,12 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<PartitionMeta, String> {
     let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
     let parsed: PartitionToml = toml::from_str(text).map_err(|error| error.message().to_owned())?;
     if parsed.version > VERSION {
-        return Err(format!(
-            "version {} is newer than this program",
-            parsed.version
-        ));
+        let version = parsed.version;
+        return Err(format!("version {version} is newer than this program"));
     }
+    let topic_id = parsed.topic_id.parse::<TopicId>();
     Ok(PartitionMeta {
-        topic_id: parsed
-            .topic_id
-            .parse()
-            .map_err(|_| "topic_id is not a UUID".to_owned())?,
+        topic_id: topic_id.map_err(|_| "topic_id is not a UUID".to_owned())?,
         topic: TopicName::new(&parsed.topic).map_err(|error| error.to_string())?,
         partition: PartitionId::new(parsed.partition),
     })
@@ -79,23 +75,17 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<PartitionMeta, OpenErr
     };
     let bytes = small_file::read_all(disk, &path)?.ok_or_else(|| refuse("missing".to_owned()))?;
     let meta = decode(&bytes).map_err(refuse)?;
-    let name = dir.file_name().and_then(|name| name.to_str());
-    if name != Some(meta.dir_name().as_str()) {
-        return Err(refuse(format!(
-            "belongs into the directory {}",
-            meta.dir_name()
-        )));
+    let name = meta.dir_name();
+    if dir.file_name() != Some(std::ffi::OsStr::new(&name)) {
+        return Err(refuse(format!("belongs into the directory {name}")));
     }
     Ok(meta)
 }
 
 /// Writes the file into a partition directory. The caller makes its name durable.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, meta: &PartitionMeta) -> Result<(), IoError> {
-    small_file::replace_unsynced_name(
-        disk,
-        &dir.join(layout::PARTITION_META),
-        encode(meta).as_bytes(),
-    )
+    let path = dir.join(layout::PARTITION_META);
+    small_file::replace_unsynced_name(disk, &path, encode(meta).as_bytes())
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::error::IoError;
 use crate::layout;
 use crate::mutant::{Mutant, is_on};
 use crate::producer_state::{BATCHES_KEPT, KnownBatch, Producer, Producers};
-use crate::small_file::{self, Fields, Kind, SmallFileError};
+use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 use crate::transactions::{AbortedTransaction, SavedTransactions};
 use crate::trim::remove_if_there;
 
@@ -117,17 +117,13 @@ impl ProducerSnapshot {
             producers: Producers::default(),
             transactions: None,
         };
-        if snapshot.segment > offset {
-            return Err(SmallFileError::Content);
-        }
+        require(snapshot.segment <= offset)?;
         let count = fields.u32()?;
         let mut previous = None;
         // Every entry consumes bytes that exist: no memory is reserved for a false count.
         for _ in 0..count {
             let (id, producer) = decode_producer(&mut fields, version, has_checksums)?;
-            if previous.is_some_and(|previous| previous >= id) || producer.last_offset >= offset {
-                return Err(SmallFileError::Content);
-            }
+            require(previous < Some(id) && producer.last_offset < offset)?;
             previous = Some(id);
             snapshot.producers.insert(id, producer);
         }
@@ -181,17 +177,13 @@ fn decode_transactions(
     }
     let aborted = AbortedTransaction::decode(fields.rest());
     transactions.aborted = aborted.ok_or(SmallFileError::Content)?;
-    let markers = transactions.decided.iter().map(|(_, marker)| *marker);
-    let last = transactions.aborted.last().map(|last| last.marker);
-    let is_valid = markers.is_sorted_by(|a, b| a < b)
-        && transactions
-            .decided
-            .iter()
-            .all(|(first, marker)| first < marker && *marker < end)
-        && last.is_none_or(|last| last < end);
-    is_valid
-        .then_some(transactions)
-        .ok_or(SmallFileError::Content)
+    let decided = &transactions.decided;
+    require(decided.is_sorted_by(|(_, a), (_, b)| a < b))?;
+    let is_valid = |(first, marker): &(Offset, Offset)| first < marker && *marker < end;
+    require(decided.iter().all(is_valid))?;
+    let last = transactions.aborted.last();
+    require(last.is_none_or(|last| last.marker < end))?;
+    Ok(transactions)
 }
 
 fn decode_producer(
@@ -205,9 +197,7 @@ fn decode_producer(
     let accepted = fields.u64()?;
     let last_offset = fields.offset()?;
     let kept = fields.u32()?;
-    if !in_range || kept as usize > BATCHES_KEPT {
-        return Err(SmallFileError::Content);
-    }
+    require(in_range && kept as usize <= BATCHES_KEPT)?;
     let mut batches = [KnownBatch::default(); BATCHES_KEPT];
     for n in 0..kept as usize {
         let batch = KnownBatch {
@@ -223,63 +213,46 @@ fn decode_producer(
             },
         };
         let follows = n == 0 || batches[n - 1].last_offset < batch.first_offset;
-        if !follows || batch.first_offset > batch.last_offset || batch.last_offset > last_offset {
-            return Err(SmallFileError::Content);
-        }
+        require(follows && batch.first_offset <= batch.last_offset)?;
+        require(batch.last_offset <= last_offset)?;
         batches[n] = batch;
     }
     let mut producer = Producer {
-        epoch: ProducerEpoch::new(epoch as u16),
         batches,
         kept: kept as u8,
         accepted,
-        is_transactional: false,
         last_offset,
-        transaction: None,
-        coordinator_epoch: LeaderEpoch::ZERO,
+        ..Producer::new(ProducerEpoch::new(epoch as u16))
     };
     if version >= 2 {
         let first = fields.u64()?;
         producer.transaction = (first != NONE).then_some(Offset::new(first));
         producer.coordinator_epoch = LeaderEpoch::new(fields.u32()?);
-        producer.is_transactional = match fields.u32()? {
-            0 => false,
-            1 => true,
-            _ => return Err(SmallFileError::Content),
-        };
-        if producer.transaction > Some(last_offset) {
-            return Err(SmallFileError::Content);
-        }
+        producer.is_transactional = fields.flag()?;
+        require(producer.transaction <= Some(last_offset))?;
     }
     Ok((ProducerId::new(id), producer))
 }
 
 /// The offsets of the snapshots in a log's directory, in order.
 pub(crate) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, IoError> {
-    let entries = disk.list(dir).map_err(IoError::on("list", dir))?;
-    let mut offsets: Vec<_> = entries
-        .iter()
-        .filter_map(|entry| layout::parse_producer_snapshot_name(&entry.name))
-        .collect();
+    let names = disk.names_in(dir)?;
+    let parse = |name: &String| layout::parse_producer_snapshot_name(name);
+    let mut offsets: Vec<_> = names.iter().filter_map(parse).collect();
     offsets.sort_unstable();
     Ok(offsets)
 }
 
-/// Removes the snapshots at certain offsets. Returns whether there were any. The caller syncs the directory if they
-/// must not reappear.
+/// Removes the snapshots at certain offsets. The caller syncs the directory if they must not reappear.
 pub(crate) fn remove(
     disk: &dyn Disk,
     dir: &Path,
     unwanted: impl Fn(Offset) -> bool,
-) -> Result<bool, IoError> {
-    let mut removed = false;
-    for offset in list(disk, dir)? {
-        if unwanted(offset) {
-            remove_if_there(disk, &layout::producer_snapshot_path(dir, offset))?;
-            removed = true;
-        }
+) -> Result<(), IoError> {
+    for offset in list(disk, dir)?.into_iter().filter(|at| unwanted(*at)) {
+        remove_if_there(disk, &layout::producer_snapshot_path(dir, offset))?;
     }
-    Ok(removed)
+    Ok(())
 }
 
 /// Reads the newest readable snapshot among those at the given offsets, which are sorted.
@@ -423,11 +396,8 @@ mod tests {
         let bytes = small_file::wrap(KIND, 1, &fields.concat());
         let snapshot = ProducerSnapshot::decode(&bytes).unwrap();
         let producer = snapshot.producers.get(ProducerId::new(4)).unwrap();
-        let found: Vec<_> = producer
-            .batches()
-            .iter()
-            .map(|batch| (batch.last_offset.get(), batch.records_crc))
-            .collect();
+        let end_and_crc = |batch: &KnownBatch| (batch.last_offset.get(), batch.records_crc);
+        let found: Vec<_> = producer.batches().iter().map(end_and_crc).collect();
         assert_eq!(found, [(9, None), (19, None)]);
     }
 }

@@ -125,7 +125,7 @@ pub struct Producer {
 }
 
 impl Producer {
-    fn new(epoch: ProducerEpoch) -> Self {
+    pub(crate) fn new(epoch: ProducerEpoch) -> Self {
         Self {
             epoch,
             batches: [KnownBatch::default(); BATCHES_KEPT],
@@ -156,9 +156,8 @@ impl Producer {
 
     /// Whether the sequence numbers of a batch are compared with those of earlier ones.
     pub(crate) fn orders(&self, header: &BatchHeader) -> bool {
-        header
-            .producer
-            .is_some_and(|stamp| stamp.epoch == self.epoch)
+        let epoch = header.producer.map(|stamp| stamp.epoch);
+        epoch == Some(self.epoch)
             && self.last().is_some()
             && header.is_transactional == self.is_transactional
     }
@@ -178,9 +177,8 @@ impl Producer {
     /// The verdict that follows from the sequence numbers.
     fn check_sequence(&self, stamp: &ProducerStamp, header: &BatchHeader) -> Verdict {
         if stamp.epoch < self.epoch {
-            return Verdict::InvalidEpoch {
-                current: self.epoch,
-            };
+            let current = self.epoch;
+            return Verdict::InvalidEpoch { current };
         }
         let Some(first) = stamp.base_sequence else {
             return Verdict::Append;
@@ -204,11 +202,10 @@ impl Producer {
             return Verdict::Append;
         }
         let last_asked = after(first, u64::from(header.last_offset_delta));
-        let mut same_numbers = self
-            .batches()
-            .iter()
-            .filter(|known| (known.first_sequence, known.last_sequence) == (first, last_asked))
-            .peekable();
+        let has_numbers = |known: &&KnownBatch| {
+            (known.first_sequence, known.last_sequence) == (first, last_asked)
+        };
+        let mut same_numbers = self.batches().iter().filter(has_numbers).peekable();
         if same_numbers.peek().is_some() {
             // Computed only here, because nearly every batch is new.
             let asked = records_crc(header);
@@ -217,14 +214,13 @@ impl Producer {
                 both.is_none_or(|(known, asked)| known == asked)
                     || is_on(Mutant::RecordsNotCompared)
             };
-            return same_numbers
-                .find(is_same)
-                .map_or(Verdict::NumbersTaken { first }, |known| {
-                    Verdict::Duplicate {
-                        first_offset: known.first_offset,
-                        last_offset: known.last_offset,
-                    }
-                });
+            let Some(known) = same_numbers.find(is_same) else {
+                return Verdict::NumbersTaken { first };
+            };
+            return Verdict::Duplicate {
+                first_offset: known.first_offset,
+                last_offset: known.last_offset,
+            };
         }
         let expected = after(last.last_sequence, 1);
         if first == expected {
@@ -255,9 +251,7 @@ impl Producer {
         }
         let batch = KnownBatch::of(header, first);
         let records = u64::from(header.last_offset_delta) + 1;
-        let follows = self
-            .last()
-            .is_some_and(|last| after(last.last_sequence, 1) == first);
+        let follows = self.last().map(|last| after(last.last_sequence, 1)) == Some(first);
         self.accepted = if follows {
             self.accepted.saturating_add(records)
         } else {

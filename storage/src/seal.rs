@@ -9,9 +9,9 @@ use std::path::Path;
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 
 use crate::disk::Disk;
-use crate::error::IoError;
+use crate::error::{DamageKind, IoError};
 use crate::layout::SegmentName;
-use crate::small_file::{self, Fields, Kind, SmallFileError};
+use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const KIND: Kind = *b"HWsl";
 /// A timestamp that is not there.
@@ -70,6 +70,15 @@ impl RunningChecksum {
             Self::Crc32(hasher) => LogChecksum::Crc32(hasher.clone().finalize()),
             Self::Crc32c(crc) => LogChecksum::Crc32c(*crc),
         }
+    }
+
+    /// The damage, if the bytes so far do not have the checksum in a seal.
+    pub(crate) fn mismatch(&self, seal: &Seal) -> Option<DamageKind> {
+        let (expected, found) = (seal.log_checksum, self.finish());
+        (found != expected).then_some(DamageKind::SealChecksum {
+            expected: expected.value(),
+            found: found.value(),
+        })
     }
 }
 
@@ -136,13 +145,9 @@ impl Seal {
                 2
             }
         };
-        numbers.extend([
-            self.index_interval_bytes,
-            self.index_bytes,
-            self.index_crc,
-            self.time_index_bytes,
-            self.time_index_crc,
-        ]);
+        numbers.push(self.index_interval_bytes);
+        numbers.extend([self.index_bytes, self.index_crc]);
+        numbers.extend([self.time_index_bytes, self.time_index_crc]);
         for number in numbers {
             payload.extend_from_slice(&number.to_le_bytes());
         }
@@ -197,11 +202,7 @@ impl Seal {
             && seal.log_bytes > 0
             && seal.log_bytes <= u64::from(u32::MAX)
             && !(is_old && max_timestamp_ms == NO_TIMESTAMP);
-        if sane {
-            Ok(seal)
-        } else {
-            Err(SmallFileError::Content)
-        }
+        require(sane).map(|()| seal)
     }
 
     /// The segment that this seals.
@@ -215,16 +216,9 @@ impl Seal {
 
     /// Reads the seal of a segment. `None`: it is missing or cannot be trusted.
     pub(crate) fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Self>, IoError> {
-        let Some(bytes) = small_file::read_all(disk, path)? else {
-            return Ok(None);
-        };
-        match Self::decode(&bytes) {
-            Ok(seal) => Ok(Some(seal)),
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "seal is unreadable; reading the segment");
-                Ok(None)
-            }
-        }
+        small_file::read_or_warn(disk, path, Self::decode, &|error| {
+            tracing::warn!(path = %path.display(), %error, "seal is unreadable; reading the segment");
+        })
     }
 
     /// Writes the seal of a segment, durably.

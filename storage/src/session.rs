@@ -44,7 +44,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use highwater_protocol::ids::{BrokerEpoch, IncarnationId, PartitionId, TopicId};
 use highwater_protocol::messages::SessionEnd;
@@ -56,7 +56,7 @@ use crate::engine::{Engine, OpenedLog};
 use crate::error::{IoError, OpenError, StorageError};
 use crate::identity::{Begun, ClosedLogs, DirId, Identity};
 use crate::mutant::{Mutant, is_on};
-use crate::small_file::{self, Fields, Kind, SmallFileError};
+use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 use crate::{layout, parallel};
 
 const KIND: Kind = *b"HWbe";
@@ -127,7 +127,7 @@ pub struct SessionEvidence {
 pub(crate) const ABANDONED_STARTS_MAX: usize = 16;
 
 /// Content of `broker-epoch`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct LifeRecord {
     directory: [u8; 16],
     /// Engine session of the incarnation.
@@ -192,9 +192,7 @@ impl LifeRecord {
             broker_epoch: epoch.get(),
             life_in: Surroundings::of(disk, dir),
             mount: disk.mount(dir),
-            on_disk: false,
-            starts_in: Surroundings::default(),
-            abandoned_starts: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -230,18 +228,12 @@ impl LifeRecord {
             broker_epoch: fields.u64()?,
             life_in: Surroundings::take(&mut fields)?,
             mount: decode_mount(&bytes[small_file::ENVELOPE_BYTES + payload.len()..]),
-            on_disk: match fields.u32()? {
-                0 => false,
-                1 => true,
-                _ => return Err(SmallFileError::Content),
-            },
+            on_disk: fields.flag()?,
             starts_in: Surroundings::take(&mut fields)?,
             abandoned_starts: Vec::new(),
         };
         let count = fields.u32()?;
-        if count as usize > ABANDONED_STARTS_MAX {
-            return Err(SmallFileError::Content);
-        }
+        require(count as usize <= ABANDONED_STARTS_MAX)?;
         for _ in 0..count {
             record.abandoned_starts.push(fields.bytes16()?);
         }
@@ -258,10 +250,7 @@ impl LifeRecord {
             sessions: [session; 2],
             broker_epoch: fields.u64()?,
             life_in: Surroundings::take(fields)?,
-            mount: None,
-            on_disk: false,
-            starts_in: Surroundings::default(),
-            abandoned_starts: Vec::new(),
+            ..Self::default()
         })
     }
 
@@ -277,16 +266,9 @@ impl LifeRecord {
 
     fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, IoError> {
         let path = dir.join(layout::BROKER_EPOCH);
-        let Some(bytes) = small_file::read_all(disk, &path)? else {
-            return Ok(None);
-        };
-        match Self::decode(&bytes) {
-            Ok(record) => Ok(Some(record)),
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "the record of the previous run is unreadable");
-                Ok(None)
-            }
-        }
+        small_file::read_or_warn(disk, &path, Self::decode, &|error| {
+            tracing::warn!(path = %path.display(), %error, "the record of the previous run is unreadable");
+        })
     }
 
     fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), IoError> {
@@ -410,13 +392,9 @@ impl LastLife {
             let doubt = match &log.result {
                 Ok((_, report)) => {
                     findings.not_as_closed |= !report.clean;
-                    if report.was_poisoned {
-                        Some(Doubt::IoFailed)
-                    } else {
-                        report
-                            .cut_beyond_one_batch
-                            .then(|| Doubt::CutTooMuch(log.path.clone()))
-                    }
+                    let is_cut = report.cut_beyond_one_batch;
+                    let cut = is_cut.then(|| Doubt::CutTooMuch(log.path.clone()));
+                    report.was_poisoned.then_some(Doubt::IoFailed).or(cut)
                 }
                 // This directory is left as it is, whatever it contains.
                 Err(OpenError::Unknown { .. }) => None,
@@ -436,21 +414,8 @@ impl LastLife {
 
 /// Whether a directory looks as if the process was killed while it created a log.
 pub(crate) fn is_unborn(disk: &dyn Disk, dir: &Path) -> bool {
-    disk.list(dir)
-        .is_ok_and(|entries| entries.iter().all(|entry| layout::is_leftover(&entry.name)))
-}
-
-/// Records, as well as a failing disk allows, that a file operation failed: see the module documentation. Once per
-/// engine.
-pub(crate) fn note_io_failure(
-    disk: &dyn Disk,
-    dir: &Path,
-    noted: &AtomicBool,
-    error: &dyn Display,
-) {
-    if !noted.swap(true, Ordering::AcqRel) {
-        note(disk, dir, error);
-    }
+    let names = disk.names_in(dir);
+    names.is_ok_and(|names| names.iter().all(|name| layout::is_leftover(name)))
 }
 
 /// Leaves a note that the last incarnation may have lost data, or withdraws the proof. Returns whether there is a note.
@@ -505,21 +470,17 @@ impl Engine {
             Err(doubt) => (SessionEnd::Unclean, Some(doubt)),
         };
         let identity = &self.identity;
-        let record = life
-            .record
-            .as_ref()
-            .filter(|record| record.directory == identity.dir.into_bytes());
+        let record = life.record.as_ref();
+        let record = record.filter(|record| record.directory == identity.dir.into_bytes());
         let here = Surroundings::of(self.disk(), self.dir());
         let abandoned_starts = record
             .filter(|record| here.is_known() && record.starts_in == here)
             .map_or(&[][..], |record| &record.abandoned_starts);
+        let abandoned = abandoned_starts.iter().copied();
         let evidence = SessionEvidence {
             end,
             last_broker_epoch: record.map(|record| BrokerEpoch::new(record.broker_epoch)),
-            abandoned_starts: abandoned_starts
-                .iter()
-                .map(|session| IncarnationId::from_bytes(*session))
-                .collect(),
+            abandoned_starts: abandoned.map(IncarnationId::from_bytes).collect(),
             doubt,
         };
         if !findings.opened {
@@ -553,21 +514,16 @@ impl Engine {
             return Err(Doubt::NotOpened);
         }
         let as_closed = self.was_clean() && !findings.not_as_closed;
+        let clean = as_closed.then_some(SessionEnd::Clean);
         let Some(record) = &life.record else {
             // No incarnation ever began, so nothing was appended under any registration.
-            return if as_closed {
-                Ok(SessionEnd::Clean)
-            } else {
-                Err(Doubt::NoLife)
-            };
+            return clean.ok_or(Doubt::NoLife);
         };
         if record.directory != self.identity.dir.into_bytes() {
             return Err(Doubt::OtherDirectory);
         }
-        if life
-            .session
-            .is_none_or(|session| !record.sessions.contains(&session))
-        {
+        let owns_record = |session| record.sessions.contains(&session);
+        if !life.session.is_some_and(owns_record) {
             return Err(Doubt::LifeNotLast);
         }
         if let Some(note) = &life.note {
@@ -578,11 +534,7 @@ impl Engine {
         }
         // A later start may have been closed in order as well; that says nothing about the incarnation.
         if self.was_clean() && Some(record.life) == life.session {
-            return if as_closed {
-                Ok(SessionEnd::Clean)
-            } else {
-                Err(Doubt::NotAsClosed)
-            };
+            return clean.ok_or(Doubt::NotAsClosed);
         }
         if !record.on_disk {
             let here = Surroundings::of(self.disk(), self.dir());
@@ -597,11 +549,8 @@ impl Engine {
                 return Err(Doubt::OtherMount);
             }
         }
-        let unsynced: Vec<_> = self
-            .logs()
-            .into_iter()
-            .filter(|log| log.durable_end() < log.end())
-            .collect();
+        let mut unsynced = self.logs();
+        unsynced.retain(|log| log.durable_end() < log.end());
         let synced = parallel::for_each(self.shared.log_threads(), &unsynced, |log| {
             log.sync().is_ok()
         });

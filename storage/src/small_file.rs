@@ -52,6 +52,11 @@ pub enum SmallFileError {
     Content,
 }
 
+/// Refuses the content of a file unless a condition holds.
+pub(crate) fn require(holds: bool) -> Result<(), SmallFileError> {
+    holds.then_some(()).ok_or(SmallFileError::Content)
+}
+
 /// Wraps a payload in an envelope.
 pub(crate) fn wrap(kind: Kind, version: u16, payload: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER_BYTES + payload.len() + CRC_BYTES);
@@ -82,21 +87,17 @@ pub(crate) fn unwrap_versioned(
         return Err(SmallFileError::Kind);
     }
     let length = u32::from_le_bytes([header[8], header[9], header[10], header[11]]) as usize;
-    let end = HEADER_BYTES
-        .checked_add(length)
-        .ok_or(SmallFileError::TooShort)?;
-    let crc = bytes
-        .get(end..)
-        .and_then(|rest| rest.first_chunk())
-        .ok_or(SmallFileError::TooShort)?;
-    if crc32fast::hash(&bytes[..end]) != u32::from_le_bytes(*crc) {
+    let rest = bytes[HEADER_BYTES..].split_at_checked(length);
+    let (payload, rest) = rest.ok_or(SmallFileError::TooShort)?;
+    let crc = rest.first_chunk().ok_or(SmallFileError::TooShort)?;
+    if crc32fast::hash(&bytes[..HEADER_BYTES + length]) != u32::from_le_bytes(*crc) {
         return Err(SmallFileError::Checksum);
     }
     let found = u16::from_le_bytes([header[4], header[5]]);
     if found > newest {
         return Err(SmallFileError::Version(found));
     }
-    Ok((found, &bytes[HEADER_BYTES..end]))
+    Ok((found, payload))
 }
 
 /// Reads a whole file; `None` if it does not exist.
@@ -114,6 +115,17 @@ pub(crate) fn read_all(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, 
         Ok(buffer)
     };
     read().map(Some).map_err(IoError::on("read", path))
+}
+
+/// Reads and decodes a file. One that cannot be decoded counts as missing, after a call of `warn`.
+pub(crate) fn read_or_warn<T>(
+    disk: &dyn Disk,
+    path: &Path,
+    decode: fn(&[u8]) -> Result<T, SmallFileError>,
+    warn: &dyn Fn(&SmallFileError),
+) -> Result<Option<T>, IoError> {
+    let bytes = read_all(disk, path)?;
+    Ok(bytes.and_then(|bytes| decode(&bytes).inspect_err(warn).ok()))
 }
 
 /// The unit in which file systems allocate space.
@@ -142,7 +154,7 @@ pub(crate) fn replace_and_reserve(
 /// Allocates the space that the next [`replace`] of the file needs, so that it succeeds on a full disk.
 pub(crate) fn reserve(disk: &dyn Disk, path: &Path, bytes: usize) -> Result<(), IoError> {
     let tmp = tmp_path(path);
-    let file = disk.create(&tmp).map_err(IoError::on("create", &tmp))?;
+    let file = disk.create_file(&tmp)?;
     // File systems refuse to allocate an empty range.
     let allocated = file.allocate(0..bytes.max(1) as u64);
     allocated.map_err(|error| {
@@ -166,20 +178,14 @@ pub(crate) fn replace_unsynced_name(
     let tmp = tmp_path(path);
     let write = || -> Result<(), IoError> {
         // Creating the file again would free its reserved space.
-        let file = match disk.open(&tmp) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(&tmp),
-            opened => opened,
-        };
+        let file = disk.open_or_create(&tmp);
         let file = file.map_err(IoError::on("create", &tmp))?;
         file.write_all_at(bytes, 0)
             .and_then(|()| file.set_len(bytes.len() as u64))
             .map_err(IoError::on("write", &tmp))?;
         file.sync_data().map_err(IoError::on("sync", &tmp))
     };
-    if let Err(error) = write() {
-        release(disk, path);
-        return Err(error);
-    }
+    write().inspect_err(|_| release(disk, path))?;
     disk.rename(&tmp, path).map_err(IoError::on("rename", path))
 }
 
@@ -187,7 +193,7 @@ pub(crate) fn replace_unsynced_name(
 /// first moment, and neither writing its text nor a sync has to succeed. A start in the same boot sees it anyway, and
 /// only such a start could be misled by the page cache.
 pub(crate) fn leave_note(disk: &dyn Disk, path: &Path, text: &str) -> Result<(), IoError> {
-    let file = disk.create(path).map_err(IoError::on("create", path))?;
+    let file = disk.create_file(path)?;
     let _ = file.write_all_at(text.as_bytes(), 0);
     let _ = file.sync_data();
     let _ = disk.sync_dir(parent(path));
@@ -239,26 +245,23 @@ impl<'a> Fields<'a> {
     /// An offset that is not above [`Offset::MAX`].
     pub(crate) fn offset(&mut self) -> Result<Offset, SmallFileError> {
         let offset = Offset::new(self.u64()?);
-        if offset > Offset::MAX {
-            return Err(SmallFileError::Content);
-        }
-        Ok(offset)
+        require(offset <= Offset::MAX).map(|()| offset)
+    }
+
+    /// A number of 32 bits that is 0 or 1.
+    pub(crate) fn flag(&mut self) -> Result<bool, SmallFileError> {
+        let number = self.u32()?;
+        require(number <= 1).map(|()| number == 1)
     }
 
     /// Takes all bytes that are left.
-    pub(crate) const fn rest(&mut self) -> &'a [u8] {
-        let rest = self.0;
-        self.0 = &[];
-        rest
+    pub(crate) fn rest(&mut self) -> &'a [u8] {
+        std::mem::take(&mut self.0)
     }
 
     /// Checks that no bytes are left.
-    pub(crate) const fn finish(&self) -> Result<(), SmallFileError> {
-        if self.0.is_empty() {
-            Ok(())
-        } else {
-            Err(SmallFileError::Content)
-        }
+    pub(crate) fn finish(&self) -> Result<(), SmallFileError> {
+        require(self.0.is_empty())
     }
 }
 
@@ -285,10 +288,8 @@ mod tests {
 
     #[test]
     fn a_newer_version_is_refused_by_name() {
-        assert_eq!(
-            unwrap(KIND, 1, &wrap(KIND, 2, b"")),
-            Err(SmallFileError::Version(2))
-        );
+        let newer = wrap(KIND, 2, b"");
+        assert_eq!(unwrap(KIND, 1, &newer), Err(SmallFileError::Version(2)));
     }
 
     #[test]

@@ -63,20 +63,16 @@ impl AbortedTransaction {
     /// Decodes entries. `None`: the bytes are none, or are not in the order of the markers.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Vec<Self>> {
         let (entries, rest) = bytes.as_chunks::<{ Self::BYTES }>();
-        let number = |entry: &[u8; Self::BYTES], at: usize| {
-            let mut number = [0; 8];
-            number.copy_from_slice(&entry[at * 8..at * 8 + 8]);
-            u64::from_le_bytes(number)
+        let decode = |entry: &[u8; Self::BYTES]| {
+            let number = |at: usize| u64::from_le_bytes(entry.as_chunks::<8>().0[at]);
+            Self {
+                producer: ProducerId::new(number(0)),
+                first: Offset::new(number(1)),
+                marker: Offset::new(number(2)),
+                stable: Offset::new(number(3)),
+            }
         };
-        let entries: Vec<_> = entries
-            .iter()
-            .map(|entry| Self {
-                producer: ProducerId::new(number(entry, 0)),
-                first: Offset::new(number(entry, 1)),
-                marker: Offset::new(number(entry, 2)),
-                stable: Offset::new(number(entry, 3)),
-            })
-            .collect();
+        let entries: Vec<_> = entries.iter().map(decode).collect();
         let is_valid = |entry: &Self| entry.first < entry.marker && entry.marker < Offset::MAX;
         let in_order = entries.is_sorted_by(|a, b| a.marker < b.marker);
         (rest.is_empty() && in_order && entries.iter().all(is_valid)).then_some(entries)
@@ -144,6 +140,13 @@ struct State {
     decided: VecDeque<Decided>,
     /// Aborted transactions whose markers are in segments without a seal, in the order of the markers.
     aborted: VecDeque<AbortedTransaction>,
+}
+
+impl State {
+    /// The number of aborted transactions whose markers are before an offset.
+    fn aborted_before(&self, offset: Offset) -> usize {
+        self.aborted.partition_point(|one| one.marker < offset)
+    }
 }
 
 /// The part of the state that does not follow from the producers.
@@ -252,8 +255,7 @@ impl Transactions {
     pub(crate) fn find_aborted(&self, overlap: &mut Overlap) {
         if self.has_aborted.load(Ordering::Acquire) {
             let state = self.state.lock();
-            let from = overlap.range.start;
-            let first = state.aborted.partition_point(|one| one.marker < from);
+            let first = state.aborted_before(overlap.range.start);
             overlap.look_at(state.aborted.range(first..));
         }
     }
@@ -264,17 +266,15 @@ impl Transactions {
             return Vec::new();
         }
         let state = self.state.lock();
-        let from = state
-            .aborted
-            .partition_point(|one| one.marker < range.start);
-        let to = state.aborted.partition_point(|one| one.marker < range.end);
+        let from = state.aborted_before(range.start);
+        let to = state.aborted_before(range.end);
         state.aborted.range(from..to.max(from)).copied().collect()
     }
 
     /// The number of aborted transactions in the unsealed part of the log whose markers are from an offset on.
     pub(crate) fn aborted_since(&self, from: Offset) -> usize {
         let state = self.state.lock();
-        state.aborted.len() - state.aborted.partition_point(|one| one.marker < from)
+        state.aborted.len() - state.aborted_before(from)
     }
 
     /// The segment with these offsets is sealed: its file has its aborted transactions.

@@ -16,7 +16,7 @@ use crate::error::{IoError, StorageError};
 use crate::layout;
 use crate::log::Log;
 use crate::mutant::{Mutant, is_on};
-use crate::small_file::{self, Fields, Kind, SmallFileError};
+use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const KIND: Kind = *b"HWcl";
 const VERSION: u16 = 1;
@@ -46,9 +46,8 @@ pub(crate) struct Cleaned {
 impl Cleaned {
     /// The clean end.
     pub(crate) fn clean_end(&self) -> Offset {
-        self.passes
-            .last()
-            .map_or(Offset::ZERO, |last| last.clean_end)
+        let last = self.passes.last();
+        last.map_or(Offset::ZERO, |last| last.clean_end)
     }
 
     /// When the last pass was completed.
@@ -156,41 +155,35 @@ impl Cleaned {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
         let mut fields = Fields::new(small_file::unwrap(KIND, VERSION, bytes)?);
         let mut cleaned = Self {
-            settled: Offset::new(fields.u64()?),
-            witness_end: Offset::new(fields.u64()?),
+            settled: fields.offset()?,
+            witness_end: fields.offset()?,
             ..Self::default()
         };
         for _ in 0..fields.u32()? {
-            let clean_end = Offset::new(fields.u64()?);
+            let clean_end = fields.offset()?;
             let at = Timestamp::from_millis(fields.i64()?);
-            if clean_end <= cleaned.clean_end() || clean_end > Offset::MAX {
-                return Err(SmallFileError::Content);
-            }
+            require(clean_end > cleaned.clean_end())?;
             cleaned.passes.push(Pass { clean_end, at });
         }
         fields.finish()?;
-        let highest = cleaned.settled.max(cleaned.witness_end);
-        if cleaned.passes.len() > PASSES_MAX || highest > Offset::MAX {
-            return Err(SmallFileError::Content);
-        }
+        require(cleaned.passes.len() <= PASSES_MAX)?;
         Ok(cleaned)
     }
 
     /// Reads the file of a log.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, IoError> {
         let path = dir.join(layout::CLEANED);
-        let Some(bytes) = small_file::read_all(disk, &path)? else {
-            return Ok(Self::default());
-        };
-        Ok(Self::decode(&bytes).unwrap_or_else(|error| {
+        let cleaned = small_file::read_or_warn(disk, &path, Self::decode, &|error| {
             tracing::warn!(path = %path.display(), %error, "unreadable; the whole log is compacted again");
-            Self::default()
-        }))
+        });
+        Ok(cleaned?.unwrap_or_default())
     }
 
     /// Replaces the file of a log, durably.
-    pub(crate) fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), IoError> {
-        small_file::replace(disk, &dir.join(layout::CLEANED), &self.encode())
+    fn write(&self, log: &Log) -> Result<(), StorageError> {
+        let path = log.dir.join(layout::CLEANED);
+        small_file::replace(log.shared.disk(), &path, &self.encode())
+            .map_err(|error| log.failed(error))
     }
 }
 
@@ -239,9 +232,7 @@ impl Log {
         let mut cleaned = self.cleaned.lock().clone();
         if cleaned.settled != to {
             cleaned.settled = to;
-            cleaned
-                .write(self.shared.disk(), &self.dir)
-                .map_err(|error| self.failed(error))?;
+            cleaned.write(self)?;
             self.cleaned.lock().settled = to;
         }
         Ok(())
@@ -249,9 +240,7 @@ impl Log {
 
     /// Replaces the file `cleaned`. The caller holds the lock of syncs.
     pub(super) fn write_cleaned(&self, cleaned: Cleaned) -> Result<(), StorageError> {
-        cleaned
-            .write(self.shared.disk(), &self.dir)
-            .map_err(|error| self.failed(error))?;
+        cleaned.write(self)?;
         let mut current = self.cleaned.lock();
         let settled = current.settled();
         *current = cleaned;

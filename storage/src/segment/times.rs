@@ -45,12 +45,8 @@ impl SavedTime {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SmallFileError> {
         let mut fields = Fields::new(small_file::unwrap(KIND, VERSION, bytes)?);
-        let (end, floor_ms) = (fields.u64()?, fields.i64()?);
+        let (end, floor_ms) = (fields.offset()?, fields.i64()?);
         fields.finish()?;
-        if end > Offset::MAX.get() {
-            return Err(SmallFileError::Content);
-        }
-        let end = Offset::new(end);
         Ok(Self { end, floor_ms })
     }
 
