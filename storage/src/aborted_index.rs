@@ -152,14 +152,12 @@ impl Log {
 
     /// The aborted transactions of any segment.
     pub(crate) fn aborted_of(&self, segment: &Arc<Segment>) -> Result<Aborted, ReadError> {
+        let offsets = segment.base..segment.end();
         match segment.seal() {
             Some(seal) if seal.aborted_bytes == 0 => Ok(Aborted::default()),
             Some(seal) => self.load_aborted(segment, &seal),
             None if is_on(Mutant::SealForgetsAborted) => Ok(Aborted::default()),
-            None => Ok(self
-                .transactions
-                .aborted(segment.base..segment.end())
-                .into()),
+            None => Ok(self.transactions.aborted(offsets).into()),
         }
     }
 }

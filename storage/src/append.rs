@@ -71,10 +71,8 @@ impl Log {
         epoch: LeaderEpoch,
     ) -> Result<Offset, AppendError> {
         if let Some(latest) = writer.latest_epoch.filter(|latest| epoch < *latest) {
-            return Err(AppendError::EpochWentBack {
-                latest,
-                found: epoch,
-            });
+            let found = epoch;
+            return Err(AppendError::EpochWentBack { latest, found });
         }
         let mut next = self.end();
         let mut position = 0;
@@ -112,11 +110,8 @@ impl Log {
             let (header, bytes) = batch?;
             writer.note_marker(&header, bytes)?;
             if header.base_offset != next {
-                let found = header.base_offset;
-                return Err(AppendError::NotContiguous {
-                    expected: next,
-                    found,
-                });
+                let (expected, found) = (next, header.base_offset);
+                return Err(AppendError::NotContiguous { expected, found });
             }
             let found = header.leader_epoch.ok_or(AppendError::EpochMissing)?;
             if let Some(latest) = latest.filter(|latest| found < *latest) {
@@ -152,10 +147,8 @@ impl Log {
         let bytes = batches.len() as u64;
         let base_offset = self.end();
         self.make_room(writer, bytes, end_offset, now)?;
-        let active = writer
-            .active
-            .as_mut()
-            .expect("make_room leaves an active segment");
+        let active = writer.active.as_mut();
+        let active = active.expect("make_room leaves an active segment");
 
         let start = active.position;
         active.tail.note_append(bytes);
@@ -163,21 +156,15 @@ impl Log {
         let stamp_all = |copy: &mut [u8]| {
             for place in places {
                 let at = to_usize(place.position);
-                stamp(
-                    &mut copy[at..at + BATCH_HEADER_BYTES],
-                    place.header.base_offset,
-                    place.header.leader_epoch.unwrap_or_default(),
-                );
+                let (base, epoch) = (place.header.base_offset, place.header.leader_epoch);
+                let header = &mut copy[at..at + BATCH_HEADER_BYTES];
+                stamp(header, base, epoch.unwrap_or_default());
             }
         };
         let finish: Finish<'_> = if stamped { Some(&stamp_all) } else { None };
         if let Err(source) = active.tail.file.store(&mut active.writer, batches, finish) {
             let path = active.segment.path(SegmentFileKind::Log);
-            let error = IoError {
-                action: "append to",
-                path,
-                source,
-            };
+            let error = IoError::on("append to", &path)(source);
             return Err(self.store_failed(error, bytes));
         }
         let unfinished = Unfinished { log: self };
@@ -188,12 +175,8 @@ impl Log {
         active.segment.note_append(&writer.places, now);
         active.writer.publish(to_usize(position));
         active.position = position;
-        active.segment.publish(
-            &writer.places,
-            writer.options.index_interval_bytes,
-            position,
-            end_offset,
-        );
+        let (segment, interval) = (&active.segment, writer.options.index_interval_bytes);
+        segment.publish(&writer.places, interval, position, end_offset);
         #[cfg(test)]
         tests::panic_if_asked();
         for place in &writer.places {
@@ -255,9 +238,8 @@ impl Log {
 
     pub(crate) fn arm_timer(&self, after_ms: u64) {
         if self.shared.has_threads() && !self.timer_armed.swap(true, Ordering::AcqRel) {
-            self.shared
-                .flush
-                .arm(Weak::clone(&self.me), Duration::from_millis(after_ms));
+            let after = Duration::from_millis(after_ms);
+            self.shared.flush.arm(Weak::clone(&self.me), after);
         }
     }
 

@@ -153,9 +153,7 @@ impl Log {
 
     fn segment_infos(&self, now: Timestamp) -> Vec<SegmentInfo> {
         let list = self.dated_segments(now);
-        list.iter()
-            .map(|segment| SegmentInfo::of(segment))
-            .collect()
+        list.iter().map(|one| SegmentInfo::of(one)).collect()
     }
 
     /// Whether tombstones have expired in a log without new records, which no other pass would remove.
@@ -209,34 +207,26 @@ impl Log {
         let Some(end) = eligible.last().map(|last| last.end) else {
             return Ok(None);
         };
+        let retention_ms = options.tombstone_retention_ms;
         // A removed tombstone is gone for good. What justifies that becomes durable before anything is removed.
-        let tombstones_end = self
-            .cleaned
-            .lock()
-            .tombstones_end(input.now, options.tombstone_retention_ms);
+        let tombstones_end = self.cleaned.lock().tombstones_end(input.now, retention_ms);
         let from = self.clean_end();
         if from >= end && !self.has_only_tombstones_to_remove(eligible, &options, input.now) {
             return Ok(None);
         }
         let keys = end.records_since(from);
-        let has_transactions = self.transactions.is_used();
-        let markers_end = if has_transactions {
-            self.markers_end()?
+        let (markers_end, markers_known_to) = if self.transactions.is_used() {
+            (self.markers_end()?, input.high_watermark)
         } else {
-            Offset::ZERO
+            (Offset::ZERO, Offset::ZERO)
         };
         let horizons_end = self.cleaned.lock().settled_at();
-        let retention_ms = options.tombstone_retention_ms;
         Ok(Some(Compaction {
             log,
             tombstone_retention_ms: retention_ms,
             history,
             tombstones_end,
-            markers_known_to: if has_transactions {
-                input.high_watermark
-            } else {
-                Offset::ZERO
-            },
+            markers_known_to,
             rules: Rules {
                 is_reclaim: false,
                 keys: KeyMap::new(from, keys, input.memory_bytes),
@@ -336,26 +326,17 @@ impl Compaction {
     fn stop(&self, Source { segment, seal }: &Source, trouble: Trouble) -> Stop {
         match trouble {
             Trouble::Io(error) => Stop::Failed(StorageError::Io(error)),
-            Trouble::Damaged {
-                position,
-                offset,
-                kind,
-            } => {
-                let damage = segment.damage(position, offset, kind);
-                let offline = self.log.on_damaged_segment(segment, seal, damage);
-                offline.map_or(Stop::Gone, |reason| {
-                    Stop::Failed(StorageError::Offline(reason))
-                })
-            }
+            Trouble::Damaged(damage) => match self.log.on_damaged_segment(segment, seal, damage) {
+                Some(reason) => Stop::Failed(StorageError::Offline(reason)),
+                None => Stop::Gone,
+            },
         }
     }
 
     /// Finds out which transactions of a segment were aborted. Their markers may be in later segments.
     fn begin_segment(&mut self, segment: &Segment) -> Result<(), Stop> {
-        let aborted = self
-            .log
-            .aborted_transactions(segment.base..segment.end())
-            .map_err(|error| self.log.cannot_read(error))?;
+        let aborted = self.log.aborted_transactions(segment.base..segment.end());
+        let aborted = aborted.map_err(|error| self.log.cannot_read(error))?;
         self.rules.outcomes.begin_segment(aborted);
         Ok(())
     }
@@ -368,12 +349,10 @@ impl Compaction {
         };
         let segment = &source.segment;
         let open = || -> Result<BatchReader, StorageError> {
-            let map = self
-                .log
-                .map_of(segment)
-                .map_err(|error| self.log.cannot_read(error))?;
+            let cannot_read = |error| self.log.cannot_read(error);
+            let map = self.log.map_of(segment).map_err(cannot_read)?;
             let found = self.log.find_batch(segment, &map, at, segment.log_bytes());
-            let found = found.map_err(|error| self.log.cannot_read(error))?;
+            let found = found.map_err(cannot_read)?;
             let start = found.map_or((0, segment.base), |batch| {
                 (batch.position, batch.header.base_offset)
             });
@@ -406,15 +385,9 @@ impl Compaction {
                 }
                 continue;
             };
-            let next = open
-                .next()
-                .map(|next| next.map(|batch| note_batch(&mut self.rules, &batch, at)));
-            let next = match next {
-                Ok(next) => next,
-                Err(trouble) => {
-                    let source = open.source.clone();
-                    return Err(self.stop(&source, trouble));
-                }
+            let next = match open.next() {
+                Ok(next) => next.map(|batch| note_batch(&mut self.rules, &batch, at)),
+                Err(trouble) => return Err(self.stop(&open.source, trouble)),
             };
             let read = open.take_bytes();
             self.report.read_bytes += read;

@@ -7,20 +7,16 @@ use std::sync::Arc;
 use highwater_protocol::ids::Offset;
 use parking_lot::Mutex;
 
-use crate::checkpoint::Checkpoint;
-use crate::compaction::Cleaned;
 use crate::deletion::remove_dir;
 use crate::disk::Disk;
 use crate::engine::{Engine, key};
-use crate::epoch_checkpoint::EpochCache;
 use crate::error::{IoError, StorageError};
 use crate::layout::{self, SegmentFileKind};
-use crate::log::{IndexWritten, Log, LogParts};
+use crate::log::{Log, LogParts};
 use crate::mutant::{Mutant, is_on};
 use crate::options::LogOptions;
 use crate::parallel;
 use crate::partition_meta::{self, PartitionMeta};
-use crate::producer_tracking::Rebuilt;
 
 impl Engine {
     /// Creates an empty log. Its directory is durable when this returns.
@@ -59,23 +55,13 @@ impl Engine {
         }
         let mut logs = self.logs.lock();
         let created = partitions.into_iter().map(|(meta, options)| {
+            let dir = self.dir().join(meta.dir_name());
             let parts = LogParts {
-                dir: Arc::from(self.dir().join(meta.dir_name())),
-                meta,
                 options,
-                segments: Vec::new(),
-                epochs: EpochCache::default(),
-                checkpoint: Checkpoint::default(),
-                end: Offset::ZERO,
-                index_written: IndexWritten::default(),
-                dirty: false,
-                epochs_dirty: false,
-                is_checkpoint_urgent: false,
                 has_first_file: true,
-                producers: Rebuilt::default(),
-                cleaned: Cleaned::default(),
+                ..LogParts::default()
             };
-            let log = Log::new(&self.shared, parts);
+            let log = Log::new(&self.shared, meta, &dir, parts);
             logs.insert(key(log.meta()), Arc::clone(&log));
             log
         });
@@ -86,12 +72,9 @@ impl Engine {
     fn make_dir(&self, meta: &PartitionMeta) -> Result<PathBuf, StorageError> {
         let disk = self.disk();
         let path = self.dir().join(meta.dir_name());
-        let exists = disk.list(&path).is_ok_and(|entries| {
-            // A crash before the first sync leaves an empty directory.
-            entries
-                .iter()
-                .any(|entry| !layout::is_leftover(&entry.name))
-        });
+        // A crash before the first sync leaves an empty directory.
+        let names = disk.names_in(&path).unwrap_or_default();
+        let exists = !names.iter().all(|name| layout::is_leftover(name));
         if exists || self.logs.lock().contains_key(&key(meta)) {
             return Err(StorageError::AlreadyExists { path });
         }
@@ -134,6 +117,5 @@ impl Engine {
 fn write_files(disk: &dyn Disk, meta: &PartitionMeta, dir: &Path) -> Result<(), IoError> {
     partition_meta::write(disk, dir, meta)?;
     let first = layout::segment_path(dir, Offset::ZERO, SegmentFileKind::Log);
-    disk.create(&first).map_err(IoError::on("create", &first))?;
-    Ok(())
+    disk.create_file(&first).map(drop)
 }

@@ -72,12 +72,18 @@ impl Engine {
             log.writer.lock().active = None;
         }
         let name = meta.dir_name();
-        let path = self.dir().join(&name);
-        let deleted = self
-            .dir()
-            .join(format!("{name}.{unique}{}", layout::DELETED_SUFFIX));
-        match self.disk().rename(&path, &deleted) {
-            Ok(()) => Ok(deleted),
+        self.rename_dir(meta, &format!("{name}.{unique}{}", layout::DELETED_SUFFIX))
+    }
+
+    /// Gives the directory of a log another name, and returns its new path. The caller syncs the data directory.
+    pub(crate) fn rename_dir(
+        &self,
+        meta: &PartitionMeta,
+        name: &str,
+    ) -> Result<PathBuf, StorageError> {
+        let (path, renamed) = (self.dir().join(meta.dir_name()), self.dir().join(name));
+        match self.disk().rename(&path, &renamed) {
+            Ok(()) => Ok(renamed),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 Err(StorageError::NotFound { path })
             }
@@ -97,11 +103,10 @@ pub(crate) fn remove_dirs(shared: &Shared, dirs: &[PathBuf]) {
 
 /// Removes a directory and its files.
 pub(crate) fn remove_dir(disk: &dyn Disk, path: &Path) -> Result<(), IoError> {
-    let mut entries = disk.list(path).map_err(IoError::on("list", path))?;
+    let mut names = disk.names_in(path)?;
     // Removed last: after a crash, a segment without this file would look like a log that was lost.
-    entries.sort_by_key(|entry| entry.name == layout::PARTITION_META);
-    for entry in entries {
-        let file = path.join(&entry.name);
+    names.sort_by_key(|name| name == layout::PARTITION_META);
+    for file in names.iter().map(|name| path.join(name)) {
         disk.remove_file(&file)
             .map_err(IoError::on("remove", &file))?;
     }

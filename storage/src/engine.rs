@@ -96,7 +96,7 @@ impl DirectoryLock {
         Self::take_on(&crate::disk::FsDisk, dir)
     }
 
-    fn take_on(disk: &dyn crate::disk::Disk, dir: &Path) -> Result<Self, OpenError> {
+    fn take_on(disk: &dyn Disk, dir: &Path) -> Result<Self, OpenError> {
         let path = dir.join(layout::LOCK);
         match disk.lock(&path) {
             Ok(lock) => Ok(Self { lock }),
@@ -217,11 +217,8 @@ impl Engine {
             Ok(entries) => entries,
             Err(error) => {
                 let result = Err(IoError::on("list", &self.dir)(error).into());
-                return vec![OpenedLog {
-                    path: self.dir.clone(),
-                    meta: None,
-                    result,
-                }];
+                let (path, meta) = (self.dir.clone(), None);
+                return vec![OpenedLog { path, meta, result }];
             }
         };
         let (mut dirs, mut set_aside, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
@@ -243,11 +240,8 @@ impl Engine {
             .on_opened(self.shared.disk(), &opened, self.closed_before.as_ref());
         self.know_found(&opened);
         let mut logs = self.logs.lock();
-        for log in opened
-            .iter()
-            .filter_map(|opened| opened.result.as_ref().ok())
-        {
-            logs.insert(key(log.0.meta()), Arc::clone(&log.0));
+        for (log, _) in opened.iter().filter_map(|one| one.result.as_ref().ok()) {
+            logs.insert(key(log.meta()), Arc::clone(log));
         }
         opened
     }
@@ -293,11 +287,8 @@ impl Engine {
             let (meta, result) = self.open_dir(dir, options_for, &on_scanned);
             done.fetch_add(1, Ordering::Relaxed);
             report();
-            OpenedLog {
-                path: dir.clone(),
-                meta,
-                result,
-            }
+            let path = dir.clone();
+            OpenedLog { path, meta, result }
         })
     }
 
@@ -320,18 +311,12 @@ impl Engine {
             return (Some(meta), Ok((log, report)));
         }
         let Some(options) = options_for(&meta) else {
-            return (
-                Some(meta),
-                Err(OpenError::Unknown {
-                    path: dir.to_owned(),
-                }),
-            );
+            let path = dir.to_owned();
+            return (Some(meta), Err(OpenError::Unknown { path }));
         };
         let synced = options.durability == Durability::Synced;
-        let closed = self
-            .closed_before
-            .as_ref()
-            .and_then(|logs| logs.logs.get(&key(&meta)));
+        let closed = self.closed_before.as_ref();
+        let closed = closed.and_then(|logs| logs.logs.get(&key(&meta)));
         let recovery = Recovery {
             shared: &self.shared,
             dir,
@@ -374,32 +359,15 @@ impl Engine {
         }
         self.threads.lock().stop(&self.shared, false);
         let mut closed = ClosedLogs::default();
-        let mut first_error = None;
         let logs = self.logs();
         let states = parallel::for_each(self.shared.log_threads(), &logs, |log| log.close());
         for (log, state) in logs.iter().zip(states) {
-            match state {
-                Ok(Some(state)) => {
-                    closed.logs.insert(key(log.meta()), state);
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    first_error.get_or_insert(error);
-                }
+            if let Some(state) = state? {
+                closed.logs.insert(key(log.meta()), state);
             }
         }
-        match first_error {
-            Some(error) => Err(error),
-            None => {
-                let disk = self.shared.disk();
-                Ok(identity::mark_clean(
-                    disk,
-                    &self.dir,
-                    &self.identity,
-                    &closed,
-                )?)
-            }
-        }
+        identity::mark_clean(self.disk(), &self.dir, &self.identity, &closed)?;
+        Ok(())
     }
 }
 
@@ -441,11 +409,7 @@ fn after_recovery(log: &Arc<Log>, report: &RecoveryReport, synced: bool) -> Resu
         }
         done.map_err(|error| match error {
             StorageError::Io(error) => OpenError::Io(error),
-            other => OpenError::Io(IoError {
-                action: "sync",
-                path: log.dir().to_owned(),
-                source: std::io::Error::other(other.to_string()),
-            }),
+            other => OpenError::Io(IoError::other("sync", log.dir(), &other)),
         })?;
         let note = log.dir().join(layout::POISONED);
         crate::trim::remove_if_there(log.shared.disk(), &note)?;
@@ -483,13 +447,6 @@ impl Log {
         self.go_offline(OfflineReason::Closed);
         // Recovery does not keep a segment that was begun and never written.
         let last = list.iter().rev().find(|segment| segment.log_bytes() > 0);
-        let (last_segment, last_segment_bytes) =
-            last.map_or((end, 0), |last| (last.base, last.log_bytes()));
-        Ok(Some(ClosedLog {
-            log_start: self.log_start(),
-            end,
-            last_segment,
-            last_segment_bytes,
-        }))
+        Ok(Some(ClosedLog::new(self.log_start(), end, last)))
     }
 }

@@ -1,5 +1,6 @@
 //! Error types: one for each family of operations, with the numbers that explain the error.
 
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,6 +39,11 @@ impl IoError {
         }
     }
 
+    /// An error that did not come from the operating system, as text.
+    pub(crate) fn other(action: &'static str, path: &Path, error: &dyn Display) -> Self {
+        Self::on(action, path)(io::Error::other(error.to_string()))
+    }
+
     /// Whether the disk, or its quota, is full. Passes when space is freed.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
@@ -64,18 +70,14 @@ pub fn is_transient(error: &io::Error) -> bool {
 }
 
 fn is_short(error: &io::Error) -> bool {
-    matches!(
-        error.raw_os_error(),
-        Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM)
-    )
+    let code = error.raw_os_error();
+    matches!(code, Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM))
 }
 
 /// Whether the error means that there is no space left.
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
-    )
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
 /// Why a log accepts no appends until it is opened again.
@@ -355,6 +357,14 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    pub(crate) const fn out_of_range(requested: Offset, start: Offset, end: Offset) -> Self {
+        Self::OutOfRange {
+            requested,
+            start,
+            end,
+        }
+    }
+
     /// Whether the disk is full: the operation may be retried when space is freed.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {

@@ -45,9 +45,8 @@ impl FileRange {
         let segment = self.segment.upgrade()?;
         // Updating the time of the last access could wait for the file system's journal.
         let flags = OFlags::RDONLY | OFlags::NOATIME | OFlags::CLOEXEC;
-        let file = File::from(
-            rustix::fs::open(segment.path(SegmentFileKind::Log), flags, Mode::empty()).ok()?,
-        );
+        let path = segment.path(SegmentFileKind::Log);
+        let file = File::from(rustix::fs::open(path, flags, Mode::empty()).ok()?);
         segment.lend_pages();
         self.map.is_of(&file).then_some(file)
     }

@@ -13,7 +13,7 @@
 //! **A failed sync is never retried.** The kernel has marked the pages clean, so a second sync would succeed and prove
 //! nothing. The log goes offline, and a note tells the next startup not to trust the page cache.
 
-use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -24,8 +24,10 @@ use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, append_batch_crc};
 use crate::aborted_index::write_aborted;
 use crate::background::FlushReason;
 use crate::checkpoint::{self, RecoveryPoint};
+use crate::disk::Disk;
 use crate::error::{IoError, OfflineReason, ReadError, StorageError};
 use crate::identity::COMPACTION_FORMAT;
+use crate::layout::SegmentFileKind::{Index, TimeIndex};
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{IndexWritten, Log, SyncState};
 use crate::mutant::{Mutant, is_on};
@@ -45,7 +47,7 @@ const CHECKPOINT_BYTES: u64 = 64 << 20;
 /// Delay before retrying a sync that could not start for lack of file descriptors or memory.
 const SHORTAGE_RETRY_MS: u64 = 100;
 /// Bytes per step when the checksum of a seal is computed.
-const SEAL_STEP: u64 = 1 << 20;
+const SEAL_STEP: usize = 1 << 20;
 
 /// What a sync must cover.
 struct Dirty {
@@ -87,13 +89,11 @@ impl Log {
         reason: FlushReason,
     ) -> Result<Offset, StorageError> {
         let dirty = self.take_dirty(sync)?;
-        let bytes = match self.sync_data(&dirty).or_else(|error| {
-            if is_on(Mutant::FailedSyncRepeated) {
-                self.sync_data(&dirty)
-            } else {
-                Err(error)
-            }
-        }) {
+        let mut synced = self.sync_data(&dirty);
+        if synced.is_err() && is_on(Mutant::FailedSyncRepeated) {
+            synced = self.sync_data(&dirty);
+        }
+        let bytes = match synced {
             Ok(bytes) => bytes,
             Err(error) if error.is_shortage() => {
                 // The sync did not fail, it was never started. The timer retries it.
@@ -157,15 +157,15 @@ impl Log {
         // must not cost ten thousand syncs. But a file that names lost epochs must be replaced.
         let epochs = writer.epochs_dirty && (!list.is_empty() || sync.is_checkpoint_urgent);
         drop(writer);
-        let mut segments: Vec<_> = list
-            .iter()
-            .rev()
-            .map(|segment| (Arc::clone(segment), segment.log_bytes()))
-            .take_while(|(segment, to)| {
-                segment.synced_bytes.load(Ordering::Acquire) < *to || segment.tail().is_some()
-            })
-            .filter(|(segment, to)| segment.synced_bytes.load(Ordering::Acquire) < *to)
-            .collect();
+        let mut segments = Vec::new();
+        for segment in list.iter().rev() {
+            let to = segment.log_bytes();
+            if segment.synced_bytes.load(Ordering::Acquire) < to {
+                segments.push((Arc::clone(segment), to));
+            } else if segment.tail().is_none() {
+                break;
+            }
+        }
         segments.reverse();
         Ok(Dirty {
             point,
@@ -186,19 +186,13 @@ impl Log {
             let from = segment.synced_bytes.load(Ordering::Acquire);
             let path = segment.path(SegmentFileKind::Log);
             let began = Instant::now();
-            match segment.tail() {
-                Some(tail) => {
-                    let range = to_usize(from)..to_usize(*to);
-                    tail.file
-                        .sync_mapped(&tail.map, range)
-                        .map_err(IoError::on("sync", &path))?;
-                }
-                None => {
-                    // Recovered, and not written since.
-                    let file = disk.open_to_write(&path)?;
-                    file.sync_data().map_err(IoError::on("sync", &path))?;
-                }
-            }
+            let range = to_usize(from)..to_usize(*to);
+            let synced = match segment.tail() {
+                Some(tail) => tail.file.sync_mapped(&tail.map, range),
+                // Recovered, and not written since.
+                None => disk.open_to_write(&path)?.sync_data(),
+            };
+            synced.map_err(IoError::on("sync", &path))?;
             self.shared.counters.on_sync(*to - from, began.elapsed());
             bytes += *to - from;
         }
@@ -262,9 +256,14 @@ impl Log {
     /// After a full disk, the operation may be retried. After any other failure the state on disk is unknown, and the
     /// log goes offline.
     pub(crate) fn failed(&self, error: IoError) -> StorageError {
-        if error.is_disk_full() || error.is_shortage() {
+        if error.is_transient() {
             return StorageError::Io(error);
         }
+        self.failed_half_way(error)
+    }
+
+    /// Takes the log offline after a failure that cannot be retried, whatever its cause.
+    pub(crate) fn failed_half_way(&self, error: IoError) -> StorageError {
         StorageError::Offline(self.go_offline(OfflineReason::Io(error)))
     }
 
@@ -275,7 +274,7 @@ impl Log {
         point: RecoveryPoint,
     ) -> Result<(), StorageError> {
         self.write_checkpoint_file(sync, point).map_err(|error| {
-            if !(error.is_disk_full() || error.is_shortage()) {
+            if !error.is_transient() {
                 self.leave_note(&error);
             }
             self.failed(error)
@@ -318,56 +317,28 @@ impl Log {
         point: &RecoveryPoint,
     ) -> Result<(u32, u32), IoError> {
         let list = self.segment_list();
-        let last = list
-            .last()
-            .filter(|last| last.base == point.segment && point.position > 0);
-        let Some(segment) = last else {
+        let has_point = |last: &&Arc<Segment>| last.base == point.segment && point.position > 0;
+        let Some(segment) = list.last().filter(has_point) else {
             return Ok((0, 0));
         };
         if sync.index_written.segment != segment.base {
-            sync.index_written = IndexWritten {
-                segment: segment.base,
-                ..IndexWritten::default()
-            };
+            sync.index_written = IndexWritten::of(segment.base, &IndexBuilder::default());
         }
         let written = &mut sync.index_written;
-        let Some((offsets, times)) = segment.index_since(written.offsets.0, written.times.0) else {
+        let new = segment.index_since(written.offsets.0, written.times.0);
+        let Some((mut offsets, mut times)) = new else {
             return Ok((0, 0));
         };
         let disk = self.shared.disk();
-        for (kind, written, bytes, counted) in [
-            (
-                SegmentFileKind::Index,
-                &mut written.offsets,
-                &offsets,
-                point.index_entries as usize * offset_index::ENTRY_BYTES,
-            ),
-            (
-                SegmentFileKind::TimeIndex,
-                &mut written.times,
-                &times,
-                point.time_entries as usize * time_index::ENTRY_BYTES,
-            ),
-        ] {
-            // Appends continue meanwhile; their entries belong to a later recovery point.
-            let bytes = &bytes[..counted.saturating_sub(written.0).min(bytes.len())];
-            if bytes.is_empty() {
-                continue;
-            }
-            let path = segment.path(kind);
-            // Overwrites index files that an earlier segment of the same name left.
-            let file = if written.0 == 0 {
-                disk.create(&path)
-            } else {
-                disk.open(&path)
-            };
-            file.and_then(|file| file.write_all_at(bytes, written.0 as u64))
-                .map_err(IoError::on("write", &path))?;
-            written.0 += bytes.len();
-            written.1.update(bytes);
-        }
-        let crc = |written: &(usize, crc32fast::Hasher)| written.1.clone().finalize();
-        Ok((crc(&written.offsets), crc(&written.times)))
+        // Appends continue meanwhile; their entries belong to a later recovery point.
+        let counted = point.index_entries as usize * offset_index::ENTRY_BYTES;
+        offsets.truncate(counted.saturating_sub(written.offsets.0));
+        let counted = point.time_entries as usize * time_index::ENTRY_BYTES;
+        times.truncate(counted.saturating_sub(written.times.0));
+        Ok((
+            extend_index(disk, &segment.path(Index), &mut written.offsets, &offsets)?,
+            extend_index(disk, &segment.path(TimeIndex), &mut written.times, &times)?,
+        ))
     }
 
     // ---- seals ----
@@ -419,18 +390,12 @@ impl Log {
         };
         let disk = self.shared.disk();
         // Replaced, not rewritten: a reader may have mapped the old index file.
-        for (kind, bytes) in [
-            (SegmentFileKind::Index, &offsets),
-            (SegmentFileKind::TimeIndex, &times),
-        ] {
-            small_file::replace_unsynced_name(disk, &segment.path(kind), bytes)?;
-        }
-        let aborted = self
-            .aborted_of(segment)
-            .map_err(|error| self.cannot_read(error))?;
+        small_file::replace_unsynced_name(disk, &segment.path(Index), &offsets)?;
+        small_file::replace_unsynced_name(disk, &segment.path(TimeIndex), &times)?;
+        let aborted = self.aborted_of(segment);
+        let aborted = aborted.map_err(|error| self.cannot_read(error))?;
         let path = segment.path(SegmentFileKind::Aborted);
         let (aborted_bytes, aborted_crc) = write_aborted(disk, &path, &aborted)?;
-        let IndexBuilder { offsets, times } = IndexBuilder::resume(offsets, times);
         let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("an index is small");
         let seal = Seal {
             base_offset: segment.base,
@@ -467,7 +432,7 @@ impl Log {
         let path = segment.path(SegmentFileKind::Log);
         let failed = |error| match error {
             ReadError::Io(error) => StorageError::Io(error),
-            other => StorageError::Io(segment.read_failed(io::Error::other(other.to_string()))),
+            other => StorageError::Io(IoError::other("read", &path, &other)),
         };
         let map = self.map_of(segment).map_err(failed)?;
         if self.shared.format() >= COMPACTION_FORMAT {
@@ -482,15 +447,34 @@ impl Log {
             return Ok(LogChecksum::Crc32c(crc));
         }
         let mut crc = crc32fast::Hasher::new();
-        let mut at = 0;
-        while at < log_bytes {
-            let to = (at + SEAL_STEP).min(log_bytes);
-            let range = to_usize(at)..to_usize(to);
+        let end = to_usize(log_bytes);
+        for at in (0..end).step_by(SEAL_STEP) {
+            let range = at..end.min(at + SEAL_STEP);
             map.populate_read(range.clone())
                 .map_err(IoError::on("read", &path))?;
             crc.update(map.bytes(range));
-            at = to;
         }
         Ok(LogChecksum::Crc32(crc.finalize()))
     }
+}
+
+/// Appends entries to an index file that has this length and checksum. Returns its new checksum.
+fn extend_index(
+    disk: &dyn Disk,
+    path: &Path,
+    (length, crc): &mut (usize, crc32fast::Hasher),
+    entries: &[u8],
+) -> Result<u32, IoError> {
+    if !entries.is_empty() {
+        // Overwrites index files that an earlier segment of the same name left.
+        let file = match *length {
+            0 => disk.create(path),
+            _ => disk.open(path),
+        };
+        file.and_then(|file| file.write_all_at(entries, *length as u64))
+            .map_err(IoError::on("write", path))?;
+        *length += entries.len();
+        crc.update(entries);
+    }
+    Ok(crc.clone().finalize())
 }

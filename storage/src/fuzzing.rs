@@ -59,10 +59,8 @@ fn meta() -> PartitionMeta {
 pub fn segment_recovery(data: &[u8]) {
     let disk = SimDisk::new();
     let dir = Path::new(DATA).join(meta().dir_name());
-    disk.plant(
-        &dir.join(layout::PARTITION_META),
-        partition_meta::encode(&meta()).as_bytes(),
-    );
+    let text = partition_meta::encode(&meta());
+    disk.plant(&dir.join(layout::PARTITION_META), text.as_bytes());
     let mut rest = data;
     while let [which, high, low, content @ ..] = rest {
         let length = usize::from(u16::from_be_bytes([*high, *low])).min(content.len());
@@ -165,13 +163,10 @@ pub fn storage_index(data: &[u8]) {
     assert!(by_offset.relative_offset <= wanted);
     let by_position = offset_index::floor_of_position(sane_bytes, wanted);
     assert!(by_position.position <= wanted);
-    for entry in offset_index::entries(sane_bytes)
-        .iter()
-        .map(offset_index::decode)
-    {
-        assert!(
-            entry.relative_offset > wanted || entry.relative_offset <= by_offset.relative_offset
-        );
+    let entries = offset_index::entries(sane_bytes).iter();
+    for entry in entries.map(offset_index::decode) {
+        let offset = entry.relative_offset;
+        assert!(offset > wanted || offset <= by_offset.relative_offset);
         assert!(entry.position > wanted || entry.position <= by_position.position);
     }
     let _ = offset_index::floor_of_offset(bytes, wanted);
@@ -198,9 +193,8 @@ pub fn storage_small_file(data: &[u8]) {
     if let Ok(producers) = ProducerSnapshot::decode(data) {
         assert_eq!(ProducerSnapshot::decode(&producers.encode()), Ok(producers));
     }
-    let identity = Identity::decode(data);
-    if let Ok(identity) = &identity {
-        assert_eq!(Identity::decode(&identity.encode()).as_ref(), Ok(identity));
+    if let Ok(identity) = Identity::decode(data) {
+        assert_eq!(Identity::decode(&identity.encode()), Ok(identity));
     }
     let known = Identity {
         dir: crate::identity::DirId::from_bytes([0; 16]),
@@ -209,10 +203,8 @@ pub fn storage_small_file(data: &[u8]) {
         format: 1,
     };
     if let Ok(closed) = ClosedLogs::decode(data, &known) {
-        assert_eq!(
-            ClosedLogs::decode(&closed.encode(&known), &known),
-            Ok(closed)
-        );
+        let bytes = closed.encode(&known);
+        assert_eq!(ClosedLogs::decode(&bytes, &known), Ok(closed));
     }
     if let Ok(record) = LifeRecord::decode(data) {
         assert_eq!(LifeRecord::decode(&record.encode()), Ok(record));
@@ -233,10 +225,8 @@ pub fn storage_small_file(data: &[u8]) {
         assert_eq!(restart::decode(&restart::encode(offset)), Ok(offset));
     }
     if let Ok(meta) = partition_meta::decode(data) {
-        assert_eq!(
-            partition_meta::decode(partition_meta::encode(&meta).as_bytes()),
-            Ok(meta)
-        );
+        let text = partition_meta::encode(&meta);
+        assert_eq!(partition_meta::decode(text.as_bytes()), Ok(meta));
     }
     let _ = layout::parse_segment_name(&String::from_utf8_lossy(data));
     let _ = layout::parse_producer_snapshot_name(&String::from_utf8_lossy(data));

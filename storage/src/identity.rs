@@ -11,6 +11,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use highwater_protocol::ids::{Offset, PartitionId, StartNumber, TopicId};
 use uuid::Uuid;
@@ -20,6 +21,7 @@ use crate::engine::Engine;
 use crate::error::{IoError, OpenError, StorageError};
 use crate::layout::{self, SegmentFileKind, SegmentName};
 use crate::mutant::{Mutant, is_on};
+use crate::segment::Segment;
 use crate::small_file::{self, Fields, Kind, SmallFileError, require};
 
 const IDENTITY_KIND: Kind = *b"HWid";
@@ -109,6 +111,17 @@ pub(crate) struct ClosedLog {
     /// The last segment of the log, and its size.
     pub(crate) last_segment: Offset,
     pub(crate) last_segment_bytes: u64,
+}
+
+impl ClosedLog {
+    pub(crate) fn new(log_start: Offset, end: Offset, last: Option<&Arc<Segment>>) -> Self {
+        Self {
+            log_start,
+            end,
+            last_segment: last.map_or(end, |last| last.base),
+            last_segment_bytes: last.map_or(0, |last| last.log_bytes()),
+        }
+    }
 }
 
 /// Content of `clean-shutdown`.

@@ -32,10 +32,7 @@ impl Log {
     ) -> Option<Arc<OfflineReason>> {
         // Holds the lock of trimming and truncation, so that neither happens between the check and the verdict.
         let sync = self.sync.lock();
-        let list = self.segment_list();
-        let is_the_same =
-            segment.seal() == Some(*seal) && list.iter().any(|listed| Arc::ptr_eq(listed, segment));
-        if self.check_online().is_err() || !is_the_same {
+        if !self.has_sealed(segment, seal) || self.check_online().is_err() {
             return None;
         }
         self.keep_damage(&damage);

@@ -20,11 +20,11 @@ use crate::checkpoint::{Checkpoint, RecoveryPoint};
 use crate::compaction::Cleaned;
 use crate::epoch_checkpoint::{EpochCache, EpochEnd};
 use crate::error::{DamageKind, OfflineReason, ReadError, StorageError};
-use crate::guards::Guards;
 use crate::map::MapWriter;
 use crate::options::LogOptions;
 use crate::partition_meta::PartitionMeta;
 use crate::producer_tracking::{ProducerTracking, Rebuilt};
+use crate::seal::Seal;
 use crate::segment::{BatchPlace, Segment};
 use crate::session;
 use crate::small_file;
@@ -64,7 +64,7 @@ pub(crate) struct Active {
 }
 
 /// State for appends; one appender at a time.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Writer {
     pub(crate) options: LogOptions,
     pub(crate) active: Option<Active>,
@@ -106,7 +106,7 @@ impl Writer {
 }
 
 /// State for syncs.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SyncState {
     pub(crate) checkpoint: Checkpoint,
     /// The checkpoint in memory differs from its file.
@@ -190,11 +190,9 @@ impl std::fmt::Debug for Log {
     }
 }
 
-/// The initial state of a log.
-#[derive(Debug)]
+/// The initial state of a log; by default that of an empty one.
+#[derive(Debug, Default)]
 pub(crate) struct LogParts {
-    pub(crate) meta: PartitionMeta,
-    pub(crate) dir: Arc<Path>,
     pub(crate) options: LogOptions,
     pub(crate) segments: Vec<Arc<Segment>>,
     pub(crate) epochs: EpochCache,
@@ -214,14 +212,19 @@ pub(crate) struct LogParts {
 }
 
 impl Log {
-    pub(crate) fn new(shared: &Arc<Shared>, parts: LogParts) -> Arc<Self> {
+    pub(crate) fn new(
+        shared: &Arc<Shared>,
+        meta: PartitionMeta,
+        dir: &Path,
+        parts: LogParts,
+    ) -> Arc<Self> {
         let transactions = Transactions::default();
         transactions.replace(&parts.producers.producers, parts.producers.transactions);
         Arc::new_cyclic(|me| Self {
             me: Weak::clone(me),
             shared: Arc::clone(shared),
-            meta: parts.meta,
-            dir: parts.dir,
+            meta,
+            dir: Arc::from(dir),
             start: AtomicU64::new(parts.checkpoint.log_start.get()),
             end: AtomicU64::new(parts.end.get()),
             durable: AtomicU64::new(parts.checkpoint.recovery_point.offset.get()),
@@ -229,32 +232,25 @@ impl Log {
             segments: RwLock::new(Arc::new(parts.segments)),
             writer: Mutex::new(Writer {
                 options: parts.options,
-                active: None,
-                prepared: None,
                 names_dirty: parts.dirty,
                 has_first_file: parts.has_first_file,
                 epochs_dirty: parts.epochs_dirty,
                 latest_epoch: parts.epochs.latest(),
-                unrequested_bytes: 0,
-                places: Vec::new(),
-                markers: Vec::new(),
                 producers: ProducerTracking {
                     state: parts.producers.producers.paid_from(&shared.producers),
-                    pending: Vec::new(),
                     unsaved_bytes: parts.producers.scanned_bytes,
-                    guards: Guards::default(),
+                    ..ProducerTracking::default()
                 },
+                ..Writer::default()
             }),
             epochs: RwLock::new(parts.epochs),
             sync: Mutex::new(SyncState {
                 checkpoint: parts.checkpoint,
                 checkpoint_dirty: parts.dirty,
-                deferred_since: None,
-                is_checkpoint_named: false,
                 is_checkpoint_urgent: parts.is_checkpoint_urgent,
                 index_written: parts.index_written,
                 producer_snapshot: parts.producers.snapshot,
-                last_producer_snapshot: None,
+                ..SyncState::default()
             }),
             transactions,
             cleaned: Mutex::new(parts.cleaned),
@@ -305,10 +301,8 @@ impl Log {
     /// Bytes of all batches.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        self.segment_list()
-            .iter()
-            .map(|segment| segment.log_bytes())
-            .sum()
+        let list = self.segment_list();
+        list.iter().map(|segment| segment.log_bytes()).sum()
     }
 
     /// The number of segments.
@@ -381,6 +375,17 @@ impl Log {
         Arc::clone(&self.segments.read())
     }
 
+    /// Whether a segment is still part of the log, with this seal.
+    pub(crate) fn has_sealed(&self, segment: &Arc<Segment>, seal: &Seal) -> bool {
+        self.has_segment(segment) && segment.seal() == Some(*seal)
+    }
+
+    /// Whether a segment is still part of the log.
+    pub(crate) fn has_segment(&self, segment: &Arc<Segment>) -> bool {
+        let list = self.segment_list();
+        list.iter().any(|listed| Arc::ptr_eq(listed, segment))
+    }
+
     /// Takes the log offline and notifies the waiters; the first reason is kept.
     pub(crate) fn go_offline(&self, reason: OfflineReason) -> Arc<OfflineReason> {
         let (reason, is_first) = self.set_offline(reason);
@@ -401,10 +406,8 @@ impl Log {
             // A full disk or a lack of file descriptors loses nothing that was durable.
             OfflineReason::Io(error) => !error.is_transient(),
             OfflineReason::Damaged(damage) => matches!(damage.kind, DamageKind::Unreadable(_)),
-            OfflineReason::Interrupted
-            | OfflineReason::Deleted
-            | OfflineReason::SetAside
-            | OfflineReason::Closed => false,
+            OfflineReason::Interrupted => false,
+            OfflineReason::Deleted | OfflineReason::SetAside | OfflineReason::Closed => false,
         };
         // Once per engine, and as well as a failing disk allows: see `session`.
         if failed && !self.shared.io_failed.swap(true, Ordering::AcqRel) {
@@ -427,18 +430,15 @@ impl Log {
             }
             match &*reason {
                 OfflineReason::Deleted | OfflineReason::SetAside | OfflineReason::Closed => {}
-                reason => {
-                    tracing::error!(log = %self.dir.display(), %reason, "log goes offline");
-                }
+                reason => tracing::error!(log = %self.dir.display(), %reason, "log goes offline"),
             }
         }
         (reason, is_first)
     }
 
     pub(crate) fn check_online(&self) -> Result<(), Arc<OfflineReason>> {
-        self.offline
-            .get()
-            .map_or(Ok(()), |reason| Err(Arc::clone(reason)))
+        let reason = self.offline.get();
+        reason.map_or(Ok(()), |reason| Err(Arc::clone(reason)))
     }
 
     /// Like [`Log::check`], for callers that do not hold the writer lock: an append violates the invariants for a
@@ -504,12 +504,9 @@ impl Log {
         self.check_online().map_err(StorageError::Offline)?;
         {
             let mut writer = self.writer.lock();
-            let latest = writer.latest_epoch;
-            if let Some(latest) = latest.filter(|latest| epoch < *latest) {
-                return Err(StorageError::EpochWentBack {
-                    latest,
-                    found: epoch,
-                });
+            if let Some(latest) = writer.latest_epoch.filter(|latest| epoch < *latest) {
+                let found = epoch;
+                return Err(StorageError::EpochWentBack { latest, found });
             }
             if self.epochs.write().assign(epoch, self.end()) {
                 writer.epochs_dirty = true;

@@ -201,10 +201,8 @@ impl Map {
         if range.start >= end {
             return Ok(());
         }
-        match self
-            .raw
-            .advise_range(advice, range.start, end - range.start)
-        {
+        let length = end - range.start;
+        match self.raw.advise_range(advice, range.start, length) {
             // Kernels before 5.14 do not support the populate calls: pages are loaded on first access.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
             answer => answer,
@@ -233,11 +231,8 @@ impl Map {
                     pages.as_mut_ptr(),
                 )
             };
-            if answer != 0
-                || pages[..step.div_ceil(page_bytes)]
-                    .iter()
-                    .any(|page| page & 1 == 0)
-            {
+            let filled = &pages[..step.div_ceil(page_bytes)];
+            if answer != 0 || filled.iter().any(|page| page & 1 == 0) {
                 return false;
             }
             at += step;
@@ -344,10 +339,9 @@ impl MapWriter {
     fn tail(&mut self, length: usize) -> &mut [u8] {
         let start = self.map.published.load(Ordering::Relaxed);
         let writable = self.map.writable.load(Ordering::Acquire);
+        let room = writable.checked_sub(start);
         assert!(
-            writable
-                .checked_sub(start)
-                .is_some_and(|room| length <= room),
+            room.is_some_and(|room| length <= room),
             "M2: {length} bytes after {start} are writable (end {writable})"
         );
         // SAFETY: the range is in the mapping (M2) and after the published end, where no reader has access (M1); `&mut

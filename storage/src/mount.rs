@@ -73,9 +73,8 @@ impl Mount {
     }
 
     fn find(table: &str, id: &str) -> Option<Self> {
-        let line = table
-            .lines()
-            .find(|line| line.split(' ').next() == Some(id))?;
+        let mut lines = table.lines();
+        let line = lines.find(|line| line.split(' ').next() == Some(id))?;
         let mut fields = line.split_once(" - ")?.1.split(' ').map(str::to_owned);
         Some(Self {
             kind: fields.next()?,

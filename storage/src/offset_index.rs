@@ -58,34 +58,27 @@ pub(crate) fn decode(entry: &[u8; ENTRY_BYTES]) -> IndexEntry {
 pub(crate) fn floor_of_offset(bytes: &[u8], relative_offset: u32) -> IndexEntry {
     let entries = entries(bytes);
     let after = entries.partition_point(|entry| decode(entry).relative_offset <= relative_offset);
-    after
-        .checked_sub(1)
-        .map_or(IndexEntry::default(), |index| decode(&entries[index]))
+    entries[..after].last().map(decode).unwrap_or_default()
 }
 
 /// The last entry at or before a position; the start of the segment if there is none.
 pub(crate) fn floor_of_position(bytes: &[u8], position: u32) -> IndexEntry {
     let entries = entries(bytes);
     let after = entries.partition_point(|entry| decode(entry).position <= position);
-    after
-        .checked_sub(1)
-        .map_or(IndexEntry::default(), |index| decode(&entries[index]))
+    entries[..after].last().map(decode).unwrap_or_default()
 }
 
 /// The number of entries, from the front, that are in order and inside a file of `log_bytes` bytes.
 pub(crate) fn sane_entries(bytes: &[u8], log_bytes: u64) -> usize {
     let mut previous = IndexEntry::default();
-    entries(bytes)
-        .iter()
-        .take_while(|entry| {
-            let entry = decode(entry);
-            let sane = entry.relative_offset > previous.relative_offset
-                && entry.position > previous.position
-                && u64::from(entry.position) < log_bytes;
-            previous = entry;
-            sane
-        })
-        .count()
+    let is_sane = |entry: &IndexEntry| {
+        let previous = std::mem::replace(&mut previous, *entry);
+        entry.relative_offset > previous.relative_offset
+            && entry.position > previous.position
+            && u64::from(entry.position) < log_bytes
+    };
+    let decoded = entries(bytes).iter().map(decode);
+    decoded.take_while(is_sane).count()
 }
 
 #[cfg(test)]
@@ -93,31 +86,23 @@ mod tests {
     use super::*;
 
     fn index(entries: &[(u32, u32)]) -> Vec<u8> {
-        entries
-            .iter()
-            .flat_map(|(relative_offset, position)| {
-                IndexEntry {
-                    relative_offset: *relative_offset,
-                    position: *position,
-                }
-                .encode()
-            })
-            .collect()
+        let entry = |&(relative_offset, position): &(u32, u32)| IndexEntry {
+            relative_offset,
+            position,
+        };
+        let entries = entries.iter().map(entry);
+        entries.flat_map(IndexEntry::encode).collect()
     }
 
     #[test]
     fn floors() {
         let bytes = index(&[(10, 4096), (20, 9000), (30, 14_000)]);
         let offset = |wanted| floor_of_offset(&bytes, wanted).position;
-        assert_eq!(
-            [0, 9, 10, 19, 20, 1000].map(offset),
-            [0, 0, 4096, 4096, 9000, 14_000]
-        );
+        let positions = [0, 9, 10, 19, 20, 1000].map(offset);
+        assert_eq!(positions, [0, 0, 4096, 4096, 9000, 14_000]);
         let position = |wanted| floor_of_position(&bytes, wanted).relative_offset;
-        assert_eq!(
-            [0, 4095, 4096, 13_999, 14_000].map(position),
-            [0, 0, 10, 20, 30]
-        );
+        let offsets = [0, 4095, 4096, 13_999, 14_000].map(position);
+        assert_eq!(offsets, [0, 0, 10, 20, 30]);
     }
 
     #[test]

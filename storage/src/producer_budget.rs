@@ -131,19 +131,15 @@ impl ProducerShare {
 
     /// Updates the number of producers that the partition remembers.
     pub(crate) fn hold(&mut self, producers: usize) {
-        let budget = &self.budget;
+        let (all, holders) = (&self.budget.held, &self.budget.holders);
         if producers > self.held {
-            budget
-                .held
-                .fetch_add(producers - self.held, Ordering::Relaxed);
+            all.fetch_add(producers - self.held, Ordering::Relaxed);
         } else {
-            budget
-                .held
-                .fetch_sub(self.held - producers, Ordering::Relaxed);
+            all.fetch_sub(self.held - producers, Ordering::Relaxed);
         }
         match (self.held, producers) {
-            (0, 1..) => drop(budget.holders.fetch_add(1, Ordering::Relaxed)),
-            (1.., 0) => drop(budget.holders.fetch_sub(1, Ordering::Relaxed)),
+            (0, 1..) => drop(holders.fetch_add(1, Ordering::Relaxed)),
+            (1.., 0) => drop(holders.fetch_sub(1, Ordering::Relaxed)),
             _ => {}
         }
         self.held = producers;

@@ -39,7 +39,7 @@ const NOT_WORTH_A_FILE_BYTES: u64 = 64 << 10;
 /// twice. If the disk is full, recovery has to read more.
 pub(crate) const PENDING_MAX: usize = 1;
 /// The producer state at the log end, and the copies that are not saved yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ProducerTracking {
     pub(crate) state: Producers,
     /// To be written once the preceding batches are durable; oldest first.
@@ -250,11 +250,10 @@ impl Log {
                     last_offset,
                 } => {
                     let known = first_offset.zip(last_offset);
+                    let end_offset = known.and_then(|(_, last)| last.checked_add(1));
                     return Ok(IdempotentAppend::Duplicate {
                         base_offset: known.map(|(first, _)| first),
-                        end_offset: known
-                            .and_then(|(_, last)| last.checked_add(1))
-                            .unwrap_or(self.end()),
+                        end_offset: end_offset.unwrap_or(self.end()),
                     });
                 }
             }
@@ -326,11 +325,9 @@ impl Log {
 
     /// Whether a snapshot is due with this many bytes since the last one.
     fn producer_snapshot_is_due(&self, sync: &SyncState, unsaved_bytes: u64) -> bool {
+        let is_old = |at: Instant| at.elapsed() >= SNAPSHOT_INTERVAL;
         unsaved_bytes >= self.shared.options.producer_snapshot_bytes.max(1)
-            && (!self.shared.has_threads()
-                || sync
-                    .last_producer_snapshot
-                    .is_none_or(|at| at.elapsed() >= SNAPSHOT_INTERVAL))
+            && (!self.shared.has_threads() || sync.last_producer_snapshot.is_none_or(is_old))
     }
 
     /// Whether the log has earlier batches of the same producer and epoch, so that it notices a gap before this one.
@@ -338,9 +335,8 @@ impl Log {
     pub fn notices_gap_before(&self, batch: &[u8]) -> bool {
         BatchHeader::parse(batch).is_ok_and(|header| {
             let writer = self.writer.lock();
-            let known = header
-                .producer
-                .and_then(|stamp| writer.producers.state.get(stamp.id));
+            let state = &writer.producers.state;
+            let known = header.producer.and_then(|stamp| state.get(stamp.id));
             known.is_some_and(|known| known.orders(&header))
         })
     }
@@ -370,7 +366,7 @@ impl Log {
         while let Some(snapshot) = snapshots.first() {
             match snapshot.write(self.shared.disk(), &self.dir) {
                 Ok(()) => {}
-                Err(error) if error.is_disk_full() || error.is_shortage() => {
+                Err(error) if error.is_transient() => {
                     tracing::warn!(log = %self.dir.display(), %error, "cannot save the producers; the next sync tries again");
                     self.writer.lock().producers.give_back(snapshots);
                     return Ok(());
@@ -416,9 +412,8 @@ impl Log {
     /// Base offset of the first segment with records at or after an offset; the log end if there is none.
     fn first_base_past(&self, to: Offset) -> Offset {
         let list = self.segment_list();
-        list.iter()
-            .find(|segment| segment.end() > to)
-            .map_or(self.end(), |segment| segment.base)
+        let first = list.iter().find(|segment| segment.end() > to);
+        first.map_or(self.end(), |segment| segment.base)
     }
 
     /// Removes snapshots that are older than the remaining segments: the batches that they lack are gone.

@@ -149,20 +149,15 @@ impl Log {
                 end,
             });
         };
-        let limit = first
-            .position
-            .saturating_add(bytes_max as u64)
-            .min(log_bytes);
+        let limit = log_bytes.min(first.position.saturating_add(bytes_max as u64));
         let last = self.last_batch(segment, &map, first, limit, bound, log_bytes)?;
 
         let (from_position, to_position) = (first.position, last.end_position());
         let mut empty_until = None;
         if first.header.record_count == 0 {
             let mut batches = walk(segment, &map, from_position, to_position);
-            while let Some(empty) = batches
-                .next()?
-                .filter(|place| place.header.record_count == 0)
-            {
+            let is_empty = |place: &BatchPlace| place.header.record_count == 0;
+            while let Some(empty) = batches.next()?.filter(is_empty) {
                 empty_until = Some(empty.header.next_offset());
             }
         }
@@ -187,14 +182,10 @@ impl Log {
     /// # Errors
     /// The error of the disk; the bytes must not be accessed then.
     pub fn bring_in(&self, slice: &ReadSlice) -> Result<(), ReadError> {
-        let Some(FileRange {
-            segment,
-            map,
-            range,
-        }) = slice.source.as_ref().filter(|_| !slice.resident)
-        else {
+        let Some(source) = slice.source.as_ref().filter(|_| !slice.resident) else {
             return Ok(());
         };
+        let (segment, map, range) = (&source.segment, &source.map, &source.range);
         let ahead = range.end.saturating_add(READ_AHEAD_BYTES);
         map.will_need(range.end..ahead.min(map.published()));
         map.populate_read(range.clone()).map_err(|source| {
@@ -235,11 +226,7 @@ impl Log {
                 if segment.base >= bound {
                     break;
                 }
-                if segment.end() <= start
-                    || segment
-                        .max_timestamp_ms()
-                        .is_none_or(|newest| newest < timestamp.millis())
-                {
+                if segment.end() <= start || segment.max_timestamp_ms() < Some(timestamp.millis()) {
                     continue;
                 }
                 match self.time_in_segment(segment, timestamp, start, &mut bytes_left) {
@@ -259,12 +246,9 @@ impl Log {
     /// Like [`Log::offset_at_time`].
     pub fn max_timestamp(&self, bound: Offset) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         let segments = self.segment_list();
-        let newest = segments
-            .iter()
-            .filter(|segment| segment.base < bound)
-            .filter_map(|segment| segment.max_timestamp_ms())
-            .max();
-        let Some(newest) = newest else {
+        let before = segments.iter().filter(|segment| segment.base < bound);
+        let times = before.filter_map(|segment| segment.max_timestamp_ms());
+        let Some(newest) = times.max() else {
             return Ok(None);
         };
         self.offset_at_time(Timestamp::from_millis(newest), bound)
@@ -359,8 +343,7 @@ impl Log {
         let mut walk = Walk::new(segment, &map, u64::from(position), segment.log_bytes());
         while let Some(place) = walk.next()? {
             let newest = place.header.newest_timestamp();
-            if newest.is_none_or(|newest| newest < timestamp) || place.header.next_offset() <= start
-            {
+            if newest < Some(timestamp) || place.header.next_offset() <= start {
                 continue;
             }
             let range = to_usize(place.position)..to_usize(place.end_position());

@@ -101,6 +101,7 @@ impl Found {
 }
 
 /// The contents of a log's directory.
+#[derive(Default)]
 struct Listed {
     /// In offset order.
     found: Vec<Found>,
@@ -122,6 +123,7 @@ struct Known {
 }
 
 /// The state of a recovery in progress.
+#[derive(Default)]
 struct Progress {
     segments: Vec<Arc<Segment>>,
     epochs: EpochCache,
@@ -158,12 +160,8 @@ impl Recovery<'_> {
         let disk = self.disk();
         known_damage::check(disk, self.dir)?;
         restart::finish_interrupted(disk, self.dir)?;
-        let Listed {
-            found,
-            was_poisoned,
-            producers,
-            has_cleaned,
-        } = self.find_segments()?;
+        let listed = self.find_segments()?;
+        let was_poisoned = listed.was_poisoned;
         let path = self.dir.join(layout::CHECKPOINT);
         let mut checkpoint = checkpoint::read(disk, &path)?;
         if was_poisoned && let Some(known) = &mut checkpoint {
@@ -173,7 +171,7 @@ impl Recovery<'_> {
             checkpoint::write_both(disk, &path, known)?;
         }
         let trimmed_to = checkpoint.map_or(Offset::ZERO, |known| known.log_start);
-        let mut found = self.choose_generations(found, trimmed_to)?;
+        let mut found = self.choose_generations(listed.found, trimmed_to)?;
         if was_poisoned {
             // The log's own mark is removed once the log has been synced.
             self.note_doubt("a sync had failed");
@@ -198,29 +196,18 @@ impl Recovery<'_> {
         if let Some(first) = found.first().filter(|first| first.name.base > log_start) {
             return Err(self.missing(log_start, first.name.base, point.offset));
         }
-        let epochs = if found.is_empty() {
-            Some(epochs.unwrap_or_default())
-        } else {
-            epochs
-        };
+        let epochs = epochs.or_else(|| found.is_empty().then(EpochCache::default));
         let known = Known {
             checkpoint,
             point,
             epochs,
-            producers,
+            producers: listed.producers,
         };
         let mut progress = Progress {
-            segments: Vec::with_capacity(found.len()),
-            epochs: EpochCache::default(),
             expected: found.first().map_or(log_start, |first| first.name.base),
-            epoch: None,
-            report: RecoveryReport {
-                was_poisoned,
-                ..RecoveryReport::default()
-            },
-            index_written: IndexWritten::default(),
-            cut: false,
+            ..Progress::default()
         };
+        progress.report.was_poisoned = was_poisoned;
         if let Some(epochs) = &known.epochs {
             progress.take_epochs(epochs, Offset::ZERO, progress.expected);
         }
@@ -229,7 +216,7 @@ impl Recovery<'_> {
             let at = progress.expected;
             return Err(self.missing(at, at, point.offset.max(log_start)));
         }
-        let cleaned = if has_cleaned {
+        let cleaned = if listed.has_cleaned {
             Cleaned::read(disk, self.dir)?
         } else {
             Cleaned::default()
@@ -240,24 +227,20 @@ impl Recovery<'_> {
     /// Lists the directory and removes leftovers of interrupted operations.
     fn find_segments(&self) -> Result<Listed, OpenError> {
         let disk = self.disk();
-        let mut was_poisoned = false;
-        let mut has_cleaned = false;
-        let mut producers = Vec::new();
+        let mut listed = Listed::default();
         let mut kinds: BTreeMap<SegmentName, Vec<SegmentFileKind>> = BTreeMap::new();
-        for entry in disk.list(self.dir).map_err(IoError::on("list", self.dir))? {
-            was_poisoned |= entry.name == layout::POISONED;
-            has_cleaned |= entry.name == layout::CLEANED;
-            if layout::is_leftover(&entry.name) {
-                let path = self.dir.join(&entry.name);
-                remove_if_there(disk, &path)?;
-            } else if let Some((name, kind)) = parse_segment_name(&entry.name) {
+        for file in disk.names_in(self.dir)? {
+            listed.was_poisoned |= file == layout::POISONED;
+            listed.has_cleaned |= file == layout::CLEANED;
+            if layout::is_leftover(&file) {
+                remove_if_there(disk, &self.dir.join(&file))?;
+            } else if let Some((name, kind)) = parse_segment_name(&file) {
                 kinds.entry(name).or_default().push(kind);
-            } else if let Some(offset) = layout::parse_producer_snapshot_name(&entry.name) {
-                producers.push(offset);
+            } else if let Some(offset) = layout::parse_producer_snapshot_name(&file) {
+                listed.producers.push(offset);
             }
         }
-        producers.sort_unstable();
-        let mut found = Vec::with_capacity(kinds.len());
+        listed.producers.sort_unstable();
         for (name, kinds) in kinds {
             if !kinds.contains(&SegmentFileKind::Log) {
                 // Left over from a removed segment.
@@ -274,18 +257,13 @@ impl Recovery<'_> {
             } else {
                 None
             };
-            found.push(Found {
+            listed.found.push(Found {
                 name,
                 file_bytes,
                 seal,
             });
         }
-        Ok(Listed {
-            found,
-            was_poisoned,
-            producers,
-            has_cleaned,
-        })
+        Ok(listed)
     }
 
     /// After a failed sync the page cache may contain bytes that the disk does not have.
@@ -304,12 +282,8 @@ impl Recovery<'_> {
         if is_on(Mutant::DamageCut) {
             return RecoveryPoint::at_start(checkpoint.log_start);
         }
-        let sealed = found
-            .iter()
-            .filter_map(|segment| segment.seal)
-            .map(|seal| seal.end_offset)
-            .max();
-        match sealed {
+        let seals = found.iter().filter_map(|segment| segment.seal);
+        match seals.map(|seal| seal.end_offset).max() {
             Some(end) if end > checkpoint.recovery_point.offset => RecoveryPoint::at_start(end),
             _ => checkpoint.recovery_point,
         }
@@ -405,48 +379,26 @@ impl Recovery<'_> {
         progress: Progress,
         cleaned: Cleaned,
     ) -> Result<(Arc<Log>, RecoveryReport), OpenError> {
-        let Known {
-            mut checkpoint,
-            point,
-            epochs: known_epochs,
-            producers,
-        } = known;
-        let known_epochs = known_epochs.unwrap_or_default();
-        let Progress {
-            segments,
-            mut epochs,
-            expected: end,
-            mut report,
-            index_written,
-            ..
-        } = progress;
+        let (mut checkpoint, point) = (known.checkpoint, known.point);
+        let known_epochs = known.epochs.unwrap_or_default();
+        let (segments, end) = (progress.segments, progress.expected);
+        let (mut epochs, mut report) = (progress.epochs, progress.report);
         // An epoch that begins at the log end and has no records is known only from its file.
-        for (epoch, start) in known_epochs
-            .entries()
-            .iter()
-            .filter(|(_, start)| *start == end)
-        {
-            if epochs.latest().is_none_or(|latest| latest < *epoch) {
+        for (epoch, start) in known_epochs.entries() {
+            if *start == end && epochs.latest().is_none_or(|latest| latest < *epoch) {
                 epochs.assign(*epoch, *start);
             }
         }
         epochs.truncate_prefix(checkpoint.log_start);
         checkpoint.recovery_point = point;
         checkpoint.high_watermark = checkpoint.high_watermark.min(end);
-        let producers = self.producers(&producers, &segments, end)?;
+        let producers = self.producers(&known.producers, &segments, end)?;
         report.producer_scanned_bytes = producers.scanned_bytes;
         report.segments = segments.len();
         report.end = end;
         let last_batch_is_good = self.closed.is_none() || self.check_last_batch(&segments)?;
-        report.clean = last_batch_is_good
-            && self.closed.is_some_and(|closed| {
-                closed.log_start == checkpoint.log_start
-                    && closed.end == end
-                    && segments
-                        .last()
-                        .map_or((end, 0), |last| (last.base, last.log_bytes()))
-                        == (closed.last_segment, closed.last_segment_bytes)
-            });
+        let found = ClosedLog::new(checkpoint.log_start, end, segments.last());
+        report.clean = last_batch_is_good && self.closed == Some(found);
         // A log start that was read only from the page cache must not move back later. And records found after the
         // recovery point must not count as durable before the file names are.
         let epochs_dirty = epochs != known_epochs;
@@ -459,25 +411,21 @@ impl Recovery<'_> {
         let has_lost_epochs = !epochs.entries().starts_with(known_epochs.entries());
         let is_checkpoint_urgent =
             has_lost_epochs || (dirty && checkpoint.log_start > Offset::ZERO);
-        let log = Log::new(
-            self.shared,
-            LogParts {
-                meta: self.meta.clone(),
-                dir: Arc::from(self.dir),
-                options: self.options.clone(),
-                segments,
-                epochs,
-                checkpoint,
-                end,
-                index_written,
-                dirty,
-                epochs_dirty,
-                is_checkpoint_urgent,
-                has_first_file: false,
-                producers,
-                cleaned,
-            },
-        );
+        let parts = LogParts {
+            options: self.options.clone(),
+            segments,
+            epochs,
+            checkpoint,
+            end,
+            index_written: progress.index_written,
+            dirty,
+            epochs_dirty,
+            is_checkpoint_urgent,
+            has_first_file: false,
+            producers,
+            cleaned,
+        };
+        let log = Log::new(self.shared, self.meta.clone(), self.dir, parts);
         log.check();
         Ok((log, report))
     }
@@ -507,7 +455,7 @@ impl Recovery<'_> {
         rebuilt.map_err(|error| match error {
             ReadError::Damaged(damage) => damage.into(),
             ReadError::Io(error) => error.into(),
-            other => IoError::on("read", self.dir)(std::io::Error::other(other.to_string())).into(),
+            other => IoError::other("read", self.dir, &other).into(),
         })
     }
 
@@ -534,16 +482,6 @@ impl Recovery<'_> {
         if end.position == log_bytes && end.stopped_by.is_none() {
             return Ok(true);
         }
-        let kind = end.stopped_by.unwrap_or(DamageKind::FileTooShort {
-            expected: log_bytes,
-            found: end.position,
-        });
-        Err(OpenError::Damaged(Damage {
-            file: path,
-            position: end.position,
-            offset: end.offset,
-            recovery_point: last.end(),
-            kind,
-        }))
+        Err(end.damage(path, log_bytes, last.end()).into())
     }
 }

@@ -17,11 +17,11 @@ use std::sync::atomic::Ordering;
 
 use highwater_protocol::ids::Offset;
 
-use crate::checkpoint::{self, Checkpoint, RecoveryPoint};
+use crate::checkpoint::{self, Checkpoint};
 use crate::compaction::Cleaned;
 use crate::disk::Disk;
 use crate::epoch_checkpoint::EpochCache;
-use crate::error::{Damage, DamageKind, IoError, OfflineReason, OpenError, StorageError};
+use crate::error::{Damage, DamageKind, IoError, OpenError, StorageError};
 use crate::layout::{self, parse_producer_snapshot_name, parse_segment_name};
 use crate::log::{IndexWritten, Log};
 use crate::mutant::{Mutant, is_on};
@@ -44,18 +44,6 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Offset, SmallFileError> {
     Ok(offset)
 }
 
-/// The checkpoint of an empty log that begins at `offset`.
-fn checkpoint_at(offset: Offset, sequence: u64) -> Checkpoint {
-    Checkpoint {
-        sequence,
-        log_start: offset,
-        high_watermark: offset,
-        recovery_point: RecoveryPoint::at_start(offset),
-        index_crc: 0,
-        time_index_crc: 0,
-    }
-}
-
 /// Does steps 2 to 4. Returns the checkpoint that was written.
 fn carry_out(
     disk: &dyn Disk,
@@ -63,15 +51,10 @@ fn carry_out(
     offset: Offset,
     sequence: u64,
 ) -> Result<Checkpoint, IoError> {
-    let mut files: Vec<_> = disk
-        .list(dir)
-        .map_err(IoError::on("list", dir))?
-        .into_iter()
-        .map(|entry| entry.name)
-        .filter(|name| {
-            parse_segment_name(name).is_some() || parse_producer_snapshot_name(name).is_some()
-        })
-        .collect();
+    let mut files = disk.names_in(dir)?;
+    files.retain(|name| {
+        parse_segment_name(name).is_some() || parse_producer_snapshot_name(name).is_some()
+    });
     files.sort();
     for name in files {
         remove_if_there(disk, &dir.join(name))?;
@@ -80,7 +63,7 @@ fn carry_out(
     if !is_on(Mutant::CleanEndOutlivesRestart) {
         remove_if_there(disk, &dir.join(layout::CLEANED))?;
     }
-    let mut checkpoint = checkpoint_at(offset, sequence);
+    let mut checkpoint = Checkpoint::of_empty_log(offset, sequence);
     // This also syncs the directory, so removed files stay removed.
     checkpoint::write_both(disk, &dir.join(layout::CHECKPOINT), &mut checkpoint)?;
     remove_if_there(disk, &dir.join(layout::RESTART))?;
@@ -122,25 +105,19 @@ impl Log {
     /// The log is offline, or goes offline because the operation failed half-way; the disk is full.
     pub fn restart_at(&self, offset: Offset) -> Result<(), StorageError> {
         if offset > Offset::MAX {
-            return Err(StorageError::OutOfRange {
-                requested: offset,
-                start: self.log_start(),
-                end: self.end(),
-            });
+            let (start, end) = (self.log_start(), self.end());
+            return Err(StorageError::out_of_range(offset, start, end));
         }
         let mut sync = self.sync.lock();
         self.check_online().map_err(StorageError::Offline)?;
         let disk = self.shared.disk();
         let note = self.dir.join(layout::RESTART);
         if let Err(error) = small_file::replace(disk, &note, &encode(offset)) {
-            let kept = error.is_disk_full() || error.is_shortage();
-            if kept && remove_if_there(disk, &note).is_ok() {
+            if error.is_transient() && remove_if_there(disk, &note).is_ok() {
                 return Err(StorageError::Io(error));
             }
             // The next start may or may not find the `restart` file.
-            return Err(StorageError::Offline(
-                self.go_offline(OfflineReason::Io(error)),
-            ));
+            return Err(self.failed_half_way(error));
         }
         self.history.fetch_add(1, Ordering::AcqRel);
         if !is_on(Mutant::CleanEndOutlivesRestart) {
@@ -153,22 +130,14 @@ impl Log {
             segment.detach_tail();
         }
         let sequence = sync.checkpoint.sequence + 1;
-        match carry_out(disk, &self.dir, offset, sequence) {
-            Ok(checkpoint) => sync.checkpoint = checkpoint,
-            Err(error) => {
-                return Err(StorageError::Offline(
-                    self.go_offline(OfflineReason::Io(error)),
-                ));
-            }
-        }
+        let checkpoint = carry_out(disk, &self.dir, offset, sequence);
+        sync.checkpoint = checkpoint.map_err(|error| self.failed_half_way(error))?;
         sync.checkpoint_dirty = false;
         sync.is_checkpoint_named = true;
         sync.index_written = IndexWritten::default();
         sync.producer_snapshot = None;
-        self.shared
-            .counters
-            .segments_deleted
-            .fetch_add(removed.len() as u64, Ordering::Relaxed);
+        let deleted = &self.shared.counters.segments_deleted;
+        deleted.fetch_add(removed.len() as u64, Ordering::Relaxed);
         self.check_between_appends();
         drop(sync);
         if offset > before {

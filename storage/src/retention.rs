@@ -54,13 +54,11 @@ pub fn plan(
     let spared = usize::from(is_on(Mutant::LastSegmentStays));
     let deletable = &segments[..segments.len().saturating_sub(spared)];
     for segment in deletable.iter().filter(|segment| segment.bytes > 0) {
-        let too_old = policy
-            .retention_ms
-            .zip(segment.max_timestamp_ms)
-            .is_some_and(|(keep, newest)| now.millis().saturating_sub(newest) > keep);
-        let too_much = policy
-            .retention_bytes
-            .is_some_and(|keep| left.saturating_sub(segment.bytes) >= keep);
+        let times = policy.retention_ms.zip(segment.max_timestamp_ms);
+        let too_old =
+            times.is_some_and(|(keep, newest)| now.millis().saturating_sub(newest) > keep);
+        let rest = left.saturating_sub(segment.bytes);
+        let too_much = policy.retention_bytes.is_some_and(|keep| rest >= keep);
         if segment.end > high_watermark || !(too_old || too_much) {
             break;
         }
@@ -77,15 +75,15 @@ mod tests {
     use super::*;
 
     fn segments(list: &[(u64, i64)]) -> Vec<SegmentInfo> {
-        list.iter()
-            .enumerate()
-            .map(|(n, (bytes, newest))| SegmentInfo {
-                base: Offset::new(n as u64 * 10),
-                end: Offset::new(n as u64 * 10 + 10),
-                bytes: *bytes,
-                max_timestamp_ms: Some(*newest),
-            })
-            .collect()
+        let infos = (0_u64..)
+            .zip(list)
+            .map(|(n, &(bytes, newest))| SegmentInfo {
+                base: Offset::new(n * 10),
+                end: Offset::new(n * 10 + 10),
+                bytes,
+                max_timestamp_ms: Some(newest),
+            });
+        infos.collect()
     }
 
     const KEEP_ALL: Policy = Policy {

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use highwater_protocol::ids::{Offset, Timestamp};
 
-use crate::error::{AppendError, IoError, OfflineReason, StorageError, is_disk_full};
+use crate::error::{AppendError, IoError, OfflineReason, StorageError};
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{Active, Log, Writer};
 use crate::map::MapWriter;
@@ -40,10 +40,8 @@ impl Log {
                 // A new segment would have the same base offset and the same capacity.
                 return bytes <= active.tail.capacity();
             }
-            let limit = writer
-                .options
-                .segment_bytes_bounded()
-                .min(active.tail.capacity());
+            let segment_bytes = writer.options.segment_bytes_bounded();
+            let limit = segment_bytes.min(active.tail.capacity());
             let aged = active.segment.first_append().is_some_and(|first| {
                 now.millis().saturating_sub(first.millis()) >= writer.options.segment_ms
             });
@@ -59,11 +57,9 @@ impl Log {
             if self.must_seal_first() {
                 // The last attempt to seal may have failed.
                 self.queue_seal();
-                return Err(AppendError::Io(IoError {
-                    action: "begin another segment before earlier ones are sealed in",
-                    path: self.dir.to_path_buf(),
-                    source: std::io::Error::from_raw_os_error(libc::EMFILE),
-                }));
+                let action = "begin another segment before earlier ones are sealed in";
+                let source = std::io::Error::from_raw_os_error(libc::EMFILE);
+                return Err(AppendError::Io(IoError::on(action, &self.dir)(source)));
             }
             self.begin_segment(writer, bytes)?;
         }
@@ -72,10 +68,8 @@ impl Log {
         if !active.tail.has_room(end) {
             count(&self.shared.counters.inline_growths);
             let path = active.segment.path(SegmentFileKind::Log);
-            active
-                .tail
-                .make_room(&path, end)
-                .map_err(|error| self.refused(error, bytes))?;
+            let made = active.tail.make_room(&path, end);
+            made.map_err(|error| self.refused(error, bytes))?;
         }
         Ok(())
     }
@@ -93,16 +87,13 @@ impl Log {
 
     /// Converts a failure to allocate space into an append error.
     pub(crate) fn refused(&self, error: IoError, bytes: u64) -> AppendError {
-        if is_disk_full(&error.source) {
-            self.disk_full.store(true, Ordering::Relaxed);
-            count(&self.shared.counters.disk_full_refusals);
-            AppendError::DiskFull {
-                path: error.path,
-                bytes,
-            }
-        } else {
-            AppendError::Io(error)
+        if !error.is_disk_full() {
+            return AppendError::Io(error);
         }
+        self.disk_full.store(true, Ordering::Relaxed);
+        count(&self.shared.counters.disk_full_refusals);
+        let path = error.path;
+        AppendError::DiskFull { path, bytes }
     }
 
     /// Reopens the last segment for writing, unless it is finished.
@@ -117,14 +108,9 @@ impl Log {
         let position = segment.log_bytes();
         let capacity = writer.options.segment_bytes_bounded().max(position);
         let path = segment.path(SegmentFileKind::Log);
-        let tail = Tail::resume(
-            self.shared.disk(),
-            &path,
-            capacity,
-            position,
-            self.shared.sizes(),
-        )
-        .map_err(|error| self.refused(error, 0))?;
+        let (disk, sizes) = (self.shared.disk(), self.shared.sizes());
+        let tail = Tail::resume(disk, &path, capacity, position, sizes)
+            .map_err(|error| self.refused(error, 0))?;
         self.activate(writer, segment, tail, position);
         Ok(())
     }
@@ -187,10 +173,9 @@ impl Log {
         self.copy_producers_on_roll(writer, base);
         writer.active = None;
         let mut list = self.segments.write();
-        let (replaced, mut segments): (Vec<_>, Vec<_>) = list
-            .iter()
-            .map(Arc::clone)
-            .partition(|before| before.base == base);
+        let listed = list.iter().map(Arc::clone);
+        let (replaced, mut segments): (Vec<_>, Vec<_>) =
+            listed.partition(|before| before.base == base);
         let has_finished = !segments.is_empty();
         segments.push(Arc::clone(&segment));
         *list = Arc::new(segments);
@@ -215,10 +200,8 @@ impl Log {
     ) -> Result<Prepared, AppendError> {
         let capacity = writer.options.segment_bytes_bounded().max(bytes);
         // The log is busy if its segment was filled, not if it was closed because of its age.
-        let busy = writer
-            .active
-            .as_ref()
-            .is_some_and(|active| active.position >= capacity / 2);
+        let active = writer.active.as_ref();
+        let busy = active.is_some_and(|active| active.position >= capacity / 2);
         let path = if is_on(Mutant::SegmentNamedEarly) {
             segment_path.to_owned()
         } else {
@@ -243,11 +226,8 @@ impl Log {
         if writer.active.is_none() {
             self.resume_last(&mut writer).map_err(storage_error)?;
         }
-        if writer
-            .active
-            .as_ref()
-            .is_some_and(|active| active.position > 0)
-        {
+        let active = writer.active.as_ref();
+        if active.is_some_and(|active| active.position > 0) {
             self.begin_segment(&mut writer, 0).map_err(storage_error)?;
         }
         self.check();
@@ -257,28 +237,20 @@ impl Log {
     /// Background task: allocates space, prefaults pages and prepares the next segment before they are needed.
     pub(crate) fn prepare(&self) {
         self.prepare_queued.store(false, Ordering::Release);
-        let (tail, path, next_at, capacity) = {
-            let writer = self.writer.lock();
-            let Some(active) = &writer.active else { return };
-            let capacity = writer.options.segment_bytes_bounded();
-            let next_at = active.tail.capacity() / 4 * 3;
-            (
-                Arc::clone(&active.tail),
-                active.segment.path(SegmentFileKind::Log),
-                writer.prepared.is_none().then_some(next_at),
-                capacity,
-            )
-        };
+        let writer = self.writer.lock();
+        let Some(active) = &writer.active else { return };
+        let tail = Arc::clone(&active.tail);
+        let path = active.segment.path(SegmentFileKind::Log);
+        let capacity = writer.options.segment_bytes_bounded();
+        let mut next_at = writer.prepared.is_none().then_some(tail.capacity() / 4 * 3);
+        drop(writer);
         if self.offline.get().is_some() {
             return;
         }
-        let mut prepared = None;
-        let mut next_at = next_at;
-        if next_at.is_some_and(|at| tail.map.published() as u64 >= at) {
-            next_at = None;
-            prepared = self.prepare_segment(capacity, tail.has_large_appends());
-        }
-        if let Some(prepared) = prepared {
+        let reached = next_at.take_if(|at| tail.map.published() as u64 >= *at);
+        if reached.is_some()
+            && let Some(prepared) = self.prepare_segment(capacity, tail.has_large_appends())
+        {
             let mut writer = self.writer.lock();
             if writer.prepared.is_none() && self.offline.get().is_none() {
                 writer.prepared = Some(prepared);
@@ -293,26 +265,20 @@ impl Log {
 
     /// Prepares a file for the next segment, if there is disk space for it.
     fn prepare_segment(&self, capacity: u64, large_appends: bool) -> Option<Prepared> {
-        let path = self
-            .dir
-            .join(layout::prepared_name(self.shared.next_prepared_number()));
+        let number = self.shared.next_prepared_number();
+        let path = self.dir.join(layout::prepared_name(number));
         let sizes = self.shared.sizes();
         let first = sizes.prefault_ahead.min(capacity);
-        match Tail::create(self.shared.disk(), &path, capacity, first, sizes, true) {
-            Ok(tail) => {
-                if large_appends {
-                    tail.note_append(u64::MAX);
-                }
-                if let Err(error) = tail.prepare(&path, None) {
-                    tracing::warn!(%error, "cannot prepare the next segment");
-                }
-                Some(Prepared { path, tail })
-            }
-            Err(error) => {
-                tracing::debug!(%error, "cannot prepare the next segment");
-                None
-            }
+        let tail = Tail::create(self.shared.disk(), &path, capacity, first, sizes, true)
+            .inspect_err(|error| tracing::debug!(%error, "cannot prepare the next segment"))
+            .ok()?;
+        if large_appends {
+            tail.note_append(u64::MAX);
         }
+        if let Err(error) = tail.prepare(&path, None) {
+            tracing::warn!(%error, "cannot prepare the next segment");
+        }
+        Some(Prepared { path, tail })
     }
 }
 
@@ -321,15 +287,9 @@ pub(crate) fn storage_error(error: AppendError) -> StorageError {
     match error {
         AppendError::Io(error) => StorageError::Io(error),
         AppendError::Offline { reason } => StorageError::Offline(reason),
-        AppendError::DiskFull { path, .. } => StorageError::Io(IoError {
-            action: "allocate",
-            path,
-            source: std::io::ErrorKind::StorageFull.into(),
-        }),
-        other => StorageError::Io(IoError {
-            action: "append to",
-            path: Default::default(),
-            source: std::io::Error::other(other.to_string()),
-        }),
+        AppendError::DiskFull { path, .. } => {
+            IoError::on("allocate", &path)(std::io::ErrorKind::StorageFull.into()).into()
+        }
+        other => IoError::other("append to", Path::new(""), &other).into(),
     }
 }

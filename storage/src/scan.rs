@@ -3,13 +3,15 @@
 //! The file is read, not mapped, so that a bad sector is reported as an error value.
 
 use std::io;
+use std::path::PathBuf;
 
 use highwater_protocol::ids::{LeaderEpoch, Offset};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader, verify_batch};
 
 use crate::disk::DiskFile;
-use crate::error::DamageKind;
+use crate::error::{Damage, DamageKind};
 use crate::mutant::{Mutant, is_on};
+use crate::seal::Seal;
 
 /// Bytes per read. [`look_behind`] examines at least so many.
 pub(crate) const BUFFER_BYTES: usize = 1 << 20;
@@ -40,6 +42,14 @@ impl ScanStart {
             end_position: bytes,
         }
     }
+
+    /// All of a sealed segment.
+    pub(crate) const fn of_sealed(seal: &Seal) -> Self {
+        Self {
+            end_offset: Some(seal.end_offset),
+            ..Self::of_segment(seal.base_offset, seal.log_bytes)
+        }
+    }
 }
 
 /// The result of a scan.
@@ -56,6 +66,22 @@ pub(crate) struct ScanEnd {
     pub(crate) stopped_by: Option<DamageKind>,
 }
 
+impl ScanEnd {
+    /// The damage at the end of the scan, in a file whose batches must reach the position `expected`.
+    pub(crate) fn damage(self, file: PathBuf, expected: u64, recovery_point: Offset) -> Damage {
+        // Without a reason, the scan found zeros where there must be batches.
+        let found = self.position;
+        let too_short = DamageKind::FileTooShort { expected, found };
+        Damage {
+            file,
+            position: self.position,
+            offset: self.offset,
+            recovery_point,
+            kind: self.stopped_by.unwrap_or(too_short),
+        }
+    }
+}
+
 /// Reads a file through a buffer.
 #[derive(Debug)]
 struct Window<'a> {
@@ -65,7 +91,16 @@ struct Window<'a> {
     end: u64,
 }
 
-impl Window<'_> {
+impl<'a> Window<'a> {
+    const fn new(file: &'a dyn DiskFile, start: u64, end: u64) -> Self {
+        Self {
+            file,
+            buffer: Vec::new(),
+            start,
+            end,
+        }
+    }
+
     /// The bytes from `position` on, at least `wanted` of them unless the file ends before.
     fn at(&mut self, position: u64, wanted: usize) -> io::Result<&[u8]> {
         let have_to = self.start + self.buffer.len() as u64;
@@ -88,12 +123,7 @@ pub(crate) fn scan(
     start: ScanStart,
     mut on_batch: impl FnMut(u64, &BatchHeader),
 ) -> ScanEnd {
-    let mut window = Window {
-        file,
-        buffer: Vec::new(),
-        start: start.position,
-        end: start.end_position,
-    };
+    let mut window = Window::new(file, start.position, start.end_position);
     let mut end = ScanEnd {
         position: start.position,
         offset: start.offset,
@@ -101,14 +131,11 @@ pub(crate) fn scan(
         stopped_by: None,
     };
     let mut epoch = start.epoch;
-    loop {
-        if end.position >= start.end_position
-            || start.end_offset.is_some_and(|limit| end.offset >= limit)
-        {
-            return end;
-        }
+    while end.position < start.end_position
+        && start.end_offset.is_none_or(|limit| end.offset < limit)
+    {
         match next_batch(&mut window, end.position, end.offset, epoch) {
-            Ok(None) => return end,
+            Ok(None) => break,
             Ok(Some(header)) => {
                 on_batch(end.position, &header);
                 end.position += u64::from(header.batch_bytes);
@@ -118,10 +145,11 @@ pub(crate) fn scan(
             }
             Err(kind) => {
                 end.stopped_by = Some(kind);
-                return end;
+                break;
             }
         }
     }
+    end
 }
 
 /// Returns the valid batch at a position; `None` if there are only unwritten zeros.
@@ -131,9 +159,8 @@ fn next_batch(
     expected: Offset,
     epoch: Option<LeaderEpoch>,
 ) -> Result<Option<BatchHeader>, DamageKind> {
-    let bytes = window
-        .at(position, BATCH_HEADER_BYTES)
-        .map_err(DamageKind::Unreadable)?;
+    let bytes = window.at(position, BATCH_HEADER_BYTES);
+    let bytes = bytes.map_err(DamageKind::Unreadable)?;
     let head = &bytes[..bytes.len().min(BATCH_HEADER_BYTES)];
     if head.iter().all(|byte| *byte == 0) {
         return Ok(None);
@@ -145,15 +172,12 @@ fn next_batch(
         let expected = position + u64::from(header.batch_bytes);
         return Err(DamageKind::FileTooShort { expected, found });
     }
-    let bytes = window
-        .at(position, needed)
-        .map_err(DamageKind::Unreadable)?;
+    let bytes = window.at(position, needed);
+    let bytes = bytes.map_err(DamageKind::Unreadable)?;
     let header = verify_batch(&bytes[..bytes.len().min(needed)]).map_err(DamageKind::Batch)?;
     if header.base_offset != expected {
-        return Err(DamageKind::OffsetGap {
-            expected,
-            found: header.base_offset,
-        });
+        let found = header.base_offset;
+        return Err(DamageKind::OffsetGap { expected, found });
     }
     let found = header.leader_epoch.ok_or(DamageKind::EpochMissing)?;
     match epoch {
@@ -176,14 +200,11 @@ pub(crate) struct Leftover {
     pub(crate) beyond_one_batch: bool,
 }
 
-/// The maximal length of the unfinished batch at a position.
-fn one_batch_at(file: &dyn DiskFile, position: u64) -> io::Result<u64> {
+/// Reads the batch header at a position, if it is valid.
+pub(crate) fn header_at(file: &dyn DiskFile, position: u64) -> io::Result<Option<BatchHeader>> {
     let mut head = [0; BATCH_HEADER_BYTES];
     let filled = file.read_at(&mut head, position)?;
-    let header = BatchHeader::parse(&head[..filled]);
-    Ok(header.map_or(BATCH_HEADER_BYTES as u64, |header| {
-        u64::from(header.batch_bytes)
-    }))
+    Ok(BatchHeader::parse(&head[..filled]).ok())
 }
 
 /// Position of the last byte that is not zero. Usually all are zero, and whole blocks are compared many times faster.
@@ -213,13 +234,9 @@ pub(crate) fn look_behind(file: &dyn DiskFile, position: u64, end: u64) -> io::R
         leftover.bytes = at + last as u64 + 1 - position;
         at += filled as u64;
     }
-    leftover.beyond_one_batch = leftover.bytes > one_batch_at(file, position)?;
-    let mut window = Window {
-        file,
-        buffer: Vec::new(),
-        start: position,
-        end,
-    };
+    let one_batch = header_at(file, position)?.map(|header| u64::from(header.batch_bytes));
+    leftover.beyond_one_batch = leftover.bytes > one_batch.unwrap_or(BATCH_HEADER_BYTES as u64);
+    let mut window = Window::new(file, position, end);
     let mut at = position;
     while at < position + leftover.bytes {
         let head = window.at(at, BATCH_HEADER_BYTES)?;

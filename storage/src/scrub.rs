@@ -10,7 +10,7 @@ use std::sync::Arc;
 use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicId};
 
 use crate::disk::DiskFile;
-use crate::durable_file::{self, FileKind};
+use crate::durable_file::{self, DurableFileError, FileKind};
 use crate::engine::Engine;
 use crate::error::{DamageKind, IoError, OfflineReason, StorageError};
 use crate::layout::{self, SegmentFileKind};
@@ -19,6 +19,7 @@ use crate::scan::{ScanStart, scan};
 use crate::seal::{RunningChecksum, Seal};
 use crate::segment::Segment;
 use crate::small_file::{Fields, SmallFileError};
+use crate::tail::to_usize;
 
 const KIND: FileKind = *b"HWsc";
 const VERSION: u16 = 1;
@@ -137,10 +138,8 @@ impl ScrubRound {
             base: Offset::new(fields.u64()?),
         };
         fields.finish()?;
-        Ok(Self {
-            began,
-            after: Some(key),
-        })
+        let after = Some(key);
+        Ok(Self { began, after })
     }
 }
 
@@ -182,28 +181,23 @@ impl SegmentScrub {
     /// The machine lacks some resource; there is no result for the segment.
     pub fn step(&mut self, bytes_max: usize) -> Result<ScrubStep, StorageError> {
         let left = self.seal.log_bytes - self.position;
-        let wanted = usize::try_from(left)
-            .unwrap_or(usize::MAX)
-            .min(bytes_max.max(1));
+        let wanted = to_usize(left).min(bytes_max.max(1));
         self.buffer.resize(wanted, 0);
         let filled = match self.file.read_at(&mut self.buffer, self.position) {
             Ok(filled) => filled,
             Err(source) => {
-                let error = IoError::on("read", &self.segment.path(SegmentFileKind::Log))(source);
+                let error = self.segment.read_failed(source);
                 if error.is_shortage() {
                     return Err(StorageError::Io(error));
                 }
-                let IoError { source, .. } = error;
-                return Ok(self.damaged(DamageKind::Unreadable(source)));
+                return Ok(self.damaged(DamageKind::Unreadable(error.source)));
             }
         };
         self.checksum.update(&self.buffer[..filled]);
         self.position += filled as u64;
         if filled < wanted {
-            return Ok(self.damaged(DamageKind::FileTooShort {
-                expected: self.seal.log_bytes,
-                found: self.position,
-            }));
+            let (expected, found) = (self.seal.log_bytes, self.position);
+            return Ok(self.damaged(DamageKind::FileTooShort { expected, found }));
         }
         let bytes = filled as u64;
         if self.position < self.seal.log_bytes {
@@ -211,14 +205,8 @@ impl SegmentScrub {
         }
         // Pages that were loaded only for scrubbing must not displace others in the page cache.
         let _ = self.file.drop_cache();
-        let (expected, found) = (self.seal.log_checksum, self.checksum.finish());
-        if found == expected {
-            return Ok(ScrubStep::Healthy { bytes });
-        }
-        Ok(self.damaged(DamageKind::SealChecksum {
-            expected: expected.value(),
-            found: found.value(),
-        }))
+        let mismatch = self.checksum.mismatch(&self.seal);
+        Ok(mismatch.map_or(ScrubStep::Healthy { bytes }, |kind| self.damaged(kind)))
     }
 
     /// Reports the segment as damaged, unless it was replaced in the meantime.
@@ -226,11 +214,7 @@ impl SegmentScrub {
         let (mut position, mut offset, mut kind) = (0, self.segment.base, kind);
         if matches!(kind, DamageKind::SealChecksum { .. }) {
             // Find the exact position, if the batches show it.
-            let start = ScanStart {
-                end_offset: Some(self.seal.end_offset),
-                ..ScanStart::of_segment(self.segment.base, self.seal.log_bytes)
-            };
-            let end = scan(&*self.file, start, |_, _| {});
+            let end = scan(&*self.file, ScanStart::of_sealed(&self.seal), |_, _| {});
             if let Some(found) = end.stopped_by {
                 (position, offset, kind) = (end.position, end.offset, found);
             }
@@ -253,16 +237,15 @@ impl Log {
         }
         let list = self.segment_list();
         let seals = list.iter().filter_map(|segment| segment.seal());
-        seals
-            .map(|seal| SealedSegment {
-                key: SegmentKey {
-                    topic_id: self.meta().topic_id,
-                    partition: self.meta().partition,
-                    base: seal.base_offset,
-                },
-                bytes: seal.log_bytes,
-            })
-            .collect()
+        let describe = |seal: Seal| SealedSegment {
+            key: SegmentKey {
+                topic_id: self.meta().topic_id,
+                partition: self.meta().partition,
+                base: seal.base_offset,
+            },
+            bytes: seal.log_bytes,
+        };
+        seals.map(describe).collect()
     }
 
     /// Begins to scrub the sealed segment that starts at `base`; `None` if there is none.
@@ -284,10 +267,7 @@ impl Log {
             Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 let sync = self.sync.lock();
-                let is_there = self
-                    .segment_list()
-                    .iter()
-                    .any(|listed| Arc::ptr_eq(listed, segment));
+                let is_there = self.has_segment(segment);
                 drop(sync);
                 if is_there && self.check_online().is_ok() {
                     let expected = segment.base;
@@ -334,26 +314,20 @@ impl Engine {
     #[must_use]
     pub fn scrub_round(&self, now: Timestamp) -> ScrubRound {
         let path = self.dir().join(layout::SCRUB);
-        match durable_file::read(self.disk(), &path, KIND, VERSION) {
-            Ok(Some(payload)) => {
-                ScrubRound::decode(&payload).unwrap_or_else(|_| ScrubRound::begin(now))
-            }
-            Ok(None) => ScrubRound::begin(now),
-            Err(error) => {
-                tracing::warn!(%error, "scrubbing begins from the start");
-                ScrubRound::begin(now)
-            }
-        }
+        let read = durable_file::read(self.disk(), &path, KIND, VERSION);
+        let payload = read.unwrap_or_else(|error| {
+            tracing::warn!(%error, "scrubbing begins from the start");
+            None
+        });
+        let round = payload.and_then(|payload| ScrubRound::decode(&payload).ok());
+        round.unwrap_or(ScrubRound::begin(now))
     }
 
     /// Saves the progress of a round for the next start.
     ///
     /// # Errors
     /// The disk is full or failing.
-    pub fn keep_scrub_round(
-        &self,
-        round: &ScrubRound,
-    ) -> Result<(), durable_file::DurableFileError> {
+    pub fn keep_scrub_round(&self, round: &ScrubRound) -> Result<(), DurableFileError> {
         let path = self.dir().join(layout::SCRUB);
         durable_file::replace(self.disk(), &path, KIND, VERSION, &round.encode())
     }

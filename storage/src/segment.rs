@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::aborted_index::Aborted;
 use crate::disk::Disk;
 use crate::error::{Damage, DamageKind, IoError, ReadError};
+use crate::layout::SegmentFileKind::{Index, TimeIndex};
 use crate::layout::{SegmentFileKind, SegmentName, segment_path};
 use crate::map::Map;
 use crate::offset_index::{self, IndexEntry};
@@ -77,23 +78,21 @@ pub(crate) enum MappedIndex {
 }
 
 impl MappedIndex {
-    fn offsets(&self) -> &[u8] {
+    /// The offset index and the time index.
+    fn bytes(&self) -> (&[u8], &[u8]) {
         match self {
-            Self::Files { offsets, .. } => whole(offsets.as_ref()),
-            Self::Rebuilt(builder) => &builder.offsets,
-        }
-    }
-
-    fn times(&self) -> &[u8] {
-        match self {
-            Self::Files { times, .. } => whole(times.as_ref()),
-            Self::Rebuilt(builder) => &builder.times,
+            Self::Files { offsets, times } => (whole(offsets.as_ref()), whole(times.as_ref())),
+            Self::Rebuilt(builder) => (&builder.offsets, &builder.times),
         }
     }
 }
 
 fn whole(map: Option<&Arc<Map>>) -> &[u8] {
     map.map_or(&[], |map| map.bytes(0..map.length()))
+}
+
+fn has_readers(map: &Arc<Map>) -> bool {
+    Arc::strong_count(map) > 1
 }
 
 /// A segment. Only the last one of a log may be active; all others are finished.
@@ -166,6 +165,7 @@ impl Segment {
         state: SegmentState,
     ) -> Arc<Self> {
         let SegmentName { base, generation } = name.into();
+        let first_append = state.first_append.map_or(NO_TIMESTAMP, Timestamp::millis);
         Arc::new(Self {
             base,
             generation,
@@ -174,9 +174,7 @@ impl Segment {
             log_bytes: AtomicU64::new(state.log_bytes),
             synced_bytes: AtomicU64::new(state.synced_bytes),
             max_timestamp_ms: AtomicI64::new(state.max_timestamp_ms.unwrap_or(NO_TIMESTAMP)),
-            first_append: AtomicI64::new(
-                state.first_append.map_or(NO_TIMESTAMP, Timestamp::millis),
-            ),
+            first_append: AtomicI64::new(first_append),
             times: Times::default(),
             last_epoch: AtomicU32::new(state.last_epoch.map_or(0, LeaderEpoch::get)),
             index: RwLock::new(state.index),
@@ -193,19 +191,16 @@ impl Segment {
 
     /// Creates a segment without content that begins at `base`.
     pub(crate) fn empty(dir: Arc<Path>, base: Offset) -> Arc<Self> {
-        Self::new(
-            dir,
-            base,
-            SegmentState {
-                end_offset: base,
-                log_bytes: 0,
-                max_timestamp_ms: None,
-                first_append: None,
-                last_epoch: None,
-                synced_bytes: 0,
-                index: SegmentIndex::Memory(IndexBuilder::default()),
-            },
-        )
+        let state = SegmentState {
+            end_offset: base,
+            log_bytes: 0,
+            max_timestamp_ms: None,
+            first_append: None,
+            last_epoch: None,
+            synced_bytes: 0,
+            index: SegmentIndex::Memory(IndexBuilder::default()),
+        };
+        Self::new(dir, base, state)
     }
 
     pub(crate) const fn name(&self) -> SegmentName {
@@ -341,14 +336,10 @@ impl Segment {
         self.log_bytes.store(state.log_bytes, Ordering::Release);
         self.synced_bytes
             .fetch_min(state.log_bytes, Ordering::AcqRel);
-        self.max_timestamp_ms.store(
-            state.max_timestamp_ms.unwrap_or(NO_TIMESTAMP),
-            Ordering::Relaxed,
-        );
-        self.last_epoch.store(
-            state.last_epoch.map_or(0, LeaderEpoch::get),
-            Ordering::Relaxed,
-        );
+        let newest = state.max_timestamp_ms.unwrap_or(NO_TIMESTAMP);
+        self.max_timestamp_ms.store(newest, Ordering::Relaxed);
+        let epoch = state.last_epoch.map_or(0, LeaderEpoch::get);
+        self.last_epoch.store(epoch, Ordering::Relaxed);
     }
 
     // ---- reads ----
@@ -383,9 +374,8 @@ impl Segment {
                 let kind = DamageKind::FileTooShort { expected, found };
                 return Err(self.damage(found, self.base, kind).into());
             }
-            let map = file
-                .map_finished(to_usize(expected))
-                .map_err(IoError::on("map", &path))?;
+            let map = file.map_finished(to_usize(expected));
+            let map = map.map_err(IoError::on("map", &path))?;
             *content = Some(Arc::clone(&map));
             map
         };
@@ -410,10 +400,7 @@ impl Segment {
         }
         self.set_aborted(None);
         let mut content = self.content.write();
-        if content
-            .take()
-            .is_some_and(|map| Arc::strong_count(&map) > 1)
-        {
+        if content.take().as_ref().is_some_and(has_readers) {
             self.lend_pages();
         }
         drop(content);
@@ -431,10 +418,7 @@ impl Segment {
     /// later covers only the present length.
     pub(crate) fn release_map(&self) -> bool {
         let mut content = self.content.write();
-        if content
-            .as_ref()
-            .is_some_and(|map| Arc::strong_count(map) > 1)
-        {
+        if content.as_ref().is_some_and(has_readers) {
             return false;
         }
         *content = None;
@@ -457,11 +441,10 @@ impl Segment {
         use_it: impl FnOnce(&[u8], &[u8]) -> T,
     ) -> Result<T, ReadError> {
         let seal = match &*self.index.read() {
-            SegmentIndex::Memory(builder) => {
-                return Ok(use_it(&builder.offsets, &builder.times));
-            }
+            SegmentIndex::Memory(builder) => return Ok(use_it(&builder.offsets, &builder.times)),
             SegmentIndex::Sealed(_, Some(loaded)) => {
-                return Ok(use_it(loaded.offsets(), loaded.times()));
+                let (offsets, times) = loaded.bytes();
+                return Ok(use_it(offsets, times));
             }
             SegmentIndex::Sealed(seal, None) => *seal,
         };
@@ -469,7 +452,8 @@ impl Segment {
         if let SegmentIndex::Sealed(_, slot) = &mut *self.index.write() {
             *slot = Some(Arc::clone(&loaded));
         }
-        Ok(use_it(loaded.offsets(), loaded.times()))
+        let (offsets, times) = loaded.bytes();
+        Ok(use_it(offsets, times))
     }
 
     fn load_index(
@@ -491,16 +475,12 @@ impl Segment {
             index.populate_read(0..to_usize(length)).ok()?;
             (crc32fast::hash(index.bytes(0..to_usize(length))) == crc).then_some(Some(index))
         };
-        let offsets = load(SegmentFileKind::Index, seal.index_bytes, seal.index_crc);
-        let times = load(
-            SegmentFileKind::TimeIndex,
-            seal.time_index_bytes,
-            seal.time_index_crc,
-        );
+        let offsets = load(Index, seal.index_bytes, seal.index_crc);
+        let times = load(TimeIndex, seal.time_index_bytes, seal.time_index_crc);
         if let (Some(offsets), Some(times)) = (offsets, times) {
             return Ok(MappedIndex::Files { offsets, times });
         }
-        let path = self.path(SegmentFileKind::Index);
+        let path = self.path(Index);
         tracing::warn!(path = %path.display(), "index does not fit its seal; rebuilt in memory");
         self.rebuild_index(map, seal.log_bytes, seal.index_interval_bytes)
             .map(MappedIndex::Rebuilt)
@@ -583,29 +563,23 @@ impl<'a> Walk<'a> {
         if self.position >= self.end {
             return Ok(None);
         }
+        let from = to_usize(self.position);
         let header_end = (self.position + BATCH_HEADER_BYTES as u64).min(self.end);
         if header_end > self.present_to {
             let to = (self.position + WALK_STEP).min(self.end);
-            self.map
-                .populate_read(to_usize(self.position)..to_usize(to))
-                .map_err(|source| self.segment.read_failed(source))?;
+            let loaded = self.map.populate_read(from..to_usize(to));
+            loaded.map_err(|source| self.segment.read_failed(source))?;
             self.present_to = to;
         }
-        let bytes = self
-            .map
-            .bytes(to_usize(self.position)..to_usize(header_end));
+        let bytes = self.map.bytes(from..to_usize(header_end));
         let damaged = |kind| self.segment.damage(self.position, self.segment.base, kind);
         let header = BatchHeader::parse(bytes)
             .map_err(|error| ReadError::Damaged(damaged(DamageKind::Batch(error))))?;
-        let place = BatchPlace {
-            position: self.position,
-            header,
-        };
+        let position = self.position;
+        let place = BatchPlace { position, header };
         if place.end_position() > self.end {
-            let kind = DamageKind::FileTooShort {
-                expected: place.end_position(),
-                found: self.end,
-            };
+            let (expected, found) = (place.end_position(), self.end);
+            let kind = DamageKind::FileTooShort { expected, found };
             return Err(ReadError::Damaged(damaged(kind)));
         }
         self.position = place.end_position();

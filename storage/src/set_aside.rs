@@ -26,8 +26,7 @@ impl Engine {
     /// # Errors
     /// The directory does not exist; the disk fails.
     pub fn set_aside_log(&self, meta: &PartitionMeta) -> Result<PathBuf, StorageError> {
-        let disk = self.disk();
-        let path = self.dir().join(meta.dir_name());
+        let name = meta.dir_name();
         let log = self.logs.lock().remove(&key(meta));
         if let Some(log) = &log {
             let _sync = log.sync.lock();
@@ -36,20 +35,12 @@ impl Engine {
             writer.active = None;
             writer.prepared = None;
         }
-        let older = set_aside_of(&self.shared, self.dir(), &meta.dir_name())?;
+        let older = set_aside_of(&self.shared, self.dir(), &name)?;
         let number = older.last().map_or(1, |number| number.saturating_add(1));
-        let kept = self
-            .dir()
-            .join(layout::set_aside_name(&meta.dir_name(), number));
-        disk.rename(&path, &kept).map_err(|error| {
-            if error.kind() == std::io::ErrorKind::NotFound {
-                StorageError::NotFound { path: path.clone() }
-            } else {
-                IoError::on("rename", &path)(error).into()
-            }
-        })?;
-        disk.sync_names(self.dir())?;
+        let kept = self.rename_dir(meta, &layout::set_aside_name(&name, number))?;
+        self.disk().sync_names(self.dir())?;
         if !older.is_empty() {
+            let path = self.dir().join(name);
             self.shared.maintain.push(Maintenance::ReviewSetAside(path));
         }
         Ok(kept)
@@ -73,15 +64,11 @@ impl Engine {
 
 /// Numbers of the logs of a partition that were set aside, oldest first.
 fn set_aside_of(shared: &Shared, data_dir: &Path, name: &str) -> Result<Vec<u32>, IoError> {
-    let entries = shared
-        .disk()
-        .list(data_dir)
-        .map_err(IoError::on("list", data_dir))?;
-    let mut found: Vec<_> = entries
-        .iter()
-        .filter_map(|entry| layout::parse_set_aside_name(&entry.name))
-        .filter_map(|(of, number)| (of == name).then_some(number))
-        .collect();
+    let names = shared.disk().names_in(data_dir)?;
+    let names = names.iter().map(String::as_str);
+    let parsed = names.filter_map(layout::parse_set_aside_name);
+    let numbers = parsed.filter_map(|(of, number)| (of == name).then_some(number));
+    let mut found: Vec<_> = numbers.collect();
     found.sort_unstable();
     Ok(found)
 }
@@ -112,12 +99,7 @@ pub(crate) fn review(shared: &Shared, path: &Path) -> Result<(), IoError> {
 /// The number of records in a log that is not open, up to the first damage in its last segment.
 fn records_in(shared: &Shared, dir: &Path) -> Result<u64, IoError> {
     let disk = shared.disk();
-    let entries = disk.list(dir).map_err(IoError::on("list", dir))?;
-    let mut bases: Vec<_> = entries
-        .iter()
-        .filter_map(|entry| layout::parse_segment_name(&entry.name))
-        .filter_map(|(name, kind)| (kind == SegmentFileKind::Log).then_some(name))
-        .collect();
+    let mut bases = disk.segments_in(dir)?;
     bases.sort_unstable();
     let (Some(first), Some(last)) = (bases.first(), bases.last()) else {
         return Ok(0);

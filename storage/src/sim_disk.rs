@@ -84,8 +84,10 @@ impl Sim {
         Ok(())
     }
 
-    /// Ends the simulated failures: a new process runs, or the power has returned.
+    /// A new process runs, or the power has returned: open files, locks and the simulated failures are gone.
     fn come_back(&mut self) {
+        self.locks.clear();
+        self.generation += 1;
         self.power_off_at = None;
         self.failing_syncs = None;
         self.is_dying = false;
@@ -119,6 +121,13 @@ impl Sim {
         &mut self.inodes[id as usize]
     }
 
+    /// A file with all that its map has published.
+    fn refreshed(&mut self, id: InodeId) -> &mut Inode {
+        let inode = self.inode(id);
+        inode.refresh();
+        inode
+    }
+
     fn used_bytes(&self) -> u64 {
         let files = self.names.files();
         let sizes = files.map(|(_, id)| self.inodes[id as usize].cached.len() as u64);
@@ -130,10 +139,8 @@ impl Sim {
         if to <= now {
             return Ok(());
         }
-        if self
-            .capacity_bytes
-            .is_some_and(|max| self.used_bytes() + (to - now) as u64 > max)
-        {
+        let is_exceeded = |max: u64| self.used_bytes() + (to - now) as u64 > max;
+        if self.capacity_bytes.is_some_and(is_exceeded) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         resize(&mut self.inode(id).cached, to);
@@ -147,11 +154,8 @@ impl Sim {
                 if !self.is_dying {
                     self.failing_syncs = None;
                 }
-                let inode = self.inode(id);
-                inode.refresh();
-                inode
-                    .lost
-                    .extend(range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES));
+                let pages = range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES);
+                self.refreshed(id).lost.extend(pages);
                 return Err(io::Error::from_raw_os_error(libc::EIO));
             }
             *left -= 1;
@@ -201,8 +205,6 @@ impl SimDisk {
         for inode in &mut sim.inodes {
             inode.crash(dice);
         }
-        sim.locks.clear();
-        sim.generation += 1;
         sim.come_back();
     }
 
@@ -215,8 +217,6 @@ impl SimDisk {
             inode.map_seen = 0;
             inode.finished.clear();
         }
-        sim.locks.clear();
-        sim.generation += 1;
         sim.come_back();
     }
 
@@ -332,9 +332,7 @@ impl SimDisk {
     pub fn content(&self, path: &Path) -> io::Result<Vec<u8>> {
         let mut sim = self.0.lock();
         let id = sim.file(path)?;
-        let inode = sim.inode(id);
-        inode.refresh();
-        Ok(inode.cached.clone())
+        Ok(sim.refreshed(id).cached.clone())
     }
 
     /// Changes bytes of a file on the disk itself, like a failing medium.
@@ -344,8 +342,7 @@ impl SimDisk {
     pub fn corrupt(&self, path: &Path, position: usize, flip: u8) -> io::Result<()> {
         let mut sim = self.0.lock();
         let id = sim.file(path)?;
-        let inode = sim.inode(id);
-        inode.refresh();
+        let inode = sim.refreshed(id);
         for bytes in [&mut inode.cached, &mut inode.durable] {
             if let Some(byte) = bytes.get_mut(position) {
                 *byte ^= flip;
@@ -356,19 +353,14 @@ impl SimDisk {
 
     /// Writes a file to the disk, durably, and replaces an existing one.
     pub fn plant(&self, path: &Path, content: &[u8]) {
-        let mut sim = self.0.lock();
+        let sim = &mut *self.0.lock();
         let id = sim.inodes.len() as InodeId;
         sim.inodes.push(Inode {
             cached: content.to_vec(),
             durable: content.to_vec(),
             ..Inode::default()
         });
-        for names in [0, 1] {
-            let names = if names == 0 {
-                &mut sim.names
-            } else {
-                &mut sim.durable_names
-            };
+        for names in [&mut sim.names, &mut sim.durable_names] {
             for dir in path.ancestors().skip(1) {
                 names.insert(dir, Node::Dir);
             }
@@ -420,18 +412,12 @@ impl Disk for SimDisk {
             sim.inode(id).set_len(0);
             return Ok(self.handle(&sim, id));
         }
-        if !path
-            .parent()
-            .is_some_and(|dir| sim.names.get(dir) == Some(Node::Dir))
-        {
+        if path.parent().and_then(|dir| sim.names.get(dir)) != Some(Node::Dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if sim
-            .refused
-            .as_ref()
-            .is_some_and(|prefix| name.starts_with(prefix))
-        {
+        let refused = sim.refused.as_ref();
+        if refused.is_some_and(|prefix| name.starts_with(prefix)) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let id = sim.inodes.len() as InodeId;
@@ -510,10 +496,8 @@ impl Disk for SimDisk {
             return Err(io::ErrorKind::NotFound.into());
         }
         let entries = sim.names.children(path).filter_map(|(name, node)| {
-            Some(DirEntry {
-                name: name.to_str()?.to_owned(),
-                is_dir: node == Node::Dir,
-            })
+            let (name, is_dir) = (name.to_str()?.to_owned(), node == Node::Dir);
+            Some(DirEntry { name, is_dir })
         });
         Ok(entries.collect())
     }
@@ -529,9 +513,8 @@ impl Disk for SimDisk {
             sim.journal.extract_if(.., |op| op.touches(path)).collect()
         } else {
             let last = sim.journal.iter().rposition(|op| op.touches(path));
-            sim.journal
-                .drain(..last.map_or(0, |last| last + 1))
-                .collect()
+            let count = last.map_or(0, |last| last + 1);
+            sim.journal.drain(..count).collect()
         };
         for op in synced {
             op.apply(&mut sim.durable_names);
@@ -595,8 +578,7 @@ impl DiskFile for SimFile {
 
     fn map(&self, length: usize, published: usize) -> io::Result<Arc<Map>> {
         self.with(|sim| {
-            let inode = sim.inode(self.inode);
-            inode.refresh();
+            let inode = sim.refreshed(self.inode);
             let map = Map::anonymous(length, &inode.cached[..published])?;
             inode.map = Some(Arc::clone(&map));
             inode.map_seen = published;
@@ -606,8 +588,7 @@ impl DiskFile for SimFile {
 
     fn map_finished(&self, length: usize) -> io::Result<Arc<Map>> {
         self.with(|sim| {
-            let inode = sim.inode(self.inode);
-            inode.refresh();
+            let inode = sim.refreshed(self.inode);
             let map = Map::anonymous(length, &inode.cached[..length])?;
             inode.finished.push(Arc::downgrade(&map));
             Ok(map)
@@ -620,9 +601,7 @@ impl DiskFile for SimFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.with(|sim| {
-            let inode = sim.inode(self.inode);
-            inode.refresh();
-            let end = inode.cached.len();
+            let end = sim.refreshed(self.inode).cached.len();
             sim.sync(self.inode, 0..end)
         })
     }
@@ -637,8 +616,7 @@ impl DiskFile for SimFile {
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.with(|sim| {
-            let inode = sim.inode(self.inode);
-            inode.refresh();
+            let inode = sim.refreshed(self.inode);
             let from = (position as usize).min(inode.cached.len());
             let to = (from + buffer.len()).min(inode.cached.len());
             buffer[..to - from].copy_from_slice(&inode.cached[from..to]);
@@ -663,8 +641,7 @@ impl DiskFile for SimFile {
 
     fn drop_cache(&self) -> io::Result<()> {
         self.with(|sim| {
-            let inode = sim.inode(self.inode);
-            inode.refresh();
+            let inode = sim.refreshed(self.inode);
             for page in std::mem::take(&mut inode.lost) {
                 let start = page * PAGE_BYTES;
                 let end = (start + PAGE_BYTES).min(inode.cached.len());

@@ -42,20 +42,14 @@ pub(crate) struct Tail {
     busy: bool,
     /// Recent appends were large. Large appends use `write` and need no prefaulted pages.
     large_appends: AtomicBool,
-    /// Held while the file size changes.
-    space: Mutex<Space>,
+    /// No more appends; the file was truncated to its content. Held while the file size changes.
+    is_closed: Mutex<bool>,
     /// End of the allocated space. Only grows until the tail is closed.
     allocated: AtomicU64,
     /// End of the prefaulted pages.
     prefaulted: AtomicU64,
     /// The published end at which the background thread is to be woken.
     wake_at: AtomicU64,
-}
-
-#[derive(Debug)]
-struct Space {
-    /// No more appends; the file was truncated to its content.
-    closed: bool,
 }
 
 impl Tail {
@@ -68,7 +62,7 @@ impl Tail {
         sizes: Sizes,
         busy: bool,
     ) -> Result<Self, IoError> {
-        let file = disk.create(path).map_err(IoError::on("create", path))?;
+        let file = disk.create_file(path)?;
         let tail = Self::over(file, path, capacity, 0, sizes, busy)
             .and_then(|tail| tail.make_room(path, first_bytes).map(|()| tail));
         if tail.is_err() {
@@ -98,16 +92,14 @@ impl Tail {
         sizes: Sizes,
         busy: bool,
     ) -> Result<Self, IoError> {
-        let map = file
-            .map(to_usize(capacity), to_usize(published))
-            .map_err(IoError::on("map", path))?;
+        let map = file.map(to_usize(capacity), to_usize(published));
         Ok(Self {
             file,
-            map,
+            map: map.map_err(IoError::on("map", path))?,
             sizes,
             busy,
             large_appends: AtomicBool::new(false),
-            space: Mutex::new(Space { closed: false }),
+            is_closed: Mutex::new(false),
             allocated: AtomicU64::new(published),
             prefaulted: AtomicU64::new(published),
             wake_at: AtomicU64::new(published),
@@ -177,23 +169,20 @@ impl Tail {
     }
 
     fn grow(&self, path: &Path, least: u64, wanted: u64) -> Result<(), IoError> {
-        let space = self.space.lock();
+        let is_closed = self.is_closed.lock();
         let allocated = self.allocated.load(Ordering::Relaxed);
-        if least <= allocated || space.closed {
+        if least <= allocated || *is_closed {
             return Ok(());
         }
         let round = |end: u64| end.next_multiple_of(ALLOCATION_UNIT).min(self.capacity());
         let (least, wanted) = (round(least), round(wanted).max(round(least)));
         let end = match self.file.allocate(allocated..wanted) {
-            Ok(()) => wanted,
             Err(error) if is_disk_full(&error) && least < wanted => {
-                self.file
-                    .allocate(allocated..least)
-                    .map_err(IoError::on("allocate", path))?;
-                least
+                self.file.allocate(allocated..least).map(|()| least)
             }
-            Err(error) => return Err(IoError::on("allocate", path)(error)),
+            answer => answer.map(|()| wanted),
         };
+        let end = end.map_err(IoError::on("allocate", path))?;
         self.map.set_writable(to_usize(end));
         self.allocated.store(end, Ordering::Release);
         Ok(())
@@ -249,8 +238,8 @@ impl Tail {
         let to = window_end.min(from + PREFAULT_STEP);
         {
             // A closed file may end before the range.
-            let space = self.space.lock();
-            if space.closed {
+            let is_closed = self.is_closed.lock();
+            if *is_closed {
                 return Ok(false);
             }
             match self.map.populate_write(to_usize(from)..to_usize(to)) {
@@ -270,11 +259,11 @@ impl Tail {
 
     /// Ends appends to the file and frees the space after `length`.
     pub(crate) fn close(&self, path: &Path, length: u64) -> Result<(), IoError> {
-        let mut space = self.space.lock();
-        if space.closed {
+        let mut is_closed = self.is_closed.lock();
+        if *is_closed {
             return Ok(());
         }
-        space.closed = true;
+        *is_closed = true;
         if (self.map.published() as u64) > length {
             // A suffix was truncated, and readers may still use it.
             return Ok(());
@@ -285,10 +274,8 @@ impl Tail {
 
 /// Whether a failed prefault can be ignored: memory is short or a signal arrived, and pages are loaded on first access.
 fn is_harmless(error: &io::Error) -> bool {
-    matches!(
-        error.raw_os_error(),
-        Some(libc::EINTR | libc::EAGAIN | libc::ENOMEM)
-    )
+    let code = error.raw_os_error();
+    matches!(code, Some(libc::EINTR | libc::EAGAIN | libc::ENOMEM))
 }
 
 /// File positions fit into the address space: segments have at most a few GiB, and machines have 64 bits.

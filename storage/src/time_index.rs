@@ -47,26 +47,22 @@ pub(crate) fn decode(entry: &[u8; ENTRY_BYTES]) -> TimeEntry {
 pub(crate) fn scan_start(bytes: &[u8], timestamp_ms: i64) -> u32 {
     let entries = entries(bytes);
     let after = entries.partition_point(|entry| decode(entry).timestamp_ms < timestamp_ms);
-    after
-        .checked_sub(1)
-        .map_or(0, |index| decode(&entries[index]).relative_offset)
+    let last = entries[..after].last();
+    last.map_or(0, |entry| decode(entry).relative_offset)
 }
 
 /// The number of entries, from the front, that are in order.
 pub(crate) fn sane_entries(bytes: &[u8]) -> usize {
     let mut previous: Option<TimeEntry> = None;
-    entries(bytes)
-        .iter()
-        .take_while(|entry| {
-            let entry = decode(entry);
-            let sane = previous.is_none_or(|previous| {
-                entry.timestamp_ms > previous.timestamp_ms
-                    && entry.relative_offset > previous.relative_offset
-            }) && entry.relative_offset > 0;
-            previous = Some(entry);
-            sane
-        })
-        .count()
+    let is_sane = |entry: &TimeEntry| {
+        let follows = previous.replace(*entry).is_none_or(|previous| {
+            entry.timestamp_ms > previous.timestamp_ms
+                && entry.relative_offset > previous.relative_offset
+        });
+        follows && entry.relative_offset > 0
+    };
+    let decoded = entries(bytes).iter().map(decode);
+    decoded.take_while(is_sane).count()
 }
 
 /// Both indexes of a segment that is being written or rebuilt, encoded as in their files.
@@ -77,25 +73,17 @@ pub(crate) struct IndexBuilder {
 }
 
 impl IndexBuilder {
-    /// Continues indexes that were verified.
-    pub(crate) const fn resume(offsets: Vec<u8>, times: Vec<u8>) -> Self {
-        Self { offsets, times }
-    }
-
     /// Position of the last entry.
     pub(crate) fn last_position(&self) -> u32 {
-        offset_index::entries(&self.offsets)
-            .last()
-            .map_or(0, |entry| offset_index::decode(entry).position)
+        let last = offset_index::entries(&self.offsets).last();
+        last.map_or(0, |entry| offset_index::decode(entry).position)
     }
 
     /// The number of entries of both indexes.
     pub(crate) fn counts(&self) -> (u32, u32) {
         let count = |entries: usize| u32::try_from(entries).expect("an index is small");
-        (
-            count(self.offsets.len() / offset_index::ENTRY_BYTES),
-            count(self.times.len() / ENTRY_BYTES),
-        )
+        let offsets = count(self.offsets.len() / offset_index::ENTRY_BYTES);
+        (offsets, count(self.times.len() / ENTRY_BYTES))
     }
 
     /// Adds a batch that starts at `entry`, or at a position that no entry can express; `newest_before` is the maximal
@@ -117,9 +105,8 @@ impl IndexBuilder {
         let Some(timestamp_ms) = newest_before else {
             return;
         };
-        let grown = entries(&self.times)
-            .last()
-            .is_none_or(|last| decode(last).timestamp_ms < timestamp_ms);
+        let last = entries(&self.times).last();
+        let grown = last.is_none_or(|last| decode(last).timestamp_ms < timestamp_ms);
         if count % STRIDE == 1 && grown {
             let time = TimeEntry {
                 timestamp_ms,
@@ -166,10 +153,8 @@ mod tests {
             timestamp_ms,
             relative_offset,
         };
-        let bytes: Vec<u8> = [entry(-5, 1), entry(4, 2), entry(4, 3)]
-            .into_iter()
-            .flat_map(TimeEntry::encode)
-            .collect();
+        let entries = [entry(-5, 1), entry(4, 2), entry(4, 3)];
+        let bytes = entries.map(TimeEntry::encode).concat();
         assert_eq!(sane_entries(&bytes), 2);
         assert_eq!(sane_entries(&bytes[..11]), 0);
     }

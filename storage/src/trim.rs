@@ -17,7 +17,7 @@ use highwater_protocol::ids::{Offset, Timestamp};
 use crate::background::FlushReason;
 use crate::checkpoint::{self, RecoveryPoint};
 use crate::disk::Disk;
-use crate::error::{IoError, OfflineReason, ReadError, StorageError};
+use crate::error::{IoError, ReadError, StorageError};
 use crate::layout::{self, SegmentFileKind};
 use crate::log::{IndexWritten, Log, SyncState, Writer};
 use crate::mutant::{Mutant, is_on};
@@ -54,11 +54,7 @@ impl Log {
         self.check_online().map_err(StorageError::Offline)?;
         let (start, end) = (self.log_start(), self.end());
         if to > end {
-            return Err(StorageError::OutOfRange {
-                requested: to,
-                start,
-                end,
-            });
+            return Err(StorageError::out_of_range(to, start, end));
         }
         if to > start {
             self.trim_locked(&mut sync, to)?;
@@ -165,10 +161,8 @@ impl Log {
     ) -> Vec<Arc<Segment>> {
         let active = writer.active.as_ref().map(|active| active.segment.base);
         let mut list = self.segments.write();
-        let (removed, kept): (Vec<_>, Vec<_>) = list
-            .iter()
-            .map(Arc::clone)
-            .partition(|segment| Some(segment.base) != active && gone(segment));
+        let goes = |segment: &Arc<Segment>| Some(segment.base) != active && gone(segment);
+        let (removed, kept): (Vec<_>, Vec<_>) = list.iter().map(Arc::clone).partition(goes);
         if !removed.is_empty() {
             *list = Arc::new(kept);
             writer.names_dirty = true;
@@ -210,11 +204,7 @@ impl Log {
         let mut sync = self.sync.lock();
         self.check_online().map_err(StorageError::Offline)?;
         let (start, end) = (self.log_start(), self.end());
-        let out_of_range = StorageError::OutOfRange {
-            requested: to,
-            start,
-            end,
-        };
+        let out_of_range = StorageError::out_of_range(to, start, end);
         if to < start {
             return Err(out_of_range);
         }
@@ -231,9 +221,8 @@ impl Log {
         if cut.end < start || loses_both {
             return Err(out_of_range);
         }
-        let producers = self
-            .producers_before(cut.end)
-            .map_err(|error| self.cannot_read(error))?;
+        let producers = self.producers_before(cut.end);
+        let producers = producers.map_err(|error| self.cannot_read(error))?;
         let has_written_epochs = self.prepare_cut(&mut sync, &cut)?;
         self.history.fetch_add(1, Ordering::AcqRel);
         let mut writer = self.writer.lock();
@@ -261,11 +250,9 @@ impl Log {
                 aborted: self.unsealed_aborted(&cut),
                 ..transactions
             });
-            writer
-                .producers
-                .replace(rebuilt.producers, rebuilt.scanned_bytes);
-            let producers = &writer.producers.state;
-            self.transactions.replace(producers, transactions);
+            let tracking = &mut writer.producers;
+            tracking.replace(rebuilt.producers, rebuilt.scanned_bytes);
+            self.transactions.replace(&tracking.state, transactions);
         }
         let removed = self.remove_from_list(&mut writer, |segment| segment.base >= new_end);
         if let Some(kept) = &cut.kept {
@@ -280,17 +267,12 @@ impl Log {
             });
         }
         drop(writer);
-        let answer = self.truncate_files(&mut sync, &cut, &removed);
-        match answer {
-            Ok(()) => {
-                self.check_between_appends();
-                Ok(new_end)
-            }
-            Err(StorageError::Io(error)) => Err(StorageError::Offline(
-                self.go_offline(OfflineReason::Io(error)),
-            )),
-            Err(other) => Err(other),
+        match self.truncate_files(&mut sync, &cut, &removed) {
+            Err(StorageError::Io(error)) => return Err(self.failed_half_way(error)),
+            answer => answer?,
         }
+        self.check_between_appends();
+        Ok(new_end)
     }
 
     /// Does the part of a truncation that needs disk space. If there is none, the log is unchanged. Returns whether the
@@ -298,11 +280,11 @@ impl Log {
     fn prepare_cut(&self, sync: &mut SyncState, cut: &Cut) -> Result<bool, StorageError> {
         let disk = self.shared.disk();
         let files = cut.files_to_write();
-        let reserved = files
-            .iter()
-            .try_for_each(|(path, bytes)| small_file::reserve(disk, path, *bytes))
-            .map_err(|error| self.failed(error));
-        let prepared = reserved.and_then(|()| self.write_ahead_of_cut(sync, cut));
+        let reserve = |(path, bytes): &(PathBuf, usize)| small_file::reserve(disk, path, *bytes);
+        let prepared = match files.iter().try_for_each(reserve) {
+            Ok(()) => self.write_ahead_of_cut(sync, cut),
+            Err(error) => Err(self.failed(error)),
+        };
         if prepared.is_err() {
             for (path, _) in &files {
                 small_file::release(disk, path);
@@ -331,10 +313,8 @@ impl Log {
         // If the truncation does not follow, the next sync writes the old epochs again.
         self.writer.lock().epochs_dirty = true;
         let path = self.dir.join(layout::LEADER_EPOCHS);
-        epochs
-            .write(self.shared.disk(), &path)
-            .map_err(|error| self.failed(error))?;
-        Ok(true)
+        let written = epochs.write(self.shared.disk(), &path);
+        written.map(|()| true).map_err(|error| self.failed(error))
     }
 
     /// The durable part of a truncation. Recovery can handle the files after each step: the newest segments are removed
@@ -390,11 +370,7 @@ impl Log {
                 requested,
                 start,
                 end,
-            } => StorageError::OutOfRange {
-                requested,
-                start,
-                end,
-            },
+            } => StorageError::out_of_range(requested, start, end),
         }
     }
 
@@ -440,10 +416,8 @@ impl Log {
             end = place.header.next_offset();
         }
         kept.aborted.retain(|one| one.marker < end);
-        Ok(Cut {
-            end,
-            kept: (kept.log_bytes > 0).then_some(kept),
-        })
+        let kept = (kept.log_bytes > 0).then_some(kept);
+        Ok(Cut { end, kept })
     }
 
     /// Deletes segments that exceed the retention time or size, also the active one, but never records at or past
@@ -470,16 +444,14 @@ impl Log {
         };
         let mut outcome =
             self.delete_by(&self.dated_segments(now), &policy, now, high_watermark)?;
-        if let Some(keep) = options.retention_bytes
-            && let Some(to) = self
-                .start_for_size(keep)
-                .map_err(|error| self.cannot_read(error))?
-        {
-            outcome.log_start = self.trim_prefix(to.min(high_watermark))?;
+        if let Some(keep) = options.retention_bytes {
+            let start = self.start_for_size(keep);
+            if let Some(to) = start.map_err(|error| self.cannot_read(error))? {
+                outcome.log_start = self.trim_prefix(to.min(high_watermark))?;
+            }
         }
-        let retention_ms = options
-            .retention_ms
-            .filter(|_| !is_on(Mutant::TrickleKeepsSegment));
+        let retention_ms = policy.retention_ms;
+        let retention_ms = retention_ms.filter(|_| !is_on(Mutant::TrickleKeepsSegment));
         let age_max_ms = options.segment_ms.min(retention_ms.unwrap_or(i64::MAX));
         if self.has_unsealed_segments() {
             // After a full disk, a quiet log has no roll that would try again.
@@ -538,9 +510,8 @@ impl Log {
     /// Finishes the active segment if its first record was appended at least `age_ms` ago.
     pub(crate) fn roll_if_older(&self, age_ms: i64, now: Timestamp) -> Result<(), StorageError> {
         let list = self.dated_segments(now);
-        let active = list
-            .last()
-            .filter(|last| last.log_bytes() > 0 && !last.is_sealed());
+        let is_active = |last: &&Arc<Segment>| last.log_bytes() > 0 && !last.is_sealed();
+        let active = list.last().filter(is_active);
         let first = active.and_then(|active| active.first_append());
         let is_due =
             first.is_some_and(|first| now.millis().saturating_sub(first.millis()) >= age_ms);
@@ -571,10 +542,7 @@ impl Log {
         now: Timestamp,
         high_watermark: Offset,
     ) -> Result<RetentionOutcome, StorageError> {
-        let infos: Vec<_> = list
-            .iter()
-            .map(|segment| SegmentInfo::of(segment))
-            .collect();
+        let infos: Vec<_> = list.iter().map(|one| SegmentInfo::of(one)).collect();
         let to = retention::plan(&infos, policy, now, high_watermark);
         let before = self.size_bytes();
         let mut outcome = RetentionOutcome {
@@ -615,31 +583,26 @@ impl Cut {
             return Vec::new();
         };
         let aborted_bytes = kept.aborted.len() * AbortedTransaction::BYTES;
+        let file = |kind, bytes| (kept.segment.path(kind), bytes);
         let mut files = vec![
-            (SegmentFileKind::Index, kept.index.offsets.len()),
-            (SegmentFileKind::TimeIndex, kept.index.times.len()),
-            (SegmentFileKind::Seal, Seal::BYTES_MAX),
+            file(SegmentFileKind::Index, kept.index.offsets.len()),
+            file(SegmentFileKind::TimeIndex, kept.index.times.len()),
+            file(SegmentFileKind::Seal, Seal::BYTES_MAX),
         ];
         if aborted_bytes > 0 {
-            files.push((SegmentFileKind::Aborted, aborted_bytes));
+            files.push(file(SegmentFileKind::Aborted, aborted_bytes));
         }
-        let files = files.into_iter();
         files
-            .map(|(kind, bytes)| (kept.segment.path(kind), bytes))
-            .collect()
     }
 
     /// Where recovery must begin to scan until the truncation is complete: the start of the truncated segment, so that
     /// recovery need not trust any position inside it.
     fn recovery_point(&self, log_start: Offset) -> RecoveryPoint {
         match &self.kept {
-            Some(kept) => {
-                let base = kept.segment.base.max(log_start);
-                RecoveryPoint {
-                    segment: kept.segment.base,
-                    ..RecoveryPoint::at_start(base)
-                }
-            }
+            Some(kept) => RecoveryPoint {
+                segment: kept.segment.base,
+                ..RecoveryPoint::at_start(kept.segment.base.max(log_start))
+            },
             None => RecoveryPoint::at_start(self.end.max(log_start)),
         }
     }

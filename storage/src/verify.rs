@@ -23,22 +23,11 @@ impl Log {
         let start = ScanStart::of_segment(segment.base, end_position);
         let end = scan(&*file, start, |_, _| {});
         // The segment was truncated or removed in the meantime: missing data is not damage.
-        let is_shorter = segment.log_bytes() < end_position
-            || !self
-                .segment_list()
-                .iter()
-                .any(|listed| listed.base == segment.base);
-        if end.position >= end_position || is_shorter {
+        let list = self.segment_list();
+        let is_listed = list.iter().any(|listed| listed.base == segment.base);
+        if end.position >= end_position || segment.log_bytes() < end_position || !is_listed {
             return;
         }
-        // Without a reason, the scan found zeros where there must be batches.
-        let kind = end
-            .stopped_by
-            .unwrap_or(crate::error::DamageKind::FileTooShort {
-                expected: end_position,
-                found: end.position,
-            });
-        let damage = segment.damage(end.position, end.offset, kind);
-        self.go_damaged(damage);
+        self.go_damaged(end.damage(path, end_position, segment.end()));
     }
 }

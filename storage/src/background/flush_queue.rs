@@ -76,10 +76,8 @@ impl FlushState {
 
     /// The log of a late timer, at every second call.
     fn take_late(&mut self, now: Instant) -> Option<Arc<Log>> {
-        let is_late = self
-            .timers
-            .peek()
-            .is_some_and(|timer| timer.at + TIMER_DELAY_MAX <= now);
+        let earliest = self.timers.peek();
+        let is_late = earliest.is_some_and(|timer| timer.at + TIMER_DELAY_MAX <= now);
         self.took_late = is_late && !self.took_late;
         let timer = self.took_late.then(|| self.timers.pop())??;
         timer.log.upgrade()

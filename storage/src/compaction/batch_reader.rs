@@ -6,7 +6,7 @@ use highwater_protocol::ids::Offset;
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader, verify_batch};
 
 use crate::disk::{Disk, DiskFile};
-use crate::error::{DamageKind, IoError};
+use crate::error::{Damage, DamageKind, IoError};
 use crate::layout::SegmentFileKind;
 use crate::seal::RunningChecksum;
 use crate::tail::to_usize;
@@ -22,11 +22,7 @@ pub(super) enum Trouble {
     /// The machine lacks some resource, or the segment was removed.
     Io(IoError),
     /// The segment is damaged.
-    Damaged {
-        position: u64,
-        offset: Offset,
-        kind: DamageKind,
-    },
+    Damaged(Damage),
 }
 
 /// A batch of a segment.
@@ -92,8 +88,7 @@ impl BatchReader {
         let filled = match self.file.read_at(&mut self.buffer[have..], from) {
             Ok(filled) => filled,
             Err(source) => {
-                let path = self.source.segment.path(SegmentFileKind::Log);
-                let error = IoError::on("read", &path)(source);
+                let error = self.source.segment.read_failed(source);
                 if error.is_shortage() {
                     return Err(Trouble::Io(error));
                 }
@@ -111,27 +106,16 @@ impl BatchReader {
     }
 
     fn damaged(&self, kind: DamageKind) -> Trouble {
-        Trouble::Damaged {
-            position: self.position,
-            offset: self.expected,
-            kind,
-        }
+        let segment = &self.source.segment;
+        Trouble::Damaged(segment.damage(self.position, self.expected, kind))
     }
 
     /// Compares the batches with the seal, if all were read.
     fn check_seal(&self) -> Result<(), Trouble> {
-        let expected = self.source.seal.log_checksum;
-        let found = self.checksum.as_ref().map(RunningChecksum::finish);
-        match found.filter(|found| *found != expected) {
+        let Source { segment, seal } = &self.source;
+        match self.checksum.as_ref().and_then(|sum| sum.mismatch(seal)) {
             None => Ok(()),
-            Some(found) => Err(Trouble::Damaged {
-                position: 0,
-                offset: self.source.segment.base,
-                kind: DamageKind::SealChecksum {
-                    expected: expected.value(),
-                    found: found.value(),
-                },
-            }),
+            Some(kind) => Err(Trouble::Damaged(segment.damage(0, segment.base, kind))),
         }
     }
 
@@ -151,10 +135,8 @@ impl BatchReader {
         verify_batch(&self.buffer[skip..])
             .map_err(|error| self.damaged(DamageKind::Batch(error)))?;
         if header.base_offset != self.expected {
-            return Err(self.damaged(DamageKind::OffsetGap {
-                expected: self.expected,
-                found: header.base_offset,
-            }));
+            let (expected, found) = (self.expected, header.base_offset);
+            return Err(self.damaged(DamageKind::OffsetGap { expected, found }));
         }
         let batch = &self.buffer[skip..skip + header.batch_bytes as usize];
         if let Some(checksum) = &mut self.checksum {

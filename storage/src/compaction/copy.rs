@@ -17,7 +17,7 @@ use crate::mutant::{Mutant, is_on};
 use crate::transactions::AbortedTransaction;
 
 /// A copy of adjacent segments in progress.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Copying {
     sources: Vec<Source>,
     /// The source that is being read.
@@ -44,33 +44,21 @@ impl Compaction {
         let Some(mut copying) = copying.or_else(|| self.next_copy(from)) else {
             return Ok(true);
         };
-        match self.copy_some(&mut copying, bytes_max) {
-            Ok(false) => {}
-            Ok(true) => match self.put_in_place(&mut copying) {
-                Ok(is_done) => {
-                    let last = copying.sources.last();
-                    let end = last.map_or(from, |last| last.segment.end());
-                    if is_done {
-                        from = end;
-                    } else {
-                        // The segments have changed, and those that there are now are copied.
-                        copying.discard(&self.log);
-                        self.rules.outcomes.unfinished = copying.unfinished;
-                    }
-                    self.phase = Phase::Copying(from, None);
-                    return Ok(false);
-                }
-                Err(stop) => {
-                    copying.discard(&self.log);
-                    return Err(stop);
-                }
-            },
-            Err(stop) => {
-                copying.discard(&self.log);
-                return Err(stop);
-            }
+        let is_read = self.copy_some(&mut copying, bytes_max);
+        if !is_read.inspect_err(|_| copying.discard(&self.log))? {
+            self.phase = Phase::Copying(from, Some(copying));
+            return Ok(false);
         }
-        self.phase = Phase::Copying(from, Some(copying));
+        let is_done = self.put_in_place(&mut copying);
+        if is_done.inspect_err(|_| copying.discard(&self.log))? {
+            let last = copying.sources.last();
+            from = last.map_or(from, |last| last.segment.end());
+        } else {
+            // The segments have changed, and those that there are now are copied.
+            copying.discard(&self.log);
+            self.rules.outcomes.unfinished = copying.unfinished;
+        }
+        self.phase = Phase::Copying(from, None);
         Ok(false)
     }
 
@@ -78,30 +66,19 @@ impl Compaction {
     fn next_copy(&self, from: Offset) -> Option<Box<Copying>> {
         let list = self.log.segment_list();
         let first = list.partition_point(|segment| segment.base < from);
-        let segments = list[first..]
-            .iter()
-            .take_while(|segment| segment.base < self.rules.end);
-        let sources: Vec<_> = segments.map_while(Source::of).collect();
-        let infos: Vec<_> = sources
-            .iter()
-            .map(|source| SegmentInfo::of(&source.segment))
-            .collect();
+        let segments = list[first..].iter();
+        let segments = segments.take_while(|segment| segment.base < self.rules.end);
+        let mut sources: Vec<_> = segments.map_while(Source::of).collect();
+        let infos = sources.iter().map(|one| SegmentInfo::of(&one.segment));
+        let infos: Vec<_> = infos.collect();
         let options = self.log.options();
-        let count = range::merged(
-            &infos,
-            options.segment_bytes_bounded(),
-            options.retention_ms,
-        );
-        let sources = sources[..count].to_vec();
+        let segment_bytes = options.segment_bytes_bounded();
+        sources.truncate(range::merged(&infos, segment_bytes, options.retention_ms));
         (!sources.is_empty()).then(|| {
             Box::new(Copying {
                 sources,
-                current: 0,
-                reader: None,
-                target: None,
-                judged_to: 0,
-                gone_markers: Vec::new(),
                 unfinished: self.rules.outcomes.unfinished.clone(),
+                ..Copying::default()
             })
         })
     }
@@ -192,10 +169,8 @@ impl Compaction {
     /// error, the copy must be discarded.
     fn put_in_place(&mut self, copying: &mut Copying) -> Result<bool, Stop> {
         let Some(target) = &mut copying.target else {
-            return Ok(copying
-                .sources
-                .iter()
-                .all(|source| !source.segment.is_gone()));
+            let mut sources = copying.sources.iter();
+            return Ok(sources.all(|source| !source.segment.is_gone()));
         };
         let disk = self.log.shared.disk();
         let first_append = copying.sources[0].segment.first_append();

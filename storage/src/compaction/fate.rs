@@ -110,13 +110,16 @@ impl Rules {
                 Fate::Go { is_news: false }
             };
         }
-        if self.outcomes.is_aborted(header) {
-            self.counts.removed += u64::from(header.record_count);
-            return if is_known {
+        let without_records = || {
+            if is_known {
                 Fate::Empty(emptied(batch))
             } else {
                 Fate::Go { is_news: true }
-            };
+            }
+        };
+        if self.outcomes.is_aborted(header) {
+            self.counts.removed += u64::from(header.record_count);
+            return without_records();
         }
         let Some(unpacked) = self.open(header, batch) else {
             return self.keep_unread(header);
@@ -136,8 +139,7 @@ impl Rules {
         let fate = match remains {
             Ok(Remains::Everything) => Fate::Stay,
             Ok(Remains::Some(thinned)) => Fate::Thin(thinned),
-            Ok(Remains::Nothing) if is_known => Fate::Empty(emptied(batch)),
-            Ok(Remains::Nothing) => Fate::Go { is_news: true },
+            Ok(Remains::Nothing) => without_records(),
             Err(_) => return self.keep_unread(header),
         };
         self.counts = counts;
@@ -162,11 +164,8 @@ impl Rules {
                 (key, record)
             }));
             self.keys.load(group.iter().filter_map(|(key, _)| *key));
-            fates.extend(
-                group
-                    .drain(..)
-                    .map(|(key, record)| self.stays(key, &record)),
-            );
+            let drained = group.drain(..);
+            fates.extend(drained.map(|(key, record)| self.stays(key, &record)));
         }
         fates
     }
@@ -174,10 +173,7 @@ impl Rules {
     fn stays(&self, key: Option<Place>, record: &RecordRef<'_>) -> bool {
         // Records without a key are older than the policy.
         let Some(key) = key else { return true };
-        let is_replaced = self
-            .keys
-            .newest(key)
-            .is_some_and(|newest| newest > record.offset);
+        let is_replaced = self.keys.newest(key) > Some(record.offset);
         let is_expired = record.value.is_none() && record.offset < self.tombstones_end;
         !is_replaced && (!is_expired || self.is_last(record.offset))
     }

@@ -104,7 +104,8 @@ impl KeyMap {
         ((self.used + self.turned_away) * 100 / self.used_max).min(100) as u8
     }
 
-    fn hash(&self, key: &[u8]) -> (usize, [u32; 3]) {
+    /// Where the entry of a key is searched. Nothing is read yet.
+    pub(crate) fn place(&self, key: &[u8]) -> Place {
         let [first, second] = [0, 1].map(|n: usize| {
             let mut hasher = self.hashers[n].build_hasher();
             hasher.write(key);
@@ -112,12 +113,7 @@ impl KeyMap {
         });
         let hash = [first as u32, (first >> 32) as u32, second as u32];
         // Bits that are not part of the entry.
-        ((second >> 32) as usize, hash)
-    }
-
-    /// Where the entry of a key is searched. Nothing is read yet.
-    pub(crate) fn place(&self, key: &[u8]) -> Place {
-        let (start, hash) = self.hash(key);
+        let start = (second >> 32) as usize;
         Place { start, hash }
     }
 

@@ -12,6 +12,7 @@ use highwater_protocol::record_batch::{BatchHeader, append_batch_crc};
 use crate::aborted_index::write_aborted;
 use crate::disk::{Disk, DiskFile};
 use crate::error::IoError;
+use crate::layout::SegmentFileKind::{Index, TimeIndex};
 use crate::layout::{SegmentFileKind, SegmentName, segment_path};
 use crate::mutant::{Mutant, is_on};
 use crate::offset_index::IndexEntry;
@@ -70,7 +71,7 @@ impl NewSegment {
         Ok(Self {
             name,
             dir: Arc::clone(dir),
-            file: disk.create(&path).map_err(IoError::on("create", &path))?,
+            file: disk.create_file(&path)?,
             buffer: Vec::with_capacity(STEP_BYTES),
             written: 0,
             synced: 0,
@@ -129,9 +130,8 @@ impl NewSegment {
         // Indexes and seals have positions of 32 bits, and a batch can grow when it is compressed again.
         if u32::try_from(position + batch.len() as u64).is_err() {
             let path = self.path(SegmentFileKind::Log);
-            return Err(IoError::on("write", &path)(std::io::Error::other(
-                "the compacted segment would exceed 4 GiB",
-            )));
+            let reason = "the compacted segment would exceed 4 GiB";
+            return Err(IoError::other("write", &path, &reason));
         }
         let entry = IndexEntry::of(self.name.base, header.base_offset, position);
         self.index.on_batch(self.interval, entry, self.newest_ms);
@@ -148,9 +148,8 @@ impl NewSegment {
 
     fn flush(&mut self) -> Result<(), IoError> {
         let path = self.path(SegmentFileKind::Log);
-        self.file
-            .write_all_at(&self.buffer, self.written)
-            .map_err(IoError::on("write", &path))?;
+        let written = self.file.write_all_at(&self.buffer, self.written);
+        written.map_err(IoError::on("write", &path))?;
         self.written += self.buffer.len() as u64;
         self.bytes += self.buffer.len() as u64;
         self.buffer.clear();
@@ -201,12 +200,8 @@ impl NewSegment {
         if !is_on(Mutant::SealBeforeSync) {
             self.sync(&self.path(SegmentFileKind::Log))?;
         }
-        for (kind, bytes) in [
-            (SegmentFileKind::Index, &self.index.offsets),
-            (SegmentFileKind::TimeIndex, &self.index.times),
-        ] {
-            small_file::replace_unsynced_name(disk, &self.path(kind), bytes)?;
-        }
+        small_file::replace_unsynced_name(disk, &self.path(Index), &self.index.offsets)?;
+        small_file::replace_unsynced_name(disk, &self.path(TimeIndex), &self.index.times)?;
         let path = self.path(SegmentFileKind::Aborted);
         let (aborted_bytes, aborted_crc) = write_aborted(disk, &path, aborted)?;
         disk.sync_names(&self.dir)?;

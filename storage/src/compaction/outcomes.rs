@@ -70,10 +70,8 @@ impl Outcomes {
             return false;
         };
         let at = (stamp.id, header.base_offset);
-        let begun = self
-            .aborted
-            .partition_point(|one| (one.producer, one.first) <= at);
-        let last = begun.checked_sub(1).map(|last| &self.aborted[last]);
+        let has_begun = |one: &AbortedTransaction| (one.producer, one.first) <= at;
+        let last = self.aborted[..self.aborted.partition_point(has_begun)].last();
         last.is_some_and(|last| last.producer == stamp.id && header.base_offset < last.marker)
     }
 

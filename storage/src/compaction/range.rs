@@ -87,10 +87,7 @@ pub(super) fn eligible<'a>(
     let may_go = |segment: &SegmentInfo| {
         segment.is_sealed && segment.end <= stable_end && is_old_enough(segment)
     };
-    let count = segments
-        .iter()
-        .position(|segment| !may_go(segment))
-        .unwrap_or(segments.len());
+    let count = segments.iter().take_while(|one| may_go(one)).count();
     &segments[..count]
 }
 
@@ -103,19 +100,13 @@ pub(super) fn dirt(
 ) -> Dirt {
     let dirty = eligible.partition_point(|segment| segment.end <= clean_end);
     let dirty = &eligible[dirty..];
-    let dirty_bytes = dirty
-        .iter()
-        .map(|segment| segment.bytes_from(clean_end))
-        .sum();
+    let dirty_bytes = dirty.iter().map(|one| one.bytes_from(clean_end)).sum();
     let bytes = eligible.iter().map(|segment| segment.bytes).sum();
     let wanted = u128::from(bytes) * u128::from(options.dirty_millionths_min);
     let is_dirty_enough = u128::from(dirty_bytes) * 1_000_000 >= wanted;
     let oldest = dirty.first().map(SegmentInfo::begun_ms);
-    let is_overdue = dirty_bytes > 0
-        && options
-            .lag_max_ms
-            .zip(oldest)
-            .is_some_and(|(lag_max, oldest)| now.millis().saturating_sub(oldest) >= lag_max);
+    let has_waited = |(lag_max, oldest): (i64, i64)| now.millis().saturating_sub(oldest) >= lag_max;
+    let is_overdue = dirty_bytes > 0 && options.lag_max_ms.zip(oldest).is_some_and(has_waited);
     Dirt {
         dirty_bytes,
         bytes,
@@ -206,10 +197,8 @@ mod tests {
         let now = Timestamp::from_millis(1000);
         let of = |options, clean_end| dirt(&all, &options, now, Offset::new(clean_end));
         let seen = of(OPTIONS, 10);
-        assert_eq!(
-            (seen.dirty_bytes, seen.bytes, seen.is_due),
-            (200, 500, false)
-        );
+        assert_eq!((seen.dirty_bytes, seen.bytes), (200, 500));
+        assert!(!seen.is_due);
         assert!(of(OPTIONS, 0).is_due);
         assert_eq!(of(OPTIONS, 5).dirty_bytes, 350);
         let lag = |lag_max| CompactionOptions {
@@ -249,11 +238,8 @@ mod tests {
         wide[1].end = Offset::new(1 << 31);
         wide[2].base = wide[1].end;
         wide[2].end = Offset::new((1 << 31) + 1);
-        assert_eq!(
-            merged(&wide, 100, None),
-            2,
-            "offsets of a segment have 31 bits"
-        );
+        let count = merged(&wide, 100, None);
+        assert_eq!(count, 2, "offsets of a segment have 31 bits");
     }
 
     #[test]

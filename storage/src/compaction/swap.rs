@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::append::Unfinished;
-use crate::error::{OfflineReason, StorageError};
+use crate::error::StorageError;
 use crate::layout::SegmentFileKind;
 use crate::log::Log;
 use crate::mutant::{Mutant, is_on};
@@ -43,12 +43,7 @@ impl Log {
     ) -> Result<bool, StorageError> {
         let _sync = self.sync.lock();
         self.check_online().map_err(StorageError::Offline)?;
-        let is_listed = |source: &Source| {
-            let list = self.segment_list();
-            let mut listed = list.iter();
-            let is_there = listed.any(|listed| Arc::ptr_eq(listed, &source.segment));
-            is_there && source.segment.seal() == Some(source.seal)
-        };
+        let is_listed = |source: &Source| self.has_sealed(&source.segment, &source.seal);
         if !sources.iter().all(is_listed) && !is_on(Mutant::SourcesNotCompared) {
             return Ok(false);
         }
@@ -65,11 +60,8 @@ impl Log {
             let is_source =
                 |listed: &Arc<Segment>| (seal.base_offset..seal.end_offset).contains(&listed.base);
             let first = list.iter().position(is_source).unwrap_or(0);
-            let mut segments: Vec<_> = list
-                .iter()
-                .filter(|listed| !is_source(listed))
-                .map(Arc::clone)
-                .collect();
+            let mut segments = list.to_vec();
+            segments.retain(|listed| !is_source(listed));
             segments.insert(first, segment);
             *list = Arc::new(segments);
         }
@@ -80,10 +72,8 @@ impl Log {
         for source in sources {
             self.unlink(&source.segment);
         }
-        let counters = &self.shared.counters;
-        counters
-            .segments_compacted
-            .fetch_add(sources.len() as u64, Ordering::Relaxed);
+        let compacted = &self.shared.counters.segments_compacted;
+        compacted.fetch_add(sources.len() as u64, Ordering::Relaxed);
         self.check_between_appends();
         Ok(true)
     }
@@ -99,9 +89,7 @@ impl Log {
         let undone = remove_if_there(disk, &path).and_then(|()| disk.sync_names(&self.dir));
         match undone {
             Ok(()) => Err(self.failed(error)),
-            Err(_) => Err(StorageError::Offline(
-                self.go_offline(OfflineReason::Io(error)),
-            )),
+            Err(_) => Err(self.failed_half_way(error)),
         }
     }
 }

@@ -119,12 +119,9 @@ impl Producers {
 
     /// The producers that may be forgotten, with the offset of their last batch, lowest first.
     fn by_silence(&self) -> Vec<(ProducerId, Offset)> {
-        let mut order: Vec<_> = self
-            .known
-            .iter()
-            .filter(|(_, known)| known.producer.transaction.is_none())
-            .map(|(id, known)| (*id, known.producer.last_offset))
-            .collect();
+        let known = self.known.iter().map(|(id, entry)| (*id, &entry.producer));
+        let idle = known.filter(|(_, one)| one.transaction.is_none());
+        let mut order: Vec<_> = idle.map(|(id, one)| (id, one.last_offset)).collect();
         order.sort_unstable_by_key(|(id, offset)| (*offset, *id));
         order
     }
@@ -150,11 +147,8 @@ impl Producers {
     /// All producers, sorted by id.
     #[must_use]
     pub fn sorted(&self) -> Vec<(ProducerId, Producer)> {
-        let mut all: Vec<_> = self
-            .known
-            .iter()
-            .map(|(id, entry)| (*id, entry.producer))
-            .collect();
+        let known = self.known.iter();
+        let mut all: Vec<_> = known.map(|(id, entry)| (*id, entry.producer)).collect();
         all.sort_unstable_by_key(|(id, _)| *id);
         all
     }
@@ -189,22 +183,17 @@ impl Producers {
         let mut previous: Option<&BatchHeader> = None;
         let mut unit = None;
         for header in headers {
-            if let Some((before, stamp)) = previous
-                .take()
-                .and_then(|before| before.producer.as_ref().map(|stamp| (before, stamp)))
+            if let Some(before) = previous.take()
+                && let Some(stamp) = &before.producer
             {
                 let known = self.get(stamp.id).copied();
-                ahead
-                    .entry(stamp.id)
-                    .or_insert_with(|| known.unwrap_or_else(|| Producer::new(stamp.epoch)))
-                    .record(stamp, before);
+                let new = || known.unwrap_or_else(|| Producer::new(stamp.epoch));
+                let producer = ahead.entry(stamp.id).or_insert_with(new);
+                producer.record(stamp, before);
             }
-            let changed = header.producer.and_then(|stamp| ahead.get(&stamp.id));
-            let verdict = match changed {
-                Some(known) => Producer::check(Some(known), header),
-                None => self.check(header),
-            };
-            let so_far = one(header, verdict)?;
+            let id = header.producer.map(|stamp| stamp.id);
+            let known = id.and_then(|id| ahead.get(&id).or_else(|| self.get(id)));
+            let so_far = one(header, Producer::check(known, header))?;
             match (&mut unit, so_far) {
                 (None, first) => unit = Some(first),
                 (Some(UnitVerdict::Append | UnitVerdict::Begins(_)), UnitVerdict::Append) => {}
@@ -271,9 +260,7 @@ impl Producers {
         let producer = Producer::new(epoch);
         let heard = now;
         self.known.insert(id, Entry { producer, heard });
-        if let Some(share) = &mut self.share {
-            share.hold(self.known.len());
-        }
+        self.update_share();
         if is_unallocated {
             self.unallocated.push_back(id);
         }
@@ -292,22 +279,21 @@ impl Producers {
 
     /// Removes one producer if there is no room for `more`. Returns whether it did.
     fn displace(&mut self, more: usize, now: Option<Timestamp>) -> bool {
-        match self.displaces(more) {
-            Displaces::Nobody => false,
-            Displaces::Dispensable => {
-                self.forget_unallocated() || self.forget_longest_silent(now, true)
-            }
-            Displaces::Anybody => {
-                self.forget_unallocated() || self.forget_longest_silent(now, false)
-            }
+        let displaces = self.displaces(more);
+        let only_silent = displaces == Displaces::Dispensable;
+        displaces != Displaces::Nobody
+            && (self.forget_unallocated() || self.forget_longest_silent(now, only_silent))
+    }
+
+    fn update_share(&mut self) {
+        if let Some(share) = &mut self.share {
+            share.hold(self.known.len());
         }
     }
 
     fn forget(&mut self, id: ProducerId) -> Option<Entry> {
         let forgotten = self.known.remove(&id);
-        if let Some(share) = &mut self.share {
-            share.hold(self.known.len());
-        }
+        self.update_share();
         forgotten
     }
 
@@ -315,10 +301,8 @@ impl Producers {
     fn forget_unallocated(&mut self) -> bool {
         while let Some(id) = self.unallocated.pop_front() {
             // The metadata may have reported the allocation since.
-            let is_unallocated = self
-                .share
-                .as_ref()
-                .is_some_and(|share| !share.was_allocated(id));
+            let share = self.share.as_ref();
+            let is_unallocated = share.is_some_and(|share| !share.was_allocated(id));
             if is_unallocated && !self.has_transaction(id) && self.forget(id).is_some() {
                 return true;
             }
@@ -365,10 +349,8 @@ impl Producers {
     /// jump must not make a broker forget producers that are about to retry.
     pub fn forget_idle(&mut self, now: Timestamp) {
         let since = |then: Timestamp| now.millis().saturating_sub(then.millis());
-        let steady = self
-            .looked
-            .is_some_and(|looked| (0..IDLE_MS_MAX / 2).contains(&since(looked)));
-        self.looked = Some(now);
+        let looked = self.looked.replace(now);
+        let steady = looked.is_some_and(|looked| (0..IDLE_MS_MAX / 2).contains(&since(looked)));
         for began in self.open.values_mut() {
             began.get_or_insert(now);
         }
@@ -378,9 +360,7 @@ impl Producers {
             // An open transaction whose producer is forgotten would never end for readers.
             known.producer.transaction.is_some() || since(heard) <= IDLE_MS_MAX
         });
-        if let Some(share) = &mut self.share {
-            share.hold(self.known.len());
-        }
+        self.update_share();
         while self.displace(0, Some(now)) {}
         self.unallocated.retain(|id| self.known.contains_key(id));
     }

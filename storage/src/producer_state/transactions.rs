@@ -162,14 +162,13 @@ impl Producers {
     pub(crate) fn describe_open(&self) -> impl Iterator<Item = OpenTransaction> + '_ {
         self.open_transactions().filter_map(|(first, producer)| {
             let known = self.get(producer)?;
+            let last_written = known.last().map(|last| last.timestamp);
             Some(OpenTransaction {
                 producer,
                 epoch: known.epoch,
                 first,
                 last: known.last_offset,
-                last_written: known
-                    .last()
-                    .map_or(Timestamp::default(), |last| last.timestamp),
+                last_written: last_written.unwrap_or_default(),
                 coordinator_epoch: known.coordinator_epoch,
             })
         })
@@ -199,9 +198,8 @@ impl Producers {
             && version == TransactionVersion::One
             && !is_on(Mutant::MarkerNotRepeated);
         if marker.epoch <= known.epoch && known.transaction.is_none() && !may_be_of_later {
-            return Ok(MarkerVerdict::Duplicate {
-                end_offset: known.last_offset.next(),
-            });
+            let end_offset = known.last_offset.next();
+            return Ok(MarkerVerdict::Duplicate { end_offset });
         }
         let is_of_transaction_before = marker.epoch == known.epoch
             && version == TransactionVersion::Two

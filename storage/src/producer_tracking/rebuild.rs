@@ -36,10 +36,8 @@ impl Rebuilt {
         if header.is_transactional {
             let transactions = self.transactions.get_or_insert_default();
             if let Some(marker) = marker {
-                let ended = self
-                    .producers
-                    .end_transaction(marker, header.base_offset, None);
-                if let Some(ended) = ended {
+                let offset = header.base_offset;
+                if let Some(ended) = self.producers.end_transaction(marker, offset, None) {
                     transactions.on_ended(&ended);
                 }
                 return;
@@ -164,9 +162,8 @@ impl Headers {
         if hint.segment == segment.base
             && segment.generation == 0
             && hint.position < segment.log_bytes()
-            && headers
-                .at(hint.position)
-                .is_ok_and(|header| header.base_offset == hint.offset)
+            && let Ok(header) = headers.at(hint.position)
+            && header.base_offset == hint.offset
         {
             (headers.position, headers.expected) = (hint.position, hint.offset);
         }
@@ -180,12 +177,9 @@ impl Headers {
         }
         let header = self.at(self.position)?;
         if header.base_offset != self.expected {
-            let kind = DamageKind::OffsetGap {
-                expected: self.expected,
-                found: header.base_offset,
-            };
-            let damage = self.segment.damage(self.position, self.expected, kind);
-            return Err(damage.into());
+            let (expected, found) = (self.expected, header.base_offset);
+            let kind = DamageKind::OffsetGap { expected, found };
+            return Err(self.segment.damage(self.position, expected, kind).into());
         }
         self.position += u64::from(header.batch_bytes);
         self.expected = header.next_offset();
@@ -198,20 +192,15 @@ impl Headers {
             return Ok(None);
         }
         let position = self.position - u64::from(header.batch_bytes);
-        let damaged = |kind| {
-            let damage = self.segment.damage(position, header.base_offset, kind);
-            ReadError::from(damage)
-        };
+        let damaged = |kind| self.segment.damage(position, header.base_offset, kind);
         let mut batch = vec![0; header.batch_bytes as usize];
-        let filled = self
-            .file
-            .read_at(&mut batch, position)
-            .map_err(|error| damaged(DamageKind::Unreadable(error)))?;
+        let filled = self.file.read_at(&mut batch, position);
+        let filled = filled.map_err(|error| damaged(DamageKind::Unreadable(error)))?;
         self.bytes += filled as u64;
         match Control::parse(&batch[..filled]) {
             Ok(Control::Marker(marker)) => Ok(Some(marker)),
             Ok(Control::Other { .. }) => Ok(None),
-            Err(error) => Err(damaged(DamageKind::Control(error))),
+            Err(error) => Err(damaged(DamageKind::Control(error)).into()),
         }
     }
 
@@ -221,10 +210,8 @@ impl Headers {
         let skip = usize::try_from(position.wrapping_sub(self.buffer_at)).unwrap_or(usize::MAX);
         if skip.saturating_add(BATCH_HEADER_BYTES) > self.buffer.len() {
             self.buffer.resize(STEP_BYTES, 0);
-            let filled = self
-                .file
-                .read_at(&mut self.buffer, position)
-                .map_err(|error| damaged(DamageKind::Unreadable(error)))?;
+            let filled = self.file.read_at(&mut self.buffer, position);
+            let filled = filled.map_err(|error| damaged(DamageKind::Unreadable(error)))?;
             self.bytes += filled as u64;
             self.buffer.truncate(filled);
             self.buffer_at = position;

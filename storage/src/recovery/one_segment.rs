@@ -1,20 +1,18 @@
 //! Recovery of a single segment file.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use highwater_protocol::ids::{Offset, Timestamp};
-use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader};
 
-use super::{Found, Known, Progress, Recovery};
+use super::{Found, Known, Progress, Recovery, RecoveryReport};
 use crate::checkpoint::{Checkpoint, RecoveryPoint};
 use crate::disk::DiskFile;
 use crate::error::{Damage, DamageKind, IoError, OpenError};
-use crate::layout::SegmentFileKind;
+use crate::layout::SegmentFileKind::{self, Index, TimeIndex};
 use crate::log::IndexWritten;
 use crate::mutant::{Mutant, is_on};
 use crate::offset_index::IndexEntry;
-use crate::scan::{BUFFER_BYTES, ScanStart, look_behind, scan};
+use crate::scan::{BUFFER_BYTES, ScanEnd, ScanStart, header_at, look_behind, scan};
 use crate::seal::Seal;
 use crate::segment::{Segment, SegmentIndex, SegmentState, is_untimed, newest_ms};
 use crate::small_file;
@@ -32,7 +30,7 @@ impl Recovery<'_> {
     ) -> Result<(), OpenError> {
         let path = self.path(found.name, SegmentFileKind::Log);
         if found.file_bytes < seal.log_bytes {
-            return Err(Damage {
+            return Err(OpenError::Damaged(Damage {
                 file: path,
                 position: found.file_bytes,
                 offset: found.name.base,
@@ -41,8 +39,7 @@ impl Recovery<'_> {
                     expected: seal.log_bytes,
                     found: found.file_bytes,
                 },
-            }
-            .into());
+            }));
         }
         if found.file_bytes > seal.log_bytes {
             // Frees the space of a truncated suffix, which no reader uses any more.
@@ -74,31 +71,20 @@ impl Recovery<'_> {
     fn epochs_of_sealed(&self, seal: &Seal, progress: &mut Progress) -> Result<(), OpenError> {
         let path = self.path(seal.name(), SegmentFileKind::Log);
         let file = self.disk().open_to_read(&path)?;
-        let first = first_header(&*file).map_err(IoError::on("read", &path))?;
+        let first = header_at(&*file, 0).map_err(IoError::on("read", &path))?;
         if let Some(first) = first.filter(|first| first.leader_epoch == Some(seal.last_epoch)) {
             progress.epochs.assign(seal.last_epoch, first.base_offset);
             return Ok(());
         }
-        let start = ScanStart {
-            end_offset: Some(seal.end_offset),
-            ..ScanStart::of_segment(seal.base_offset, seal.log_bytes)
-        };
-        let end = scan(&*file, start, |_, header| {
-            progress
-                .epochs
-                .assign(header.leader_epoch.unwrap_or_default(), header.base_offset);
+        let end = scan(&*file, ScanStart::of_sealed(seal), |_, header| {
+            let epoch = header.leader_epoch.unwrap_or_default();
+            progress.epochs.assign(epoch, header.base_offset);
         });
         (self.on_scanned)(end.scanned_bytes);
-        let Some(kind) = end.stopped_by else {
+        if end.stopped_by.is_none() {
             return Ok(());
-        };
-        Err(OpenError::Damaged(Damage {
-            file: path,
-            position: end.position,
-            offset: end.offset,
-            recovery_point: seal.end_offset,
-            kind,
-        }))
+        }
+        Err(end.damage(path, seal.log_bytes, seal.end_offset).into())
     }
 
     /// Verifies an unsealed segment from the recovery point on.
@@ -126,11 +112,8 @@ impl Recovery<'_> {
             Some((resumed, epochs)) => {
                 start.position = point.position;
                 start.offset = point.offset;
-                let before = epochs
-                    .entries()
-                    .iter()
-                    .rev()
-                    .find(|(_, from)| *from < point.offset);
+                let mut entries = epochs.entries().iter();
+                let before = entries.rfind(|(_, from)| *from < point.offset);
                 start.epoch = before.map(|(epoch, _)| *epoch).or(progress.epoch);
                 newest = point.max_timestamp_ms;
                 index = resumed;
@@ -160,28 +143,12 @@ impl Recovery<'_> {
         let unreadable = matches!(end.stopped_by, Some(DamageKind::Unreadable(_)));
         let wanted = point.offset.min(next_base.unwrap_or(Offset::MAX));
         if end.offset < wanted || unreadable {
-            let kind = end.stopped_by.unwrap_or(DamageKind::FileTooShort {
-                expected: point.position.max(end.position + 1),
-                found: end.position,
-            });
-            return Err(OpenError::Damaged(Damage {
-                file: path,
-                position: end.position,
-                offset: end.offset,
-                recovery_point: point.offset,
-                kind,
-            }));
+            let expected = point.position.max(end.position + 1);
+            return Err(end.damage(path, expected, point.offset).into());
         }
         progress.cut |= next_base.is_some_and(|next| end.offset != next);
         if next_base.is_none() || progress.cut {
-            self.cut(
-                &*file,
-                &path,
-                found,
-                end.position,
-                end.stopped_by.as_ref(),
-                progress,
-            )?;
+            self.cut(&*file, found, &end, &mut progress.report)?;
         }
         if end.position == 0 {
             // The segment was begun and never written. The next append begins it again.
@@ -191,7 +158,7 @@ impl Recovery<'_> {
             self.disk().sync_names(self.dir)?;
             return Ok(());
         }
-        let first = first_header(&*file).map_err(IoError::on("read", &path))?;
+        let first = header_at(&*file, 0).map_err(IoError::on("read", &path))?;
         let synced_bytes = if end.offset <= point.offset {
             end.position
         } else if point.segment == found.name.base {
@@ -221,12 +188,11 @@ impl Recovery<'_> {
     fn cut(
         &self,
         file: &dyn DiskFile,
-        path: &Path,
         found: &Found,
-        position: u64,
-        stopped_by: Option<&DamageKind>,
-        progress: &mut Progress,
+        end: &ScanEnd,
+        report: &mut RecoveryReport,
     ) -> Result<(), OpenError> {
+        let (path, position) = (&self.path(found.name, SegmentFileKind::Log), end.position);
         if found.file_bytes <= position {
             return Ok(());
         }
@@ -241,13 +207,13 @@ impl Recovery<'_> {
             return Ok(());
         }
         let leftover = leftover.unwrap_or_default();
-        progress.report.cut_bytes += leftover.bytes;
-        progress.report.cut_valid_batches += leftover.valid_batches;
-        progress.report.cut_beyond_one_batch |= leftover.beyond_one_batch;
+        report.cut_bytes += leftover.bytes;
+        report.cut_valid_batches += leftover.valid_batches;
+        report.cut_beyond_one_batch |= leftover.beyond_one_batch;
         if leftover.beyond_one_batch {
             self.note_doubt("more than one unfinished batch followed the last valid one");
         }
-        if let Some(kind) = stopped_by {
+        if let Some(kind) = &end.stopped_by {
             tracing::info!(
                 path = %path.display(), position, bytes = leftover.bytes,
                 valid_batches = leftover.valid_batches, reason = %kind,
@@ -284,28 +250,13 @@ impl Recovery<'_> {
             content.truncate(bytes);
             (content.len() == bytes).then_some(content)
         };
-        let offsets = read(
-            SegmentFileKind::Index,
-            point.index_entries,
-            offset_index::ENTRY_BYTES,
-        )?;
-        let times = read(
-            SegmentFileKind::TimeIndex,
-            point.time_entries,
-            time_index::ENTRY_BYTES,
-        )?;
+        let offsets = read(Index, point.index_entries, offset_index::ENTRY_BYTES)?;
+        let times = read(TimeIndex, point.time_entries, time_index::ENTRY_BYTES)?;
         let sane = offset_index::sane_entries(&offsets, point.position)
             == point.index_entries as usize
             && time_index::sane_entries(&times) == point.time_entries as usize
             && crc32fast::hash(&offsets) == checkpoint.index_crc
             && crc32fast::hash(&times) == checkpoint.time_index_crc;
-        sane.then(|| IndexBuilder::resume(offsets, times))
+        sane.then_some(IndexBuilder { offsets, times })
     }
-}
-
-/// Reads the first batch header of a segment file, if it is valid.
-fn first_header(file: &dyn DiskFile) -> std::io::Result<Option<BatchHeader>> {
-    let mut head = [0; BATCH_HEADER_BYTES];
-    let filled = file.read_at(&mut head, 0)?;
-    Ok(BatchHeader::parse(&head[..filled]).ok())
 }

@@ -53,17 +53,13 @@ impl Inode {
         if let Some(map) = &self.map
             && Arc::strong_count(map) > 1
         {
-            assert!(
-                length >= map.published(),
-                "a file is cut under a map: SIGBUS"
-            );
+            let is_safe = length >= map.published();
+            assert!(is_safe, "a file is cut under a map: SIGBUS");
         }
         self.finished.retain(|map| map.strong_count() > 0);
         for map in self.finished.iter().filter_map(Weak::upgrade) {
-            assert!(
-                length >= map.length(),
-                "a file is cut under a finished map: SIGBUS"
-            );
+            let is_safe = length >= map.length();
+            assert!(is_safe, "a file is cut under a finished map: SIGBUS");
         }
         if length < self.cached.len() {
             self.cut_to = Some(self.cut_to.map_or(length, |cut| cut.min(length)));
@@ -110,17 +106,13 @@ impl Inode {
                 writable_to = cut.div_ceil(PAGE_BYTES) * PAGE_BYTES;
             }
         }
+        let low = self.durable.len();
+        let high = self.cached.len().max(low);
         let new_length = match dice.below(3) {
-            _ if writable_to != usize::MAX => self.durable.len(),
-            0 => self.durable.len(),
-            1 => self.cached.len().max(self.durable.len()),
-            _ => {
-                let (low, high) = (
-                    self.durable.len(),
-                    self.cached.len().max(self.durable.len()),
-                );
-                low + dice.below((high - low) as u64 + 1) as usize
-            }
+            _ if writable_to != usize::MAX => low,
+            0 => low,
+            1 => high,
+            _ => low + dice.below((high - low) as u64 + 1) as usize,
         };
         // Sometimes nothing or everything, otherwise any subset.
         let bias = dice.below(4);
