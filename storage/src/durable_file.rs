@@ -164,7 +164,7 @@ mod tests {
                 disk.create_dir_all(path().parent().unwrap()).unwrap();
                 replace(&disk, path(), KIND, 1, &[1; 9000]).unwrap();
                 disk.sync_dir(Path::new("/data")).unwrap();
-                disk.lose_power_at(disk.operations() + step);
+                disk.lose_power_after(step);
                 let answer = replace(&disk, path(), KIND, 1, &[2; 5000]);
                 disk.crash(&mut Dice::new(seed * 1000 + step));
                 let found = read(&disk, path(), KIND, 1).unwrap().unwrap();

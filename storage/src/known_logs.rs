@@ -221,7 +221,7 @@ mod tests {
                 let engine = start(&disk);
                 engine.begin_known_logs([]);
                 create(&engine, 0).unwrap();
-                disk.lose_power_at(disk.operations() + step);
+                disk.lose_power_after(step);
                 let created = create(&engine, 1).is_ok();
                 drop(engine);
                 disk.crash(&mut Dice::new(seed));

@@ -27,11 +27,13 @@ mod sync_counts;
 mod transactions;
 mod wide_batches;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
+use highwater_protocol::control_batch::{Control, Marker};
 use highwater_protocol::ids::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Timestamp,
 };
@@ -44,7 +46,7 @@ use crate::error::{DamageKind, OpenError};
 use crate::layout::SegmentFileKind;
 use crate::producer_state::Producers;
 use crate::sim_disk::{Dice, SimDisk};
-use crate::testing::{self, meta, ms};
+use crate::testing::{self, first_segment, meta, ms};
 use crate::{
     AppendError, Appended, Durability, Engine, EngineOptions, IdempotentAppend, Log, LogOptions,
     OfflineReason, PartitionMeta, RecoveryReport, StorageError,
@@ -122,6 +124,14 @@ fn records_of(batch: &[u8]) -> Vec<Record> {
     records.unwrap().map(Result::unwrap).collect()
 }
 
+/// The marker in a control batch.
+fn marker_in(batch: &[u8]) -> Marker {
+    match Control::parse(batch).unwrap() {
+        Control::Marker(marker) => marker,
+        Control::Other { .. } => panic!("only markers are written"),
+    }
+}
+
 /// Flips bits in one of the log's files that are not empty. Returns the name of that file.
 fn corrupt_any_file(disk: &SimDisk, file: u32, place: u32, flip: u8) -> String {
     let mut files = disk.files();
@@ -188,10 +198,7 @@ impl Model {
     /// The last batch boundary at or before an offset.
     fn boundary(&self, to: u64) -> u64 {
         let floor = self.batches.iter().rev().find(|written| written.next <= to);
-        let first = self
-            .batches
-            .first()
-            .map_or(self.empty_end, |first| first.base);
+        let first = self.batches.first().map_or(self.empty_end, |one| one.base);
         if to >= self.end() {
             self.end()
         } else {
@@ -272,6 +279,27 @@ impl Harness {
         let report = self.open().expect(context);
         self.check_recovered(context);
         report
+    }
+
+    /// Loses power, then opens and checks the log.
+    #[track_caller]
+    fn crash_and_recover(&mut self, seed: u64, context: &str) -> RecoveryReport {
+        self.crash(&mut Dice::new(seed));
+        self.recover(context)
+    }
+
+    /// Kills the process, then opens and checks the log.
+    #[track_caller]
+    fn kill_and_recover(&mut self, context: &str) -> RecoveryReport {
+        self.kill();
+        self.recover(context)
+    }
+
+    /// The numbers of the disk operations of a step.
+    fn operations_of(&mut self, step: &dyn Fn(&mut Self)) -> Range<u64> {
+        let first = self.disk.operations();
+        step(self);
+        first..self.disk.operations()
     }
 
     /// The process ends, and the page cache stays.
@@ -447,25 +475,17 @@ impl Harness {
             assert_eq!(log.latest_epoch(), None, "{context}");
             self.model.restart_at(to);
         }
-        let (durable, model_start) = (self.model.durable, self.model.start);
+        let (durable, oldest) = (self.model.durable, self.model.start);
         assert!(end >= durable, "{context}: S1 {end} >= {durable}");
-        assert!(
-            end <= self.model.end(),
-            "{context}: nothing that was cut comes back"
-        );
-        assert!(
-            start >= model_start,
-            "{context}: S8 {start} >= {model_start}"
-        );
+        let is_within = end <= self.model.end();
+        assert!(is_within, "{context}: nothing that was cut comes back");
+        assert!(start >= oldest, "{context}: S8 {start} >= {oldest}");
         self.model.start = start;
         let batches = self.model.batches.iter();
         let written: Vec<_> = batches.map(|one| (one.base, one.next)).collect();
         self.model.cut(end);
-        assert_eq!(
-            end,
-            self.model.end(),
-            "{context}: S1 batch boundaries of {written:?}"
-        );
+        let kept = self.model.end();
+        assert_eq!(end, kept, "{context}: S1 batch boundaries of {written:?}");
         self.note_durable();
         self.check(context);
     }
@@ -495,27 +515,17 @@ impl Harness {
         let log = self.log();
         for segment in log.segment_list().iter() {
             let map = log.map_of(segment).unwrap();
-            let rebuilt = segment
-                .rebuild_index(&map, segment.log_bytes(), INTERVAL)
-                .unwrap();
-            segment
-                .with_index(log.shared.disk(), &map, |offsets, times| {
-                    assert_eq!(
-                        offsets, rebuilt.offsets,
-                        "{context}: S3 offsets {segment:?}"
-                    );
-                    assert_eq!(times, rebuilt.times, "{context}: S3 times {segment:?}");
-                })
-                .unwrap();
-            let newest = Batches::new(map.bytes(0..usize::try_from(segment.log_bytes()).unwrap()))
-                .filter_map(|item| item.unwrap().0.newest_timestamp())
-                .map(Timestamp::millis)
-                .max();
-            assert_eq!(
-                segment.max_timestamp_ms(),
-                newest,
-                "{context}: newest timestamp"
-            );
+            let bytes = segment.log_bytes();
+            let rebuilt = segment.rebuild_index(&map, bytes, INTERVAL).unwrap();
+            let (offsets, times) = (rebuilt.offsets, rebuilt.times);
+            let copy = |offsets: &[u8], times: &[u8]| (offsets.to_vec(), times.to_vec());
+            let found = segment.with_index(log.shared.disk(), &map, copy).unwrap();
+            assert_eq!(found.0, offsets, "{context}: S3 offsets {segment:?}");
+            assert_eq!(found.1, times, "{context}: S3 times {segment:?}");
+            let batches = Batches::new(map.bytes(0..usize::try_from(bytes).unwrap()));
+            let times = batches.filter_map(|item| item.unwrap().0.newest_timestamp());
+            let newest = segment.max_timestamp_ms().map(ms);
+            assert_eq!(newest, times.max(), "{context}: newest timestamp");
         }
     }
 
@@ -541,9 +551,6 @@ impl Harness {
 
 /// The readable part of the model.
 fn expected_batches(model: &Model) -> Vec<&Written> {
-    model
-        .batches
-        .iter()
-        .filter(|written| written.next > model.start)
-        .collect()
+    let is_readable = |written: &&Written| written.next > model.start;
+    model.batches.iter().filter(is_readable).collect()
 }

@@ -39,22 +39,22 @@ struct Model {
 impl Model {
     fn verdict(&self, epoch: u16, first: u64, records: u64) -> Verdict {
         let wire = |sequence: u64| Sequence::new((sequence % SEQUENCES) as u32);
+        let out_of_order = |expected| Verdict::OutOfOrder {
+            expected,
+            found: wire(first),
+        };
         let Some((_, last, _)) = self.batches.last().copied() else {
             return Verdict::Append;
         };
         if epoch < self.epoch {
-            return Verdict::InvalidEpoch {
-                current: ProducerEpoch::new(self.epoch),
-            };
+            let current = ProducerEpoch::new(self.epoch);
+            return Verdict::InvalidEpoch { current };
         }
         if epoch > self.epoch {
             return if wire(first) == Sequence::ZERO {
                 Verdict::Append
             } else {
-                Verdict::OutOfOrder {
-                    expected: Sequence::ZERO,
-                    found: wire(first),
-                }
+                out_of_order(Sequence::ZERO)
             };
         }
         let end = first + records - 1;
@@ -72,10 +72,7 @@ impl Model {
         } else if end <= last && first >= self.batches[0].0 {
             Verdict::DuplicateUnknownOffset
         } else {
-            Verdict::OutOfOrder {
-                expected: wire(last + 1),
-                found: wire(first),
-            }
+            out_of_order(wire(last + 1))
         }
     }
 
@@ -168,14 +165,11 @@ proptest! {
                 end += send.records;
             }
         }
-        let headers: Vec<_> = unit
-            .iter()
-            .map(|send| {
-                let header = make(send, end);
-                end += send.records;
-                header
-            })
-            .collect();
+        let mut headers = Vec::new();
+        for send in &unit {
+            headers.push(make(send, end));
+            end += send.records;
+        }
         let found = producers.check_all(headers.iter());
         let mut one_by_one = producers.clone();
         let (mut appended, mut duplicates) = (0, Vec::new());
@@ -338,6 +332,11 @@ fn id_range(range: std::ops::Range<u64>) -> Vec<u64> {
     range.collect()
 }
 
+fn partitions(count: usize, budget: &Arc<ProducerBudget>) -> Vec<Producers> {
+    let new = |_| Producers::default().paid_from(budget);
+    (0..count).map(new).collect()
+}
+
 fn known(producers: &Producers) -> Vec<u64> {
     producers.sorted().iter().map(|(id, _)| id.get()).collect()
 }
@@ -389,10 +388,8 @@ fn plain_batches_of_others_are_not_taken_for_those_of_a_transaction() {
         last_offset: Offset::new(10),
     };
     assert_eq!(producers.check(&first), again);
-    assert_eq!(
-        producers.check(&transactional(ZERO + 1, 11)),
-        Verdict::Append
-    );
+    let second = transactional(ZERO + 1, 11);
+    assert_eq!(producers.check(&second), Verdict::Append);
 }
 
 /// Producers with open transactions cannot be removed. The others must not displace each other for that, or their
@@ -417,9 +414,7 @@ fn open_transactions_leave_room_for_other_producers() {
 #[test]
 fn all_partitions_together_remember_a_bounded_number_of_producers() {
     let budget = Arc::new(ProducerBudget::new(1000));
-    let mut logs: Vec<_> = (0..10)
-        .map(|_| Producers::default().paid_from(&budget))
-        .collect();
+    let mut logs = partitions(10, &budget);
     let few = 5;
     for id in 0..few {
         logs[0].record(&header(id, 0, ZERO, 1, id), None);
@@ -455,9 +450,7 @@ fn producers_that_write_to_many_partitions_are_all_remembered() {
     for max in [crate::EngineOptions::default().producers_max, 1 << 16] {
         let budget = Arc::new(ProducerBudget::new(max));
         budget.on_allocated(ProducerId::new(1000));
-        let mut logs: Vec<_> = (0..10_000)
-            .map(|_| Producers::default().paid_from(&budget))
-            .collect();
+        let mut logs = partitions(10_000, &budget);
         for round in 0..2 {
             for id in 0..8 {
                 let batch = header(id, 0, ZERO + round, 1, round * 8 + id);
@@ -471,10 +464,8 @@ fn producers_that_write_to_many_partitions_are_all_remembered() {
         }
         for id in 0..8 {
             let retry = header(id, 0, ZERO + 1, 1, 100);
-            let stored_twice = logs
-                .iter()
-                .filter(|log| log.check(&retry) == Verdict::Append)
-                .count();
+            let appends = |log: &&Producers| log.check(&retry) == Verdict::Append;
+            let stored_twice = logs.iter().filter(appends).count();
             assert_eq!(stored_twice, 0, "of producer {id} with a bound of {max}");
         }
         assert_eq!(budget.active_removed(), 0);
@@ -499,11 +490,8 @@ fn an_active_producer_is_forgotten_last() {
     assert_eq!(log.len(), 41, "unallocated ids displace each other early");
     write(&mut log, 40..80, SILENT_MS_MIN);
     write(&mut log, 80..100, SILENT_MS_MIN);
-    assert_eq!(
-        known(&log),
-        id_range(0..100),
-        "the unallocated id was removed"
-    );
+    let ids = known(&log);
+    assert_eq!(ids, id_range(0..100), "the unallocated id was removed");
     write(&mut log, 100..140, SILENT_MS_MIN);
     assert_eq!(known(&log), id_range(40..140), "silent ones went");
     write(&mut log, 140..190, SILENT_MS_MIN);

@@ -174,12 +174,12 @@ impl Log {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::ids::{LeaderEpoch, Timestamp};
+    use highwater_protocol::ids::LeaderEpoch;
     use highwater_protocol::record_batch::stamp;
 
     use super::*;
-    use crate::testing::{one_record, partition, start_in};
-    use crate::{AppendError, LogOptions};
+    use crate::AppendError;
+    use crate::testing::{create, ms, one_record, open_only_log, partition, start_in};
 
     fn replicated(base: u64, epoch: u32) -> Vec<u8> {
         let mut batch = one_record(5, None, Some(b"value"));
@@ -187,43 +187,34 @@ mod tests {
         batch
     }
 
-    fn now() -> Timestamp {
-        Timestamp::from_millis(9)
-    }
-
     #[test]
     fn a_follower_goes_on_at_any_offset_and_epoch_and_finds_it_again() {
         let dir = tempfile::tempdir().unwrap();
         let begun = start_in(dir.path());
-        let log = begun
-            .create_log(partition(3), LogOptions::default())
-            .unwrap();
+        let log = create(&begun, partition(3));
         for base in 0..3 {
-            log.append_replicated(&replicated(base, 5), now()).unwrap();
+            log.append_replicated(&replicated(base, 5), ms(9)).unwrap();
         }
         let kept = log.read(Offset::ZERO, log.end(), 10_000).unwrap();
         log.restart_at(Offset::new(1000)).unwrap();
         assert_eq!(kept.records.len(), replicated(0, 5).len() * 3, "readers");
-        let refused = log.append_replicated(&replicated(3, 5), now()).unwrap_err();
-        assert!(
-            matches!(refused, AppendError::NotContiguous { .. }),
-            "{refused}"
-        );
+        let refused = log.append_replicated(&replicated(3, 5), ms(9)).unwrap_err();
+        let has_gap = matches!(refused, AppendError::NotContiguous { .. });
+        assert!(has_gap, "{refused}");
         // An earlier epoch than before: no records are left that it could contradict.
-        log.append_replicated(&replicated(1000, 2), now()).unwrap();
+        log.append_replicated(&replicated(1000, 2), ms(9)).unwrap();
         assert_eq!(log.latest_epoch(), Some(LeaderEpoch::new(2)));
         begun.close().unwrap();
         drop((log, begun));
 
         let again = start_in(dir.path());
-        let mut opened = again.open_logs(&|_| Some(LogOptions::default()), &|_| {});
-        let (log, report) = opened.pop().unwrap().result.unwrap();
+        let (log, report) = open_only_log(&again).unwrap();
         assert!(report.clean);
         assert_eq!((log.log_start().get(), log.end().get()), (1000, 1001));
         assert_eq!(log.latest_epoch(), Some(LeaderEpoch::new(2)));
         log.restart_at(Offset::ZERO).unwrap();
         assert_eq!((log.log_start().get(), log.end().get()), (0, 0));
-        log.append_replicated(&replicated(0, 1), now()).unwrap();
+        log.append_replicated(&replicated(0, 1), ms(9)).unwrap();
         assert!(log.restart_at(Offset::new(u64::MAX)).is_err());
         assert_eq!(log.end().get(), 1);
     }
@@ -233,16 +224,13 @@ mod tests {
     fn a_damaged_note_is_damage() {
         let dir = tempfile::tempdir().unwrap();
         let begun = start_in(dir.path());
-        let log = begun
-            .create_log(partition(3), LogOptions::default())
-            .unwrap();
+        let log = create(&begun, partition(3));
         let mut note = encode(Offset::new(3));
         note[14] ^= 1;
         std::fs::write(log.dir().join(layout::RESTART), note).unwrap();
         drop((log, begun));
         let again = start_in(dir.path());
-        let mut opened = again.open_logs(&|_| Some(LogOptions::default()), &|_| {});
-        let error = opened.pop().unwrap().result.unwrap_err();
+        let error = open_only_log(&again).unwrap_err();
         assert!(matches!(error, OpenError::Damaged(_)), "{error}");
     }
 }

@@ -7,9 +7,9 @@ use proptest::prelude::*;
 
 use super::ScrubNext::{Scrub, WaitUntil};
 use super::*;
+use crate::LogHealth;
 use crate::sim_disk::SimDisk;
-use crate::testing::{self, meta, ms, one_record};
-use crate::{LogHealth, LogOptions};
+use crate::testing::{self, create, first_segment, meta, ms, one_record, open_only_log};
 
 fn sealed(partition: u32, base: u64, bytes: u64) -> SealedSegment {
     SealedSegment {
@@ -43,11 +43,8 @@ fn a_round_is_spread_over_its_interval_by_bytes() {
     // A clock that was set back does not stop scrubbing for years.
     let mut ahead = ScrubRound::begin(ms(i64::MAX));
     assert_eq!(ahead.next(&segments, ms(7), 1000), Scrub(segments[0]));
-    assert_eq!(
-        ahead.next(&[], ms(7), 1000),
-        WaitUntil(ms(1007)),
-        "nothing is there"
-    );
+    let next = ahead.next(&[], ms(7), 1000);
+    assert_eq!(next, WaitUntil(ms(1007)), "nothing is there");
 }
 
 proptest! {
@@ -92,9 +89,10 @@ proptest! {
 }
 
 /// A log with three sealed segments and an active one.
-fn old_log(disk: &SimDisk) -> (Arc<Engine>, Arc<Log>) {
-    let engine = testing::start(disk);
-    let log = engine.create_log(meta(), LogOptions::default()).unwrap();
+fn old_log() -> (SimDisk, Arc<Engine>, Arc<Log>) {
+    let disk = SimDisk::new();
+    let engine = testing::start(&disk);
+    let log = create(&engine, meta());
     for n in 0..4u8 {
         for m in 0..5 {
             let batch = one_record(m, None, Some(&[n; 400]));
@@ -105,7 +103,7 @@ fn old_log(disk: &SimDisk) -> (Arc<Engine>, Arc<Log>) {
         }
     }
     engine.run_pending();
-    (engine, log)
+    (disk, engine, log)
 }
 
 /// Scrubs a segment to its end, and returns the number of bytes read.
@@ -133,8 +131,7 @@ fn damage_of(step: &ScrubStep) -> &crate::Damage {
 
 #[test]
 fn healthy_segments_are_read_whole_and_nothing_is_found() {
-    let disk = SimDisk::new();
-    let (engine, log) = old_log(&disk);
+    let (_, engine, log) = old_log();
     let segments = engine.sealed_segments();
     assert_eq!(segments.len(), 3, "the growing one is not among them");
     for segment in &segments {
@@ -148,8 +145,7 @@ fn healthy_segments_are_read_whole_and_nothing_is_found() {
 
 #[test]
 fn one_flipped_bit_is_found_and_told_with_its_place() {
-    let disk = SimDisk::new();
-    let (engine, log) = old_log(&disk);
+    let (disk, engine, log) = old_log();
     let second = engine.sealed_segments()[1];
     let path = layout::segment_path(log.dir(), second.key.base, SegmentFileKind::Log);
     let batch = usize::try_from(second.bytes / 5).unwrap();
@@ -171,10 +167,8 @@ fn one_flipped_bit_is_found_and_told_with_its_place() {
 #[test]
 fn damage_that_was_found_is_known_to_later_starts() {
     for is_closed in [false, true] {
-        let disk = SimDisk::new();
-        let (engine, log) = old_log(&disk);
-        let path = layout::segment_path(log.dir(), Offset::ZERO, SegmentFileKind::Log);
-        disk.corrupt(&path, 700, 0x04).unwrap();
+        let (disk, engine, log) = old_log();
+        disk.corrupt(&first_segment(log.dir()), 700, 0x04).unwrap();
         let end = scrub(&log, Offset::ZERO).1;
         let found = damage_of(&end).to_string();
         if is_closed {
@@ -184,8 +178,8 @@ fn damage_that_was_found_is_known_to_later_starts() {
         let start = || {
             disk.restart();
             let engine = testing::start(&disk);
-            let mut opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
-            (engine, opened.pop().unwrap().result)
+            let opened = open_only_log(&engine);
+            (engine, opened)
         };
         for _ in 0..2 {
             let error = start().1.unwrap_err().to_string();
@@ -194,7 +188,7 @@ fn damage_that_was_found_is_known_to_later_starts() {
         // The log that takes its place is not affected.
         let (engine, _) = start();
         engine.set_aside_log(&meta()).unwrap();
-        engine.create_log(meta(), LogOptions::default()).unwrap();
+        create(&engine, meta());
         drop(engine);
         start().1.unwrap();
     }
@@ -203,10 +197,8 @@ fn damage_that_was_found_is_known_to_later_starts() {
 /// The leader epoch of a batch is not covered by the batch's own checksum, but by the seal.
 #[test]
 fn a_changed_epoch_is_found_by_the_seal_alone() {
-    let disk = SimDisk::new();
-    let (_engine, log) = old_log(&disk);
-    let path = layout::segment_path(log.dir(), Offset::ZERO, SegmentFileKind::Log);
-    disk.corrupt(&path, 15, 0x01).unwrap();
+    let (disk, _engine, log) = old_log();
+    disk.corrupt(&first_segment(log.dir()), 15, 0x01).unwrap();
     let end = scrub(&log, Offset::ZERO).1;
     let damage = damage_of(&end);
     let by_seal = matches!(damage.kind, DamageKind::SealChecksum { .. });
@@ -216,8 +208,7 @@ fn a_changed_epoch_is_found_by_the_seal_alone() {
 
 #[test]
 fn a_segment_that_goes_away_meanwhile_is_not_damaged() {
-    let disk = SimDisk::new();
-    let (_engine, log) = old_log(&disk);
+    let (disk, _engine, log) = old_log();
     let path = layout::segment_path(log.dir(), Offset::new(5), SegmentFileKind::Log);
     // Even if the bytes that were read are wrong.
     let mut scrub = log.begin_scrub(Offset::new(5)).unwrap().unwrap();
@@ -236,18 +227,15 @@ fn a_segment_that_goes_away_meanwhile_is_not_damaged() {
 
 #[test]
 fn a_missing_file_is_found() {
-    let disk = SimDisk::new();
-    let (_engine, log) = old_log(&disk);
-    let path = layout::segment_path(log.dir(), Offset::ZERO, SegmentFileKind::Log);
-    disk.lose_file(&path);
+    let (disk, _engine, log) = old_log();
+    disk.lose_file(&first_segment(log.dir()));
     assert!(log.begin_scrub(Offset::ZERO).unwrap().is_none());
     assert!(matches!(log.health(), LogHealth::Offline(_)));
 }
 
 #[test]
 fn a_round_goes_on_after_a_restart() {
-    let disk = SimDisk::new();
-    let (engine, log) = old_log(&disk);
+    let (disk, engine, log) = old_log();
     let mut round = engine.scrub_round(ms(70));
     assert_eq!(round, ScrubRound::begin(ms(70)));
     engine.keep_scrub_round(&round).unwrap();

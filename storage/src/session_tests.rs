@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, StartNumber};
+use highwater_protocol::ids::{BrokerEpoch, LeaderEpoch, StartNumber};
+use highwater_protocol::messages::SessionEnd::{Clean, ProcessCrash, Unclean};
 
 use super::*;
 use crate::disk::FsDisk;
 use crate::sim_disk::{Dice, SimDisk};
-use crate::testing::{meta, ms, one_record, simulated, start, start_in};
+use crate::testing::{first_segment, meta, ms, one_record, simulated, start, start_in};
 use crate::{Durability, Engine, Log, LogOptions, RecoveryReport};
 
 fn data() -> &'static Path {
@@ -69,6 +70,20 @@ fn left_open() -> SimDisk {
     disk
 }
 
+/// The same after a kill.
+fn killed() -> SimDisk {
+    let disk = left_open();
+    disk.restart();
+    disk
+}
+
+/// The same after a power loss.
+fn crashed(seed: u64) -> SimDisk {
+    let disk = left_open();
+    disk.crash(&mut Dice::new(seed));
+    disk
+}
+
 /// The same after an orderly close.
 fn left_closed() -> SimDisk {
     let disk = SimDisk::new();
@@ -81,7 +96,7 @@ fn killed_with_tail(tail: &[u8]) -> SimDisk {
     let disk = SimDisk::new();
     let (engine, log) = lived(&disk);
     let end = log.size_bytes();
-    let path = layout::segment_path(log.dir(), Offset::ZERO, layout::SegmentFileKind::Log);
+    let path = first_segment(log.dir());
     drop((log, engine));
     disk.restart();
     disk.open(&path).unwrap().write_all_at(tail, end).unwrap();
@@ -101,7 +116,7 @@ fn a_directory_that_was_restored_has_no_last_life() {
     let engine = start(&disk);
     let (evidence, _) = look(&engine);
     assert_eq!(evidence.last_broker_epoch, None);
-    assert_eq!(evidence.end, SessionEnd::Unclean);
+    assert_eq!(evidence.end, Unclean);
     assert_eq!(engine.start_number(), StartNumber::new(42));
 }
 
@@ -109,13 +124,10 @@ fn a_directory_that_was_restored_has_no_last_life() {
 fn the_first_start_has_nothing_to_tell() {
     let disk = SimDisk::new();
     let engine = start(&disk);
-    assert_eq!(
-        engine.session_evidence().doubt,
-        Some(Doubt::NotOpened),
-        "asked too early"
-    );
+    let doubt = engine.session_evidence().doubt;
+    assert_eq!(doubt, Some(Doubt::NotOpened), "asked too early");
     let (evidence, _) = look(&engine);
-    assert_eq!(evidence.end, SessionEnd::Unclean);
+    assert_eq!(evidence.end, Unclean);
     assert_eq!(evidence.last_broker_epoch, None);
     assert_eq!(evidence.doubt, Some(Doubt::NoLife));
 }
@@ -125,18 +137,17 @@ fn an_orderly_close_is_clean() {
     let disk = left_closed();
     disk.crash(&mut Dice::new(1));
     let evidence = start_and_look(&disk);
-    assert_eq!(evidence.end, SessionEnd::Clean, "{evidence:?}");
+    assert_eq!(evidence.end, Clean, "{evidence:?}");
     assert_eq!(evidence.last_broker_epoch, epoch(7));
     assert_eq!(evidence.doubt, None);
 }
 
 #[test]
 fn a_kill_is_a_process_crash_and_what_it_left_is_made_durable() {
-    let disk = left_open();
-    disk.restart();
+    let disk = killed();
     let engine = start(&disk);
     let (evidence, log) = look(&engine);
-    assert_eq!(evidence.end, SessionEnd::ProcessCrash, "{evidence:?}");
+    assert_eq!(evidence.end, ProcessCrash, "{evidence:?}");
     assert_eq!(evidence.last_broker_epoch, epoch(7));
     let (log, _) = log.unwrap();
     assert_eq!(log.end().get(), 2);
@@ -164,14 +175,10 @@ fn shorten_record(disk: &SimDisk) {
 
 #[test]
 fn the_record_of_the_first_release_keeps_its_meaning() {
-    for end in [
-        SessionEnd::Clean,
-        SessionEnd::ProcessCrash,
-        SessionEnd::Unclean,
-    ] {
-        let clean = end == SessionEnd::Clean;
+    for end in [Clean, ProcessCrash, Unclean] {
+        let clean = end == Clean;
         let disk = if clean { left_closed() } else { left_open() };
-        if end == SessionEnd::ProcessCrash {
+        if end == ProcessCrash {
             disk.restart();
         } else {
             disk.crash(&mut Dice::new(1));
@@ -185,10 +192,8 @@ fn the_record_of_the_first_release_keeps_its_meaning() {
 #[test]
 fn a_power_loss_is_unclean() {
     for seed in 0..20 {
-        let disk = left_open();
-        disk.crash(&mut Dice::new(seed));
-        let evidence = start_and_look(&disk);
-        assert_eq!(evidence.end, SessionEnd::Unclean);
+        let evidence = start_and_look(&crashed(seed));
+        assert_eq!(evidence.end, Unclean);
         assert_eq!(evidence.last_broker_epoch, epoch(7));
         assert_eq!(evidence.doubt, Some(Doubt::OtherBoot));
     }
@@ -202,7 +207,7 @@ fn a_remount_is_no_process_crash_however_many_starts_follow() {
         disk
     };
     kill_two_starts(&ended, &|evidence, _, context| {
-        assert_eq!(evidence.end, SessionEnd::Unclean, "{context}");
+        assert_eq!(evidence.end, Unclean, "{context}");
         assert_eq!(evidence.doubt, Some(Doubt::OtherMount), "{context}");
         assert_eq!(evidence.last_broker_epoch, epoch(7), "{context}");
     });
@@ -213,7 +218,7 @@ fn a_remount_is_no_process_crash_however_many_starts_follow() {
 fn a_remount_after_an_orderly_close_loses_nothing() {
     let disk = left_closed();
     disk.remount(&mut Dice::new(5));
-    assert_eq!(start_and_look(&disk).end, SessionEnd::Clean);
+    assert_eq!(start_and_look(&disk).end, Clean);
 }
 
 /// Earlier builds write no mount, and read only the first envelope.
@@ -221,8 +226,7 @@ fn a_remount_after_an_orderly_close_loses_nothing() {
 fn a_missing_mount_is_no_doubt_and_a_damaged_one_is() {
     let path = data().join(layout::BROKER_EPOCH);
     for (kept, doubt) in [(0, None), (20, Some(Doubt::OtherMount))] {
-        let disk = left_open();
-        disk.restart();
+        let disk = killed();
         let bytes = disk.content(&path).unwrap();
         let payload = small_file::unwrap(KIND, 1, &bytes).unwrap();
         assert_eq!(payload.len(), 144);
@@ -251,7 +255,7 @@ fn a_marker_of_an_earlier_close_proves_nothing_about_a_later_life() {
         disk.crash(&mut Dice::new(seed));
         disk.plant(&marker, &old);
         let evidence = start_and_look(&disk);
-        assert_eq!(evidence.end, SessionEnd::Unclean, "seed {seed}");
+        assert_eq!(evidence.end, Unclean, "seed {seed}");
         assert_eq!(evidence.last_broker_epoch, epoch(8));
     }
 }
@@ -264,8 +268,8 @@ fn a_start_without_a_life_passes_on_what_it_found_and_nothing_better() {
         let disk = if clean { left_closed() } else { left_open() };
         let first = restart_and_look(&disk).end;
         let second = restart_and_look(&disk);
-        assert_eq!(first == SessionEnd::Clean, clean);
-        assert_eq!(second.end, SessionEnd::ProcessCrash, "{second:?}");
+        assert_eq!(first == Clean, clean);
+        assert_eq!(second.end, ProcessCrash, "{second:?}");
         assert_eq!(second.last_broker_epoch, epoch(7));
 
         // A start that did not even ask for the evidence, and was closed in order, does not weaken it either.
@@ -274,17 +278,16 @@ fn a_start_without_a_life_passes_on_what_it_found_and_nothing_better() {
         engine.close().unwrap();
         drop(engine);
         let third = restart_and_look(&disk);
-        assert_eq!(third.end, SessionEnd::ProcessCrash, "{third:?}");
+        assert_eq!(third.end, ProcessCrash, "{third:?}");
         assert_eq!(third.last_broker_epoch, epoch(7));
     }
-    let disk = left_open();
-    disk.crash(&mut Dice::new(3));
+    let disk = crashed(3);
     let engine = start(&disk);
-    assert_eq!(look(&engine).0.end, SessionEnd::Unclean);
+    assert_eq!(look(&engine).0.end, Unclean);
     engine.close().unwrap();
     drop(engine);
     let again = restart_and_look(&disk);
-    assert_eq!(again.end, SessionEnd::Unclean, "closed in order since");
+    assert_eq!(again.end, Unclean, "closed in order since");
     assert_eq!(again.doubt, Some(Doubt::OtherBoot));
 }
 
@@ -309,7 +312,7 @@ fn kill_two_starts(
     for at in 0..=operations {
         let disk = lived();
         for step in [at, operations - at] {
-            disk.lose_power_at(disk.operations() + step);
+            disk.lose_power_after(step);
             start_until_it_registers(&disk);
             disk.restart();
         }
@@ -322,11 +325,6 @@ fn kill_two_starts(
 /// A process that is killed again while it recovers, by an impatient health check, loses no evidence.
 #[test]
 fn starts_that_are_killed_prove_as_much_as_the_first() {
-    let killed = || {
-        let disk = left_open();
-        disk.restart();
-        disk
-    };
     let rebooted = || {
         let disk = left_closed();
         disk.crash(&mut Dice::new(1));
@@ -334,7 +332,7 @@ fn starts_that_are_killed_prove_as_much_as_the_first() {
     };
     for ended in [&killed as &dyn Fn() -> SimDisk, &rebooted] {
         kill_two_starts(ended, &|evidence, log, context| {
-            assert_ne!(evidence.end, SessionEnd::Unclean, "{context}: {evidence:?}");
+            assert_ne!(evidence.end, Unclean, "{context}: {evidence:?}");
             assert_eq!(evidence.last_broker_epoch, epoch(7), "{context}");
             assert_eq!(log.unwrap().end().get(), 2, "{context}");
         });
@@ -345,13 +343,8 @@ fn starts_that_are_killed_prove_as_much_as_the_first() {
 /// a power loss would pass for complete at the second attempt.
 #[test]
 fn starts_that_are_killed_do_not_turn_a_power_loss_into_a_process_crash() {
-    let ended = || {
-        let disk = left_open();
-        disk.crash(&mut Dice::new(5));
-        disk
-    };
-    kill_two_starts(&ended, &|evidence, _, context| {
-        assert_eq!(evidence.end, SessionEnd::Unclean, "{context}");
+    kill_two_starts(&|| crashed(5), &|evidence, _, context| {
+        assert_eq!(evidence.end, Unclean, "{context}");
         assert_eq!(evidence.doubt, Some(Doubt::OtherBoot), "{context}");
     });
 }
@@ -365,7 +358,7 @@ fn what_recovery_cut_is_remembered_when_it_is_killed() {
         disk
     };
     kill_two_starts(&ended, &|evidence, _, context| {
-        assert_eq!(evidence.end, SessionEnd::Unclean, "{context}");
+        assert_eq!(evidence.end, Unclean, "{context}");
     });
 }
 
@@ -408,12 +401,12 @@ fn a_failed_sync_is_remembered_until_the_next_life() {
     disk.restart();
     let engine = start(&disk);
     let (evidence, _) = look(&engine);
-    assert_eq!(evidence.end, SessionEnd::Unclean);
+    assert_eq!(evidence.end, Unclean);
     assert!(matches!(evidence.doubt, Some(Doubt::Noted(_))));
     engine.begin_life(BrokerEpoch::new(8)).unwrap();
     drop(engine);
     let evidence = restart_and_look(&disk);
-    assert_eq!(evidence.end, SessionEnd::ProcessCrash, "{evidence:?}");
+    assert_eq!(evidence.end, ProcessCrash, "{evidence:?}");
     assert_eq!(evidence.last_broker_epoch, epoch(8));
 }
 
@@ -431,7 +424,7 @@ fn a_failure_that_cannot_be_noted_takes_the_proof_away() {
         }
         drop((log, engine));
         let evidence = restart_and_look(&disk);
-        assert_eq!(evidence.end, SessionEnd::Unclean);
+        assert_eq!(evidence.end, Unclean);
         // On a disk that is only full, the registration is still known, and so is what was synced.
         let known = if is_dying {
             (None, Some(Doubt::NoLife))
@@ -447,16 +440,13 @@ fn a_failure_that_cannot_be_noted_takes_the_proof_away() {
 fn one_unfinished_batch_is_what_a_kill_leaves_and_more_is_not() {
     let unstamped = batch(3);
     let whole = unstamped.len();
+    let after_hole = [&[0; 100][..], &unstamped].concat();
     let cases: [(&str, Vec<u8>, bool); 6] = [
         ("half a batch", unstamped[..whole / 2].to_vec(), true),
         ("half a header", unstamped[..30].to_vec(), true),
         ("a batch without offset and epoch", unstamped.clone(), true),
         ("two of them", unstamped.repeat(2), false),
-        (
-            "a hole and a batch",
-            [&[0; 100][..], &unstamped].concat(),
-            false,
-        ),
+        ("a hole and a batch", after_hole, false),
         ("something else", vec![0xa5; 200], false),
     ];
     for (what, tail, is_crash) in cases {
@@ -466,12 +456,9 @@ fn one_unfinished_batch_is_what_a_kill_leaves_and_more_is_not() {
         let (log, report) = log.unwrap();
         assert_eq!(log.end().get(), 2, "{what}");
         assert!(report.cut_bytes > 0, "{what}");
-        assert_eq!(evidence.end == SessionEnd::ProcessCrash, is_crash, "{what}");
-        assert_eq!(
-            matches!(evidence.doubt, Some(Doubt::CutTooMuch(_))),
-            !is_crash,
-            "{what}"
-        );
+        assert_eq!(evidence.end == ProcessCrash, is_crash, "{what}");
+        let has_cut_too_much = matches!(evidence.doubt, Some(Doubt::CutTooMuch(_)));
+        assert_eq!(has_cut_too_much, !is_crash, "{what}");
     }
 }
 
@@ -484,7 +471,7 @@ fn a_log_that_cannot_be_opened_or_is_gone_is_no_orderly_end() {
         disk.lose_file(&dir.join(crate::layout::PARTITION_META));
         let (evidence, log) = look(&start(&disk));
         assert!(log.is_none());
-        assert_eq!(evidence.end, SessionEnd::Unclean, "closed: {close}");
+        assert_eq!(evidence.end, Unclean, "closed: {close}");
     }
     let disk = left_closed();
     disk.restart();
@@ -511,12 +498,12 @@ fn on_a_real_disk_a_kill_is_a_process_crash_and_a_copy_is_not() {
         std::fs::copy(real.join(name), copy.join(name)).unwrap();
     }
     let evidence = look(&start_in(&copy)).0;
-    assert_eq!(evidence.end, SessionEnd::Unclean);
+    assert_eq!(evidence.end, Unclean);
     assert_eq!(evidence.doubt, Some(Doubt::OtherDirectory));
 
     let engine = start_in(&real);
     let evidence = look(&engine).0;
-    assert_eq!(evidence.end, SessionEnd::ProcessCrash, "{evidence:?}");
+    assert_eq!(evidence.end, ProcessCrash, "{evidence:?}");
     assert_eq!(evidence.last_broker_epoch, epoch(4));
     let id = engine.dir_id();
     drop(engine);
@@ -542,17 +529,13 @@ fn a_backup_of_the_last_life_vouches_for_nothing_without_its_record() {
     drop(engine);
 
     restore();
-    let evidence = look(&start()).0;
-    assert_eq!(
-        evidence.last_broker_epoch,
-        epoch(4),
-        "the reason for the rule"
-    );
+    let last = look(&start()).0.last_broker_epoch;
+    assert_eq!(last, epoch(4), "the reason for the rule");
     restore();
     std::fs::remove_file(&files[1]).unwrap();
     let evidence = look(&start()).0;
     assert_eq!(evidence.last_broker_epoch, None);
-    assert_eq!(evidence.end, SessionEnd::Unclean);
+    assert_eq!(evidence.end, Unclean);
 }
 
 /// Producers or other programs have filled the disk to its last byte, and then the broker is restarted: only a running
@@ -565,7 +548,7 @@ fn a_start_needs_no_free_space() {
         disk.set_capacity(Some(disk.used_bytes()));
         let engine = start(&disk);
         let (evidence, log) = look(&engine);
-        assert_eq!(evidence.end, SessionEnd::ProcessCrash, "{evidence:?}");
+        assert_eq!(evidence.end, ProcessCrash, "{evidence:?}");
         assert_eq!(log.unwrap().0.end().get(), 2);
         engine.begin_life(BrokerEpoch::new(life)).unwrap();
     }

@@ -113,12 +113,12 @@ fn records_in(shared: &Shared, dir: &Path) -> Result<u64, IoError> {
 
 #[cfg(test)]
 mod tests {
-    use highwater_protocol::ids::{LeaderEpoch, Offset};
+    use highwater_protocol::ids::LeaderEpoch;
 
     use super::*;
     use crate::disk::Disk;
     use crate::sim_disk::{Dice, SimDisk};
-    use crate::testing::{ms, one_record, partition, start};
+    use crate::testing::{create, first_segment, ms, one_record, open_only_log, partition, start};
     use crate::{Log, LogHealth, LogOptions, OpenError};
 
     fn meta() -> PartitionMeta {
@@ -131,41 +131,36 @@ mod tests {
         log.flush().unwrap();
     }
 
-    fn segment(dir: &Path) -> PathBuf {
-        layout::segment_path(dir, Offset::ZERO, layout::SegmentFileKind::Log)
-    }
-
     #[test]
     fn a_damaged_log_makes_place_for_a_fresh_one_and_is_kept() {
         let disk = SimDisk::new();
         let engine = start(&disk);
-        let log = engine.create_log(meta(), LogOptions::default()).unwrap();
+        let log = create(&engine, meta());
         append(&log, 1);
-        let bytes = disk.content(&segment(log.dir())).unwrap();
+        let bytes = disk.content(&first_segment(log.dir())).unwrap();
         drop((log, engine));
         disk.restart();
         // Refused at the start.
         let path = Path::new("/data").join(meta().dir_name());
         disk.corrupt(&path.join("partition.toml"), 3, 0x20).unwrap();
         let engine = start(&disk);
-        let mut opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
-        let refused = opened.pop().unwrap().result.unwrap_err();
+        let refused = open_only_log(&engine).unwrap_err();
         assert!(matches!(refused, OpenError::PartitionMeta { .. }));
         let refused = engine.create_log(meta(), LogOptions::default());
         assert!(refused.is_err(), "it is in the way");
         let first = engine.set_aside_log(&meta()).unwrap();
         assert!(first.to_str().unwrap().ends_with(".damaged-1"), "{first:?}");
-        let kept = disk.content(&segment(&first)).unwrap();
+        let kept = disk.content(&first_segment(&first)).unwrap();
         assert_eq!(kept[..200], bytes[..200], "nothing of it is touched");
 
         // Set aside while it is open.
-        let log = engine.create_log(meta(), LogOptions::default()).unwrap();
+        let log = create(&engine, meta());
         append(&log, 2);
         let second = engine.set_aside_log(&meta()).unwrap();
         assert!(second.to_str().unwrap().ends_with(".damaged-2"));
         assert!(matches!(log.health(), LogHealth::Offline(_)));
         assert!(engine.log(&meta()).is_none());
-        let fresh = engine.create_log(meta(), LogOptions::default()).unwrap();
+        let fresh = create(&engine, meta());
         append(&fresh, 3);
         let again = engine.set_aside_log(&partition(9));
         assert!(matches!(again, Err(StorageError::NotFound { .. })));
@@ -181,8 +176,8 @@ mod tests {
             assert_eq!(opened.len(), 1);
             assert_eq!(opened[0].result.as_ref().unwrap().0.end().get(), 1);
             engine.run_pending();
-            assert!(disk.content(&segment(&first)).is_err());
-            assert!(disk.content(&segment(&second)).is_ok());
+            assert!(disk.content(&first_segment(&first)).is_err());
+            assert!(disk.content(&first_segment(&second)).is_ok());
         }
     }
 
@@ -195,10 +190,8 @@ mod tests {
             engine.run_pending();
             let entries = disk.list(engine.dir()).unwrap();
             let names = entries.iter().map(|entry| entry.name.as_str());
-            let mut numbers: Vec<_> = names
-                .filter_map(layout::parse_set_aside_name)
-                .map(|(_, number)| number)
-                .collect();
+            let parsed = names.filter_map(layout::parse_set_aside_name);
+            let mut numbers: Vec<_> = parsed.map(|(_, number)| number).collect();
             numbers.sort_unstable();
             numbers
         };
@@ -211,7 +204,7 @@ mod tests {
             (3, vec![6]),
             (9, vec![7]),
         ] {
-            let log = engine.create_log(meta(), LogOptions::default()).unwrap();
+            let log = create(&engine, meta());
             (0..records).for_each(|tag| append(&log, tag));
             drop(log);
             engine.set_aside_log(&meta()).unwrap();

@@ -1,14 +1,15 @@
 //! Engines, partitions and batches for the tests of this crate.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use highwater_protocol::batch_builder::BatchBuilder;
 use highwater_protocol::compression::Compression;
-use highwater_protocol::ids::{PartitionId, Timestamp, TopicId, TopicName};
+use highwater_protocol::ids::{Offset, PartitionId, Timestamp, TopicId, TopicName};
 
+use crate::layout::{SegmentFileKind, segment_path};
 use crate::sim_disk::SimDisk;
-use crate::{Background, Engine, EngineOptions, PartitionMeta};
+use crate::{Background, Engine, EngineOptions, Log, LogOptions, OpenResult, PartitionMeta};
 
 pub(crate) const TOPIC: TopicId = TopicId::from_bytes([1; 16]);
 
@@ -59,4 +60,27 @@ pub(crate) fn start(disk: &SimDisk) -> Arc<Engine> {
 /// The same in a real directory.
 pub(crate) fn start_in(dir: &Path) -> Arc<Engine> {
     Engine::open(dir, manual()).unwrap()
+}
+
+/// Creates a log with the default options.
+pub(crate) fn create(engine: &Engine, meta: PartitionMeta) -> Arc<Log> {
+    engine.create_log(meta, LogOptions::default()).unwrap()
+}
+
+/// Opens the only log of a directory, with the default options.
+pub(crate) fn open_only_log(engine: &Engine) -> OpenResult {
+    let mut opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
+    opened.pop().unwrap().result
+}
+
+/// The batches of the first segment in the directory of a log.
+pub(crate) fn first_segment(dir: &Path) -> PathBuf {
+    segment_path(dir, Offset::ZERO, SegmentFileKind::Log)
+}
+
+impl SimDisk {
+    /// Makes all operations after so many more fail.
+    pub(crate) fn lose_power_after(&self, operations: u64) {
+        self.lose_power_at(self.operations() + operations);
+    }
 }

@@ -189,17 +189,14 @@ impl FlushQueue {
 mod tests {
     use super::*;
     use crate::sim_disk::SimDisk;
-    use crate::{LogOptions, testing};
+    use crate::testing::{self, create, partition};
 
     /// A request over very many partitions must not hold up the sync of a single record.
     #[test]
     fn in_a_rush_one_thread_takes_the_newest_log_and_more_threads_help() {
         let engine = testing::start(&SimDisk::new());
-        let logs = (0..).take(RUSH + 3).map(|partition| {
-            let meta = testing::partition(partition);
-            engine.create_log(meta, LogOptions::default()).unwrap()
-        });
-        let logs: Vec<_> = logs.collect();
+        let metas = (0..).take(RUSH + 3).map(partition);
+        let logs: Vec<_> = metas.map(|meta| create(&engine, meta)).collect();
         let mut state = FlushState::default();
         state.requests.extend(logs.iter().cloned());
         let mut takes = |turn, expected: Option<usize>| {

@@ -4,11 +4,8 @@ use super::*;
 
 #[derive(Debug, Clone)]
 enum Op {
-    Append {
-        batches: usize,
-        records: usize,
-        bytes: usize,
-    },
+    /// So many batches of so many records of so many bytes.
+    Append(usize, usize, usize),
     Transact(u64),
     Flush,
     Roll,
@@ -30,10 +27,10 @@ enum Op {
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         10 => (1usize..4, 1usize..5, 1usize..900)
-            .prop_map(|(batches, records, bytes)| Op::Append { batches, records, bytes }),
+            .prop_map(|(batches, records, bytes)| Op::Append(batches, records, bytes)),
         // Some are larger than a segment.
         2 => (1usize..4, 1usize..5, 1usize..5000)
-            .prop_map(|(batches, records, bytes)| Op::Append { batches, records, bytes }),
+            .prop_map(|(batches, records, bytes)| Op::Append(batches, records, bytes)),
         8 => any::<u64>().prop_map(Op::Transact),
         3 => Just(Op::Flush),
         4 => Just(Op::Sync),
@@ -74,11 +71,7 @@ fn run(ops: &[Op]) {
         let mut online = true;
         let log = Arc::clone(harness.log());
         match op {
-            Op::Append {
-                batches,
-                records,
-                bytes,
-            } => {
+            Op::Append(batches, records, bytes) => {
                 online = or_offline(harness.append(*batches, *records, *bytes), &log);
             }
             Op::Transact(choice) => online = or_offline(harness.transact(*choice), &log),
@@ -117,20 +110,15 @@ fn run(ops: &[Op]) {
             Op::Crash(seed) => {
                 drop(log);
                 harness.note_durable();
-                harness.crash(&mut Dice::new(*seed));
-                harness.recover(&context);
+                harness.crash_and_recover(*seed, &context);
                 continue;
             }
             Op::Restart => {
                 drop(log);
                 let end = harness.model.end();
-                harness.kill();
-                harness.recover(&context);
-                assert_eq!(
-                    harness.model.end(),
-                    end,
-                    "{context}: a killed process loses nothing"
-                );
+                harness.kill_and_recover(&context);
+                let found = harness.model.end();
+                assert_eq!(found, end, "{context}: a killed process loses nothing");
                 continue;
             }
             Op::Close => {
@@ -138,8 +126,7 @@ fn run(ops: &[Op]) {
                 let closed = harness.engine().close();
                 let end = harness.model.end();
                 harness.note_durable();
-                harness.kill();
-                let report = harness.recover(&context);
+                let report = harness.kill_and_recover(&context);
                 if closed.is_ok() && !report.was_poisoned {
                     assert_eq!(harness.model.end(), end, "{context}");
                     assert_eq!(harness.log().durable_end().get(), end, "{context}");
@@ -160,8 +147,7 @@ fn run(ops: &[Op]) {
             assert!(log.flush().is_err());
             assert_eq!(log.durable_end(), durable);
             drop(log);
-            harness.kill();
-            harness.recover(&context);
+            harness.kill_and_recover(&context);
         }
     }
 }
@@ -182,11 +168,7 @@ proptest! {
 /// previous segment.
 #[test]
 fn an_empty_segment_stays_removed() {
-    let append = Op::Append {
-        batches: 1,
-        records: 1,
-        bytes: 1,
-    };
+    let append = Op::Append(1, 1, 1);
     for seed in 0..300 {
         run(&[
             append.clone(),
@@ -208,11 +190,7 @@ fn an_empty_segment_stays_removed() {
 /// would truncate the records of the second.
 #[test]
 fn an_append_that_is_too_large_for_an_empty_segment_keeps_its_records() {
-    let append = |bytes| Op::Append {
-        batches: 3,
-        records: 2,
-        bytes,
-    };
+    let append = |bytes| Op::Append(3, 2, bytes);
     run(&[
         append(100),
         Op::Roll,

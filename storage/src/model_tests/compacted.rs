@@ -8,8 +8,6 @@
 
 use std::collections::BTreeMap;
 
-use highwater_protocol::control_batch::Control;
-
 use super::compacted_transactions::Transactions;
 use super::*;
 use crate::{Compaction, CompactionInput, CompactionOptions, CompactionReport, CompactionStep};
@@ -72,10 +70,8 @@ impl Truth {
 
     /// Tombstones from here on must still be there.
     fn tombstones_end(&self) -> u64 {
-        let old = self
-            .passes
-            .iter()
-            .filter(|(_, at)| self.now - at >= RETENTION_MS);
+        let passes = self.passes.iter();
+        let old = passes.filter(|(_, at)| self.now - at >= RETENTION_MS);
         let old = old.map(|(clean_end, _)| *clean_end).max().unwrap_or(0);
         old.min(self.settled)
     }
@@ -280,8 +276,7 @@ impl Keyed {
     pub(super) fn reopen(&mut self, dice: Option<&mut Dice>, context: &str) {
         self.note_durable();
         // A process that ends like this removes no unfinished copy.
-        let disk = &self.harness.disk;
-        disk.lose_power_at(disk.operations());
+        self.harness.disk.lose_power_after(0);
         self.harness.stop();
         self.pass = None;
         let is_kill = dice.is_none();
@@ -320,10 +315,7 @@ impl Keyed {
         for (header, bytes) in read_batches(log, 3000, context) {
             self.check_place(&header, context);
             if header.is_control {
-                let Control::Marker(marker) = Control::parse(&bytes).unwrap() else {
-                    panic!("only markers are written");
-                };
-                producers.end_transaction(&marker, header.base_offset, None);
+                producers.end_transaction(&marker_in(&bytes), header.base_offset, None);
                 continue;
             }
             producers.record(&header, None);
@@ -360,11 +352,8 @@ impl Keyed {
             map.retain(|_, value| value.is_some());
             map
         };
-        assert_eq!(
-            live(found),
-            live(truth.records.clone().split_off(&truth.start)),
-            "{context}: L2, L3"
-        );
+        let appended = truth.records.clone().split_off(&truth.start);
+        assert_eq!(live(found), live(appended), "{context}: L2, L3");
         self.check_last_batches(&producers, context);
         self.harness.check_indexes(context);
     }
@@ -378,10 +367,8 @@ impl Keyed {
         let (first, last) = (covered.first().unwrap(), covered.last().unwrap());
         assert_eq!((first.base, last.next), (base, next), "{context}: L4");
         let epoch = header.leader_epoch.unwrap().get();
-        assert!(
-            covered.iter().all(|sent| sent.epoch == epoch),
-            "{context}: L4 {header:?} covers {covered:?}"
-        );
+        let has_one_epoch = covered.iter().all(|sent| sent.epoch == epoch);
+        assert!(has_one_epoch, "{context}: L4 {header:?} covers {covered:?}");
     }
 
     /// L4: a replica that is rebuilt from this log recognizes the same retries.
@@ -391,20 +378,15 @@ impl Keyed {
             let known = producers.get(ProducerId::new(7));
             let batches = known.map_or(&[][..], |known| known.batches());
             let place = |batch: &crate::producer_state::KnownBatch| {
-                (
-                    batch.first_sequence,
-                    batch.last_sequence,
-                    batch.first_offset.get(),
-                )
+                let offset = batch.first_offset.get();
+                (batch.first_sequence, batch.last_sequence, offset)
             };
             let in_log = |place: &(_, _, u64)| place.2 >= self.truth.start;
             batches.iter().map(place).filter(in_log).collect()
         };
         let (known, rebuilt) = (places(&state), places(rebuilt));
-        assert!(
-            rebuilt.ends_with(&known),
-            "{context}: L4 {known:?} {rebuilt:?}"
-        );
+        let has_them = rebuilt.ends_with(&known);
+        assert!(has_them, "{context}: L4 {known:?} {rebuilt:?}");
     }
 }
 
@@ -488,10 +470,8 @@ fn run(ops: &[Op]) {
                 let clean_end = keyed.log().clean_end().get();
                 match keyed.log().truncate_suffix(Offset::new(to)) {
                     Ok(new_end) => {
-                        assert!(
-                            new_end.get() >= clean_end || new_end.get() == end,
-                            "{context}"
-                        );
+                        let is_allowed = new_end.get() >= clean_end || new_end.get() == end;
+                        assert!(is_allowed, "{context}");
                         keyed.truth.cut(new_end.get());
                         keyed.truth.sequence = keyed.harness.next_of(7).1;
                     }
@@ -602,8 +582,7 @@ fn a_crash_at_every_operation_of_the_recovery_of_a_pass_is_recovered_from() {
             let mut keyed = keyed.copy();
             let mut dice = Dice::new(at * 31 + step);
             keyed.harness.disk.crash(&mut dice);
-            let operations = keyed.harness.disk.operations();
-            keyed.harness.disk.lose_power_at(operations + step);
+            keyed.harness.disk.lose_power_after(step);
             if keyed.harness.open().is_ok() {
                 break;
             }

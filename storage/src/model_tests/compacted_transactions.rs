@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_protocol::control_batch::Control;
 use highwater_protocol::record_batch::set_transactional;
 use highwater_protocol::transaction_record::TransactionVersion;
 
@@ -126,9 +125,8 @@ impl Keyed {
                 let producer = header.producer.map(|producer| producer.id);
                 let is_out = producer.is_some_and(|id| left_out.contains(&id));
                 if header.is_control {
-                    if let Control::Marker(marker) = Control::parse(bytes).unwrap()
-                        && marker.result == ABORT
-                    {
+                    let marker = marker_in(bytes);
+                    if marker.result == ABORT {
                         left_out.remove(&marker.producer);
                     }
                 } else if !(header.is_transactional && is_out) {
@@ -146,17 +144,14 @@ impl Keyed {
 
     /// A replica that is filled from this log, and this one, wait for the end of no transaction that has ended.
     pub(super) fn check_open(&self, rebuilt: &Producers, context: &str) {
-        let unstable = self.truth.transactions.unstable(u64::MAX);
-        let open: BTreeSet<_> = unstable
-            .map(|offset| FIRST_ID + self.truth.transactions.records[&offset])
-            .collect();
+        let transactions = &self.truth.transactions;
+        let id_at = |offset: u64| FIRST_ID + transactions.records[&offset];
+        let open: BTreeSet<_> = transactions.unstable(u64::MAX).map(id_at).collect();
         let own = self.log().open_transactions(usize::MAX);
         let own = own.iter().map(|one| one.producer);
         for id in rebuilt.open_transactions().map(|(_, id)| id).chain(own) {
-            assert!(
-                open.contains(&id.get()),
-                "{context}: {id} has no transaction"
-            );
+            let is_open = open.contains(&id.get());
+            assert!(is_open, "{context}: {id} has no transaction");
         }
     }
 
@@ -177,10 +172,9 @@ impl Keyed {
     /// Offsets of the markers in the log.
     fn markers(&self) -> Vec<u64> {
         let batches = read_batches(self.log(), 1 << 20, "markers");
-        let markers = batches.iter().filter(|(header, _)| header.is_control);
-        markers
-            .map(|(header, _)| header.base_offset.get())
-            .collect()
+        let headers = batches.iter().map(|(header, _)| header);
+        let markers = headers.filter(|header| header.is_control);
+        markers.map(|header| header.base_offset.get()).collect()
     }
 }
 

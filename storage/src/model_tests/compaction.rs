@@ -211,10 +211,8 @@ fn a_reader_with_an_old_list_of_segments_finds_the_new_ones() {
     keyed.append_sealed(&batches);
     keyed.reopen(None, "nothing is mapped");
     let old = keyed.log().segment_list();
-    let before = keyed
-        .log()
-        .read(Offset::ZERO, Offset::new(20), 100)
-        .unwrap();
+    let bound = Offset::new(20);
+    let before = keyed.log().read(Offset::ZERO, bound, 100).unwrap();
     let bytes = before.records.to_vec();
     keyed.compact().unwrap().unwrap();
     assert_eq!(before.records, bytes, "what a reader holds does not change");
@@ -247,12 +245,8 @@ fn tombstones_behind_an_unreadable_batch_stay() {
         builder.push(ms(0), Some(&key.to_le_bytes()), value, &[]);
         builder.build()
     };
-    for (key, value) in [
-        (1, Some(&b"v"[..])),
-        (1, None),
-        (2, Some(b"v")),
-        (3, Some(b"v")),
-    ] {
+    let value = Some(&b"v"[..]);
+    for (key, value) in [(1, value), (1, None), (2, value), (3, value)] {
         append_to(keyed.log(), &keyed_batch(key, value)).unwrap();
     }
     let mut report = None;
@@ -265,13 +259,11 @@ fn tombstones_behind_an_unreadable_batch_stay() {
     }
     assert_eq!(report.unwrap().unreadable_batches, 1);
     let log = keyed.log();
-    let counts: Vec<_> = (0..7)
-        .map(|offset| {
-            let slice = log.read(Offset::new(offset), log.end(), 1).unwrap();
-            let header = BatchHeader::parse(&slice.records).unwrap();
-            header.record_count
-        })
-        .collect();
+    let count_at = |offset| {
+        let slice = log.read(Offset::new(offset), log.end(), 1).unwrap();
+        BatchHeader::parse(&slice.records).unwrap().record_count
+    };
+    let counts: Vec<_> = (0..7).map(count_at).collect();
     // The value of key 1 is gone, its tombstone is not.
     assert_eq!(counts, [3, 3, 3, 0, 1, 1, 1]);
 }
@@ -326,9 +318,8 @@ fn a_log_with_many_keys_takes_several_passes() {
 fn a_full_disk_ends_a_pass_and_nothing_else() {
     let mut keyed = Keyed::new();
     for round in 1..4 {
-        let batches: Vec<_> = (0..30)
-            .map(|n| vec![n % 7, n % 5, round * 100 + n])
-            .collect();
+        let keys = |n: u64| vec![n % 7, n % 5, round * 100 + n];
+        let batches: Vec<_> = (0..30).map(keys).collect();
         keyed.append_sealed(&batches);
     }
     let mut refused = 0;
@@ -359,9 +350,8 @@ fn a_compacted_segment_outlives_its_seal() {
     let seals = |keyed: &Keyed| -> Vec<_> {
         let list = keyed.log().segment_list();
         let compacted = list.iter().filter(|segment| segment.generation > 0);
-        compacted
-            .map(|segment| segment.path(SegmentFileKind::Seal))
-            .collect()
+        let seals = compacted.map(|segment| segment.path(SegmentFileKind::Seal));
+        seals.collect()
     };
     assert!(!seals(&keyed).is_empty());
     for seal in seals(&keyed) {

@@ -55,20 +55,15 @@ fn scripted(harness: &mut Harness) -> bool {
 
 #[test]
 fn a_crash_at_every_operation_of_a_run_is_recovered_from() {
-    let mut harness = Harness::new();
-    let first = harness.disk.operations();
-    assert!(scripted(&mut harness));
-    let last = harness.disk.operations();
-    assert!(last - first > 100, "{} operations", last - first);
-    for at in first..last {
+    let operations = Harness::new().operations_of(&|harness| assert!(scripted(harness)));
+    assert!(operations.end - operations.start > 100, "{operations:?}");
+    for at in operations {
         for seed in 0..4 {
             let mut harness = Harness::new();
             harness.disk.lose_power_at(at);
             assert!(!scripted(&mut harness));
-            let mut dice = Dice::new(seed * 1_000_003 + at);
-            harness.crash(&mut dice);
             let context = format!("crash at operation {at}, seed {seed}");
-            let report = harness.recover(&context);
+            let report = harness.crash_and_recover(seed * 1_000_003 + at, &context);
             // S2: a second recovery gives the same result and truncates nothing.
             let end = harness.model.end();
             let again = harness.restart();
@@ -85,18 +80,15 @@ fn a_crash_at_every_operation_of_a_run_is_recovered_from() {
 
 #[test]
 fn a_crash_at_every_operation_of_a_recovery_is_recovered_from() {
-    let mut harness = Harness::new();
-    let first = harness.disk.operations();
-    scripted(&mut harness);
-    let last = harness.disk.operations();
-    for at in (first..last).step_by(7) {
+    let operations = Harness::new().operations_of(&|harness| assert!(scripted(harness)));
+    for at in operations.step_by(7) {
         for step in 0.. {
             let mut harness = Harness::new();
             harness.disk.lose_power_at(at);
             scripted(&mut harness);
             let mut dice = Dice::new(at * 31 + step);
             harness.crash(&mut dice);
-            harness.disk.lose_power_at(harness.disk.operations() + step);
+            harness.disk.lose_power_after(step);
             if harness.open().is_ok() {
                 break;
             }
@@ -121,19 +113,15 @@ fn a_truncation_into_a_sealed_segment_that_a_crash_cuts_off_keeps_every_epoch() 
         harness
     };
     let cut = |harness: &mut Harness| harness.truncate(4);
-    let mut harness = prepare();
-    let first = harness.disk.operations();
-    cut(&mut harness).unwrap();
-    let last = harness.disk.operations();
-    assert!(last - first > 10, "{} operations", last - first);
-    for at in first..last {
+    let operations = prepare().operations_of(&|harness| cut(harness).unwrap());
+    assert!(operations.end - operations.start > 10, "{operations:?}");
+    for at in operations.clone() {
         for seed in 0..8 {
             let mut harness = prepare();
             harness.disk.lose_power_at(at);
             assert!(cut(&mut harness).is_err());
-            harness.crash(&mut Dice::new(seed * 1_000_003 + at));
-            let context = format!("crash at operation {at} of {first}..{last}, seed {seed}");
-            harness.recover(&context);
+            let context = format!("crash at operation {at} of {operations:?}, seed {seed}");
+            harness.crash_and_recover(seed * 1_000_003 + at, &context);
         }
     }
 }
@@ -154,11 +142,9 @@ fn a_segment_that_finds_no_space_hides_no_records() {
         let _ = harness.flush();
     };
     let mut harness = prepare();
-    let first = harness.disk.operations();
-    run(&mut harness);
-    let last = harness.disk.operations();
+    let operations = harness.operations_of(&run);
     assert_eq!(harness.log().durable_end().get(), 5);
-    for at in first..=last {
+    for at in operations.start..=operations.end {
         for seed in 0..8 {
             let mut harness = prepare();
             harness.disk.lose_power_at(at);
@@ -166,7 +152,7 @@ fn a_segment_that_finds_no_space_hides_no_records() {
             harness.model.durable = harness.log().durable_end().get();
             harness.crash(&mut Dice::new(seed * 1_000_003 + at));
             harness.disk.set_capacity(None);
-            let context = format!("crash at operation {at} of {first}..{last}, seed {seed}");
+            let context = format!("crash at operation {at} of {operations:?}, seed {seed}");
             harness.recover(&context);
         }
     }

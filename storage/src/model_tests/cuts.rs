@@ -40,10 +40,8 @@ fn a_cut_is_seen_whole_or_not_at_all() {
             let reader = scope.spawn(|| {
                 while !is_over.load(Ordering::Relaxed) {
                     let seen = log.position();
-                    assert!(
-                        seen == cut || seen == after,
-                        "{seen:?} is neither {cut:?} nor {after:?}"
-                    );
+                    let is_whole = seen == cut || seen == after;
+                    assert!(is_whole, "{seen:?} is neither {cut:?} nor {after:?}");
                 }
             });
             if restarts {
@@ -84,8 +82,7 @@ fn a_cut_for_which_the_disk_has_no_room_changes_nothing() {
     harness.truncate(kept.end.get()).unwrap();
     harness.check("cut");
     harness.append_flushed(1, 1, 10);
-    harness.crash(&mut Dice::new(100));
-    harness.recover("later");
+    harness.crash_and_recover(100, "later");
 }
 
 /// A replaced leader truncates records of its last epoch, but keeps the first ones. The epoch file does not change
@@ -104,11 +101,8 @@ fn a_cut_within_an_epoch_needs_its_space_before_it_begins() {
         match harness.truncate(kept.end.get()) {
             Err(refused) => {
                 assert!(refused.is_transient(), "{free} bytes free: {refused}");
-                assert_eq!(
-                    harness.disk.used_bytes(),
-                    used,
-                    "reserved space is released"
-                );
+                let used_now = harness.disk.used_bytes();
+                assert_eq!(used_now, used, "reserved space is released");
                 harness.check("nothing was cut");
             }
             Ok(()) => {
@@ -127,11 +121,8 @@ fn a_full_disk_is_not_noted_as_a_disk_that_failed() {
     let died = |kind: std::io::ErrorKind| {
         let harness = Harness::new();
         let log = harness.log();
-        log.go_offline(OfflineReason::Io(IoError {
-            action: "write",
-            path: log.dir().to_owned(),
-            source: kind.into(),
-        }));
+        let error = IoError::on("write", log.dir())(kind.into());
+        log.go_offline(OfflineReason::Io(error));
         let note = log.dir().parent().unwrap().join(layout::DIR_DIED);
         harness.disk.file_bytes(&note).is_ok()
     };

@@ -36,11 +36,9 @@ fn damage_below_the_recovery_point_is_reported_and_never_cut() {
     let OpenError::Damaged(damage) = error else {
         panic!("{error}")
     };
-    let found = matches!(
-        damage.kind,
-        DamageKind::Batch(_) | DamageKind::OffsetGap { .. }
-    );
-    assert!(found, "{damage}");
+    let is_gap = matches!(damage.kind, DamageKind::OffsetGap { .. });
+    let is_invalid = matches!(damage.kind, DamageKind::Batch(_));
+    assert!(is_invalid || is_gap, "{damage}");
     assert!(damage.offset < damage.recovery_point);
     // The files are unchanged.
     harness.kill();
@@ -56,9 +54,7 @@ fn damage_below_the_recovery_point_is_reported_and_never_cut() {
 fn a_missing_segment_is_damage() {
     for which in 0..2 {
         let mut harness = mixed_log();
-        let segments = harness.log().segment_list();
-        let path = segments[which].path(SegmentFileKind::Log);
-        drop(segments);
+        let path = harness.log().segment_list()[which].path(SegmentFileKind::Log);
         harness.kill();
         harness.disk.lose_file(&path);
         let error = harness.open().unwrap_err();
@@ -97,10 +93,8 @@ fn a_torn_tail_is_cut_and_what_had_been_synced_stays() {
         if in_epoch_field(&harness.model, end, position) {
             continue;
         }
-        harness
-            .disk
-            .corrupt(&path, usize::try_from(position).unwrap(), 0x10)
-            .unwrap();
+        let position = usize::try_from(position).unwrap();
+        harness.disk.corrupt(&path, position, 0x10).unwrap();
         let report = harness.open().unwrap();
         assert!(report.cut_bytes > 0 || harness.log().end().get() == harness.model.end());
         harness.check_recovered(&format!("seed {seed}"));
@@ -123,7 +117,7 @@ fn a_batch_of_an_earlier_epoch_is_not_taken_behind_one_of_a_later() {
         if synced {
             harness.flush().unwrap();
         }
-        let path = dir().join(format!("{:020}.log", 0));
+        let path = first_segment(&dir());
         harness.kill();
         let last = harness.model.batches.pop().unwrap();
         let batches = harness.model.batches.iter();
@@ -131,16 +125,13 @@ fn a_batch_of_an_earlier_epoch_is_not_taken_behind_one_of_a_later() {
         harness.disk.corrupt(&path, before + 15, 3 ^ 1).unwrap();
         if synced {
             // Without these files, recovery also reads the data before the recovery point.
-            harness
-                .disk
-                .lose_file(&dir().join(crate::layout::LEADER_EPOCHS));
+            let epochs = dir().join(crate::layout::LEADER_EPOCHS);
+            harness.disk.lose_file(&epochs);
             let OpenError::Damaged(damage) = harness.open().unwrap_err() else {
                 panic!("damage")
             };
-            assert!(
-                matches!(damage.kind, DamageKind::EpochWentBack { .. }),
-                "{damage}"
-            );
+            let went_back = matches!(damage.kind, DamageKind::EpochWentBack { .. });
+            assert!(went_back, "{damage}");
             assert_eq!(damage.offset.get(), last.base);
         } else {
             let report = harness.open().unwrap();

@@ -11,11 +11,10 @@ fn crash_at_every_operation(run: impl Fn(&mut Harness) -> Outcome) {
         for seed in 0..8 {
             let mut harness = Harness::new();
             harness.disk.sync_directories_separately();
-            harness.disk.lose_power_at(harness.disk.operations() + step);
+            harness.disk.lose_power_after(step);
             is_whole = run(&mut harness).is_ok();
-            harness.crash(&mut Dice::new(seed * 1009 + step));
             let context = format!("crash at step {step}, seed {seed}");
-            harness.recover(&context);
+            harness.crash_and_recover(seed * 1009 + step, &context);
         }
         if is_whole {
             return;
@@ -52,11 +51,10 @@ fn trimming_leaves_no_outdated_epochs() {
             harness.trim(1).unwrap();
             harness.flush().unwrap();
             append_in_new_epoch(&mut harness).unwrap();
-            let disk = harness.disk.clone();
             if is_full {
-                disk.refuse_files("leader-epochs");
+                harness.disk.refuse_files("leader-epochs");
             }
-            disk.lose_power_at(disk.operations() + step);
+            harness.disk.lose_power_after(step);
             let is_whole = harness.trim(4).is_ok();
             harness.reboot(step);
             let found = harness.log().position();
@@ -141,14 +139,13 @@ fn a_start_replaces_lost_epochs_even_in_a_log_without_segments() {
 #[test]
 fn a_start_keeps_a_little_allocated_space() {
     let mut harness = Harness::with_flushed(1, 2, 100);
-    let path = dir().join(format!("{:020}.log", 0));
+    let path = first_segment(&dir());
     let allocated = harness.disk.content(&path).unwrap().len();
     harness.reboot(1);
     assert!(harness.log().size_bytes() < allocated as u64);
     assert_eq!(harness.disk.content(&path).unwrap().len(), allocated);
     append_in_new_epoch(&mut harness).unwrap();
-    harness.crash(&mut Dice::new(2));
-    harness.recover("after an append to the space that was kept");
+    harness.crash_and_recover(2, "after an append to the space that was kept");
 }
 
 pub(super) fn numbered(count: u32) -> Vec<PartitionMeta> {
@@ -192,7 +189,7 @@ fn a_first_record_survives_a_crash_at_any_step_from_the_creation_on() {
             let disk = SimDisk::new();
             let mut engine = start(&disk);
             disk.sync_directories_separately();
-            disk.lose_power_at(disk.operations() + step);
+            disk.lose_power_after(step);
             let is_created = create(&engine, &metas).is_ok();
             let write = |engine: &Engine, n: usize| {
                 let log = engine.log(&metas[n]);
@@ -230,9 +227,7 @@ fn a_first_record_survives_a_crash_at_any_step_from_the_creation_on() {
 fn an_emptied_first_segment_is_damage() {
     let mut harness = Harness::with_flushed(1, 2, 100);
     harness.crash(&mut Dice::new(1));
-    harness
-        .disk
-        .plant(&dir().join(format!("{:020}.log", 0)), &[]);
+    harness.disk.plant(&first_segment(&dir()), &[]);
     assert!(matches!(harness.open(), Err(OpenError::Damaged(_))));
 }
 
@@ -292,7 +287,7 @@ fn the_file_that_names_the_partition_is_removed_last() {
         let disk = &harness.disk;
         // The simulated disk lists files by name, so this one comes after it.
         disk.plant(&dir().join(crate::layout::POISONED), &[]);
-        disk.lose_power_at(disk.operations() + step);
+        disk.lose_power_after(step);
         let is_whole = crate::deletion::remove_dir(disk, &dir()).is_ok();
         let mut left = disk.files();
         left.retain(|path| path.starts_with(dir()));
@@ -300,9 +295,7 @@ fn the_file_that_names_the_partition_is_removed_last() {
             assert!(left.is_empty(), "{left:?}");
             return;
         }
-        assert!(
-            left.is_empty() || left.contains(&meta_file),
-            "step {step}: {left:?}"
-        );
+        let is_named = left.contains(&meta_file);
+        assert!(left.is_empty() || is_named, "step {step}: {left:?}");
     }
 }

@@ -26,10 +26,8 @@ fn failed_sync(fail: fn(&SimDisk)) {
         assert!(log.offline.get().is_some());
         hear.fetch_add(1, Ordering::Relaxed);
     }));
-    assert!(matches!(
-        harness.log().flush(),
-        Err(StorageError::Offline(_))
-    ));
+    let flushed = harness.log().flush();
+    assert!(matches!(flushed, Err(StorageError::Offline(_))));
     assert!(told.load(Ordering::Relaxed) > 0, "waiters are told");
     // A second sync would succeed and prove nothing, so there is none.
     let before = harness.disk.operations();
@@ -37,10 +35,8 @@ fn failed_sync(fail: fn(&SimDisk)) {
     harness.engine().run_pending();
     assert_eq!(harness.disk.operations(), before);
     assert_eq!(harness.log().durable_end(), durable);
-    assert!(matches!(
-        **harness.log().offline.get().unwrap(),
-        OfflineReason::SyncFailed(_)
-    ));
+    let reason = harness.log().offline.get().unwrap();
+    assert!(matches!(**reason, OfflineReason::SyncFailed(_)));
     // The next process does not trust the page cache, which still has the lost bytes.
     let report = harness.restart();
     assert!(report.was_poisoned);
@@ -79,8 +75,7 @@ fn a_full_disk_refuses_appends_and_nothing_else() {
     harness.flush().unwrap();
     harness.engine().run_pending();
     harness.check("space again");
-    harness.crash(&mut Dice::new(5));
-    harness.recover("after a full disk");
+    harness.crash_and_recover(5, "after a full disk");
     assert_eq!(harness.log().end().get(), harness.model.end());
 }
 
@@ -118,8 +113,7 @@ fn a_segment_that_a_truncation_removed_can_begin_again() {
     assert_eq!(harness.log().segment_count(), 0);
     harness.append_flushed(12, 2, 300);
     harness.check("begun again");
-    harness.crash(&mut Dice::new(1));
-    harness.recover("after a crash");
+    harness.crash_and_recover(1, "after a crash");
     assert_eq!(harness.log().end().get(), 24);
 }
 
@@ -138,8 +132,7 @@ fn a_trim_passes_no_epoch_that_is_not_on_the_disk() {
     harness.trim(6).unwrap();
     harness.check("trimmed");
     // After a kill, index and checkpoint are unchanged.
-    harness.kill();
-    harness.recover("after a kill");
+    harness.kill_and_recover("after a kill");
     assert_eq!(harness.model.end(), 12);
 }
 
@@ -164,8 +157,7 @@ fn retention_deletes_what_it_can_when_no_file_can_be_created() {
     assert!(harness.disk.used_bytes() < used);
     harness.model.start = last.get();
     harness.check("after retention");
-    harness.crash(&mut Dice::new(1));
-    harness.recover("after a crash");
+    harness.crash_and_recover(1, "after a crash");
 }
 
 /// After a failed sync of the checkpoint, only the page cache knows the log start. It must be durable before the

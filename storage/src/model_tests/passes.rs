@@ -121,7 +121,7 @@ fn a_copy_of_a_trimmed_segment_leaves_no_file() {
 fn an_unfinished_copy_of_deleted_records_is_no_part_of_the_log() {
     let mut keyed = Keyed::new();
     fill(&mut keyed, 20);
-    let first = keyed.log().segment_list()[0].path(SegmentFileKind::Log);
+    let first = first_segment(&dir());
     let mut copy = keyed.harness.disk.content(&first).unwrap();
     let synced = Batches::new(&copy).map_while(|batch| Some(batch.ok()?.1.len()));
     let synced = synced.take(3).sum();

@@ -1,7 +1,5 @@
 //! The producer state of a log, compared with its batches.
 
-use highwater_protocol::control_batch::Control;
-
 use super::*;
 use crate::producer_snapshot::ProducerSnapshot;
 use crate::producer_state::SequenceError;
@@ -12,10 +10,8 @@ pub(super) fn replay<'a>(batches: impl IntoIterator<Item = &'a Written>) -> Prod
     let mut producers = Producers::default();
     for written in batches {
         let header = BatchHeader::parse(&written.bytes).unwrap();
-        if header.is_control
-            && let Control::Marker(marker) = Control::parse(&written.bytes).unwrap()
-        {
-            producers.end_transaction(&marker, header.base_offset, None);
+        if header.is_control {
+            producers.end_transaction(&marker_in(&written.bytes), header.base_offset, None);
         } else {
             producers.record(&header, None);
         }
@@ -31,11 +27,10 @@ pub(super) fn stamp_of(tag: u64, producers: &Producers) -> Option<ProducerStamp>
     let id = ProducerId::new(tag % 3);
     let known = producers.get(id);
     let epoch = known.map_or(0, |known| known.epoch().get());
-    let next = known
-        .and_then(|known| known.batches().last())
-        .map_or(Sequence::new(i32::MAX as u32 - 3), |last| {
-            Sequence::new((last.last_sequence.get() + 1) % (1 << 31))
-        });
+    let last = known.and_then(|known| known.batches().last());
+    let next = last.map_or(Sequence::new(i32::MAX as u32 - 3), |last| {
+        Sequence::new((last.last_sequence.get() + 1) % (1 << 31))
+    });
     let begins_anew = known.is_some() && tag.is_multiple_of(19);
     Some(ProducerStamp {
         id,
@@ -50,10 +45,8 @@ fn is_part_of(less: &Producers, more: &Producers, context: &str) {
         let whole = more.get(id).unwrap_or_else(|| panic!("{context}: S9 {id}"));
         assert_eq!(part.epoch(), whole.epoch(), "{context}: S9 {id}");
         assert_eq!(part.last_offset, whole.last_offset, "{context}: S9 {id}");
-        assert!(
-            whole.batches().ends_with(part.batches()),
-            "{context}: S9 {id}: {part:?} {whole:?}"
-        );
+        let is_suffix = whole.batches().ends_with(part.batches());
+        assert!(is_suffix, "{context}: S9 {id}: {part:?} {whole:?}");
         assert!(part.accepted <= whole.accepted, "{context}: S9 {id}");
     }
 }
@@ -164,8 +157,7 @@ fn producers_outlive_the_deletion_of_their_batches() {
         if close {
             harness.engine().close().unwrap();
         }
-        harness.crash(&mut Dice::new(7));
-        harness.recover("after the crash");
+        harness.crash_and_recover(7, "after the crash");
         assert_eq!(harness.state(), state);
         let last = last_of_a_producer(&harness);
         let answer = harness.send(&last).unwrap();
@@ -221,18 +213,15 @@ fn a_duplicate_appends_nothing_and_a_gap_is_refused() {
     };
     let known = *harness.state().get(ProducerId::new(1)).unwrap();
     let next = known.batches().last().unwrap().last_sequence.get() + 1;
-    let refused = harness.send(&stamped(next + 1)).unwrap_err();
-    assert!(matches!(
-        refused,
-        AppendError::Sequence(SequenceError::OutOfOrder { .. })
-    ));
+    let refusal = |batches: &[u8]| match harness.send(batches) {
+        Err(AppendError::Sequence(error)) => error,
+        other => panic!("{other:?}"),
+    };
+    let refused = refusal(&stamped(next + 1));
+    assert!(matches!(refused, SequenceError::OutOfOrder { .. }));
     // New batches together with a duplicate, or with one out of order: none is appended.
     let mixed = [stamped(next), stamped(next)].concat();
-    let refused = harness.send(&mixed).unwrap_err();
-    assert!(matches!(
-        refused,
-        AppendError::Sequence(SequenceError::PartlyDuplicate)
-    ));
+    assert_eq!(refusal(&mixed), SequenceError::PartlyDuplicate);
     let gap = [stamped(next), stamped(next + 3)].concat();
     assert!(harness.send(&gap).is_err());
     assert_eq!(harness.log().end(), end);

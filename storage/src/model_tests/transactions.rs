@@ -1,6 +1,5 @@
 //! Transactions in a log: what readers of committed records are told, compared with the batches.
 
-use highwater_protocol::control_batch::{Control, Marker};
 use highwater_protocol::record_batch::set_transactional;
 use highwater_protocol::transaction_record::{TransactionResult, TransactionVersion};
 
@@ -36,9 +35,7 @@ fn replay<'a>(batches: impl IntoIterator<Item = &'a Written>) -> Replay {
             }
             continue;
         }
-        let Control::Marker(marker) = Control::parse(&written.bytes).unwrap() else {
-            panic!("only markers are written");
-        };
+        let marker = marker_in(&written.bytes);
         if let Some(open) = open {
             let (id, first) = replay.open.remove(open);
             replay.ended.push((id, first, written.base, marker.result));
@@ -50,15 +47,10 @@ fn replay<'a>(batches: impl IntoIterator<Item = &'a Written>) -> Replay {
 impl Replay {
     fn last_stable(&self, high_watermark: u64) -> u64 {
         let open = self.open.iter().map(|(_, first)| *first);
-        let undecided = self
-            .ended
-            .iter()
-            .filter(|(_, _, marker, _)| *marker >= high_watermark);
+        let ended = self.ended.iter();
+        let undecided = ended.filter(|(_, _, marker, _)| *marker >= high_watermark);
         let undecided = undecided.map(|(_, first, ..)| *first);
-        open.chain(undecided)
-            .min()
-            .unwrap_or(high_watermark)
-            .min(high_watermark)
+        open.chain(undecided).fold(high_watermark, u64::min)
     }
 }
 
@@ -103,18 +95,14 @@ impl Harness {
         let stable = log.last_stable(Offset::new(high_watermark)).get();
         let lowest = most.last_stable(high_watermark).max(model.start);
         let highest = least.last_stable(high_watermark).max(model.start);
-        assert!(
-            (lowest..=highest).contains(&stable),
-            "{context}: X4 {lowest} <= {stable} <= {highest}"
-        );
+        let holds = (lowest..=highest).contains(&stable);
+        assert!(holds, "{context}: X4 {lowest} <= {stable} <= {highest}");
 
         for from in [model.start, model.start.midpoint(model.end())] {
             let range = Offset::new(from)..log.end();
             let found = log.aborted_transactions(range).unwrap();
-            assert!(
-                found.is_sorted_by_key(|one| one.first),
-                "{context}: {found:?}"
-            );
+            let is_sorted = found.is_sorted_by_key(|one| one.first);
+            assert!(is_sorted, "{context}: {found:?}");
             let matches = |one: &AbortedTransaction, (id, first, marker, result): &Ended| {
                 *result == ABORT
                     && (one.producer, one.marker.get()) == (*id, *marker)
@@ -163,10 +151,8 @@ impl Harness {
     /// Appends a batch of a transaction of one of three producers, or the end of its transaction.
     pub(super) fn transact(&mut self, choice: u64) -> Result<(), AppendError> {
         let id = 10 + choice % 3;
-        let open = self
-            .producer(id)
-            .filter(|known| known.transaction().is_some());
-        match open {
+        let known = self.producer(id);
+        match known.filter(|known| known.transaction().is_some()) {
             Some(open) if choice.is_multiple_of(5) => {
                 self.end(id, open.epoch().get() + 1, COMMIT).map(drop)
             }
@@ -248,6 +234,13 @@ impl Harness {
     }
 }
 
+/// A log that begins with a transaction of producer 7.
+fn with_open_transaction() -> Harness {
+    let mut harness = Harness::with_newest_format();
+    harness.send_in_transaction(7, 0, 0, 1).unwrap();
+    harness
+}
+
 /// The snapshot at a roll belongs to the next segment. If it had only that one's aborted transactions, a crash before the
 /// seal would make those of the finished segment readable.
 #[test]
@@ -256,9 +249,8 @@ fn aborted_transactions_outlive_a_crash_between_roll_and_seal() {
         let mut harness = Harness::with_newest_format();
         for epoch in 0..3 {
             harness.send_in_transaction(7, epoch, 0, 1).unwrap();
-            harness
-                .end(7, epoch + 1, if epoch == 1 { COMMIT } else { ABORT })
-                .unwrap();
+            let result = if epoch == 1 { COMMIT } else { ABORT };
+            harness.end(7, epoch + 1, result).unwrap();
         }
         harness.log().roll().unwrap();
         harness.append_flushed(1, 1, 10);
@@ -267,8 +259,7 @@ fn aborted_transactions_outlive_a_crash_between_roll_and_seal() {
         }
         let aborted = harness.aborted();
         assert_eq!(aborted.len(), 2);
-        harness.crash(&mut Dice::new(seed));
-        harness.recover("after the crash");
+        harness.crash_and_recover(seed, "after the crash");
         assert_eq!(harness.aborted(), aborted);
         harness.engine().run_pending();
         harness.restart();
@@ -355,8 +346,7 @@ fn a_batch_that_comes_after_the_end_of_its_transaction_is_refused() {
 /// The producer has its next epoch as soon as the result is decided, before the markers are written.
 #[test]
 fn the_next_transaction_waits_for_the_marker_of_the_last() {
-    let mut harness = Harness::with_newest_format();
-    harness.send_in_transaction(7, 0, 0, 1).unwrap();
+    let mut harness = with_open_transaction();
     let next = transactional(7, 1, 0, 2);
     // It is another transaction.
     let guard = harness.unverified(&next, None);
@@ -368,26 +358,20 @@ fn the_next_transaction_waits_for_the_marker_of_the_last() {
     harness.on_appended(next);
     // A marker that was sent twice must not end the next transaction (KAFKA-19446).
     let late = harness.end(7, 1, COMMIT).unwrap_err();
-    assert!(
-        matches!(late, AppendError::Marker(MarkerError::Outdated { .. })),
-        "{late}"
-    );
+    let is_outdated = matches!(late, AppendError::Marker(MarkerError::Outdated { .. }));
+    assert!(is_outdated, "{late}");
     harness.check("one transaction is open");
     // Batches outside of a transaction cannot be told from those inside.
     let plain = harness.try_send(&plain(7, 1, 2), None).unwrap_err();
-    let in_transaction = crate::SequenceError::InTransaction {
-        producer: ProducerId::new(7),
-    };
-    assert!(
-        matches!(plain, AppendError::Sequence(error) if error == in_transaction),
-        "{plain}"
-    );
+    let producer = ProducerId::new(7);
+    let in_transaction = crate::SequenceError::InTransaction { producer };
+    let is_refused = matches!(plain, AppendError::Sequence(error) if error == in_transaction);
+    assert!(is_refused, "{plain}");
 }
 
 #[test]
 fn a_marker_of_an_earlier_coordinator_is_refused() {
-    let mut harness = Harness::with_newest_format();
-    harness.send_in_transaction(7, 0, 0, 1).unwrap();
+    let harness = with_open_transaction();
     let write = |harness: &Harness, epoch, coordinator| {
         let marker = Marker {
             coordinator_epoch: LeaderEpoch::new(coordinator),
@@ -396,14 +380,10 @@ fn a_marker_of_an_earlier_coordinator_is_refused() {
         harness.write_marker(&marker, TransactionVersion::Two)
     };
     write(&harness, 1, 5).unwrap();
-    let fenced = write(&harness, 2, 4).unwrap_err();
-    assert!(
-        matches!(
-            fenced,
-            AppendError::Marker(MarkerError::CoordinatorFenced { .. })
-        ),
-        "{fenced}"
-    );
+    match write(&harness, 2, 4).unwrap_err() {
+        AppendError::Marker(MarkerError::CoordinatorFenced { .. }) => {}
+        other => panic!("{other}"),
+    }
     write(&harness, 2, 5).unwrap();
 }
 
@@ -440,10 +420,8 @@ fn an_invented_epoch_keeps_no_transaction_from_beginning() {
     harness.send_in_transaction(7, 3, 2, 2).unwrap();
     invent(&mut harness).unwrap_err();
     let fenced = harness.try_send(&transactional(7, 2, 0, 1), None);
-    assert!(
-        matches!(fenced, Err(AppendError::Sequence(_))),
-        "while a transaction is open: {fenced:?}"
-    );
+    let is_fenced = matches!(fenced, Err(AppendError::Sequence(_)));
+    assert!(is_fenced, "while a transaction is open: {fenced:?}");
     harness.check("a transaction in a lower epoch");
     // A follower and a restarted leader read the same from the log.
     for _ in 0..2 {
@@ -467,10 +445,8 @@ fn no_transaction_begins_when_the_broker_remembers_too_many_producers() {
         begin(&mut harness, id).unwrap();
     }
     let refused = begin(&mut harness, 3).unwrap_err();
-    assert!(
-        matches!(refused, AppendError::TooManyTransactions { open: 3 }),
-        "{refused}"
-    );
+    let are_too_many = matches!(refused, AppendError::TooManyTransactions { open: 3 });
+    assert!(are_too_many, "{refused}");
     for id in 0..2 {
         harness.end(id, 1, COMMIT).unwrap();
     }
@@ -481,8 +457,7 @@ fn no_transaction_begins_when_the_broker_remembers_too_many_producers() {
 /// Without it, the transaction would be open for ever to all readers.
 #[test]
 fn a_producer_with_an_open_transaction_is_not_forgotten() {
-    let mut harness = Harness::with_newest_format();
-    harness.send_in_transaction(7, 0, 0, 1).unwrap();
+    let mut harness = with_open_transaction();
     harness.append(8, 1, 10).unwrap();
     let forget = |harness: &Harness| {
         for hours in 0..10 {
@@ -544,8 +519,7 @@ fn a_marker_of_version_one_is_written_although_no_transaction_is_open() {
 /// that is being filled starts again each time it reaches that offset.
 #[test]
 fn a_log_stores_the_high_watermark_for_which_it_has_forgotten_a_transaction() {
-    let mut harness = Harness::with_newest_format();
-    harness.send_in_transaction(7, 0, 0, 1).unwrap();
+    let mut harness = with_open_transaction();
     harness.end(7, 1, ABORT).unwrap();
     let end = harness.log().end();
     assert_eq!(harness.log().last_stable(end), end);

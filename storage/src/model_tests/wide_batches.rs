@@ -62,8 +62,7 @@ proptest! {
             }
             harness.engine().run_pending();
             let end = harness.model.end();
-            harness.kill();
-            harness.recover(&context);
+            harness.kill_and_recover(&context);
             prop_assert_eq!(harness.model.end(), end);
             if seed % 3 == 0 {
                 harness.truncate(seed % (end + 1)).unwrap();
@@ -107,14 +106,10 @@ fn an_append_that_panics_half_way_takes_the_log_offline() {
     }));
     assert!(panicked.is_err());
     let refused = append_to(&log, &batch(1, 1, 0, 0));
-    assert!(
-        matches!(refused, Err(AppendError::Offline { .. })),
-        "{refused:?}"
-    );
-    assert!(
-        log.flush().is_err(),
-        "no checkpoint of a log that is neither old nor new"
-    );
+    let is_offline = matches!(refused, Err(AppendError::Offline { .. }));
+    assert!(is_offline, "{refused:?}");
+    let fails = log.flush().is_err();
+    assert!(fails, "no checkpoint of a log that is neither old nor new");
     harness.engine().run_pending();
     drop(log);
     harness.restart();
@@ -135,24 +130,14 @@ fn compaction_reaches_over_more_than_32_bits_of_offsets() {
     let wide = || filler(Offset::ZERO, Offset::new(WIDE), LeaderEpoch::new(1)).to_vec();
     let tea = || record(Some(b"tea"));
     let mut keyed = Keyed::new();
-    for batch in [
-        record(None),
-        tea(),
-        wide(),
-        wide(),
-        wide(),
-        tea(),
-        record(Some(b"last")),
-    ] {
+    let (keyless, last) = (record(None), record(Some(b"last")));
+    for batch in [keyless, tea(), wide(), wide(), wide(), tea(), last] {
         append_to(keyed.log(), &batch).unwrap();
     }
     keyed.seal().unwrap();
     let reports: Vec<_> = (0..5).filter_map(|_| keyed.compact().unwrap()).collect();
-    assert_eq!(
-        reports.last().unwrap().records_without_key,
-        1,
-        "{reports:?}"
-    );
+    let without_key = reports.last().unwrap().records_without_key;
+    assert_eq!(without_key, 1, "{reports:?}");
     keyed.harness.stop();
     keyed.harness.open().unwrap();
     let log = keyed.log();

@@ -44,9 +44,8 @@ fn read_all(log: &Log, bytes_max: usize) -> Vec<(u64, u64)> {
 fn fill(log: &Log, batches: u64) {
     for n in 0..batches {
         let now = i64::try_from(n).unwrap();
-        let appended = log
-            .append(&batch(3, 100, now, n), epoch(1), ms(now))
-            .unwrap();
+        let batch = batch(3, 100, now, n);
+        let appended = log.append(&batch, epoch(1), ms(now)).unwrap();
         assert_eq!(appended.base_offset, at(n * 3));
         assert_eq!(log.end(), at(n * 3 + 3));
     }
@@ -92,11 +91,8 @@ fn a_read_starts_with_the_batch_that_holds_the_offset_and_ends_at_the_bound() {
     fill(&log, 40);
     for from in 0..120 {
         let slice = log.read(at(from), at(120), 1).unwrap();
-        assert_eq!(
-            ranges(&slice.records),
-            [(from / 3 * 3, from / 3 * 3 + 3)],
-            "{from}"
-        );
+        let base = from / 3 * 3;
+        assert_eq!(ranges(&slice.records), [(base, base + 3)], "{from}");
     }
     for bound in 1..120 {
         let slice = log.read(at(0), at(bound), 4000).unwrap();
@@ -105,10 +101,8 @@ fn a_read_starts_with_the_batch_that_holds_the_offset_and_ends_at_the_bound() {
     }
     let empty = log.read(at(60), at(60), 100).unwrap();
     assert!(empty.records.is_empty() && empty.next == at(60) && empty.resident);
-    assert!(matches!(
-        log.read(at(121), at(200), 1),
-        Err(ReadError::OutOfRange { .. })
-    ));
+    let beyond = log.read(at(121), at(200), 1);
+    assert!(matches!(beyond, Err(ReadError::OutOfRange { .. })));
 }
 
 #[test]
@@ -210,10 +204,8 @@ fn a_deleted_log_is_gone_and_its_readers_keep_what_they_have() {
     let before = slice.records.to_vec();
     engine.delete_log(&meta(0)).unwrap();
     assert!(log.append(&batch(1, 1, 1, 1), epoch(1), ms(1)).is_err());
-    assert!(matches!(
-        log.read(at(0), at(1), 1),
-        Err(ReadError::Offline(_))
-    ));
+    let refused = log.read(at(0), at(1), 1);
+    assert!(matches!(refused, Err(ReadError::Offline(_))));
     assert_eq!(slice.records, before);
     let log = engine.create_log(meta(0), small_segments()).unwrap();
     assert_eq!(log.end(), at(0));
@@ -226,17 +218,12 @@ fn readers_keep_what_truncation_and_trimming_take_away() {
     let tail = log.read(at(270), log.end(), 1 << 20).unwrap();
     let head = log.read(at(0), log.end(), 1 << 20).unwrap();
     let (tail_before, head_before) = (tail.records.to_vec(), head.records.to_vec());
-    assert_eq!(
-        log.truncate_suffix(at(275)).unwrap(),
-        at(273),
-        "whole batches"
-    );
+    let end = log.truncate_suffix(at(275)).unwrap();
+    assert_eq!(end, at(273), "whole batches");
     assert_eq!(log.trim_prefix(at(150)).unwrap(), at(150));
     log.append(&batch(2, 3000, 7, 7), epoch(3), ms(7)).unwrap();
-    assert_eq!(
-        (&tail.records[..], &head.records[..]),
-        (&tail_before[..], &head_before[..])
-    );
+    assert_eq!(tail.records, tail_before);
+    assert_eq!(head.records, head_before);
     let now = read_all(&log, 1 << 20);
     assert_eq!(now.first().unwrap().0, 150);
     assert_eq!(now.last().unwrap(), &(273, 275));
@@ -258,17 +245,12 @@ fn retention_deletes_old_segments_and_nothing_past_the_high_watermark() {
     let kept = log.apply_retention(ms(10_000), at(0)).unwrap();
     assert_eq!((kept.segments, kept.log_start), (0, at(0)));
     let outcome = log.apply_retention(ms(10_000), at(450)).unwrap();
-    assert!(
-        outcome.segments > 1 && outcome.log_start <= at(450),
-        "{outcome:?}"
-    );
+    assert!(outcome.segments > 1, "{outcome:?}");
+    assert!(outcome.log_start <= at(450), "{outcome:?}");
     assert_eq!(log.log_start(), outcome.log_start);
     log.apply_retention(ms(10_000), log.end()).unwrap();
-    assert_eq!(
-        log.log_start(),
-        log.end(),
-        "the aged active segment was finished and deleted"
-    );
+    let why = "the aged active segment was finished and deleted";
+    assert_eq!(log.log_start(), log.end(), "{why}");
     log.append(&batch(1, 1, 1, 1), epoch(1), ms(10_001))
         .unwrap();
     assert_eq!(read_all(&log, 10), [(900, 901)]);
@@ -286,10 +268,8 @@ fn many_idle_logs_take_no_space_and_open_quickly() {
     let engine = open(dir.path());
     let opened = engine.open_logs(&|_| Some(LogOptions::default()), &|_| {});
     assert_eq!(opened.len(), 500);
-    assert!(
-        opened.iter().all(|log| log.result.as_ref().unwrap().1.clean
-            || log.result.as_ref().unwrap().1.segments == 0)
-    );
+    let mut reports = opened.iter().map(|log| log.result.as_ref().unwrap().1);
+    assert!(reports.all(|report| report.clean || report.segments == 0));
     let files = std::fs::read_dir(&opened[0].path).unwrap();
     let with_content = files.filter(|file| file.as_ref().unwrap().metadata().unwrap().len() > 0);
     assert_eq!(with_content.count(), 1, "the file that names the partition");
@@ -314,11 +294,8 @@ fn few_sealed_segments_stay_mapped_and_readers_keep_theirs() {
     assert_eq!(read_all(log, 1 << 20).len(), 600);
     assert!(engine.stats().mapped_segments <= 3, "{:?}", engine.stats());
     assert_eq!(first.records, before);
-    assert_eq!(
-        read_all(log, 5000).len(),
-        600,
-        "and what was let go is mapped again"
-    );
+    let again = read_all(log, 5000).len();
+    assert_eq!(again, 600, "and what was let go is mapped again");
 }
 
 /// A log with tiny segments waits until they are sealed, before they use up all file descriptors. Others need not wait.
@@ -381,10 +358,8 @@ fn a_follower_takes_what_fits_behind_its_end_and_nothing_else() {
         bytes
     };
     let two = [stamped(0, 3), stamped(2, 4)].concat();
-    assert_eq!(
-        log.append_replicated(&two, ms(1)).unwrap().end_offset,
-        at(4)
-    );
+    let appended = log.append_replicated(&two, ms(1)).unwrap();
+    assert_eq!(appended.end_offset, at(4));
     let refused = |bytes: &[u8]| log.append_replicated(bytes, ms(1)).unwrap_err();
     let out_of_place = |bytes: &[u8]| matches!(refused(bytes), AppendError::NotContiguous { .. });
     assert!(out_of_place(&stamped(5, 4)));

@@ -31,10 +31,8 @@ fn corpus(target: &str) -> Vec<(PathBuf, Vec<u8>)> {
         .collect();
     files.sort();
     assert!(!files.is_empty(), "no corpus in {}", directory.display());
-    files
-        .into_iter()
-        .map(|path| (path.clone(), std::fs::read(path).unwrap()))
-        .collect()
+    let read = |path: PathBuf| (path.clone(), std::fs::read(path).unwrap());
+    files.into_iter().map(read).collect()
 }
 
 /// One to four small damages.
@@ -68,12 +66,8 @@ fn run_all(target: &Target) {
         let (path, bytes) = &corpus[usize::try_from(seed).unwrap() % corpus.len()];
         let mut bytes = bytes.clone();
         mutate(&mut bytes, &mut dice);
-        let answer = catch_unwind(|| run(&bytes));
-        assert!(
-            answer.is_ok(),
-            "{name}: mutation {seed} of {}",
-            path.display()
-        );
+        let holds = catch_unwind(|| run(&bytes)).is_ok();
+        assert!(holds, "{name}: mutation {seed} of {}", path.display());
     }
 }
 
@@ -85,16 +79,12 @@ fn every_target_holds_over_its_corpus_and_mutations() {
     let manifest = std::fs::read_to_string(fuzz().join("Cargo.toml")).unwrap();
     for target in TARGETS {
         let name = target.0;
-        assert!(
-            manifest.contains(&format!("\nname = \"{name}\"\n")),
-            "{name} is no [[bin]]"
-        );
+        let is_listed = manifest.contains(&format!("\nname = \"{name}\"\n"));
+        assert!(is_listed, "{name} is no [[bin]]");
         let wrapper = fuzz().join("fuzz_targets").join(format!("{name}.rs"));
         let wrapper = std::fs::read_to_string(wrapper).unwrap();
-        assert!(
-            wrapper.contains(&format!("fuzzing::{name}(data)")),
-            "{name}"
-        );
+        let is_called = wrapper.contains(&format!("fuzzing::{name}(data)"));
+        assert!(is_called, "{name}");
         run_all(target);
     }
 }
@@ -124,10 +114,8 @@ fn files_of(disk: &SimDisk, dir: &Path, kinds: &[&str]) -> Vec<u8> {
             continue;
         };
         let mut content = disk.content(&path).unwrap();
-        let used = content
-            .iter()
-            .rposition(|byte| *byte != 0)
-            .map_or(0, |last| last + 1);
+        let last = content.iter().rposition(|byte| *byte != 0);
+        let used = last.map_or(0, |last| last + 1);
         content.truncate(used.next_multiple_of(8).min(content.len()));
         bytes.push(which | base);
         bytes.extend_from_slice(&u16::try_from(content.len()).unwrap().to_be_bytes());

@@ -24,11 +24,8 @@ impl<'a> Mounted<'a> {
     }
 
     fn resize(&self, options: &str) {
-        let remount = Command::new("mount")
-            .args(["-o", options])
-            .arg(self.0)
-            .output()
-            .unwrap();
+        let mut mount = Command::new("mount");
+        let remount = mount.args(["-o", options]).arg(self.0).output().unwrap();
         assert!(remount.status.success(), "{remount:?}");
     }
 }
@@ -51,11 +48,8 @@ fn a_full_file_system_refuses_appends_until_there_is_space() {
     let mut appended = 0u64;
     let refused = loop {
         // Small and large ones: copied into the map, and written to the file.
-        let bytes = if appended.is_multiple_of(2) {
-            1000
-        } else {
-            60_000
-        };
+        let is_small = appended.is_multiple_of(2);
+        let bytes = if is_small { 1000 } else { 60_000 };
         match log.append(&batch(1, bytes, 1, appended), epoch(1), ms(1)) {
             Ok(_) => appended += 1,
             Err(error) => break error,

@@ -60,10 +60,7 @@ pub(crate) fn ms(millis: i64) -> Timestamp {
 
 /// Base and next offset of each batch in the bytes.
 pub(crate) fn ranges(bytes: &[u8]) -> Vec<(u64, u64)> {
-    Batches::new(bytes)
-        .map(|batch| {
-            let (header, _) = batch.unwrap();
-            (header.base_offset.get(), header.next_offset().get())
-        })
-        .collect()
+    let headers = Batches::new(bytes).map(|batch| batch.unwrap().0);
+    let ranges = headers.map(|header| (header.base_offset.get(), header.next_offset().get()));
+    ranges.collect()
 }
