@@ -281,10 +281,6 @@ impl Log {
             self.shared.maintain.push(Maintenance::Seal(me));
         }
     }
-
-    pub(crate) fn seal_started(&self) {
-        self.seal_queued.store(false, Ordering::Release);
-    }
 }
 
 #[cfg(test)]

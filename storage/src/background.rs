@@ -232,14 +232,11 @@ impl MapCache {
             let mut looks = mapped.len() * 2;
             while mapped.len() > self.max && looks > 0 {
                 looks -= 1;
-                let Some(oldest) = mapped.pop_front() else {
-                    break;
-                };
-                let Some(candidate) = oldest.upgrade() else {
+                let Some(candidate) = mapped.pop_front().and_then(|oldest| oldest.upgrade()) else {
                     continue;
                 };
                 if candidate.touched.swap(false, Ordering::Relaxed) {
-                    mapped.push_back(oldest);
+                    mapped.push_back(Arc::downgrade(&candidate));
                 } else {
                     victims.push(candidate);
                 }
@@ -285,30 +282,21 @@ impl Threads {
                 run_maintenance(shared, job);
             }
         })?;
-        for n in 0..shared.options.flush_threads.max(1) {
-            let turn = match n {
-                0 => FlushTurn::Newest,
-                _ => FlushTurn::Oldest,
-            };
-            threads.spawn_flush(&format!("hw-flush-{n}"), shared, turn)?;
+        let mut spawn_flush = |name: String, turn: FlushTurn| {
+            threads.spawn(&name, shared, move |shared| {
+                while let Some((log, reason)) = shared.flush.pop(turn) {
+                    log.run_flush(reason);
+                }
+            })
+        };
+        spawn_flush("hw-flush-0".to_owned(), FlushTurn::Newest)?;
+        for n in 1..shared.options.flush_threads {
+            spawn_flush(format!("hw-flush-{n}"), FlushTurn::Oldest)?;
         }
         for n in 0..RUSH_THREADS {
-            threads.spawn_flush(&format!("hw-rush-{n}"), shared, FlushTurn::Rush)?;
+            spawn_flush(format!("hw-rush-{n}"), FlushTurn::Rush)?;
         }
         Ok(threads)
-    }
-
-    fn spawn_flush(
-        &mut self,
-        name: &str,
-        shared: &Arc<Shared>,
-        turn: FlushTurn,
-    ) -> std::io::Result<()> {
-        self.spawn(name, shared, move |shared| {
-            while let Some((log, reason)) = shared.flush.pop(turn) {
-                log.run_flush(reason);
-            }
-        })
     }
 
     fn spawn(

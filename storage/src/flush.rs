@@ -345,7 +345,7 @@ impl Log {
 
     /// Background task: seals the finished segments, oldest first. Stops when the disk is full; the next roll retries.
     pub(crate) fn seal_finished(&self) {
-        self.seal_started();
+        self.seal_queued.store(false, Ordering::Release);
         let mut sync = self.sync.lock();
         if let Err(error) = self.seal_locked(&mut sync) {
             tracing::warn!(log = %self.dir.display(), %error, "cannot seal; the next roll tries again");

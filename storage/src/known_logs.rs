@@ -9,6 +9,7 @@
 //! known until [`Engine::begin_known_logs`].
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::path::Path;
 
 use highwater_protocol::ids::{PartitionId, TopicId};
@@ -65,15 +66,11 @@ impl KnownLogs {
 
     fn read(disk: &dyn Disk, dir: &Path) -> Option<Self> {
         let path = dir.join(layout::KNOWN_LOGS);
-        let read = small_file::read_all(disk, &path).map_err(|error| error.to_string());
-        let known = read.and_then(|bytes| {
-            let known = bytes.map(|bytes| Self::decode(&bytes));
-            known.transpose().map_err(|error| error.to_string())
-        });
-        known.unwrap_or_else(|error| {
+        let warn = |error: &dyn Display| {
             tracing::warn!(path = %path.display(), %error, "the list of known logs is unreadable");
-            None
-        })
+        };
+        let known = small_file::read_or_warn(disk, &path, Self::decode, &|error| warn(error));
+        known.inspect_err(|error| warn(error)).ok().flatten()
     }
 
     /// Reserves space for the next write: a start on a full disk writes the file too.

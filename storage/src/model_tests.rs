@@ -208,6 +208,7 @@ impl Model {
 }
 
 /// A log on a simulated disk, and its model.
+#[derive(Default)]
 struct Harness {
     disk: SimDisk,
     engine: Option<Arc<Engine>>,
@@ -234,9 +235,7 @@ impl Harness {
     fn stopped(disk: SimDisk) -> Self {
         Self {
             disk,
-            engine: None,
-            log: None,
-            model: Model::default(),
+            ..Self::default()
         }
     }
 

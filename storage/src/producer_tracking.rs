@@ -432,7 +432,7 @@ impl Log {
             return Ok(None);
         }
         let disk = self.shared.disk();
-        let saved = producer_snapshot::list(disk, &self.dir).map_err(ReadError::Io)?;
+        let saved = producer_snapshot::list(disk, &self.dir)?;
         rebuild(disk, &self.dir, &self.segment_list(), &saved, end).map(Some)
     }
 
@@ -445,7 +445,7 @@ impl Log {
             return Ok(None);
         }
         let disk = self.shared.disk();
-        let saved = producer_snapshot::list(disk, &self.dir).map_err(ReadError::Io)?;
+        let saved = producer_snapshot::list(disk, &self.dir)?;
         saved_state(disk, &self.dir, &self.segment_list(), &saved, end).map(Some)
     }
 

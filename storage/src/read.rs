@@ -164,7 +164,7 @@ impl Log {
         let range = to_usize(from_position)..to_usize(to_position);
         let resident = segment.is_hot(from_position..to_position) || map.is_resident(range.clone());
         Ok(ReadSlice {
-            records: Segment::slice(&map, from_position, to_position),
+            records: map.slice(range.clone()),
             next: last.header.next_offset(),
             empty_until,
             resident,
@@ -188,12 +188,11 @@ impl Log {
         let (segment, map, range) = (&source.segment, &source.map, &source.range);
         let ahead = range.end.saturating_add(READ_AHEAD_BYTES);
         map.will_need(range.end..ahead.min(map.published()));
-        map.populate_read(range.clone()).map_err(|source| {
-            ReadError::Io(match segment.upgrade() {
-                Some(segment) => segment.read_failed(source),
-                None => IoError::on("read", self.dir())(source),
-            })
-        })
+        let failed = |source| match segment.upgrade() {
+            Some(segment) => segment.read_failed(source),
+            None => IoError::on("read", self.dir())(source),
+        };
+        Ok(map.populate_read(range.clone()).map_err(failed)?)
     }
 
     /// Whether all bytes of a slice are in memory right now.
@@ -347,9 +346,9 @@ impl Log {
                 continue;
             }
             let range = to_usize(place.position)..to_usize(place.end_position());
-            map.populate_read(range)
+            map.populate_read(range.clone())
                 .map_err(|source| segment.read_failed(source))?;
-            let batch = Segment::slice(&map, place.position, place.end_position());
+            let batch = map.slice(range);
             if let Some(found) = record_at_time(&place, batch, timestamp, start, bytes_left) {
                 return Ok(Some(found));
             }

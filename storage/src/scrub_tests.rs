@@ -57,11 +57,8 @@ proptest! {
         interval in 1i64..1_000_000,
         restart_at in 0usize..20,
     ) {
-        let segments: Vec<_> = sizes
-            .iter()
-            .enumerate()
-            .map(|(n, bytes)| sealed(n as u32 / 3, n as u64, *bytes))
-            .collect();
+        let segment = |(n, bytes): (usize, u64)| sealed(n as u32 / 3, n as u64, bytes);
+        let segments: Vec<_> = sizes.into_iter().enumerate().map(segment).collect();
         let (mut now, mut round) = (50, ScrubRound::begin(ms(50)));
         let mut done = Vec::new();
         while done.len() < segments.len() * 2 {

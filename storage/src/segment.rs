@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
-use bytes::Bytes;
 use highwater_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use highwater_protocol::record_batch::{BATCH_HEADER_BYTES, BatchHeader};
 use parking_lot::{Mutex, RwLock};
@@ -517,11 +516,6 @@ impl Segment {
             recovery_point: self.end(),
             kind,
         }
-    }
-
-    /// Returns bytes of the segment; they keep its map alive.
-    pub(crate) fn slice(map: &Arc<Map>, from: u64, to: u64) -> Bytes {
-        map.slice(to_usize(from)..to_usize(to))
     }
 }
 

@@ -191,14 +191,12 @@ impl Compaction {
         // The offsets of removed records stay valid for as long as the records would have stayed.
         let sources = copying.sources.iter();
         let written_ms = sources.map(|source| source.segment.written_ms()).max();
-        let swapped = target
-            .keep_time(disk, written_ms.unwrap_or(i64::MIN))
-            .and_then(|time| {
-                let seal = target.finish(disk, first_append.map(Timestamp::millis), &aborted)?;
-                Ok((seal, time))
-            })
-            .map_err(StorageError::Io)
-            .and_then(|(seal, time)| self.log.swap(&copying.sources, &seal, time));
+        let mut swap = || {
+            let time = target.keep_time(disk, written_ms.unwrap_or(i64::MIN))?;
+            let seal = target.finish(disk, first_append.map(Timestamp::millis), &aborted)?;
+            self.log.swap(&copying.sources, &seal, time)
+        };
+        let swapped = swap();
         self.report.written_bytes += target.take_bytes();
         Ok(swapped?)
     }

@@ -30,10 +30,7 @@ pub(super) struct KnownBatches {
 impl KnownBatches {
     /// Begins with the newest snapshot before `end`. `None`: the log has never had producers.
     pub(super) fn begin(log: &Log, end: Offset) -> Result<Option<Self>, ReadError> {
-        let Some((rebuilt, from)) = log.newest_producers(end)? else {
-            return Ok(None);
-        };
-        Ok(Some(Self {
+        Ok(log.newest_producers(end)?.map(|(rebuilt, from)| Self {
             producers: rebuilt.producers,
             at: from.offset,
             from,

@@ -201,11 +201,7 @@ fn aborted_records_go_and_their_markers_later() {
         keyed.write(0, &[1, 2, 3]).unwrap();
         keyed.end(0, commits).unwrap();
     }
-    let aborted = |keyed: &Keyed| {
-        let log = keyed.log();
-        let found = log.aborted_transactions(log.log_start()..log.end());
-        found.unwrap().len()
-    };
+    let aborted = |keyed: &Keyed| keyed.harness.aborted().len();
     keyed.go_on(10);
     let slice = keyed.log().read(Offset::ZERO, Offset::new(1), 1).unwrap();
     let first = BatchHeader::parse(&slice.records).unwrap();

@@ -272,8 +272,7 @@ fn tombstones_behind_an_unreadable_batch_stay() {
 fn a_log_without_new_records_is_not_due_again() {
     fn is_due(keyed: &Keyed) -> bool {
         let log = keyed.log();
-        let dirt = log.dirt(keyed.now(), log.durable_end());
-        dirt.unwrap().is_due
+        log.dirt(keyed.now(), log.durable_end()).unwrap().is_due
     }
     let mut keyed = Keyed::new();
     keyed.append_sealed(&[vec![1, 2], vec![3, 4]]);

@@ -157,10 +157,9 @@ impl World {
 
     /// The process is killed; with dice, the disk loses power as well.
     pub(super) fn restart(&mut self, dice: Option<&mut Dice>) {
-        self.harness.stop();
         match dice {
-            Some(dice) => self.harness.disk.crash(dice),
-            None => self.harness.disk.restart(),
+            Some(dice) => self.harness.crash(dice),
+            None => self.harness.kill(),
         }
         self.harness.open().unwrap();
         self.configure(self.settings.clone());

@@ -227,7 +227,7 @@ impl Harness {
         self.log().writer.lock().producers.state.forget_idle(now);
     }
 
-    fn aborted(&self) -> Vec<AbortedTransaction> {
+    pub(super) fn aborted(&self) -> Vec<AbortedTransaction> {
         let log = self.log();
         log.aborted_transactions(log.log_start()..log.end())
             .unwrap()

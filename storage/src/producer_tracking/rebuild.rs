@@ -69,15 +69,17 @@ pub(super) fn saved_state(
     saved: &[Offset],
     end: Offset,
 ) -> Result<(Rebuilt, RecoveryPoint), ReadError> {
-    let mut rebuilt = Rebuilt::default();
     let saved = fitting(saved, segments, end);
     let Some(snapshot) = producer_snapshot::newest(disk, dir, saved)? else {
         let start = segments.first().map_or(end, |first| first.base.min(end));
-        return Ok((rebuilt, RecoveryPoint::at_start(start)));
+        return Ok((Rebuilt::default(), RecoveryPoint::at_start(start)));
     };
-    rebuilt.producers = snapshot.producers;
-    rebuilt.transactions = snapshot.transactions;
-    rebuilt.snapshot = Some(snapshot.offset);
+    let rebuilt = Rebuilt {
+        producers: snapshot.producers,
+        transactions: snapshot.transactions,
+        scanned_bytes: 0,
+        snapshot: Some(snapshot.offset),
+    };
     let point = RecoveryPoint {
         segment: snapshot.segment,
         position: snapshot.position,
@@ -96,33 +98,20 @@ pub(crate) fn rebuild(
     end: Offset,
 ) -> Result<Rebuilt, ReadError> {
     let (mut rebuilt, from) = saved_state(disk, dir, segments, saved, end)?;
-    for segment in segments {
-        if segment.end() > from.offset && segment.base < end {
-            scan_segment(disk, segment, &from, end, &mut rebuilt)?;
+    let is_needed = |segment: &&Arc<Segment>| segment.end() > from.offset && segment.base < end;
+    for segment in segments.iter().filter(is_needed) {
+        let mut headers = Headers::open(disk, segment, &from)?;
+        while headers.expected < end
+            && let Some(header) = headers.next()?
+        {
+            if header.base_offset >= from.offset {
+                let marker = headers.marker(&header)?;
+                rebuilt.record(&header, marker.as_ref());
+            }
+            rebuilt.scanned_bytes += u64::from(header.batch_bytes);
         }
     }
     Ok(rebuilt)
-}
-
-/// Records the batches of one segment from the offset of `hint` up to `end`.
-fn scan_segment(
-    disk: &dyn Disk,
-    segment: &Arc<Segment>,
-    hint: &RecoveryPoint,
-    end: Offset,
-    rebuilt: &mut Rebuilt,
-) -> Result<(), ReadError> {
-    let mut headers = Headers::open(disk, segment, hint)?;
-    while headers.expected < end
-        && let Some(header) = headers.next()?
-    {
-        if header.base_offset >= hint.offset {
-            let marker = headers.marker(&header)?;
-            rebuilt.record(&header, marker.as_ref());
-        }
-        rebuilt.scanned_bytes += u64::from(header.batch_bytes);
-    }
-    Ok(())
 }
 
 /// Reads the headers of a segment's batches in order, from its file.
