@@ -104,6 +104,10 @@ fn a_request_before_hello_and_a_second_hello_are_refused() {
     client.send(&MetadataRequest { topics: None });
     let said = client.until_closed();
     assert_eq!(error_of(&said).0, ErrorCode::HelloExpected);
+
+    let mut client = RawClient::connect(broker.address()).unwrap().greeted();
+    client.send(&hello(None, None));
+    assert_eq!(error_of(&client.until_closed()).0, ErrorCode::HelloExpected);
     broker.terminate();
 }
 
