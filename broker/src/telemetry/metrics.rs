@@ -123,7 +123,7 @@ impl Metrics {
                 "scrub_damaged_segments",
                 "Scrubbed segments that were damaged",
             ),
-            replication: Arc::new(ReplicationCounters::new(&mut counter)),
+            replication: Arc::new(ReplicationCounters::new(&mut registry)),
             connections: gauge(&mut registry, "connections", "Open connections"),
             disk_free_bytes: gauge(
                 &mut registry,
@@ -310,11 +310,10 @@ impl ApiMetrics {
             if by_code.len() <= place {
                 by_code.resize_with(place + 1, || None);
             }
-            let (duration, errors) = (DurationHistogram::default(), codes.counters());
             by_code[place] = Some(ApiMetric {
                 api: *api,
-                duration,
-                errors,
+                duration: DurationHistogram::default(),
+                errors: codes.counters(),
             });
         }
         Self {
@@ -341,13 +340,9 @@ struct Codes {
 
 impl Codes {
     fn new() -> Self {
-        let highest = ErrorCode::ALL
-            .iter()
-            .map(|code| usize::from(code.code()))
-            .max();
-        Self {
-            length: highest.unwrap_or(0) + 2,
-        }
+        let highest = ErrorCode::ALL.iter().map(|code| code.code()).max();
+        let length = usize::from(highest.unwrap_or(0)) + 2;
+        Self { length }
     }
 
     fn counters(&self) -> Box<[AtomicU64]> {

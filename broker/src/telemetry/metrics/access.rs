@@ -26,31 +26,18 @@ impl AccessCounters {
     /// Registers the metrics with `registry`.
     pub(super) fn new(registry: &mut Registry) -> Self {
         let this = Self::default();
-        registry.register(
-            "authorization_refused",
-            "Operations that the rules have refused",
-            this.refused.clone(),
-        );
-        registry.register(
-            "authorization_would_refuse",
-            "Operations that were allowed only because security.mode is permissive",
-            this.would_refuse.clone(),
-        );
-        registry.register(
-            "audit_dropped",
-            "Events that the audit log had no room for",
-            this.audit_dropped.clone(),
-        );
-        registry.register(
-            "quota_delayed_requests",
-            "Requests that were held back because of a quota",
-            this.quota_delayed.clone(),
-        );
-        registry.register(
-            "quota_refused_connections",
-            "Connections that were closed because of a quota",
-            this.quota_refused.clone(),
-        );
+        let help = "Operations that the rules have refused";
+        registry.register("authorization_refused", help, this.refused.clone());
+        let name = "authorization_would_refuse";
+        let help = "Operations that were allowed only because security.mode is permissive";
+        registry.register(name, help, this.would_refuse.clone());
+        let help = "Events that the audit log had no room for";
+        registry.register("audit_dropped", help, this.audit_dropped.clone());
+        let help = "Requests that were held back because of a quota";
+        registry.register("quota_delayed_requests", help, this.quota_delayed.clone());
+        let name = "quota_refused_connections";
+        let help = "Connections that were closed because of a quota";
+        registry.register(name, help, this.quota_refused.clone());
         this
     }
 

@@ -20,35 +20,17 @@ impl CompactionCounters {
     /// Registers the metrics with `registry`.
     pub(super) fn new(registry: &mut prometheus_client::registry::Registry) -> Self {
         let this = Self::default();
-        for (name, help, counter) in [
-            (
-                "compaction_passes",
-                "Completed passes over the log of a compacted partition",
-                &this.passes,
-            ),
-            (
-                "compaction_failed",
-                "Passes that failed; the broker's log names the partition",
-                &this.failed,
-            ),
-            (
-                "compaction_read_bytes",
-                "Bytes that compaction has read",
-                &this.read_bytes,
-            ),
-            (
-                "compaction_written_bytes",
-                "Bytes that compaction has written",
-                &this.written_bytes,
-            ),
-        ] {
-            registry.register(name, help, counter.clone());
-        }
-        registry.register(
-            "compaction_map_used_ratio",
-            "Part of compaction.memory that the last pass has used",
-            this.map_used_ratio.clone(),
-        );
+        let help = "Completed passes over the log of a compacted partition";
+        registry.register("compaction_passes", help, this.passes.clone());
+        let help = "Passes that failed; the broker's log names the partition";
+        registry.register("compaction_failed", help, this.failed.clone());
+        let help = "Bytes that compaction has read";
+        registry.register("compaction_read_bytes", help, this.read_bytes.clone());
+        let help = "Bytes that compaction has written";
+        registry.register("compaction_written_bytes", help, this.written_bytes.clone());
+        let name = "compaction_map_used_ratio";
+        let help = "Part of compaction.memory that the last pass has used";
+        registry.register(name, help, this.map_used_ratio.clone());
         this
     }
 

@@ -16,26 +16,14 @@ impl LoginCounters {
     /// Registers the metrics with `registry`.
     pub(super) fn new(registry: &mut Registry) -> Self {
         let this = Self::default();
-        for (name, help, counter) in [
-            ("logins_succeeded", "Logins with SASL", &this.succeeded),
-            (
-                "logins_failed",
-                "Logins with wrong credentials; the broker's log has the reasons",
-                &this.failed,
-            ),
-            (
-                "logins_deferred",
-                "Logins that were not judged, because too many from their address had failed or keys were missing",
-                &this.deferred,
-            ),
-            (
-                "oidc_key_failures",
-                "Regular readings of the identity provider's keys that failed",
-                &this.key_failures,
-            ),
-        ] {
-            registry.register(name, help, counter.clone());
-        }
+        let help = "Logins with SASL";
+        registry.register("logins_succeeded", help, this.succeeded.clone());
+        let help = "Logins with wrong credentials; the broker's log has the reasons";
+        registry.register("logins_failed", help, this.failed.clone());
+        let help = "Logins that were not judged, because too many from their address had failed or keys were missing";
+        registry.register("logins_deferred", help, this.deferred.clone());
+        let help = "Regular readings of the identity provider's keys that failed";
+        registry.register("oidc_key_failures", help, this.key_failures.clone());
         this
     }
 }

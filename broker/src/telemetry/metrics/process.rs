@@ -37,24 +37,16 @@ impl Collector for ProcessCollector {
         let mut gauge = |name, help, value: Option<f64>| {
             value.map_or(Ok(()), |value| encoder.gauge(name, help, value))
         };
-        let stat = fs::read_to_string("/proc/self/stat")
-            .ok()
-            .and_then(|text| parse_stat(&text));
-        let status = fs::read_to_string("/proc/self/status")
-            .map(|text| parse_status(&text))
-            .unwrap_or_default();
-        let boot = fs::read_to_string("/proc/stat")
-            .ok()
-            .and_then(|text| parse_boot_time(&text));
-        let limits = fs::read_to_string("/proc/self/limits").ok();
+        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+        let stat = parse_stat(&read("/proc/self/stat"));
+        let status = parse_status(&read("/proc/self/status"));
+        let boot = parse_boot_time(&read("/proc/stat"));
+        let max_fds = parse_max_fds(&read("/proc/self/limits"));
 
         let bytes = |value: Option<u64>| value.map(|bytes| bytes as f64);
         let name = "process_resident_memory_bytes";
-        gauge(
-            name,
-            "Resident memory, mapped files included",
-            bytes(status.resident_bytes),
-        )?;
+        let help = "Resident memory, mapped files included";
+        gauge(name, help, bytes(status.resident_bytes))?;
         let name = "process_resident_anonymous_bytes";
         let help = "Resident memory without mapped files";
         gauge(name, help, bytes(status.resident_anonymous_bytes))?;
@@ -62,28 +54,19 @@ impl Collector for ProcessCollector {
         let help = "Resident memory of mapped files, which the kernel can reclaim";
         gauge(name, help, bytes(status.resident_file_bytes))?;
         let virtual_bytes = bytes(stat.as_ref().map(|stat| stat.virtual_bytes));
-        gauge(
-            "process_virtual_memory_bytes",
-            "Virtual memory",
-            virtual_bytes,
-        )?;
+        let help = "Virtual memory";
+        gauge("process_virtual_memory_bytes", help, virtual_bytes)?;
         let threads = bytes(stat.as_ref().map(|stat| stat.threads));
         gauge("process_threads", "Threads", threads)?;
-        gauge(
-            "process_open_fds",
-            "Open file descriptors",
-            bytes(open_fds()),
-        )?;
-        let max_fds = bytes(limits.as_deref().and_then(parse_max_fds));
-        gauge("process_max_fds", "Limit of open file descriptors", max_fds)?;
+        let help = "Open file descriptors";
+        gauge("process_open_fds", help, bytes(open_fds()))?;
+        let help = "Limit of open file descriptors";
+        gauge("process_max_fds", help, bytes(max_fds))?;
         let started = boot
             .zip(stat.as_ref())
             .map(|(boot, stat)| boot + stat.started_after_boot_seconds);
-        gauge(
-            "process_start_time_seconds",
-            "Start, in seconds since the Unix epoch",
-            started,
-        )?;
+        let help = "Start, in seconds since the Unix epoch";
+        gauge("process_start_time_seconds", help, started)?;
 
         if let Some(stat) = stat {
             let help = "CPU time used";
@@ -97,10 +80,8 @@ impl Collector for ProcessCollector {
 /// The second field is the program's name and may contain anything, so fields count from behind the
 /// last parenthesis.
 fn parse_stat(text: &str) -> Option<Stat> {
-    let fields: Vec<&str> = text
-        .get(text.rfind(')')? + 1..)?
-        .split_ascii_whitespace()
-        .collect();
+    let (_, after_name) = text.rsplit_once(')')?;
+    let fields: Vec<&str> = after_name.split_ascii_whitespace().collect();
     // Numbered from 1 in proc(5), and the first field here is number 3.
     let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
     Some(Stat {
@@ -111,34 +92,31 @@ fn parse_stat(text: &str) -> Option<Stat> {
     })
 }
 
+/// The rest of the first line that begins with `start`.
+fn line_after<'a>(text: &'a str, start: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(start))
+}
+
 fn parse_status(text: &str) -> Status {
     let field = |name: &str| {
-        let line = text
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+        let line = line_after(text, name)?;
         let kib: u64 = line.trim().strip_suffix(" kB")?.trim().parse().ok()?;
         Some(kib * 1024)
     };
     Status {
-        resident_bytes: field("VmRSS"),
-        resident_anonymous_bytes: field("RssAnon"),
-        resident_file_bytes: field("RssFile"),
+        resident_bytes: field("VmRSS:"),
+        resident_anonymous_bytes: field("RssAnon:"),
+        resident_file_bytes: field("RssFile:"),
     }
 }
 
 fn parse_boot_time(text: &str) -> Option<f64> {
-    text.lines()
-        .find_map(|line| line.strip_prefix("btime "))?
-        .trim()
-        .parse()
-        .ok()
+    line_after(text, "btime ")?.trim().parse().ok()
 }
 
 /// The soft limit: the first of the two numbers.
 fn parse_max_fds(text: &str) -> Option<u64> {
-    let line = text
-        .lines()
-        .find_map(|line| line.strip_prefix("Max open files"))?;
+    let line = line_after(text, "Max open files")?;
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
@@ -164,22 +142,15 @@ mod tests {
     #[test]
     fn a_program_name_may_contain_anything() {
         let text = "7 (a) b) 9) S 1 7 7 0 -1 4194560 1 2 3 4 150 50 0 0 20 0 13 0 4200 8192 99 18446744073709551615";
-        assert_eq!(
-            parse_stat(text),
-            Some(Stat {
-                cpu_seconds: 2.0,
-                threads: 13,
-                started_after_boot_seconds: 42.0,
-                virtual_bytes: 8192
-            })
-        );
-        for bad in [
-            "",
-            ")",
-            "1 (a) S 1",
-            "1 a S",
-            "(x) S x x x x x x x x x x x x x",
-        ] {
+        let expected = Stat {
+            cpu_seconds: 2.0,
+            threads: 13,
+            started_after_boot_seconds: 42.0,
+            virtual_bytes: 8192,
+        };
+        assert_eq!(parse_stat(text), Some(expected));
+        let no_numbers = "(x) S x x x x x x x x x x x x x";
+        for bad in ["", ")", "1 (a) S 1", "1 a S", no_numbers] {
             assert_eq!(parse_stat(bad), None, "{bad:?}");
         }
     }
@@ -192,14 +163,10 @@ mod tests {
         assert_eq!(status.resident_file_bytes, None);
         let limits = "Limit  Soft Limit  Hard Limit  Units\nMax open files  1024  524288  files\n";
         assert_eq!(parse_max_fds(limits), Some(1024));
-        assert_eq!(
-            parse_max_fds("Max open files unlimited unlimited files"),
-            None
-        );
-        assert_eq!(
-            parse_boot_time("cpu 1\nbtime 1700000000\n"),
-            Some(1_700_000_000.0)
-        );
+        let unlimited = "Max open files unlimited unlimited files";
+        assert_eq!(parse_max_fds(unlimited), None);
+        let boot = parse_boot_time("cpu 1\nbtime 1700000000\n");
+        assert_eq!(boot, Some(1_700_000_000.0));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use highwater_coordination::partition_health::LeaderEvents;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
 
 /// Counters of replication; only atomics.
 #[derive(Debug, Default)]
@@ -17,39 +18,28 @@ pub(crate) struct ReplicationCounters {
 }
 
 impl ReplicationCounters {
-    /// Creates each counter with `counter`, which registers it with a name and a help text.
-    pub(super) fn new(counter: &mut impl FnMut(&str, &str) -> Counter) -> Self {
-        Self {
-            bytes_in: counter(
-                "replication_received_bytes",
-                "Bytes of record batches fetched from leaders",
-            ),
-            bytes_out: counter(
-                "replication_sent_bytes",
-                "Bytes of record batches sent to followers",
-            ),
-            catchup_waits: counter(
-                "replication_catchup_waits",
-                "Fetches that omitted replicas because replication.catchup.rate was used up",
-            ),
-            leaders_elected: counter("leaders_elected", "Leaderships that this broker took over"),
-            unclean_elections: counter(
-                "unclean_elections",
-                "Leaderships that this broker got by an unclean election",
-            ),
-            isr_shrinks: counter(
-                "isr_shrinks",
-                "Replicas that left the ISR of a partition that this broker leads",
-            ),
-            isr_expands: counter(
-                "isr_expands",
-                "Replicas that joined the ISR of a partition that this broker leads",
-            ),
-            isr_proposals_failed: counter(
-                "isr_proposals_failed",
-                "ISR proposals that the controller rejected or did not answer",
-            ),
-        }
+    /// Registers the metrics with `registry`.
+    pub(super) fn new(registry: &mut Registry) -> Self {
+        let this = Self::default();
+        let mut add =
+            |name, help, counter: &Counter| registry.register(name, help, counter.clone());
+        let help = "Bytes of record batches fetched from leaders";
+        add("replication_received_bytes", help, &this.bytes_in);
+        let help = "Bytes of record batches sent to followers";
+        add("replication_sent_bytes", help, &this.bytes_out);
+        let help = "Fetches that omitted replicas because replication.catchup.rate was used up";
+        add("replication_catchup_waits", help, &this.catchup_waits);
+        let help = "Leaderships that this broker took over";
+        add("leaders_elected", help, &this.leaders_elected);
+        let help = "Leaderships that this broker got by an unclean election";
+        add("unclean_elections", help, &this.unclean_elections);
+        let help = "Replicas that left the ISR of a partition that this broker leads";
+        add("isr_shrinks", help, &this.isr_shrinks);
+        let help = "Replicas that joined the ISR of a partition that this broker leads";
+        add("isr_expands", help, &this.isr_expands);
+        let help = "ISR proposals that the controller rejected or did not answer";
+        add("isr_proposals_failed", help, &this.isr_proposals_failed);
+        this
     }
 
     /// Bytes from leaders, and to followers.

@@ -174,64 +174,47 @@ impl Collector for Scrape {
 
 impl Scrape {
     fn encode_partitions(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        type Read = fn(&PartitionScrape) -> u64;
         if self.is_brief {
             return self.encode_unstable(encoder);
         }
-        let families: [(&str, &str, Read); 6] = [
-            ("partition_log_start", "Log start offset", |p| p.log_start),
-            ("partition_high_watermark", "High watermark", |p| {
-                p.high_watermark
-            }),
-            ("partition_log_end", "Log end offset", |p| p.log_end),
-            (
-                "partition_durable_end",
-                "End offset of the synced part of the log",
-                |p| p.durable_end,
-            ),
-            (
-                "partition_size_bytes",
-                "Bytes of the partition's segments",
-                |p| p.size_bytes,
-            ),
-            ("partition_segments", "Segments of the partition", |p| {
-                p.segments
-            }),
-        ];
-        for (name, help, read) in families {
+        let mut gauges = |name: &str, help: &str, read: fn(&PartitionScrape) -> u64| {
             let mut family = encoder.gauges(name, help)?;
             for partition in &self.partitions {
                 ConstGauge::new(read(partition)).encode(family.encode_family(partition)?)?;
             }
-        }
+            fmt::Result::Ok(())
+        };
+        gauges("partition_log_start", "Log start offset", |p| p.log_start)?;
+        let help = "High watermark";
+        gauges("partition_high_watermark", help, |p| p.high_watermark)?;
+        gauges("partition_log_end", "Log end offset", |p| p.log_end)?;
+        let help = "End offset of the synced part of the log";
+        gauges("partition_durable_end", help, |p| p.durable_end)?;
+        let help = "Bytes of the partition's segments";
+        gauges("partition_size_bytes", help, |p| p.size_bytes)?;
+        let help = "Segments of the partition";
+        gauges("partition_segments", help, |p| p.segments)?;
         self.encode_unstable(encoder)
     }
 
     /// Only partitions with open transactions have these series.
     fn encode_unstable(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        type Read = fn(&UnstableScrape) -> f64;
-        let families: [(&str, &str, Read); 2] = [
-            (
-                "partition_oldest_transaction_seconds",
-                "Age of the oldest open transaction",
-                |unstable| unstable.oldest_seconds,
-            ),
-            (
-                "partition_unstable_records",
-                "Records that readers of committed records do not get yet",
-                |unstable| unstable.records as f64,
-            ),
-        ];
-        for (name, help, read) in families {
+        let mut gauges = |name: &str, help: &str, read: fn(&UnstableScrape) -> f64| {
             let mut family = encoder.gauges(name, help)?;
             for partition in &self.partitions {
-                let Some(unstable) = &partition.unstable else {
-                    continue;
-                };
-                ConstGauge::new(read(unstable)).encode(family.encode_family(partition)?)?;
+                if let Some(unstable) = &partition.unstable {
+                    ConstGauge::new(read(unstable)).encode(family.encode_family(partition)?)?;
+                }
             }
-        }
-        Ok(())
+            fmt::Result::Ok(())
+        };
+        let name = "partition_oldest_transaction_seconds";
+        let help = "Age of the oldest open transaction";
+        gauges(name, help, |open| open.oldest_seconds)?;
+        let help = "Records that readers of committed records do not get yet";
+        gauges("partition_unstable_records", help, |open| {
+            open.records as f64
+        })
     }
 }
 

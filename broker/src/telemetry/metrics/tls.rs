@@ -25,54 +25,30 @@ impl TlsMetrics {
     /// Registers the metrics with `registry`.
     pub(super) fn new(registry: &mut Registry) -> Self {
         let this = Self::default();
-        for (name, help, counter) in [
-            (
-                "tls_reloads",
-                "New sets of certificate files that were put in force",
-                &this.reloads,
-            ),
-            (
-                "tls_reload_failures",
-                "New sets of certificate files that were refused",
-                &this.reload_failures,
-            ),
-            (
-                "tls_handshake_failures",
-                "Connections that ended over a certificate, or because they did not use TLS",
-                &this.handshake_failures,
-            ),
-            (
-                "plain_text_connections",
-                "Connections without TLS that only the mode permissive accepts",
-                &this.plain_text_connections,
-            ),
-            (
-                "unverified_broker_connections",
-                "Connections of brokers without a certificate that only the mode permissive accepts",
-                &this.unverified_brokers,
-            ),
-        ] {
-            registry.register(name, help, counter.clone());
-        }
-        registry.register(
-            "security_mode",
-            "1 for the security.mode in force",
-            this.mode.clone(),
-        );
-        registry.register(
-            "tls_certificate_expiry_seconds",
-            "Time until a certificate ends, or the last authority of a trust file",
-            this.expiry.clone(),
-        );
+        let mut add =
+            |name, help, counter: &Counter| registry.register(name, help, counter.clone());
+        let help = "New sets of certificate files that were put in force";
+        add("tls_reloads", help, &this.reloads);
+        let help = "New sets of certificate files that were refused";
+        add("tls_reload_failures", help, &this.reload_failures);
+        let help = "Connections that ended over a certificate, or because they did not use TLS";
+        add("tls_handshake_failures", help, &this.handshake_failures);
+        let help = "Connections without TLS that only the mode permissive accepts";
+        add("plain_text_connections", help, &this.plain_text_connections);
+        let name = "unverified_broker_connections";
+        let help =
+            "Connections of brokers without a certificate that only the mode permissive accepts";
+        add(name, help, &this.unverified_brokers);
+        let help = "1 for the security.mode in force";
+        registry.register("security_mode", help, this.mode.clone());
+        let help = "Time until a certificate ends, or the last authority of a trust file";
+        registry.register("tls_certificate_expiry_seconds", help, this.expiry.clone());
         this
     }
 
     pub(crate) fn set_mode(&self, in_force: SecurityMode) {
-        for mode in [
-            SecurityMode::Off,
-            SecurityMode::Permissive,
-            SecurityMode::On,
-        ] {
+        use SecurityMode::{Off, On, Permissive};
+        for mode in [Off, Permissive, On] {
             let gauge = self.mode.get_or_create(&[("mode", mode.as_str())]);
             gauge.set((mode == in_force).into());
         }

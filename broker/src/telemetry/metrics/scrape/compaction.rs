@@ -25,25 +25,7 @@ pub(super) fn encode(
     topics: &[CompactionScrape],
     encoder: &mut DescriptorEncoder<'_>,
 ) -> fmt::Result {
-    type Read = fn(&CompactionScrape) -> Option<u64>;
-    let families: [(&str, &str, Read); 3] = [
-        (
-            "compaction_dirty_bytes",
-            "Bytes that may be compacted and have not been yet",
-            |topic| Some(topic.dirty_bytes),
-        ),
-        (
-            "compaction_unsettled_records",
-            "Compacted records whose tombstones must stay, because some replica has not compacted as far",
-            |topic| Some(topic.unsettled_records),
-        ),
-        (
-            "compaction_seconds_since_pass",
-            "Time since the last pass over the partition for which that is longest ago",
-            |topic| topic.seconds_since_pass,
-        ),
-    ];
-    for (name, help, read) in families {
+    let mut gauges = |name: &str, help: &str, read: fn(&CompactionScrape) -> Option<u64>| {
         let mut family = encoder.gauges(name, help)?;
         for topic in topics {
             let label = [("topic", topic.topic.as_str())];
@@ -51,6 +33,14 @@ pub(super) fn encode(
                 ConstGauge::new(value).encode(family.encode_family(&label)?)?;
             }
         }
-    }
-    Ok(())
+        fmt::Result::Ok(())
+    };
+    let help = "Bytes that may be compacted and have not been yet";
+    gauges("compaction_dirty_bytes", help, |of| Some(of.dirty_bytes))?;
+    let name = "compaction_unsettled_records";
+    let help = "Compacted records whose tombstones must stay, because some replica has not compacted as far";
+    gauges(name, help, |of| Some(of.unsettled_records))?;
+    let name = "compaction_seconds_since_pass";
+    let help = "Time since the last pass over the partition for which that is longest ago";
+    gauges(name, help, |of| of.seconds_since_pass)
 }
