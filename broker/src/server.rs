@@ -177,8 +177,20 @@ pub struct Broker;
 struct Launch {
     config: BrokerConfig,
     origins: Origins,
+    /// The versions of the metadata that the build supports. Tests of upgrades choose others.
     known: MetadataVersions,
     progress: StartProgress,
+}
+
+impl Launch {
+    fn new(config: BrokerConfig, known: MetadataVersions) -> Self {
+        Self {
+            config,
+            origins: Origins::default(),
+            known,
+            progress: StartProgress::default(),
+        }
+    }
 }
 
 /// A running broker. Dropping it without [`RunningBroker::shutdown`] ends it like a crash.
@@ -224,30 +236,9 @@ impl Broker {
         origins: Origins,
         progress: StartProgress,
     ) -> Result<RunningBroker, StartError> {
-        let known = MetadataVersions::KNOWN;
-        Self::launch(Launch {
-            config,
-            origins,
-            known,
-            progress,
-        })
-        .await
-    }
-
-    /// Like [`Self::start`], with a build that supports other versions of the metadata, to test
-    /// upgrades.
-    pub(crate) async fn start_build(
-        config: BrokerConfig,
-        known: MetadataVersions,
-    ) -> Result<RunningBroker, StartError> {
-        let origins = Origins::default();
-        Self::launch(Launch {
-            config,
-            origins,
-            known,
-            progress: StartProgress::default(),
-        })
-        .await
+        let mut launch = Launch::new(config, MetadataVersions::KNOWN);
+        (launch.origins, launch.progress) = (origins, progress);
+        Self::launch(launch).await
     }
 
     /// Boxed, because an `async fn` is compiled in every crate that awaits it.
@@ -455,14 +446,8 @@ struct Control {
 impl Control {
     /// Starts everything. Parts that must be shut down are stored in `control` as soon as they run.
     async fn start(launch: Launch, control: &mut Option<Self>) -> Result<Started, StartError> {
-        let Launch {
-            mut config,
-            origins,
-            known,
-            progress,
-        } = launch;
         let began = Instant::now();
-        let readiness = progress.0;
+        let (mut config, readiness) = (launch.config, launch.progress.0);
         let metrics = Arc::new(Metrics::new());
         let certificates = Certificates::load(&config, Arc::clone(metrics.tls()))?;
         if let Some(certificates) = &certificates {
@@ -494,23 +479,20 @@ impl Control {
             plain: (config.security_mode() != SecurityMode::On).then_some(&listener),
             secured: for_brokers.as_ref().zip(certificates.as_ref()),
         };
-        let backend = Arc::new(Backend::new(
-            Arc::clone(&readiness),
-            Arc::clone(&metrics),
-            &config,
-        ));
+        let backend = Backend::new(Arc::clone(&readiness), Arc::clone(&metrics), &config);
+        let backend = Arc::new(backend);
         let admin = start_admin(&config, &backend, certificates.clone()).await?;
         let admin_address = admin.as_ref().map(admin::AdminServer::address);
 
         let node = joining::Joining {
             config,
-            origins,
+            origins: launch.origins,
             address,
             others,
             certificates: certificates.clone(),
             readiness,
             metrics,
-            metadata_versions: known,
+            metadata_versions: launch.known,
         };
         let joined = match node.join(asked).await {
             Ok(joined) => joined,
@@ -601,11 +583,7 @@ impl Control {
         self.cluster.stop(&shared).await;
         self.stop_network.cancel();
         let threads = self.acceptor.await.unwrap_or_default();
-        let joined = spawn::blocking(move || {
-            for thread in threads {
-                thread.join();
-            }
-        });
+        let joined = spawn::blocking(move || threads.into_iter().for_each(NetworkThread::join));
         if joined.await.is_err() {
             error!("a network thread panicked");
         }
@@ -648,9 +626,9 @@ async fn hand_over(shared: &Shared) {
             if now.may_shut_down || now.is_over {
                 return true;
             }
-            match tokio::time::timeout(nobody_answers, standing.changed()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) | Err(_) => return false,
+            let changed = tokio::time::timeout(nobody_answers, standing.changed());
+            if !matches!(changed.await, Ok(Ok(()))) {
+                return false;
             }
         }
     };
@@ -671,15 +649,12 @@ async fn hand_over(shared: &Shared) {
 /// Waits until connections have completed their requests in flight, up to the configured time.
 async fn drain(shared: &Shared) {
     let deadline = Instant::now() + shared.config.shutdown_timeout;
-    info!(
-        connections = shared.connections.load(Ordering::Acquire),
-        "broker is stopping"
-    );
-    while shared.connections.load(Ordering::Acquire) > 0 {
+    let connections = || shared.connections.load(Ordering::Acquire);
+    info!(connections = connections(), "broker is stopping");
+    while connections() > 0 {
         if Instant::now() >= deadline {
-            let left = shared.connections.load(Ordering::Acquire);
             warn!(
-                left,
+                left = connections(),
                 "closing connections that did not complete their requests within shutdown.timeout"
             );
             return;
@@ -730,9 +705,8 @@ async fn start_admin(
     let hosts = own.flatten().filter_map(|address| address.rsplit_once(':'));
     admin.hosts.extend(hosts.map(|(host, _)| host.to_owned()));
     let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    admin
-        .hosts
-        .extend(machine.split_whitespace().map(str::to_owned));
+    let names = machine.split_whitespace();
+    admin.hosts.extend(names.map(str::to_owned));
     let server = admin::AdminServer::start(listener, backend, &admin, certificates)
         .map_err(listen_error("admin.listen", listen))?;
     Ok(Some(server))

@@ -37,7 +37,7 @@ use crate::cluster::addresses::Addresses;
 use crate::cluster::identity::Identity;
 use crate::cluster::lease::Lease;
 use crate::cluster::metadata::Metadata;
-use crate::cluster::peers::{Dialing, Peers};
+use crate::cluster::peers::{self, Dialing, Peers};
 use crate::cluster::producer_ids::ProducerIds;
 use crate::controller::Controller;
 use crate::controller::client::ControllerClient;
@@ -148,16 +148,14 @@ impl Shared {
 
     /// Checks that clients are served already. They try again after this error.
     pub(crate) fn check_serves_clients(&self) -> Result<(), Refusal> {
-        let reason = match self.readiness.phase() {
+        let message = match self.readiness.phase() {
             Phase::Serving | Phase::Stopping => return Ok(()),
             Phase::Starting => "the broker is starting".to_owned(),
             Phase::Recovering { .. } => "the broker is recovering its partitions".to_owned(),
             Phase::Joining { waits_for } => format!("the broker is starting: {waits_for}"),
         };
-        Err(Refusal {
-            code: ErrorCode::Busy,
-            message: reason,
-        })
+        let code = ErrorCode::Busy;
+        Err(Refusal { code, message })
     }
 
     /// A partition that this broker leads, or the reason why it cannot be served.
@@ -193,19 +191,10 @@ impl Shared {
     /// a leader may have larger frames than this broker. If the batch were refused, the follower would ask for it for
     /// ever, and get no records of the leader's other partitions either.
     pub(crate) fn bulk_peers(&self) -> impl FnOnce(&Handle) -> Arc<Peers> + use<> {
-        let (me, cluster) = (self.node_id, self.identity.quorum_id());
+        let mut dialer = peers::dialer(self.node_id, self.identity.quorum_id());
+        dialer.frame_bytes_max = self.config.network.frame_bytes_max + BATCH_BYTES_MAX_LIMIT;
         let (addresses, dialing) = (self.addresses.book(), self.dialing.clone());
-        let answer_bytes_max = self.config.network.frame_bytes_max + BATCH_BYTES_MAX_LIMIT;
-        move |runtime| {
-            Peers::with_frame_limit(
-                me,
-                cluster,
-                addresses,
-                dialing,
-                runtime.clone(),
-                answer_bytes_max,
-            )
-        }
+        move |runtime| Peers::with_dialer(dialer, addresses, dialing, runtime.clone())
     }
 
     /// The replicas on this broker with their sizes, by topic and partition.

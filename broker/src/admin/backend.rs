@@ -92,6 +92,11 @@ impl Backend {
         self.shared.get().and_then(Weak::upgrade)
     }
 
+    /// The state of the broker, for a request that cannot do without it.
+    fn attached(&self) -> Result<Arc<Shared>, AdminError> {
+        self.shared().ok_or_else(not_yet)
+    }
+
     /// For requests to the brokers of the cluster.
     fn client(&self) -> Result<ClusterClient, AdminError> {
         self.client.get().cloned().ok_or_else(not_yet)
@@ -99,14 +104,13 @@ impl Backend {
 
     /// For changes that a caller asks of coordinators and leaders.
     fn client_for(&self, origin: Origin) -> Result<ClusterClient, AdminError> {
-        let shared = self.shared().ok_or_else(not_yet)?;
+        let shared = self.attached()?;
         Ok(self.client()?.on_behalf_of(&shared, origin)?)
     }
 
     /// The broker's wall clock.
     fn now(&self) -> Result<Timestamp, AdminError> {
-        let shared = self.shared().ok_or_else(not_yet)?;
-        Ok(shared.clock.now())
+        Ok(self.attached()?.clock.now())
     }
 }
 
@@ -135,13 +139,12 @@ impl AdminBackend for Backend {
 
     fn readiness(&self) -> ReadinessView {
         let shared = self.shared();
+        let offline = shared.as_ref().map(|of| of.partitions.offline_count());
         let mut view = ReadinessView {
             status: Status::Starting,
             waits_for: None,
             recovery: None,
-            partitions_offline: shared
-                .as_ref()
-                .map_or(0, |shared| shared.partitions.offline_count()),
+            partitions_offline: offline.unwrap_or(0),
             disk_is_low: shared.as_ref().is_some_and(|shared| shared.is_disk_low()),
         };
         match self.readiness.phase() {
@@ -206,18 +209,18 @@ impl AdminBackend for Backend {
     }
 
     fn cluster(&self) -> BackendFuture<ClusterView> {
-        let shared = self.shared();
-        Box::pin(async move { cluster::cluster(shared.ok_or_else(not_yet)?).await })
+        let shared = self.attached();
+        Box::pin(async move { cluster::cluster(shared?).await })
     }
 
     fn quorum(&self) -> BackendFuture<DescribeQuorumResponse> {
-        let shared = self.shared();
-        Box::pin(async move { cluster::quorum(shared.ok_or_else(not_yet)?).await })
+        let shared = self.attached();
+        Box::pin(async move { cluster::quorum(shared?).await })
     }
 
     fn moves(&self) -> BackendFuture<BalanceResponse> {
-        let shared = self.shared();
-        Box::pin(async move { cluster::moves(shared.ok_or_else(not_yet)?).await })
+        let shared = self.attached();
+        Box::pin(async move { cluster::moves(shared?).await })
     }
 
     fn topics(&self) -> Vec<TopicSummary> {
@@ -286,37 +289,29 @@ impl AdminBackend for Backend {
     }
 
     fn create_topic(&self, origin: Origin, topic: NewTopic) -> BackendFuture<CreatedTopic> {
-        let shared = self.shared();
+        let shared = self.attached();
         Box::pin(async move {
-            let shared = shared.ok_or_else(not_yet)?;
-            let replicas = topic.replicas.map(u16::try_from).transpose().map_err(|_| {
-                AdminError::of_broker(
-                    ErrorCode::InvalidReplicationFactor,
-                    "replicas is out of range",
-                )
-            })?;
+            let shared = shared?;
+            let Ok(replicas) = topic.replicas.map(u16::try_from).transpose() else {
+                let code = ErrorCode::InvalidReplicationFactor;
+                return Err(AdminError::of_broker(code, "replicas is out of range"));
+            };
             let configs = topic.configs.into_iter();
+            let configs = configs.map(|(key, value)| ConfigEntry { key, value });
             let asked = wire::NewTopic {
                 name: topic.name,
                 partitions: topic.partitions,
                 replicas,
-                configs: configs
-                    .map(|(key, value)| ConfigEntry { key, value })
-                    .collect(),
+                configs: configs.collect(),
                 assigned: Vec::new(),
             };
             let request = CreateTopicsRequest {
                 topics: vec![asked],
                 validate_only: topic.validate_only,
             };
-            let response = pass_on_for(shared, request, Asker::Client, origin)
-                .await
-                .map_err(|refusal| admin_error(refusal.code, &refusal.message))?;
-            let created = one(response.topics)?;
-            if created.error != ErrorCode::None {
-                let message = created.message.unwrap_or_default();
-                return Err(admin_error(created.error, &message));
-            }
+            let response = pass_on_for(shared, request, Asker::Client, origin).await;
+            let created = one(response.map_err(topic_error)?.topics)?;
+            check(created.error, created.message).map_err(topic_error)?;
             Ok(CreatedTopic {
                 name: created.name,
                 id: created.topic_id,
@@ -327,21 +322,15 @@ impl AdminBackend for Backend {
     }
 
     fn delete_topic(&self, origin: Origin, name: String) -> BackendFuture<()> {
-        let shared = self.shared();
+        let shared = self.attached();
         Box::pin(async move {
-            let shared = shared.ok_or_else(not_yet)?;
             let request = DeleteTopicsRequest {
                 topics: vec![name],
                 ids: Vec::new(),
             };
-            let response = pass_on_for(shared, request, Asker::Client, origin)
-                .await
-                .map_err(|refusal| admin_error(refusal.code, &refusal.message))?;
-            let deleted = one(response.topics)?;
-            match deleted.error {
-                ErrorCode::None => Ok(()),
-                code => Err(admin_error(code, &deleted.message.unwrap_or_default())),
-            }
+            let response = pass_on_for(shared?, request, Asker::Client, origin).await;
+            let deleted = one(response.map_err(topic_error)?.topics)?;
+            check(deleted.error, deleted.message).map_err(topic_error)
         })
     }
 
@@ -350,10 +339,9 @@ impl AdminBackend for Backend {
         origin: Origin,
         request: wire::SetReplicasRequest,
     ) -> BackendFuture<wire::SetReplicasResponse> {
-        let shared = self.shared();
+        let shared = self.attached();
         Box::pin(async move {
-            let shared = shared.ok_or_else(not_yet)?;
-            let set = pass_on_for(shared, request, Asker::Client, origin).await;
+            let set = pass_on_for(shared?, request, Asker::Client, origin).await;
             let set = set.map_err(|refusal| match refusal.code {
                 ErrorCode::UnsupportedVersion => {
                     AdminError::of_broker(ErrorCode::Unsupported, refusal.message)
@@ -361,10 +349,8 @@ impl AdminBackend for Backend {
                 }
                 code => AdminError::of_broker(code, refusal.message),
             })?;
-            match set.error {
-                ErrorCode::None => Ok(set),
-                code => Err(AdminError::of_broker(code, set.message.unwrap_or_default())),
-            }
+            check(set.error, set.message.clone())?;
+            Ok(set)
         })
     }
 
@@ -420,23 +406,22 @@ impl AdminBackend for Backend {
 }
 
 fn refusal(code: ErrorCode, message: impl Into<String>) -> Refusal {
-    Refusal {
-        code,
-        message: message.into(),
+    let message = message.into();
+    Refusal { code, message }
+}
+
+/// Turns the error of a result into a refusal.
+fn check(code: ErrorCode, message: Option<String>) -> Result<(), Refusal> {
+    match code {
+        ErrorCode::None => Ok(()),
+        code => Err(refusal(code, message.unwrap_or_default())),
     }
 }
 
 /// The only result of a request about one group or transactional id.
-fn only<T>(
-    results: Vec<T>,
-    error: impl Fn(&T) -> (ErrorCode, Option<&String>),
-) -> Result<T, Refusal> {
+fn only<T>(results: Vec<T>) -> Result<T, Refusal> {
     let result = results.into_iter().next();
-    let result = result.ok_or_else(|| refusal(ErrorCode::Internal, "the response is empty"))?;
-    match error(&result) {
-        (ErrorCode::None, _) => Ok(result),
-        (code, message) => Err(refusal(code, message.cloned().unwrap_or_default())),
-    }
+    result.ok_or_else(|| refusal(ErrorCode::Internal, "the response is empty"))
 }
 
 /// The reason why a started broker must not answer clients now, if there is one.
@@ -458,10 +443,8 @@ fn kept_from_serving(shared: &Shared) -> Option<String> {
 }
 
 fn not_yet() -> AdminError {
-    AdminError::of_broker(
-        ErrorCode::Busy,
-        "the broker does not serve clients yet; try again",
-    )
+    let message = "the broker does not serve clients yet; try again";
+    AdminError::of_broker(ErrorCode::Busy, message)
 }
 
 /// The only result of a request about one topic.
@@ -471,7 +454,7 @@ fn one<T>(results: Vec<T>) -> Result<T, AdminError> {
     })
 }
 
-fn admin_error(code: ErrorCode, message: &str) -> AdminError {
+fn topic_error(Refusal { code, message }: Refusal) -> AdminError {
     let made = AdminError::of_broker(code, message);
     match code {
         ErrorCode::InvalidReplicationFactor => made.hint("omit `replicas`, or start more brokers"),

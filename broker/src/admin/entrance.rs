@@ -63,15 +63,12 @@ impl Entrance {
             is_encrypted: matches!(stream, Either::Right(_)),
             principal: principal.unwrap_or_default(),
         };
-        let credential = credential.map(Mutex::new);
-        Some((
-            stream,
-            Self {
-                visitor,
-                certificates,
-                credential,
-            },
-        ))
+        let entrance = Self {
+            visitor,
+            certificates,
+            credential: credential.map(Mutex::new),
+        };
+        Some((stream, entrance))
     }
 
     /// Checks a request other than a health check.
@@ -89,10 +86,8 @@ impl Entrance {
         }
         if !self.visitor.is_encrypted {
             let message = "this endpoint needs TLS, but the client has sent plain text";
-            return Err(
-                AdminError::of_http(StatusCode::BAD_REQUEST, "TlsRequired", message)
-                    .hint("use https://"),
-            );
+            let error = AdminError::of_http(StatusCode::BAD_REQUEST, "TlsRequired", message);
+            return Err(error.hint("use https://"));
         }
         Ok(())
     }

@@ -111,8 +111,7 @@ pub(super) async fn reset(
 
 pub(super) async fn delete(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
     app.check_serving()?;
-    app.backend
-        .delete_group(visit.origin(), name(path)?)
-        .await?;
+    let name = name(path)?;
+    app.backend.delete_group(visit.origin(), name).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -161,10 +161,9 @@ impl App {
     fn allows_host(&self, request: &Request) -> bool {
         let named = request.uri().authority().map(Authority::as_str);
         let header = request.headers().get_all(header::HOST).iter();
-        let mut hosts = header
-            .map(|value| value.to_str().unwrap_or("?"))
-            .chain(named);
-        hosts.all(|host| self.allowed_hosts.contains(host))
+        let hosts = header.map(|value| value.to_str().unwrap_or("?"));
+        let is_allowed = |host| self.allowed_hosts.contains(host);
+        hosts.chain(named).all(is_allowed)
     }
 
     pub(super) fn check_serving(&self) -> Result<(), AdminError> {
@@ -413,10 +412,8 @@ fn unknown_topic(name: &str) -> AdminError {
 /// Shortens and escapes text of a request for use in a message.
 pub(super) fn shown(text: &str) -> String {
     const CHARACTERS_MAX: usize = 200;
-    text.chars()
-        .take(CHARACTERS_MAX)
-        .flat_map(char::escape_debug)
-        .collect()
+    let start = text.chars().take(CHARACTERS_MAX);
+    start.flat_map(char::escape_debug).collect()
 }
 
 /// The topic name in the path.
@@ -436,20 +433,14 @@ impl<T: DeserializeOwned> FromRequest<Arc<App>> for JsonBody<T> {
 
     async fn from_request(request: Request<Body>, app: &Arc<App>) -> Result<Self, AdminError> {
         let too_large = || {
-            let message = format!(
-                "the body is larger than admin.request.bytes.max, {}",
-                app.request_bytes_max
-            );
+            let limit = app.request_bytes_max;
+            let message = format!("the body is larger than admin.request.bytes.max, {limit}");
             AdminError::of_http(StatusCode::PAYLOAD_TOO_LARGE, "BodyTooLarge", message)
         };
         let content_type = request.headers().get(header::CONTENT_TYPE);
-        let is_json = content_type
-            .and_then(|value| value.to_str().ok())
-            .is_some_and(|value| {
-                let essence = value.split(';').next().unwrap_or_default();
-                essence.trim().eq_ignore_ascii_case("application/json")
-            });
-        if !is_json {
+        let content_type = content_type.and_then(|value| value.to_str().ok());
+        let essence = content_type.and_then(|value| value.split(';').next());
+        if !essence.is_some_and(|essence| essence.trim().eq_ignore_ascii_case("application/json")) {
             let message = "the body must be JSON, with the header Content-Type: application/json";
             let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return Err(AdminError::of_http(status, "UnsupportedMediaType", message));

@@ -136,10 +136,8 @@ impl Acceptor {
         drop(self.listener);
         let all = async { while connections.join_next().await.is_some() {} };
         if tokio::time::timeout(STOP_TIMEOUT, all).await.is_err() {
-            debug!(
-                left = connections.len(),
-                "admin connections did not finish and are closed"
-            );
+            let left = connections.len();
+            debug!(left, "admin connections did not finish and are closed");
             connections.shutdown().await;
         }
     }

@@ -8,9 +8,8 @@ use axum::response::Html;
 use super::routes::AppState;
 
 pub(super) async fn page(app: AppState, headers: HeaderMap) -> Html<String> {
-    let host = headers
-        .get(header::HOST)
-        .and_then(|host| host.to_str().ok());
+    let host = headers.get(header::HOST);
+    let host = host.and_then(|host| host.to_str().ok());
     let console = match app.backend.console().and_then(|at| url(at, host)) {
         Some(url) => format!("The console is at <a href=\"{url}\">{url}</a>."),
         None => "This broker has no console; <code>highwater console</code> starts one.".to_owned(),
@@ -33,10 +32,8 @@ fn url(console: &str, host: Option<&str>) -> Option<String> {
         _ => console.to_owned(),
     };
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:[]".contains(c);
-    address
-        .chars()
-        .all(is_plain)
-        .then(|| format!("http://{address}/"))
+    let is_safe = address.chars().all(is_plain);
+    is_safe.then(|| format!("http://{address}/"))
 }
 
 #[cfg(test)]

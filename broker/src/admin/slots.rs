@@ -57,10 +57,8 @@ impl Slots {
         let mut taken = slot.taken.lock().await;
         if taken.is_none() {
             let free = Arc::clone(&self.free).acquire_owned();
-            *taken = tokio::time::timeout(within, free)
-                .await
-                .ok()
-                .and_then(Result::ok);
+            let waited = tokio::time::timeout(within, free).await;
+            *taken = waited.ok().and_then(Result::ok);
         }
         if taken.is_some() {
             *slot.pending.lock() = None;

@@ -42,15 +42,18 @@ struct Answer {
 impl Answer {
     fn parse(text: &str) -> Self {
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or((text, ""));
-        let status = head
-            .split(' ')
-            .nth(1)
-            .and_then(|status| status.parse().ok());
+        let status = head.split(' ').nth(1);
+        let status = status.and_then(|status| status.parse().ok());
         Self {
             status: status.unwrap_or_else(|| panic!("not an HTTP answer: {text:?}")),
             head: head.to_ascii_lowercase(),
             body: body.to_owned(),
         }
+    }
+
+    /// Reads until the other side closes.
+    async fn read(stream: &mut TcpStream) -> Self {
+        Self::parse(&read_to_end(stream).await)
     }
 
     fn json(&self) -> Value {
@@ -164,10 +167,8 @@ async fn read_to_end(stream: &mut TcpStream) -> String {
 async fn health_and_readiness() {
     let served = Served::start().await;
     let health = served.get("/healthz").await;
-    assert_eq!(
-        (health.status, health.json()),
-        (200, json!({"status": "ok"}))
-    );
+    assert_eq!(health.status, 200);
+    assert_eq!(health.json(), json!({"status": "ok"}));
 
     let ready = served.get("/readyz").await;
     assert_eq!(ready.status, 200);
@@ -252,14 +253,11 @@ async fn topics_come_and_go() {
     let served = Served::start().await;
     assert_eq!(served.get("/v1/topics").await.json(), json!({"topics": []}));
 
-    let created = served
-        .create(&json!({"name": "orders", "partitions": 3, "configs": {"retention.ms": "1d"}}))
-        .await;
+    let new = json!({"name": "orders", "partitions": 3, "configs": {"retention.ms": "1d"}});
+    let created = served.create(&new).await;
     assert_eq!(created.status, 201, "{created:?}");
-    assert!(
-        created.head.contains("location: /v1/topics/orders"),
-        "{created:?}"
-    );
+    let location = "location: /v1/topics/orders";
+    assert!(created.head.contains(location), "{created:?}");
     assert_eq!(created.json()["partitions"], 3);
 
     let again = served.create(&json!({"name": "orders"})).await;
@@ -293,21 +291,15 @@ async fn groups_are_reset_and_deleted() {
     };
     let done = reset(json!({"topics": ["t"], "to": {"offset": 3}, "dry_run": true})).await;
     let offset = &done.json()["offsets"][0];
-    assert_eq!(
-        (&offset["committed_offset"], &offset["set"]),
-        (&json!(3), &json!(false))
-    );
-    assert_eq!(
-        reset(json!({"topics": ["t"], "to": "end"})).await.status,
-        200
-    );
+    assert_eq!(offset["committed_offset"], json!(3));
+    assert_eq!(offset["set"], json!(false));
+    let done = reset(json!({"topics": ["t"], "to": "end"})).await;
+    assert_eq!(done.status, 200);
     let refused = reset(json!({"topics": ["t"], "to": "begin"})).await;
     assert_eq!(refused.error(), "400 MalformedBody");
     let message = refused.json()["error"]["message"].to_string();
-    assert!(
-        message.contains("`start`, `end`, `offset`, `time`"),
-        "{message}"
-    );
+    let choices = "`start`, `end`, `offset`, `time`";
+    assert!(message.contains(choices), "{message}");
 
     for (name, status) in [("a%2Fb%20c", 204), ("b", 404), ("%ff", 400)] {
         let deleted = served.delete(&format!("/v1/groups/{name}")).await;
@@ -339,9 +331,8 @@ async fn transactions_are_listed_by_age_and_aborted() {
 #[tokio::test]
 async fn a_topic_can_be_tried_out() {
     let served = Served::start().await;
-    let tried = served
-        .create(&json!({"name": "a", "validate_only": true}))
-        .await;
+    let new = json!({"name": "a", "validate_only": true});
+    let tried = served.create(&new).await;
     assert_eq!((tried.status, &tried.json()["id"]), (200, &Value::Null));
     assert_eq!(served.get("/v1/topics").await.json(), json!({"topics": []}));
 }
@@ -452,7 +443,7 @@ async fn shutdown_finishes_what_is_under_way_and_frees_the_port() {
     // The port is closed first.
     until_port_is_closed(address).await;
     gate.notify_one();
-    assert_eq!(Answer::parse(&read_to_end(&mut waiting).await).status, 201);
+    assert_eq!(Answer::read(&mut waiting).await.status, 201);
     assert_eq!(read_to_end(&mut idle).await, "");
     assert_eq!(read_to_end(&mut asked_before).await, "");
     timeout(DEADLINE, shutdown).await.unwrap().unwrap();

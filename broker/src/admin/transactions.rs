@@ -80,9 +80,8 @@ pub(super) async fn one(app: AppState, visit: Extension<Visit>, path: NamePath) 
 
 pub(super) async fn abort(app: AppState, visit: Extension<Visit>, path: NamePath) -> Reply {
     app.check_serving()?;
-    app.backend
-        .abort_transaction(visit.origin(), id(path)?)
-        .await?;
+    let id = id(path)?;
+    app.backend.abort_transaction(visit.origin(), id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -97,9 +96,7 @@ pub(super) async fn abort_hanging(
     abort: Posted<HangingAbort>,
 ) -> Reply {
     app.check_serving()?;
-    let JsonBody(abort) = abort?;
-    app.backend
-        .abort_hanging_transaction(visit.origin(), abort)
-        .await?;
+    let (origin, JsonBody(abort)) = (visit.origin(), abort?);
+    app.backend.abort_hanging_transaction(origin, abort).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -120,8 +120,7 @@ impl Peers {
         dialing: Dialing,
         runtime: Handle,
     ) -> Arc<Self> {
-        let dialer = dialer(me, cluster, FRAME_BYTES_MAX_DEFAULT);
-        Self::with_dialer(dialer, addresses, dialing, runtime)
+        Self::with_dialer(dialer(me, cluster), addresses, dialing, runtime)
     }
 
     /// As [`Self::new`], but the brokers take this one for a client, and let it use the APIs for clients.
@@ -132,27 +131,13 @@ impl Peers {
         dialing: Dialing,
         runtime: Handle,
     ) -> Arc<Self> {
-        let dialer = Dialer {
-            node_id: None,
-            ..dialer(me, cluster, FRAME_BYTES_MAX_DEFAULT)
-        };
+        let mut dialer = dialer(me, cluster);
+        dialer.node_id = None;
         Self::with_dialer(dialer, addresses, dialing, runtime)
     }
 
-    /// As [`Self::new`], with a limit on the size of an answer in bytes.
-    pub(crate) fn with_frame_limit(
-        me: NodeId,
-        cluster: ClusterId,
-        addresses: AddressBook,
-        dialing: Dialing,
-        runtime: Handle,
-        frame_bytes_max: u32,
-    ) -> Arc<Self> {
-        let dialer = dialer(me, cluster, frame_bytes_max);
-        Self::with_dialer(dialer, addresses, dialing, runtime)
-    }
-
-    fn with_dialer(
+    /// As [`Self::new`], with a changed [`dialer`].
+    pub(crate) fn with_dialer(
         dialer: Dialer,
         addresses: AddressBook,
         dialing: Dialing,
@@ -228,8 +213,7 @@ impl Peers {
                             });
                         }
                         Err(_) => {
-                            let address = address.into();
-                            let after = timeout;
+                            let (address, after) = (address.into(), timeout);
                             return Err(ConnectError::TimedOut { address, after }.into());
                         }
                     }
@@ -274,14 +258,12 @@ impl Peers {
             _ => 0,
         };
         let attempt = self.start_attempt(node, address);
-        let before = std::mem::replace(
-            link,
-            Link::Opening {
-                address: address.to_owned(),
-                failures,
-                attempt: attempt.clone(),
-            },
-        );
+        let opening = Link::Opening {
+            address: address.to_owned(),
+            failures,
+            attempt: attempt.clone(),
+        };
+        let before = std::mem::replace(link, opening);
         drop(links);
         drop(before);
         Next::Wait(attempt)
@@ -314,14 +296,15 @@ impl highwater_quorum::Connections for Peers {
     }
 }
 
-fn dialer(me: NodeId, cluster: ClusterId, frame_bytes_max: u32) -> Dialer {
+/// How node `me` connects to the other nodes of this cluster.
+pub(crate) fn dialer(me: NodeId, cluster: ClusterId) -> Dialer {
     Dialer {
         credentials: None,
         name: format!("broker {me}").into(),
         node_id: Some(me),
         cluster_id: Some(cluster),
         connect_timeout: CONNECT_TIMEOUT,
-        frame_bytes_max,
+        frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
         silence_max: SILENCE_MAX,
         spins: false,
         on_silence: None,

@@ -1,6 +1,7 @@
 //! What a broker tells the others at its start, before it recovers its partitions: that its last process has ended. They
 //! then need not wait for an election timeout or for the end of its session, however long the recovery takes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use highwater_protocol::messages::ReportDeathRequest;
@@ -15,8 +16,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Tells the voters and the controller.
-pub(crate) async fn run(shared: &Shared) {
-    tokio::join!(shared.quorum.resign(), report(shared));
+pub(crate) async fn run(shared: Arc<Shared>) {
+    tokio::join!(shared.quorum.resign(), report(&shared));
 }
 
 async fn report(shared: &Shared) {

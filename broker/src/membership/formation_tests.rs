@@ -51,14 +51,8 @@ fn a_member_is_joined_also_when_others_are_silent() {
         None,
         answer_of(IncarnationId::random(), Some(cluster)),
     ];
-    let through = "c:1".to_owned();
-    assert_eq!(
-        me.judge(&found),
-        Ok(Next::Join {
-            through,
-            quorum: QuorumGeneration::ZERO
-        })
-    );
+    let (through, quorum) = ("c:1".to_owned(), QuorumGeneration::ZERO);
+    assert_eq!(me.judge(&found), Ok(Next::Join { through, quorum }));
 }
 
 #[test]

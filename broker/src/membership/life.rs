@@ -69,10 +69,8 @@ pub(crate) async fn register(
                 shared.readiness.waits_for(&refusal.message);
                 if reported.is_none_or(|last| last.elapsed() >= REPORT_INTERVAL) {
                     reported = Some(Instant::now());
-                    info!(
-                        reason = refusal.message,
-                        "waiting to register with the controller"
-                    );
+                    let reason = refusal.message;
+                    info!(reason, "waiting to register with the controller");
                 }
                 tokio::time::sleep(REGISTER_PAUSE).await;
             }
@@ -94,16 +92,12 @@ pub(crate) async fn register(
 pub(crate) async fn join_again(shared: &Shared) -> bool {
     let request = shared.join_request();
     let joined = shared.controller_client.call(request, REGISTER_TIMEOUT);
-    match joined.await {
-        Ok(_) => true,
-        Err(refusal) => {
-            warn!(
-                reason = refusal.message,
-                "the cluster does not take this node"
-            );
-            false
-        }
-    }
+    let Err(refusal) = joined.await else {
+        return true;
+    };
+    let reason = refusal.message;
+    warn!(reason, "the cluster does not take this node");
+    false
 }
 
 async fn take_start_after(
@@ -137,12 +131,9 @@ pub(crate) async fn send_heartbeats(shared: Arc<Shared>) {
             Ok(answer) => {
                 renew(&shared, sent, &answer, timeout).await;
                 reported = None;
-                if was_fenced != Some(answer.fenced) {
-                    was_fenced = Some(answer.fenced);
-                    info!(
-                        fenced = answer.fenced,
-                        "the controller answered a heartbeat"
-                    );
+                let fenced = answer.fenced;
+                if was_fenced.replace(fenced) != Some(fenced) {
+                    info!(fenced, "the controller answered a heartbeat");
                 }
             }
             Err(refusal) => {

@@ -1,5 +1,6 @@
 //! The search for the other nodes while there is no leader; `cluster/addresses.rs` gives the reason.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -18,7 +19,7 @@ const LED_PAUSE: Duration = Duration::from_secs(1);
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// Asks the seeds for other nodes while this broker has no leader. Never returns.
-pub(crate) async fn search(shared: &Shared) {
+pub(crate) async fn search(shared: Arc<Shared>) {
     let seeds = &shared.config.seeds;
     let request = DiscoverRequest {
         incarnation: shared.incarnation,

@@ -145,19 +145,15 @@ mod tests {
             newest(own, seeds).map(|found| found.map(|found| (found.quorum, found.through)))
         };
         let joins = |quorum, seed: usize| Ok(Some((quorum, seeds[seed].clone())));
-        assert_eq!(
-            look(Some(first), &[first, QuorumGeneration::ZERO]),
-            Ok(None)
-        );
+        let older = QuorumGeneration::ZERO;
+        assert_eq!(look(Some(first), &[first, older]), Ok(None));
         assert_eq!(look(Some(first), &[first, second]), joins(second, 1));
         assert_eq!(look(Some(first), &[rival, first, second]), joins(second, 2));
         assert_eq!(look(None, &[rival, second, first]), joins(second, 1));
         for (own, found) in [(Some(first), [first, rival]), (None, [first, rival])] {
             let error = look(own, &found).unwrap_err();
-            assert!(
-                matches!(error, FormationError::TwoQuorums { .. }),
-                "{error}"
-            );
+            let is_conflict = matches!(error, FormationError::TwoQuorums { .. });
+            assert!(is_conflict, "{error}");
         }
         let both_newer = look(Some(QuorumGeneration::ZERO), &[first, rival]);
         assert!(both_newer.is_err());

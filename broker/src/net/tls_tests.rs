@@ -15,6 +15,7 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use highwater_security::pki::{Holder, Pki, YEAR, end_of};
 use highwater_transport::{ConnectError, Connection, Dialer, ask};
 use tempfile::TempDir;
+use tokio::io::AsyncWriteExt;
 
 use crate::EmbeddedBroker;
 use crate::access::tests::{audit_of, eventually};
@@ -134,6 +135,10 @@ fn joining(node_id: Option<NodeId>) -> JoinClusterRequest {
     }
 }
 
+fn probe(from: NodeId, target: NodeId) -> RaftProbeRequest {
+    RaftProbeRequest { target, from }
+}
+
 #[track_caller]
 fn assert_says(error: &impl ToString, words: &str) {
     let error = error.to_string();
@@ -168,15 +173,11 @@ async fn neither_a_stranger_nor_a_user_speaks_as_a_broker() {
     let refused = closed.refusal(brokers, &alice(), Some(TWO)).await;
     assert_says(&refused, "does not trust the authority");
     let (address, mut stranger) = (brokers.to_string().into(), closed.dialer(None, Some(TWO)));
-    assert_says(
-        &stranger.open(&address).await.unwrap_err(),
-        "demands a client certificate",
-    );
+    let refused = stranger.open(&address).await.unwrap_err();
+    assert_says(&refused, "demands a client certificate");
     stranger.tls = None;
-    assert_says(
-        &stranger.open(&address).await.unwrap_err(),
-        "this port is for brokers",
-    );
+    let refused = stranger.open(&address).await.unwrap_err();
+    assert_says(&refused, "this port is for brokers");
     // A node is no user, either.
     let refused = closed.refusal(clients, &Holder::Node(TWO), None).await;
     assert_says(&refused, "does not trust the authority");
@@ -188,10 +189,8 @@ async fn a_node_speaks_only_for_itself() {
     let closed = Closed::start().await;
     let (two, three) = (Holder::Node(TWO), Some(NodeId::new(3)));
     let refused = closed.refusal(closed.for_brokers(), &two, three).await;
-    assert_says(
-        &refused,
-        "the certificate of node 2 is not valid for another node",
-    );
+    let words = "the certificate of node 2 is not valid for another node";
+    assert_says(&refused, words);
     let newcomer = closed.connect(closed.for_brokers(), &two).await;
     for other in [three, None] {
         let refused = newcomer.call(&joining(other), DEADLINE).await.unwrap_err();
@@ -229,18 +228,9 @@ async fn a_broker_sends_nothing_to_the_wrong_certificate() {
         (other.for_brokers(), "not signed by"),
     ] {
         let book = Arc::new(move |_| Some(address.to_string()));
-        let runtime = tokio::runtime::Handle::current();
-        let peers = Peers::new(
-            ONE,
-            shared.cluster_id,
-            book,
-            shared.dialing.clone(),
-            runtime,
-        );
-        let probe = RaftProbeRequest {
-            target: TWO,
-            from: ONE,
-        };
+        let (dialing, runtime) = (shared.dialing.clone(), tokio::runtime::Handle::current());
+        let peers = Peers::new(ONE, shared.cluster_id, book, dialing, runtime);
+        let probe = probe(ONE, TWO);
         assert_says(&peers.call(TWO, &probe, DEADLINE).await.unwrap_err(), words);
     }
 }
@@ -252,10 +242,7 @@ async fn a_removed_node_is_refused_with_its_valid_certificate() {
     let newcomer = closed.connect(address, &two).await;
     newcomer.call(&joining(Some(TWO)), DEADLINE).await.unwrap();
     let node = closed.open(address, &two, Some(TWO)).await.unwrap();
-    let probe = RaftProbeRequest {
-        target: ONE,
-        from: TWO,
-    };
+    let probe = probe(TWO, ONE);
     node.call(&probe, DEADLINE).await.unwrap();
     let controller = &closed.broker.running().shared().controller_client;
     let removal = RemoveNodeRequest {
@@ -266,11 +253,8 @@ async fn a_removed_node_is_refused_with_its_valid_certificate() {
     for node in [node, closed.open(address, &two, Some(TWO)).await.unwrap()] {
         let refused = node.call(&probe, DEADLINE).await.unwrap_err();
         // The periodic check may have closed it before.
-        assert!(
-            refused
-                .broker_code()
-                .is_none_or(|code| code == ErrorCode::NodeRefused)
-        );
+        let code = refused.broker_code();
+        assert!(code.is_none_or(|code| code == ErrorCode::NodeRefused));
         until_closed(&node).await;
     }
 
@@ -342,29 +326,22 @@ async fn a_stale_revocation_list_lets_nobody_in_again() {
 async fn logins_by_certificate_are_recorded() {
     let closed = Closed::start().await;
     closed.connect(closed.broker.address(), &alice()).await;
-    closed
-        .connect(closed.for_brokers(), &Holder::Node(TWO))
-        .await;
+    let two = Holder::Node(TWO);
+    closed.connect(closed.for_brokers(), &two).await;
     let bob = Holder::User("bob".to_owned());
     closed.pki.issue(&bob, &[], end_of(&bob, YEAR)).unwrap();
     let stream = tokio::net::TcpStream::connect(closed.broker.admin_address()).await;
     let tls = tokio_rustls::TlsConnector::from(closed.pki.client_tls(&bob).unwrap().config());
-    let stream = tls
-        .connect("127.0.0.1".try_into().unwrap(), stream.unwrap())
-        .await;
-    let mut stream = stream.unwrap();
+    let host = "127.0.0.1".try_into().unwrap();
+    let mut stream = tls.connect(host, stream.unwrap()).await.unwrap();
     let request = b"GET /v1/topics HTTP/1.1\r\nHost: localhost\r\n\r\n";
-    tokio::io::AsyncWriteExt::write_all(&mut stream, request)
-        .await
-        .unwrap();
+    stream.write_all(request).await.unwrap();
     for principal in ["User:alice", "Node:2", "User:bob"] {
         let is_login = |line: &serde_json::Value| {
             let said = ["principal", "api", "outcome", "detail"].map(|field| &line[field]);
             said == [principal, "Authenticate", "allowed", "certificate"]
         };
-        eventually(principal, async || {
-            audit_of(&closed.broker).iter().any(is_login)
-        })
-        .await;
+        let is_recorded = async || audit_of(&closed.broker).iter().any(is_login);
+        eventually(principal, is_recorded).await;
     }
 }

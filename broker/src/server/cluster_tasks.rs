@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use highwater_coordination::cluster_image::{BrokerImage, ClusterImage};
 use highwater_protocol::error_code::ErrorCode;
+use highwater_protocol::ids::BrokerEpoch;
 use highwater_protocol::messages::{PartitionsOfTopic, RegisterBrokerRequest};
 use highwater_replica::reconcile::damaged;
 use tokio::runtime::Handle;
@@ -27,7 +28,7 @@ use crate::membership::succession::{GivenUp, until_given_up};
 use crate::membership::{death_report, seeds};
 use crate::replication::{self, Replication, follow_metadata};
 use crate::resources::spawn::{self, Threads};
-use crate::server::opening::open_partitions;
+use crate::server::opening::{open_partitions, storage_error};
 use crate::server::{StartError, blocking_step};
 use crate::shared::Shared;
 use crate::shared::heartbeats::Wish;
@@ -67,9 +68,8 @@ impl ClusterTasks {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, StartError> {
-        spawn::returning(self.threads.handle(), work)
-            .await
-            .map_err(|_| StartError::Aborted)
+        let running = spawn::returning(self.threads.handle(), work);
+        running.await.map_err(|_| StartError::Aborted)
     }
 
     /// Makes this broker an active member of the cluster. Returns when it may serve clients, or when the metadata log
@@ -94,32 +94,22 @@ impl ClusterTasks {
     }
 
     async fn start_tasks(&mut self, shared: &Arc<Shared>) -> Result<(), StartError> {
-        let watching = Arc::clone(shared);
-        self.spawn(async move { watch_quorum(&watching).await });
-        let searching = Arc::clone(shared);
-        self.spawn(async move { seeds::search(&searching).await });
+        self.spawn(watch_quorum(Arc::clone(shared)));
+        self.spawn(seeds::search(Arc::clone(shared)));
         self.spawn(Arc::clone(&shared.controller).keep_up());
-        let reporting = Arc::clone(shared);
-        self.spawn(async move { death_report::run(&reporting).await });
+        self.spawn(death_report::run(Arc::clone(shared)));
         if shared.identity.stage == Stage::Founding {
             shared.readiness.waits_for("forming its cluster");
-            let founding = Arc::clone(shared);
-            self.run(async move { found(&founding).await }).await??;
+            self.run(found(Arc::clone(shared))).await??;
         }
         let opening = Arc::clone(shared);
         let opened = blocking_step(move || {
             let image = Arc::clone(&opening.quorum.applied().image);
-            open_partitions(
-                &opening.engine,
-                &opening.topic_settings,
-                &image,
-                &opening.readiness,
-            )
+            let (engine, settings) = (&opening.engine, &opening.topic_settings);
+            open_partitions(engine, settings, &image, &opening.readiness)
         });
-        let opened = opened.await?.map_err(|source| StartError::Storage {
-            path: shared.config.data_dir.clone(),
-            source,
-        })?;
+        let opened = opened.await?;
+        let opened = opened.map_err(|source| storage_error(&shared.config, source))?;
         self.register(shared, damaged(&opened)).await?;
 
         let reconcile = replication::reconcile(shared);
@@ -129,9 +119,8 @@ impl ClusterTasks {
         self.spawn(follow_metadata(Arc::clone(shared), reconcile, opened));
         self.spawn(life::send_heartbeats(Arc::clone(shared)));
         shared.heartbeats.wish(Wish::Serve);
-        shared
-            .readiness
-            .waits_for("waiting until the controller unfences it");
+        let readiness = &shared.readiness;
+        readiness.waits_for("waiting until the controller unfences it");
         wait_until_active(shared).await;
         // The image can say so before the answer to the heartbeat, which brings the lease.
         while !shared.lease.is_valid() {
@@ -170,30 +159,8 @@ impl ClusterTasks {
             abandoned_starts: evidence.abandoned_starts,
             damaged,
         };
-        let registering = Arc::clone(shared);
-        let epoch = self
-            .run(async move {
-                let register = |request| life::register(&registering, request);
-                let (epoch, index) = match register(request.clone()).await {
-                    Err(refusal)
-                        if refusal.code == ErrorCode::NodeRefused
-                            && registering.identity.stage == Stage::Joined =>
-                    {
-                        // It was removed as a node that never registered, unless there is another reason.
-                        if !life::join_again(&registering).await {
-                            return Err(refusal);
-                        }
-                        register(request).await?
-                    }
-                    registered => registered?,
-                };
-                let mut applied = registering.quorum.watch_applied();
-                // Fails only if the quorum has ended, which also ends the start.
-                let _ = applied.wait_for(|applied| applied.index >= index).await;
-                Ok::<_, highwater_replica::refusal::Refusal>(epoch)
-            })
-            .await?
-            .map_err(|refusal| StartError::Register(refusal.message))?;
+        let epoch = self.run(register_and_apply(Arc::clone(shared), request));
+        let epoch = epoch.await??;
         let engine = Arc::clone(&shared.engine);
         // Before anything is appended, so that a later start attributes the state on disk to this
         // incarnation.
@@ -246,19 +213,36 @@ impl ClusterTasks {
     }
 }
 
+/// Registers this incarnation, and waits until the metadata up to its registration is applied.
+async fn register_and_apply(
+    shared: Arc<Shared>,
+    request: RegisterBrokerRequest,
+) -> Result<BrokerEpoch, StartError> {
+    let mut registered = life::register(&shared, request.clone()).await;
+    // It was removed as a node that never registered, unless there is another reason.
+    if matches!(&registered, Err(refusal) if refusal.code == ErrorCode::NodeRefused)
+        && shared.identity.stage == Stage::Joined
+        && life::join_again(&shared).await
+    {
+        registered = life::register(&shared, request).await;
+    }
+    let (epoch, index) = registered.map_err(|refusal| StartError::Register(refusal.message))?;
+    let mut applied = shared.quorum.watch_applied();
+    // Fails only if the quorum has ended, which also ends the start.
+    let _ = applied.wait_for(|applied| applied.index >= index).await;
+    Ok(epoch)
+}
+
 /// Creates the first records of a new cluster, unless an interrupted start has done so.
-async fn found(shared: &Arc<Shared>) -> Result<(), StartError> {
+async fn found(shared: Arc<Shared>) -> Result<(), StartError> {
     let mut leadership = shared.quorum.watch_leadership();
     loop {
         if shared.quorum.applied().image.cluster_id().is_some() {
             return Ok(());
         }
         if leadership.borrow_and_update().is_some() {
-            match shared
-                .controller
-                .found(shared.cluster_id, shared.join_request())
-                .await
-            {
+            let request = shared.join_request();
+            match shared.controller.found(shared.cluster_id, request).await {
                 Ok(()) => return Ok(()),
                 Err(crate::controller::ChangeError::NotController) => {}
                 Err(error) => return Err(StartError::Quorum(error.to_string())),
@@ -284,7 +268,7 @@ async fn wait_until_active(shared: &Shared) {
 /// Ends the broker's lease when its metadata log fails or its quorum was replaced: without new metadata the broker
 /// cannot know what it may still serve. In a replaced quorum it must not vote either: the other brokers could continue
 /// there, and acknowledge records that will be lost.
-async fn watch_quorum(shared: &Arc<Shared>) {
+async fn watch_quorum(shared: Arc<Shared>) {
     let mut failure = shared.quorum.watch_failure();
     let seeds = &shared.config.seeds;
     let given_up = tokio::select! {
@@ -295,7 +279,7 @@ async fn watch_quorum(shared: &Arc<Shared>) {
                 "the metadata log failed, and this broker has stopped serving; repair its disk and \
                  restart it"
             );
-            end(shared, "its metadata log failed; see the broker's log");
+            end(&shared, "its metadata log failed; see the broker's log");
             return;
         }
         given_up = until_given_up(&shared.dialing, seeds, &shared.identity, shared.incarnation) => given_up,
@@ -307,10 +291,8 @@ async fn watch_quorum(shared: &Arc<Shared>) {
                 "the quorum of this broker was replaced by a newer one, and the broker has stopped serving; restart \
                  it to join the new quorum"
             );
-            end(
-                shared,
-                "its quorum was replaced by a newer one; restart the broker to join it",
-            );
+            let reason = "its quorum was replaced by a newer one; restart the broker to join it";
+            end(&shared, reason);
             // Nothing can end this task before the next `await`.
             let noted = Identity::amend(&shared.config.data_dir, |identity| {
                 identity.successor = Some(newer.quorum);
@@ -321,10 +303,8 @@ async fn watch_quorum(shared: &Arc<Shared>) {
         }
         GivenUp::Contested(error) => {
             error!(%error, "this broker has stopped serving");
-            end(
-                shared,
-                "its quorum was recovered on two nodes; see the broker's log",
-            );
+            let reason = "its quorum was recovered on two nodes; see the broker's log";
+            end(&shared, reason);
         }
     }
     shared.quorum.shutdown().await;

@@ -10,7 +10,7 @@ use highwater_protocol::metadata_version::MetadataVersions;
 use tempfile::TempDir;
 use thiserror::Error;
 
-use crate::server::{Broker, RunningBroker, ShutdownError, StartError};
+use crate::server::{Broker, Launch, RunningBroker, ShutdownError, StartError};
 
 /// A broker on free ports of the loopback interface with a temporary data directory, which is removed
 /// when this is dropped.
@@ -129,7 +129,7 @@ impl EmbeddedBroker {
         known: MetadataVersions,
         data_dir: TempDir,
     ) -> Result<Self, EmbeddedError> {
-        let running = Broker::start_build(config.clone(), known.clone()).await?;
+        let running = Broker::launch(Launch::new(config.clone(), known.clone())).await?;
         Ok(Self {
             running: Some(running),
             config,
@@ -153,9 +153,8 @@ impl EmbeddedBroker {
     /// While the broker is down, or if it was started without one.
     #[must_use]
     pub fn admin_address(&self) -> SocketAddr {
-        self.running()
-            .admin_address()
-            .expect("the embedded broker has an admin endpoint")
+        let address = self.running().admin_address();
+        address.expect("the embedded broker has an admin endpoint")
     }
 
     /// The address for clients with Kafka's protocol.
@@ -164,10 +163,8 @@ impl EmbeddedBroker {
     /// While the broker is down, or if it was started without one.
     #[must_use]
     pub fn kafka_address(&self) -> SocketAddr {
-        let addresses = self.running().kafka_addresses();
-        *addresses
-            .first()
-            .expect("the embedded broker has a Kafka listener")
+        let first = self.running().kafka_addresses().first();
+        *first.expect("the embedded broker has a Kafka listener")
     }
 
     /// Whether the broker is running.
@@ -224,8 +221,8 @@ impl EmbeddedBroker {
     /// [`EmbeddedError`].
     pub async fn restart(&mut self) -> Result<(), EmbeddedError> {
         self.stop().await?;
-        let started = Broker::start_build(self.config.clone(), self.known.clone());
-        self.running = Some(started.await?);
+        let launch = Launch::new(self.config.clone(), self.known.clone());
+        self.running = Some(Broker::launch(launch).await?);
         Ok(())
     }
 

@@ -124,11 +124,9 @@ impl EmbeddedCluster {
 
     fn prepare(config: &mut BrokerConfig, seeds: &[String], index: usize, address: &SocketAddr) {
         config.listen = address.to_string();
-        config.seeds = if seeds.len() > 1 {
-            seeds.to_vec()
-        } else {
-            Vec::new()
-        };
+        if seeds.len() > 1 {
+            config.seeds = seeds.to_vec();
+        }
         // Never truncates: there are fewer loopback addresses.
         config.node_id = Some(highwater_protocol::ids::NodeId::new(index as u32 + 1));
     }
@@ -258,11 +256,8 @@ impl EmbeddedCluster {
     /// [`EmbeddedError`] of the first broker that failed to stop cleanly. The others are stopped
     /// nevertheless.
     pub async fn shutdown_and_keep(self) -> Result<Vec<std::path::PathBuf>, EmbeddedError> {
-        let stopping = self
-            .brokers
-            .into_iter()
-            .map(EmbeddedBroker::shutdown_and_keep);
-        let stopped = join_all(stopping).await;
+        let brokers = self.brokers.into_iter();
+        let stopped = join_all(brokers.map(EmbeddedBroker::shutdown_and_keep)).await;
         Ok(stopped.into_iter().collect::<Result<_, _>>()?)
     }
 

@@ -74,11 +74,10 @@ impl Joining {
         listeners.extend(self.others.iter().cloned());
         let opening = self.config.clone();
         let directory = blocking_step(move || Directory::open(&opening)).await??;
+        let own_id = directory.identity.map(|own| own.node_id);
         let newcomer = Newcomer {
             seeds: self.config.seeds.clone(),
-            node_id: directory
-                .identity
-                .map_or(self.config.node_id, |own| Some(own.node_id)),
+            node_id: own_id.or(self.config.node_id),
             directory: directory.engine.dir_id(),
             incarnation: directory.engine.incarnation(),
             listeners: listeners.clone(),
@@ -135,36 +134,23 @@ impl Joining {
         founders: usize,
         listeners: Vec<Listener>,
     ) -> Result<Arc<Shared>, StartError> {
-        let Self {
-            config,
-            origins,
-            address,
-            readiness,
-            metrics,
-            metadata_versions,
-            certificates,
-            others: _,
-        } = self;
+        let (config, address) = (self.config, self.address);
         let clock = Arc::new(Clock::default());
-        let audit = Audit::start(&config, Arc::clone(&clock), Arc::clone(&metrics))
+        let audit = Audit::start(&config, Arc::clone(&clock), Arc::clone(&self.metrics))
             .map_err(StartError::Audit)?;
         let engine = directory.engine;
         let incarnation = engine.incarnation();
         let runtime = tasks.runtime();
         let addresses = Addresses::new(config.security_mode());
         let dialing = Dialing {
-            certificates: certificates.clone(),
+            certificates: self.certificates.clone(),
             addresses: Some(Arc::clone(&addresses)),
         };
-        let peers = Peers::new(
-            identity.node_id,
-            identity.quorum_id(),
-            addresses.book(),
-            dialing.clone(),
-            runtime.clone(),
-        );
+        let (me, book) = (identity.node_id, addresses.book());
+        let quorum_id = identity.quorum_id();
+        let peers = Peers::new(me, quorum_id, book, dialing.clone(), runtime.clone());
         let options = QuorumOptions {
-            node: identity.node_id,
+            node: me,
             cluster: identity.cluster_id,
             engine: Arc::clone(&engine),
             generation: identity.quorum,
@@ -172,19 +158,13 @@ impl Joining {
             connections: Arc::<Peers>::clone(&peers),
             election_timeout: config.cluster.election_timeout,
             snapshot_entries: SNAPSHOT_ENTRIES,
-            metadata_versions: metadata_versions.clone(),
+            metadata_versions: self.metadata_versions.clone(),
         };
-        let quorum = tasks
-            .run(Quorum::start(options))
-            .await?
-            .map_err(|error| StartError::Quorum(error.to_string()))?;
+        let quorum = tasks.run(Quorum::start(options)).await?;
+        let quorum = quorum.map_err(|error| StartError::Quorum(error.to_string()))?;
         addresses.follow(&runtime, quorum.watch_applied());
-        if let Some(other) = quorum
-            .applied()
-            .image
-            .cluster_id()
-            .filter(|id| *id != identity.cluster_id)
-        {
+        let of_log = quorum.applied().image.cluster_id();
+        if let Some(other) = of_log.filter(|id| *id != identity.cluster_id) {
             return Err(StartError::Quorum(format!(
                 "the data directory belongs to cluster {}, but its metadata log to cluster {other}: the \
                  directory was mixed from two; restore it from one backup",
@@ -200,14 +180,12 @@ impl Joining {
         }
         let topic_settings = Arc::new(TopicSettings::new(&config));
         let partitions = Arc::new(Partitions::default());
-        let is_loopback = address.ip().is_loopback()
-            && config
-                .beyond_loopback()
-                .iter()
-                .all(|(key, _)| *key != "admin.listen");
+        let beyond = config.beyond_loopback();
+        let is_loopback =
+            address.ip().is_loopback() && beyond.iter().all(|(key, _)| *key != "admin.listen");
         let load = Arc::new(Load::new(Arc::clone(&partitions), is_loopback));
         let controller = Controller::new(
-            (identity.node_id, incarnation),
+            (me, incarnation),
             Arc::clone(&quorum),
             Arc::clone(&peers),
             Arc::clone(&topic_settings),
@@ -227,27 +205,22 @@ impl Joining {
             Arc::clone(&addresses),
         ));
         let broker_epoch = Arc::new(BrokerEpochCell::default());
-        let producer_ids = producer_ids(
-            identity.node_id,
-            Arc::clone(&broker_epoch),
-            Arc::clone(&controller_client),
-        );
+        let producer_ids = producer_ids(me, &broker_epoch, &controller_client);
         let limits = Limits::of(Machine::take(), &config.network);
         partitions.notify_on_progress(&engine);
         let disk = Arc::new(DiskSpace::default());
-        let group_bytes_max = limits
-            .machine
-            .group_bytes_max(config.coordinators.group_partitions);
+        let group_partitions = config.coordinators.group_partitions;
+        let group_bytes_max = limits.machine.group_bytes_max(group_partitions);
         let coordinators = Coordinators::new(&config.coordinators, group_bytes_max, &disk);
         Ok(Arc::new(Shared {
             cluster_id: identity.cluster_id,
-            node_id: identity.node_id,
+            node_id: me,
             directory: engine.dir_id(),
             logins: Logins::new(&config),
             incarnation,
             broker_epoch,
             listeners,
-            metadata_versions,
+            metadata_versions: self.metadata_versions,
             identity,
             founders,
             clock,
@@ -255,7 +228,7 @@ impl Joining {
             quorum,
             peers,
             addresses,
-            certificates,
+            certificates: self.certificates,
             dialing,
             controller,
             producer_ids,
@@ -267,7 +240,7 @@ impl Joining {
             topic_settings,
             lease: Arc::new(Lease::none()),
             heartbeats: Heartbeats::default(),
-            metrics,
+            metrics: self.metrics,
             load,
             limits,
             budgets: Budgets::new(limits.in_flight_bytes_max),
@@ -277,10 +250,10 @@ impl Joining {
             foreign: ForeignPeers::default(),
             disk,
             coordinators,
-            readiness,
+            readiness: self.readiness,
             draining: CancellationToken::new(),
             config,
-            origins,
+            origins: self.origins,
         }))
     }
 }
@@ -288,9 +261,10 @@ impl Joining {
 /// Producer ids, which the controller allocates in blocks.
 fn producer_ids(
     node_id: NodeId,
-    broker_epoch: Arc<BrokerEpochCell>,
-    client: Arc<ControllerClient>,
+    broker_epoch: &Arc<BrokerEpochCell>,
+    client: &Arc<ControllerClient>,
 ) -> ProducerIds {
+    let (broker_epoch, client) = (Arc::clone(broker_epoch), Arc::clone(client));
     ProducerIds::new(Box::new(move || {
         let (client, broker_epoch) = (Arc::clone(&client), broker_epoch.get());
         Box::pin(async move {

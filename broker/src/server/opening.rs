@@ -45,12 +45,8 @@ impl Directory {
         }
         stale_copy::check(data_dir).map_err(StartError::Register)?;
         ballast::release_if_full(data_dir);
-        let engine = Engine::open(data_dir, engine_options(config)).map_err(|source| {
-            StartError::Storage {
-                path: data_dir.clone(),
-                source,
-            }
-        })?;
+        let engine = Engine::open(data_dir, engine_options(config));
+        let engine = engine.map_err(|source| storage_error(config, source))?;
         // Read after the lock, so that two simultaneous first starts cannot choose different
         // identities.
         let identity = Identity::load(data_dir, config.node_id)?;
@@ -62,9 +58,8 @@ impl Directory {
     /// Checks the metadata log. A broker without it no longer knows its votes, and must not vote
     /// again.
     fn open_metadata_log(&self, config: &BrokerConfig) -> Result<(), StartError> {
-        let generation = self
-            .identity
-            .map_or(QuorumGeneration::ZERO, |own| own.quorum);
+        let generation = self.identity.map(|own| own.quorum);
+        let generation = generation.unwrap_or(QuorumGeneration::ZERO);
         let raft = raft_partition(generation);
         let only_raft = |meta: &PartitionMeta| (*meta == raft).then(raft_log_options);
         // The other brokers wait for this one's quorum node, so the directories of partitions are read only if needed.
@@ -83,10 +78,7 @@ impl Directory {
                      empty data directory and without its old node.id"
                 )))
             }
-            Some(Err(source)) => Err(StartError::Storage {
-                path: config.data_dir.clone(),
-                source,
-            }),
+            Some(Err(source)) => Err(storage_error(config, source)),
             None if self.identity.is_some_and(|own| own.stage == Stage::Member) => {
                 Err(StartError::Quorum(format!(
                     "the metadata log of {} is missing; restore it, or remove this node from the \
@@ -103,6 +95,12 @@ impl Directory {
             None => Ok(()),
         }
     }
+}
+
+/// The error of a data directory that cannot be opened.
+pub(crate) fn storage_error(config: &BrokerConfig, source: OpenError) -> StartError {
+    let path = config.data_dir.clone();
+    StartError::Storage { path, source }
 }
 
 /// Checks that a broker which other machines can reach has a `security.mode`. A data directory of release 07874dc, which
@@ -141,25 +139,19 @@ pub(crate) fn open_partitions(
 ) -> Result<Vec<OpenedPartition>, OpenError> {
     let began = Instant::now();
     let options_for = |meta: &PartitionMeta| -> Option<LogOptions> {
-        if is_raft(meta) {
-            return None;
-        }
-        Some(settings.options_at_start(image, meta.topic_id))
+        (!is_raft(meta)).then(|| settings.options_at_start(image, meta.topic_id))
     };
     let last_line = parking_lot::Mutex::new(Instant::now());
     let progress = |progress: RecoveryProgress| {
+        let (done, total) = (progress.logs_done, progress.logs_total);
         readiness.set(Phase::Recovering {
-            partitions_done: progress.logs_done,
-            partitions_total: progress.logs_total,
+            partitions_done: done,
+            partitions_total: total,
         });
         let mut last_line = last_line.lock();
         if last_line.elapsed().as_secs() >= 1 {
             *last_line = Instant::now();
-            info!(
-                done = progress.logs_done,
-                total = progress.logs_total,
-                "recovering partitions"
-            );
+            info!(done, total, "recovering partitions");
         }
     };
     let mut opened = Vec::new();

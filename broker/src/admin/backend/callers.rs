@@ -37,11 +37,8 @@ pub(super) fn bearer(
     let is_near = visitor.remote.ip().to_canonical().is_loopback();
     let digest = token::digest(token);
     let applied = shared.quorum.applied();
-    let stored = applied
-        .image
-        .security()
-        .identities()
-        .token_by_digest(&digest);
+    let identities = applied.image.security().identities();
+    let stored = identities.token_by_digest(&digest);
     let has_expired = |end| shared.clock.now() >= end && !is_on(Mutant::TokensNeverExpire);
     let caller = |name, is_local_administrator: bool| {
         Ok(Arc::new(Caller {
@@ -68,8 +65,6 @@ pub(super) fn bearer(
         ..Event::new(&Caller::default(), address, "Bearer", Outcome::Refused)
     });
     shared.metrics.logins().failed.inc();
-    Err(AdminError::of_broker(
-        ErrorCode::AuthenticationFailed,
-        reason,
-    ))
+    let code = ErrorCode::AuthenticationFailed;
+    Err(AdminError::of_broker(code, reason))
 }

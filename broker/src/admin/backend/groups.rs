@@ -14,10 +14,12 @@ use highwater_protocol::views::{
 use highwater_replica::key::Key;
 use highwater_replica::refusal::Refusal;
 
-use super::{only, refusal};
+use super::{check, only, refusal};
 use crate::admin::{GroupReset, GroupsView, ResetTo, ResetView};
 use crate::api::cluster_client::ClusterClient;
 use crate::telemetry::lag::Lag;
+
+const KIND: CoordinatorKind = CoordinatorKind::Group;
 
 type Committed = BTreeMap<Key, m::CommittedOffset>;
 
@@ -33,26 +35,23 @@ pub(super) async fn list(client: &ClusterClient) -> Result<GroupsView, Refusal> 
             groups.insert(group.group_id.clone(), GroupSummary::from(&group));
         }
     }
-    Ok(GroupsView {
-        groups: groups.into_values().collect(),
-        loading,
-    })
+    let groups = groups.into_values().collect();
+    Ok(GroupsView { groups, loading })
 }
 
 pub(super) async fn describe(client: &ClusterClient, name: &str) -> Result<GroupView, Refusal> {
     let request = m::DescribeGroupsRequest {
         groups: vec![name.to_owned()],
     };
-    let only = |answer: m::DescribeGroupsResponse| {
-        only(answer.groups, |group| (group.error, group.message.as_ref()))
+    let read = |answer: m::DescribeGroupsResponse| {
+        let group = only(answer.groups)?;
+        check(group.error, group.message.clone()).map(|()| group)
     };
-    let group = client.ask_coordinator(CoordinatorKind::Group, name, &request, only);
-    let group = group.await?;
+    let group = client.ask_coordinator(KIND, name, &request, read).await?;
     let committed = committed(client, name).await?;
     let image = client.image();
     let names = |id| Some(image.topic_by_id(id)?.name.clone());
-    let coordinator = client.coordinator(CoordinatorKind::Group, name);
-    let group = GroupDescription::new(group, coordinator, &names);
+    let group = GroupDescription::new(group, client.coordinator(KIND, name), &names);
     let committed = committed.into_iter().filter_map(|((id, at), offset)| {
         Some((TopicPartition::new(names(id)?.as_str(), at), offset))
     });
@@ -90,11 +89,11 @@ async fn committed(client: &ClusterClient, name: &str) -> Result<Committed, Refu
         }],
         stable_only: false,
     };
-    let only = |answer: m::OffsetFetchResponse| {
-        only(answer.groups, |group| (group.error, group.message.as_ref()))
+    let read = |answer: m::OffsetFetchResponse| {
+        let group = only(answer.groups)?;
+        check(group.error, group.message.clone()).map(|()| group)
     };
-    let group = client.ask_coordinator(CoordinatorKind::Group, name, &request, only);
-    let group = group.await?;
+    let group = client.ask_coordinator(KIND, name, &request, read).await?;
     let committed = group.topics.into_iter().flat_map(|topic| {
         let partitions = topic.partitions.into_iter();
         partitions.filter_map(move |at| Some(((topic.topic_id, at.partition), at.committed?)))
@@ -160,9 +159,8 @@ fn select(image: &ClusterImage, reset: &GroupReset) -> Result<Vec<(TopicPartitio
         };
         for partition in wanted {
             if partition as usize >= there {
-                return Err(unknown(format!(
-                    "topic {name} has no partition {partition}"
-                )));
+                let message = format!("topic {name} has no partition {partition}");
+                return Err(unknown(message));
             }
             let key = (topic.id, PartitionId::new(partition));
             selected.push((TopicPartition::new(name, key.1), key));
@@ -207,17 +205,16 @@ async fn commit(
             Err(refusal(result.error, message))
         })
     };
-    let asked = client.ask_coordinator(CoordinatorKind::Group, name, &request, all);
-    asked.await
+    client.ask_coordinator(KIND, name, &request, all).await
 }
 
 pub(super) async fn delete(client: &ClusterClient, name: &str) -> Result<(), Refusal> {
     let request = m::DeleteGroupsRequest {
         groups: vec![name.to_owned()],
     };
-    let only = |answer: m::DeleteGroupsResponse| {
-        only(answer.groups, |group| (group.error, group.message.as_ref()))
+    let read = |answer: m::DeleteGroupsResponse| {
+        let group = only(answer.groups)?;
+        check(group.error, group.message)
     };
-    let deleted = client.ask_coordinator(CoordinatorKind::Group, name, &request, only);
-    deleted.await.map(|_| ())
+    client.ask_coordinator(KIND, name, &request, read).await
 }

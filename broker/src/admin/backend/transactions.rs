@@ -16,7 +16,7 @@ use highwater_protocol::views::{
 use highwater_replica::key::Key;
 use highwater_replica::refusal::Refusal;
 
-use super::{only, refusal};
+use super::{check, only, refusal};
 use crate::admin::{HangingAbort, HangingView, TransactionsView};
 use crate::api::cluster_client::ClusterClient;
 
@@ -48,10 +48,9 @@ pub(super) async fn list(
 ) -> Result<TransactionsView, Refusal> {
     let pages = list_open(client, older_ms).await?;
     let listed = pages.transactions.into_values();
+    let listed = listed.map(|one| TransactionSummary::new(one, now));
     Ok(TransactionsView {
-        transactions: listed
-            .map(|one| TransactionSummary::new(one, now))
-            .collect(),
+        transactions: listed.collect(),
         loading: pages.loading,
     })
 }
@@ -60,12 +59,11 @@ async fn find(client: &ClusterClient, id: &str) -> Result<m::TransactionDescript
     let request = m::DescribeTransactionsRequest {
         transactional_ids: vec![id.to_owned()],
     };
-    let only = |answer: m::DescribeTransactionsResponse| {
-        only(answer.transactions, |found| {
-            (found.error, found.message.as_ref())
-        })
+    let read = |answer: m::DescribeTransactionsResponse| {
+        let found = only(answer.transactions)?;
+        check(found.error, found.message.clone()).map(|()| found)
     };
-    client.ask_coordinator(KIND, id, &request, only).await
+    client.ask_coordinator(KIND, id, &request, read).await
 }
 
 pub(super) async fn describe(
@@ -92,10 +90,8 @@ pub(super) async fn abort(client: &ClusterClient, id: &str) -> Result<(), Refusa
 /// Asks the leaders of all partitions for their open transactions.
 async fn look_at_partitions(client: &ClusterClient, image: &ClusterImage) -> OpenInPartitions {
     let mut partitions = Vec::new();
-    for topic in image
-        .topics()
-        .filter(|topic| !is_internal(topic.name.as_str()))
-    {
+    let topics = image.topics();
+    for topic in topics.filter(|topic| !is_internal(topic.name.as_str())) {
         let numbered = topic.partitions.iter().zip((0..).map(PartitionId::new));
         partitions.extend(numbered.map(|(at, number)| ((topic.id, number), at.leader)));
     }

@@ -91,7 +91,7 @@ async fn send(
     let stream = TcpStream::connect(broker.admin_address()).await;
     let mut stream = stream.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
-    Answer::parse(&read_to_end(&mut stream).await)
+    Answer::read(&mut stream).await
 }
 
 async fn get(world: &World, token: Option<&str>, path: &str) -> Answer {
@@ -137,18 +137,14 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
     add_bearer(&world, "revoked", None).await;
     let name = "revoked".to_owned();
     world.insist(&RevokeTokenRequest { name }).await;
-    world
-        .add([everything("expired"), everything("revoked")].concat())
-        .await;
+    let rules = [everything("expired"), everything("revoked")];
+    world.add(rules.concat()).await;
 
     let mut permitted = Vec::new();
     for (number, route) in ROUTES.iter().enumerate() {
         let method = route.method;
-        let kind = if route.path.contains("groups") {
-            Group
-        } else {
-            Topic
-        };
+        let is_of_group = route.path.contains("groups");
+        let kind = if is_of_group { Group } else { Topic };
         let path = route.path.replace("{name}", name_of(kind));
         let path = path.replace("{id}", name_of(TransactionalId));
         let path = match (method, route.path) {
@@ -176,14 +172,10 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
         let before = world.state();
         for (token, status) in refused {
             let answer = send(broker, token.as_deref(), method, &path, &body).await;
-            assert_eq!(
-                answer.status, status,
-                "{method} {path} {token:?}: {answer:?}"
-            );
-            assert_eq!(
-                answer.head.contains("www-authenticate: bearer"),
-                status == 401
-            );
+            let case = format!("{method} {path} {token:?}: {answer:?}");
+            assert_eq!(answer.status, status, "{case}");
+            let is_challenge = answer.head.contains("www-authenticate: bearer");
+            assert_eq!(is_challenge, status == 401, "{case}");
         }
         assert_eq!(world.state(), before, "{method} {path}");
         permitted.push((method, path, body, exact));
@@ -192,10 +184,8 @@ async fn every_route_needs_a_valid_token_and_exactly_its_rule() {
     permitted.sort_by_key(|(method, ..)| *method == "delete");
     for (method, path, body, exact) in permitted {
         let answer = send(broker, Some(&exact), method, &path, &body).await;
-        assert!(
-            !matches!(answer.status, 401 | 403 | 500),
-            "{method} {path}: {answer:?}"
-        );
+        let has_failed = matches!(answer.status, 401 | 403 | 500);
+        assert!(!has_failed, "{method} {path}: {answer:?}");
     }
 }
 
@@ -217,11 +207,8 @@ async fn strangers_get_one_word_and_users_see_only_their_own() {
     for (path, kind) in [("/v1/topics", Topic), ("/v1/groups", Group)] {
         // A list leaves out what its coordinators have not loaded yet.
         let deadline = Instant::now() + DEADLINE;
-        while !get(&world, Some(&local), path)
-            .await
-            .body
-            .contains(name_of(kind))
-        {
+        let list = async || get(&world, Some(&local), path).await.body;
+        while !list().await.contains(name_of(kind)) {
             assert!(Instant::now() < deadline, "{path}");
         }
         let answer = get(&world, Some("nobody"), path).await;
@@ -240,25 +227,20 @@ async fn the_load_has_the_requested_parts_and_only_topics_that_the_caller_may_se
     openapi::conforms(&load, "Load");
     assert!(load.to_string().contains(name_of(Topic)), "{load}");
     assert!(load["certificates"][0]["expires"].is_i64(), "{load}");
-    let one = get(&world, local, "/v1/load?topic=present-topic")
-        .await
-        .json();
+    let one = get(&world, local, "/v1/load?topic=present-topic");
+    let one = one.await.json();
     assert_eq!(one["topics"].as_array().unwrap().len(), 1, "{one}");
     assert_eq!(one["topics"][0]["replicas"][0]["is_leader"], true);
-    assert_eq!(
-        get(&world, local, "/v1/load").await.json()["topics"],
-        json!([])
-    );
+    let brief = get(&world, local, "/v1/load").await.json();
+    assert_eq!(brief["topics"], json!([]));
     assert_eq!(get(&world, local, "/v1/load?detail=all").await.status, 400);
     openapi::conforms(&get(&world, local, "/v1/settings").await.json(), "Settings");
 
     add_bearer(&world, "watcher", None).await;
     world.add(vec![allow("watcher", (Describe, Cluster))]).await;
     let seen = get(&world, Some("watcher"), everything).await;
-    assert!(
-        seen.status == 200 && !seen.body.contains("present"),
-        "{seen:?}"
-    );
+    assert_eq!(seen.status, 200, "{seen:?}");
+    assert!(!seen.body.contains("present"), "{seen:?}");
 }
 
 #[tokio::test]
@@ -279,10 +261,8 @@ async fn the_local_token_makes_users_and_tokens() {
     assert_eq!(user.json(), expected);
 
     let mut new = json!({"name": "t", "user": "a/b"});
-    assert_eq!(
-        send(broker, local, "post", "/v1/tokens", &new).await.status,
-        400
-    );
+    let incomplete = send(broker, local, "post", "/v1/tokens", &new).await;
+    assert_eq!(incomplete.status, 400);
     new["lifetime_seconds"] = 60.into();
     openapi::conforms(&new, "NewToken");
     let created = send(broker, local, "post", "/v1/tokens", &new).await.json();
@@ -340,20 +320,16 @@ async fn rules_and_quotas_are_listed_set_and_deleted() {
         openapi::conforms(&answer.json(), schema);
         answer.json()
     };
-    let (of_topic, of_group) = (
-        allow("a", (Read, Topic)).prefixed(),
-        allow("a", (All, Group)).denying(),
-    );
+    let of_topic = allow("a", (Read, Topic)).prefixed();
+    let of_group = allow("a", (All, Group)).denying();
     let both = json!({"acls": [of_topic, of_group]});
     let answer = ask("post", "/v1/acls", both.clone(), "CreatedAcls").await;
     assert_eq!(answer["created"], 2);
     let mut unknown = json!(of_topic);
     unknown["operation"] = "eat".into();
     let refused = ask("post", "/v1/acls", json!({"acls": [unknown]}), "Error").await;
-    assert!(
-        refused.to_string().contains("describe_configs"),
-        "{refused}"
-    );
+    let refused = refused.to_string();
+    assert!(refused.contains("describe_configs"), "{refused}");
     for path in [
         "/v1/acls",
         "/v1/acls?covering=true",
@@ -403,13 +379,10 @@ async fn the_controller_and_the_coordinator_record_the_caller_of_a_route() {
     let (cluster, controller) = closed_pair(&pki).await;
     let entrance = cluster.broker(1 - controller);
     let token = local_token(entrance);
+    let reset = json!({"topics": ["t"], "to": "start"});
     for (method, path, body) in [
         ("post", "/v1/topics", json!({"name": "t"})),
-        (
-            "post",
-            "/v1/groups/g/reset",
-            json!({"topics": ["t"], "to": "start"}),
-        ),
+        ("post", "/v1/groups/g/reset", reset),
         ("delete", "/v1/groups/g", Value::Null),
         ("delete", "/v1/topics/t", Value::Null),
     ] {
@@ -419,10 +392,8 @@ async fn the_controller_and_the_coordinator_record_the_caller_of_a_route() {
             if answer.status < 300 {
                 break;
             }
-            assert!(
-                answer.status == 503 && Instant::now() < deadline,
-                "{path}: {answer:?}"
-            );
+            assert_eq!(answer.status, 503, "{path}: {answer:?}");
+            assert!(Instant::now() < deadline, "{path}: {answer:?}");
         }
     }
     for api in ["CreateTopics", "DeleteGroups", "DeleteTopics"] {

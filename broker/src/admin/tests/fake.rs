@@ -391,14 +391,11 @@ impl AdminBackend for FakeBackend {
     }
 
     fn transactions(&self, older_ms: u64) -> BackendFuture<TransactionsView> {
-        let open = (older_ms <= 2500).then(transaction);
-        let transactions = open.into_iter().collect();
-        Box::pin(async move {
-            Ok(TransactionsView {
-                transactions,
-                loading: 0,
-            })
-        })
+        let view = TransactionsView {
+            transactions: Vec::from_iter((older_ms <= 2500).then(transaction)),
+            loading: 0,
+        };
+        Box::pin(async move { Ok(view) })
     }
 
     fn transaction(&self, id: String) -> BackendFuture<TransactionView> {

@@ -1,8 +1,13 @@
 //! Clients that mean no good, or know no better. Others are served meanwhile.
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use std::ops::RangeBounds;
 
 use super::*;
+
+/// Whether the server has closed without an answer, or has answered with one of these statuses.
+fn is_closed_or(statuses: impl RangeBounds<u16>, answer: &str) -> bool {
+    answer.is_empty() || statuses.contains(&Answer::parse(answer).status)
+}
 
 async fn assert_alive(served: &Served) {
     assert_eq!(in_time(served.get("/healthz")).await.status, 200);
@@ -29,10 +34,7 @@ async fn garbage_is_answered_or_closed() {
         let _ = stream.write_all(garbage).await;
         let _ = stream.shutdown().await;
         let answer = read_to_end(&mut stream).await;
-        assert!(
-            answer.is_empty() || Answer::parse(&answer).status >= 400,
-            "{answer:?}"
-        );
+        assert!(is_closed_or(400.., &answer), "{answer:?}");
     }
     assert_alive(&served).await;
 }
@@ -54,10 +56,7 @@ async fn requests_that_could_be_read_two_ways_are_refused() {
         let mut stream = served.begin(&request).await;
         stream.shutdown().await.unwrap();
         let answer = read_to_end(&mut stream).await;
-        assert!(
-            answer.is_empty() || Answer::parse(&answer).status >= 400,
-            "{framing}: {answer:?}"
-        );
+        assert!(is_closed_or(400.., &answer), "{framing}: {answer:?}");
     }
     assert_eq!(served.get("/v1/topics").await.json(), json!({"topics": []}));
 }
@@ -66,19 +65,12 @@ async fn requests_that_could_be_read_two_ways_are_refused() {
 async fn heads_without_end_are_cut_off() {
     let served = Served::start().await;
     let long_path = format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(1 << 20));
-    let long_header = format!(
-        "GET /healthz HTTP/1.1\r\nA: {}\r\n\r\n",
-        "a".repeat(1 << 20)
-    );
-    let many = format!(
-        "GET /healthz HTTP/1.1\r\n{}\r\n",
-        "A: b\r\n".repeat(100_000)
-    );
-    let some_more = format!("GET /healthz HTTP/1.1\r\n{}\r\n", "A: b\r\n".repeat(65));
+    let with = |headers: String| format!("GET /healthz HTTP/1.1\r\n{headers}\r\n");
+    let long_header = with(format!("A: {}\r\n", "a".repeat(1 << 20)));
+    let [many, some_more] = [100_000, 65].map(|count| with("A: b\r\n".repeat(count)));
     for request in [long_path, long_header, many, some_more] {
         let answer = served.raw(request.as_bytes()).await;
-        let refused = answer.is_empty() || matches!(Answer::parse(&answer).status, 400..=499);
-        assert!(refused, "{answer:?}");
+        assert!(is_closed_or(400..=499, &answer), "{answer:?}");
     }
     assert_alive(&served).await;
 }
@@ -100,11 +92,7 @@ async fn bodies_over_the_limit_are_refused() {
     let mut chunked = "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
                        Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
         .to_owned();
-    for _ in 0..100 {
-        chunked.push_str("64\r\n");
-        chunked.push_str(&"a".repeat(100));
-        chunked.push_str("\r\n");
-    }
+    chunked.push_str(&format!("64\r\n{}\r\n", "a".repeat(100)).repeat(100));
     let answer = served.raw(chunked.as_bytes()).await;
     assert_eq!(Answer::parse(&answer).status, 413);
     assert_alive(&served).await;
@@ -118,28 +106,21 @@ async fn web_pages_make_no_changes() {
     let body = r#"{"name": "evil"}"#;
     let answer = served.request("POST", "/v1/topics", origin, body).await;
     assert_eq!(answer.error(), "403 CrossOrigin");
-    let answer = served
-        .request("DELETE", "/v1/topics/precious", origin, "")
-        .await;
-    assert_eq!(answer.status, 403);
+    let deletion = served.request("DELETE", "/v1/topics/precious", origin, "");
+    assert_eq!(deletion.await.status, 403);
     // A form of a page has no JSON to offer.
     let form = "Content-Type: text/plain\r\n";
     let answer = served.request("POST", "/v1/topics", form, body).await;
     assert_eq!(answer.error(), "415 UnsupportedMediaType");
-    assert_eq!(
-        served.request("POST", "/v1/topics", "", body).await.status,
-        415
-    );
+    let answer = served.request("POST", "/v1/topics", "", body).await;
+    assert_eq!(answer.status, 415);
     let topics = served.get("/v1/topics").await.json();
     assert_eq!(topics["topics"].as_array().map(Vec::len), Some(1));
 }
 
 #[tokio::test]
 async fn slow_clients_are_cut_off_and_others_served() {
-    let served = Served::start_with(|config| {
-        config.request_timeout = Duration::from_secs(1);
-    })
-    .await;
+    let served = Served::start_with(|config| config.request_timeout = Duration::from_secs(1)).await;
     let mut silent = served.connect().await;
     let mut slow_head = served.begin("GET /healthz HTTP/1.1\r\nHo").await;
     let head = "POST /v1/topics HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 50\r\n\r\n{";
@@ -149,14 +130,10 @@ async fn slow_clients_are_cut_off_and_others_served() {
     assert_alive(&served).await;
     assert_eq!(read_to_end(&mut silent).await, "");
     let answer = read_to_end(&mut slow_head).await;
-    assert!(
-        answer.is_empty() || Answer::parse(&answer).status == 408,
-        "{answer:?}"
-    );
-    let answer = Answer::parse(&read_to_end(&mut slow_body).await);
-    assert_eq!(answer.error(), "408 Timeout");
+    assert!(is_closed_or(408..=408, &answer), "{answer:?}");
+    assert_eq!(Answer::read(&mut slow_body).await.error(), "408 Timeout");
     // Answered, kept for a while, then closed.
-    assert_eq!(Answer::parse(&read_to_end(&mut idle).await).status, 200);
+    assert_eq!(Answer::read(&mut idle).await.status, 200);
 }
 
 #[tokio::test]
@@ -167,9 +144,8 @@ async fn a_client_that_does_not_read_its_answer_is_cut_off() {
     })
     .await;
     served.backend.say("x".repeat(64 << 20));
-    let mut deaf = served
-        .begin("GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
-        .await;
+    let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let mut deaf = served.begin(request).await;
     let mut first = [0; 16];
     in_time(deaf.read_exact(&mut first)).await.unwrap();
     // It holds the only place until it is given up.
@@ -193,15 +169,14 @@ async fn hold_a_place(served: &Served) -> TcpStream {
 async fn connections_beyond_the_limit_wait_their_turn_and_health_checks_do_not() {
     let served = Served::start_with(|config| config.connections_max = 2).await;
     let (first, second) = (hold_a_place(&served).await, hold_a_place(&served).await);
-    let mut third = served
-        .begin("GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
-        .await;
+    let request = "GET /v1/topics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    let mut third = served.begin(request).await;
     let mut buffer = [0; 1];
     let early = timeout(Duration::from_millis(100), third.peek(&mut buffer)).await;
     assert!(early.is_err(), "answered before a place was free");
     assert_alive(&served).await;
     drop((first, second));
-    assert_eq!(Answer::parse(&read_to_end(&mut third).await).status, 200);
+    assert_eq!(Answer::read(&mut third).await.status, 200);
 }
 
 /// As many half requests as there may be connections, and more: health checks are answered at once.
@@ -238,7 +213,7 @@ async fn a_burst_of_health_checks_is_answered() {
         })
         .collect();
     for mut stream in burst {
-        assert_eq!(Answer::parse(&read_to_end(&mut stream).await).status, 200);
+        assert_eq!(Answer::read(&mut stream).await.status, 200);
     }
 }
 
@@ -296,7 +271,7 @@ async fn a_half_closed_request_is_answered() {
     let served = Served::start().await;
     let mut stream = served.begin(HEALTH).await;
     stream.shutdown().await.unwrap();
-    assert_eq!(Answer::parse(&read_to_end(&mut stream).await).status, 200);
+    assert_eq!(Answer::read(&mut stream).await.status, 200);
 }
 
 #[tokio::test]

@@ -48,28 +48,17 @@ fn operations_are_complete_and_references_lead_somewhere() {
     }
     let mut used = BTreeSet::new();
     references(&document, &mut used);
-    let schemas: BTreeSet<String> = document["components"]["schemas"]
-        .as_object()
-        .unwrap()
-        .keys()
-        .cloned()
-        .collect();
-    assert_eq!(
-        used, schemas,
-        "schemas that are used and schemas that there are"
-    );
+    let schemas = document["components"]["schemas"].as_object().unwrap();
+    let schemas: BTreeSet<String> = schemas.keys().cloned().collect();
+    assert_eq!(used, schemas, "the used and the described schemas");
 }
 
 fn references(value: &Value, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(object) => {
             if let Some(reference) = object.get("$ref").and_then(Value::as_str) {
-                found.insert(
-                    reference
-                        .strip_prefix("#/components/schemas/")
-                        .unwrap()
-                        .to_owned(),
-                );
+                let name = reference.strip_prefix("#/components/schemas/").unwrap();
+                found.insert(name.to_owned());
             }
             object.values().for_each(|value| references(value, found));
         }
@@ -166,10 +155,8 @@ fn check(value: &Value, schema: &Value, schemas: &Value, at: &str) {
         Value::Array(_) => "array",
         Value::Object(_) => "object",
     };
-    assert!(
-        types.contains(&actual),
-        "{at}: {actual} is none of {types:?}"
-    );
+    let is_allowed = types.contains(&actual);
+    assert!(is_allowed, "{at}: {actual} is none of {types:?}");
     if let Some(allowed) = schema["enum"].as_array() {
         assert!(allowed.contains(value), "{at}: {value}");
     }
@@ -182,17 +169,13 @@ fn check(value: &Value, schema: &Value, schemas: &Value, at: &str) {
         return;
     };
     for required in schema["required"].as_array().into_iter().flatten() {
-        assert!(
-            object.contains_key(required.as_str().unwrap()),
-            "{at} lacks {required}"
-        );
+        let key = required.as_str().unwrap();
+        assert!(object.contains_key(key), "{at} lacks {required}");
     }
     for (key, value) in object {
         let at = format!("{at}.{key}");
         match (&schema["properties"][key], &schema["additionalProperties"]) {
-            (Value::Null, Value::Object(_)) => {
-                check(value, &schema["additionalProperties"], schemas, &at);
-            }
+            (Value::Null, others @ Value::Object(_)) => check(value, others, schemas, &at),
             (Value::Null, _) => panic!("{at} is not described"),
             (schema, _) => check(value, schema, schemas, &at),
         }

@@ -90,10 +90,8 @@ impl Dialing {
             on_silence: None,
             tls: None,
         };
-        self.connect(dialer, &address)
-            .await?
-            .call(request, left())
-            .await
+        let connection = self.connect(dialer, &address).await?;
+        connection.call(request, left()).await
     }
 
     /// A seed is believed about addresses and newer quorums, so it must be the node that it says, and not a removed one.
@@ -112,16 +110,12 @@ impl Dialing {
                 "it answers as node {claimed} with the certificate of node {node}"
             ));
         }
-        match self
-            .addresses
-            .as_ref()
-            .is_some_and(|known| known.was_removed(node))
-        {
-            true => Err(format!(
-                "it has the certificate of node {node}, which was removed"
-            )),
-            false => Ok(()),
+        let known = self.addresses.as_ref();
+        if known.is_some_and(|known| known.was_removed(node)) {
+            let reason = format!("it has the certificate of node {node}, which was removed");
+            return Err(reason);
         }
+        Ok(())
     }
 
     /// Connects to a node. The error is that of its usual address.
@@ -204,9 +198,8 @@ impl Dialing {
     }
 
     fn is_permissive(&self) -> bool {
-        self.certificates
-            .as_ref()
-            .is_some_and(|certificates| certificates.is_permissive)
+        let certificates = self.certificates.as_ref();
+        certificates.is_some_and(|certificates| certificates.is_permissive)
     }
 
     fn tries_tls_after(&self, refusal: Option<ErrorCode>) -> bool {

@@ -135,9 +135,8 @@ async fn serve(
                     }
                 });
             }
-            match reader.read_buf(&mut received).await {
-                Ok(0) | Err(_) => return,
-                Ok(_) => {}
+            if let Ok(0) | Err(_) = reader.read_buf(&mut received).await {
+                return;
             }
         }
     };
@@ -157,18 +156,16 @@ async fn serve(
 }
 
 fn hello(node_id: NodeId, cluster_id: ClusterId) -> HelloResponse {
+    let apis = ApiKey::ALL.iter().map(|api| ApiRange {
+        api: api.code(),
+        version_min: 1,
+        version_max: 1,
+    });
     HelloResponse {
         cluster_id,
         node_id,
         broker_version: "test".to_owned(),
-        apis: ApiKey::ALL
-            .iter()
-            .map(|api| ApiRange {
-                api: api.code(),
-                version_min: 1,
-                version_max: 1,
-            })
-            .collect(),
+        apis: apis.collect(),
         frame_bytes_max: FRAME_BYTES_MAX_DEFAULT,
         in_flight_bytes_max: 64 << 20,
         in_flight_requests_max: 256,

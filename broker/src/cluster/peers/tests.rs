@@ -1,3 +1,4 @@
+use std::future::ready;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use highwater_protocol::messages::{
     WriteMarkersRequest, WriteMarkersResponse,
 };
 use highwater_protocol::transaction_record::TransactionVersion;
+use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 
 use super::test_broker::{Handling, TestBroker, answer};
@@ -48,22 +50,51 @@ async fn echoing(cluster: ClusterId) -> TestBroker {
     TestBroker::start(OTHER, cluster, echo_probes).await
 }
 
+async fn send_probe(peers: &Peers, number: u32) -> Result<RaftProbeResponse, RequestError> {
+    peers.call(OTHER, &probe(number), PATIENCE).await
+}
+
 /// The error of a probe that must fail.
 async fn failure(peers: &Peers, number: u32) -> RequestError {
-    let answer = peers.call(OTHER, &probe(number), PATIENCE).await;
+    let answer = send_probe(peers, number).await;
     answer.expect_err("the probe fails")
 }
 
 /// Sends a probe, which must get its own answer.
 async fn assert_echoed(peers: &Peers, number: u32) {
-    let response = peers.call(OTHER, &probe(number), PATIENCE).await;
+    let response = send_probe(peers, number).await;
     assert_eq!(response.expect("an answer").term, u64::from(number));
 }
 
-fn peers_at(cluster: ClusterId, address: std::net::SocketAddr) -> Arc<Peers> {
-    let address = address.to_string();
-    let book: AddressBook = Arc::new(move |node| (node == OTHER).then(|| address.clone()));
+#[track_caller]
+fn assert_lost(error: &RequestError) {
+    let is_lost = matches!(error, RequestError::ConnectionLost { .. });
+    assert!(is_lost, "{error}");
+}
+
+#[track_caller]
+fn assert_unreachable(error: &RequestError) {
+    let is_unreachable = matches!(error, RequestError::Connect(ConnectError::Io { .. }));
+    assert!(is_unreachable, "{error}");
+}
+
+fn peers_with(cluster: ClusterId, book: AddressBook) -> Arc<Peers> {
     Peers::new(ME, cluster, book, Dialing::default(), Handle::current())
+}
+
+fn peers_at(cluster: ClusterId, address: std::net::SocketAddr) -> Arc<Peers> {
+    let book = move |node: NodeId| (node == OTHER).then(|| address.to_string());
+    peers_with(cluster, Arc::new(book))
+}
+
+/// A broker of a new cluster with this handler, and the connections to it.
+async fn pair(
+    handler: impl Fn(RequestHeader, Decoder) -> Handling + Send + Sync + 'static,
+) -> (TestBroker, Arc<Peers>) {
+    let cluster = ClusterId::random();
+    let broker = TestBroker::start(OTHER, cluster, handler).await;
+    let peers = peers_at(cluster, broker.address);
+    (broker, peers)
 }
 
 async fn until(what: &str, mut condition: impl FnMut() -> bool) {
@@ -76,11 +107,9 @@ async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 
 #[tokio::test]
 async fn answers_reach_their_requests_in_any_order_over_one_connection() {
-    let cluster = ClusterId::random();
-    let all_are_there = Arc::new(Semaphore::new(0));
-    let arrived = Arc::new(AtomicUsize::new(0));
-    let gate = Arc::clone(&all_are_there);
-    let broker = TestBroker::start(OTHER, cluster, move |header, input| {
+    let gate = Arc::new(Semaphore::new(0));
+    let arrived = AtomicUsize::new(0);
+    let (broker, peers) = pair(move |header, input| {
         let gate = Arc::clone(&gate);
         if arrived.fetch_add(1, Ordering::SeqCst) == 99 {
             gate.add_permits(100);
@@ -89,15 +118,12 @@ async fn answers_reach_their_requests_in_any_order_over_one_connection() {
             let request: RaftProbeRequest = decode_body(input, header.version).expect("a probe");
             // Answer only after all requests have arrived, and the last ones first.
             gate.acquire().await.expect("open").forget();
-            tokio::time::sleep(Duration::from_micros(
-                u64::from(100 - request.from.get()) * 100,
-            ))
-            .await;
+            let micros = u64::from(100 - request.from.get()) * 100;
+            tokio::time::sleep(Duration::from_micros(micros)).await;
             answer(header, &echo(&request))
         })
     })
     .await;
-    let peers = peers_at(cluster, broker.address);
     let calls = (0..100).map(|number| assert_echoed(&peers, number));
     futures_util::future::join_all(calls).await;
     assert_eq!(broker.connections(), 1);
@@ -109,10 +135,9 @@ async fn answers_reach_their_requests_in_any_order_over_one_connection() {
 async fn markers_do_not_wait_behind_those_who_wait_for_them() {
     /// As [`TestBroker`] says in its Hello.
     const PLACES: usize = 256;
-    let cluster = ClusterId::random();
     let waiting = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&waiting);
-    let broker = TestBroker::start(OTHER, cluster, move |header, _| {
+    let (_broker, peers) = pair(move |header, _| {
         let counter = Arc::clone(&counter);
         Box::pin(async move {
             if header.api != ApiKey::WriteMarkers.code() {
@@ -124,7 +149,6 @@ async fn markers_do_not_wait_behind_those_who_wait_for_them() {
         })
     })
     .await;
-    let peers = peers_at(cluster, broker.address);
     let verification = VerifyTransactionRequest {
         transactional_id: "billing".to_owned(),
         identity: ProducerIdentity {
@@ -137,10 +161,8 @@ async fn markers_do_not_wait_behind_those_who_wait_for_them() {
     };
     let waits = (0..PLACES).map(|_| peers.call(OTHER, &verification, PATIENCE));
     let markers = async {
-        until("all places are taken", || {
-            waiting.load(Ordering::SeqCst) == PLACES
-        })
-        .await;
+        let are_taken = || waiting.load(Ordering::SeqCst) == PLACES;
+        until("all places are taken", are_taken).await;
         let request = WriteMarkersRequest {
             coordinator: PartitionId::ZERO,
             markers: Vec::new(),
@@ -182,12 +204,11 @@ async fn a_node_that_is_not_the_wanted_one_gets_nothing_but_hello() {
 
 #[tokio::test]
 async fn a_late_answer_is_not_taken_for_another_ones() {
-    let cluster = ClusterId::random();
     let release = Arc::new(Notify::new());
     let gate = Arc::clone(&release);
     let late_is_sent = Arc::new(Notify::new());
     let sent = Arc::clone(&late_is_sent);
-    let broker = TestBroker::start(OTHER, cluster, move |header, input| {
+    let (broker, peers) = pair(move |header, input| {
         let (gate, sent) = (Arc::clone(&gate), Arc::clone(&sent));
         Box::pin(async move {
             let request: RaftProbeRequest = decode_body(input, header.version).expect("a probe");
@@ -199,12 +220,11 @@ async fn a_late_answer_is_not_taken_for_another_ones() {
         })
     })
     .await;
-    let peers = peers_at(cluster, broker.address);
+
     // After the first answer the connection is open, however busy the machine is.
-    assert!(peers.call(OTHER, &probe(7), PATIENCE).await.is_ok());
-    let error = peers
-        .call(OTHER, &probe(1), Duration::from_millis(30))
-        .await;
+    assert!(send_probe(&peers, 7).await.is_ok());
+    let short = Duration::from_millis(30);
+    let error = peers.call(OTHER, &probe(1), short).await;
     let error = error.expect_err("it is not answered");
     assert!(matches!(error, RequestError::TimedOut { .. }), "{error}");
     assert!(error.may_have_committed());
@@ -228,33 +248,26 @@ async fn a_lost_connection_fails_its_calls_and_is_opened_again() {
     .await;
     let listener_address = broker.address;
     let peers = peers_at(cluster, listener_address);
-    let call = tokio::spawn({
-        let peers = Arc::clone(&peers);
-        async move { peers.call(OTHER, &probe(1), PATIENCE).await }
-    });
+    let calling = Arc::clone(&peers);
+    let call = tokio::spawn(async move { failure(&calling, 1).await });
     asked.notified().await;
     broker.stop();
-    let error = call.await.expect("no panic").expect_err("nobody answered");
-    assert!(
-        matches!(error, RequestError::ConnectionLost { .. }),
-        "{error}"
-    );
+    let error = call.await.expect("no panic");
+    assert_lost(&error);
     assert!(error.may_have_committed());
 
     let mut listener = None;
     until("the port is free again", || {
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
         socket.set_reuseaddr(true).expect("an option");
-        listener = socket
-            .bind(listener_address)
-            .and_then(|()| socket.listen(16))
-            .ok();
+        let bound = socket.bind(listener_address);
+        listener = bound.and_then(|()| socket.listen(16)).ok();
         listener.is_some()
     })
     .await;
     let again = TestBroker::on(listener.expect("bound"), OTHER, cluster, echo_probes);
     let deadline = Instant::now() + PATIENCE;
-    while peers.call(OTHER, &probe(1), PATIENCE).await.is_err() {
+    while send_probe(&peers, 1).await.is_err() {
         assert!(Instant::now() < deadline, "it is never connected again");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -263,7 +276,6 @@ async fn a_lost_connection_fails_its_calls_and_is_opened_again() {
 
 #[tokio::test]
 async fn bytes_that_are_no_answer_end_the_connection() {
-    let cluster = ClusterId::random();
     let garbage: [&'static [u8]; 3] = [
         // A frame of 4 GiB, a frame without room for a header, and an error about bytes that were not a request.
         &[0xff, 0xff, 0xff, 0xff, 1, 2, 3],
@@ -271,23 +283,15 @@ async fn bytes_that_are_no_answer_end_the_connection() {
         &[0, 0, 0, 8, 0, 0, 0, 0, 0, 1, 0, 0],
     ];
     for bytes in garbage {
-        let broker = TestBroker::start(OTHER, cluster, move |_, _| {
-            Box::pin(async move { Some(vec![Bytes::from_static(bytes)]) })
-        })
-        .await;
-        let peers = peers_at(cluster, broker.address);
-        let error = failure(&peers, 1).await;
-        assert!(
-            matches!(error, RequestError::ConnectionLost { .. }),
-            "{error}"
-        );
+        let frame = vec![Bytes::from_static(bytes)];
+        let (_broker, peers) = pair(move |_, _| Box::pin(ready(Some(frame.clone())))).await;
+        assert_lost(&failure(&peers, 1).await);
     }
 }
 
 #[tokio::test]
 async fn an_answer_of_another_shape_is_an_error_of_its_call_only() {
-    let cluster = ClusterId::random();
-    let broker = TestBroker::start(OTHER, cluster, |header, input| {
+    let (broker, peers) = pair(|header, input| {
         Box::pin(async move {
             let request: RaftProbeRequest = decode_body(input, header.version).expect("a probe");
             match request.from.get() {
@@ -302,21 +306,15 @@ async fn an_answer_of_another_shape_is_an_error_of_its_call_only() {
         })
     })
     .await;
-    let peers = peers_at(cluster, broker.address);
-    let malformed = peers.call(OTHER, &probe(0), PATIENCE).await;
-    assert!(matches!(
-        malformed,
-        Err(RequestError::MalformedAnswer { .. })
-    ));
-    let refused = peers.call(OTHER, &probe(1), PATIENCE).await;
-    let Err(RequestError::Refused { code, message }) = refused else {
+    let error = failure(&peers, 0).await;
+    assert!(matches!(error, RequestError::MalformedAnswer { .. }));
+    let refused = failure(&peers, 1).await;
+    let RequestError::Refused { code, message } = refused else {
         panic!("{refused:?}");
     };
-    assert_eq!(
-        (code, message.as_str()),
-        (ErrorCode::NodeRefused, "not this one")
-    );
-    assert!(peers.call(OTHER, &probe(2), PATIENCE).await.is_ok());
+    assert_eq!(code, ErrorCode::NodeRefused);
+    assert_eq!(message.as_str(), "not this one");
+    assert!(send_probe(&peers, 2).await.is_ok());
     assert_eq!(broker.connections(), 1);
 }
 
@@ -324,9 +322,7 @@ async fn an_answer_of_another_shape_is_an_error_of_its_call_only() {
 async fn a_node_that_is_down_fails_at_once_and_is_not_stormed() {
     let cluster = ClusterId::random();
     // The broker accepts connections, and closes each before it answers Hello.
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
-        .await
-        .expect("loopback");
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
     let address = listener.local_addr().expect("bound");
     let attempts = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&attempts);
@@ -339,27 +335,17 @@ async fn a_node_that_is_down_fails_at_once_and_is_not_stormed() {
     let peers = peers_at(cluster, address);
     let started = Instant::now();
     for _ in 0..2_000 {
-        let error = failure(&peers, 1).await;
-        assert!(
-            matches!(error, RequestError::Connect(ConnectError::Io { .. })),
-            "{error}"
-        );
+        assert_unreachable(&failure(&peers, 1).await);
     }
     // One attempt at the start, and at most one after each pause.
     let pauses = started.elapsed().as_millis() / BACKOFF_MIN.as_millis();
     let attempts = attempts.load(Ordering::SeqCst) as u128;
     assert!(attempts <= pauses + 1, "{attempts} in {pauses} pauses");
 
-    let nobody: AddressBook = Arc::new(|_| None);
-    let peers = Peers::new(ME, cluster, nobody, Dialing::default(), Handle::current());
-    let error = failure(&peers, 1).await;
-    assert!(
-        matches!(
-            error,
-            RequestError::Connect(ConnectError::UnknownBroker { node_id: OTHER })
-        ),
-        "{error}"
-    );
+    let error = failure(&peers_with(cluster, Arc::new(|_| None)), 1).await;
+    let RequestError::Connect(ConnectError::UnknownBroker { node_id: OTHER }) = error else {
+        panic!("{error}");
+    };
 }
 
 #[tokio::test]
@@ -372,70 +358,49 @@ async fn a_node_that_moved_is_followed() {
     let place = Arc::clone(&moved);
     let book: AddressBook =
         Arc::new(move |_| Some(addresses[place.load(Ordering::SeqCst) as usize].clone()));
-    let peers = Peers::new(ME, cluster, book, Dialing::default(), Handle::current());
-    assert!(peers.call(OTHER, &probe(1), PATIENCE).await.is_ok());
+    let peers = peers_with(cluster, book);
+    assert!(send_probe(&peers, 1).await.is_ok());
     assert_eq!((before.hellos(), after.hellos()), (1, 0));
     moved.store(1, Ordering::SeqCst);
-    assert!(peers.call(OTHER, &probe(1), PATIENCE).await.is_ok());
+    assert!(send_probe(&peers, 1).await.is_ok());
     assert_eq!((before.hellos(), after.hellos()), (1, 1));
 }
 
 #[tokio::test]
 async fn a_connection_on_which_nothing_arrives_any_more_is_replaced() {
-    let cluster = ClusterId::random();
-    let broker = TestBroker::start(OTHER, cluster, |_, _| Box::pin(async { None })).await;
-    let peers = peers_at(cluster, broker.address);
+    let (broker, peers) = pair(|_, _| Box::pin(async { None })).await;
     let deadline = Instant::now() + PATIENCE;
     while broker.connections() < 2 {
         assert!(Instant::now() < deadline, "it is never replaced");
-        let error = peers
-            .call(OTHER, &probe(1), Duration::from_millis(100))
-            .await;
-        assert!(error.is_err());
+        let short = Duration::from_millis(100);
+        assert!(peers.call(OTHER, &probe(1), short).await.is_err());
     }
 }
 
 #[test]
 fn calls_may_come_from_any_runtime() {
     let io = tokio::runtime::Runtime::new().expect("a runtime");
-    let cluster = ClusterId::random();
-    let (broker, peers) = io.block_on(async {
-        let broker = echoing(cluster).await;
-        let peers = peers_at(cluster, broker.address);
-        (broker, peers)
-    });
+    let (broker, peers) = io.block_on(pair(echo_probes));
     for number in 0..3 {
         let caller = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
             .expect("a runtime");
-        let response = caller.block_on(peers.call(OTHER, &probe(number), PATIENCE));
-        assert_eq!(response.expect("an answer").term, u64::from(number));
+        caller.block_on(assert_echoed(&peers, number));
     }
     assert_eq!(broker.connections(), 1);
 }
 
 #[tokio::test]
 async fn one_question_to_whoever_is_there() {
-    let cluster = ClusterId::random();
-    let broker = echoing(cluster).await;
-    let address = broker.address.to_string();
-    let response = Dialing::default()
-        .call_at(&address, &probe(5), PATIENCE)
-        .await;
+    let broker = echoing(ClusterId::random()).await;
+    let (dialing, address) = (Dialing::default(), broker.address.to_string());
+    let response = dialing.call_at(&address, &probe(5), PATIENCE).await;
     assert_eq!(response.expect("an answer").term, 5);
     assert_eq!(broker.hellos(), 1);
     broker.stop();
-    until("the listener is gone", || {
-        std::net::TcpStream::connect(broker.address).is_err()
-    })
-    .await;
-    let error = Dialing::default()
-        .call_at(&address, &probe(5), PATIENCE)
-        .await;
-    let error = error.expect_err("nobody is there");
-    assert!(
-        matches!(error, RequestError::Connect(ConnectError::Io { .. })),
-        "{error}"
-    );
+    let is_gone = || std::net::TcpStream::connect(broker.address).is_err();
+    until("the listener is gone", is_gone).await;
+    let response = dialing.call_at(&address, &probe(5), PATIENCE).await;
+    assert_unreachable(&response.expect_err("nobody is there"));
 }

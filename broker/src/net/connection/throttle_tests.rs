@@ -31,6 +31,20 @@ async fn set(world: &World, (entity, name): Whose<'_>, limit: QuotaLimit, value:
     world.insist(&m::AlterQuotasRequest { quotas }).await;
 }
 
+fn with_length(frame: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(frame.len()).unwrap().to_be_bytes();
+    [&length, frame].concat()
+}
+
+/// Sends a request of either protocol, and returns the response without its length.
+async fn exchange(stream: &mut TcpStream, request: &[u8]) -> Bytes {
+    stream.write_all(request).await.unwrap();
+    let length = tokio::time::timeout(Duration::from_secs(60), stream.read_u32()).await;
+    let mut response = vec![0; length.unwrap().unwrap() as usize];
+    stream.read_exact(&mut response).await.unwrap();
+    response.into()
+}
+
 /// A connection after its Hello.
 struct Wire(TcpStream);
 
@@ -51,16 +65,8 @@ impl Wire {
     }
 
     async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Response, ErrorCode> {
-        let frame = frame(request);
-        let length = u32::try_from(frame.len()).unwrap().to_be_bytes();
-        self.0
-            .write_all(&[&length, &frame[..]].concat())
-            .await
-            .unwrap();
-        let length = tokio::time::timeout(Duration::from_secs(60), self.0.read_u32()).await;
-        let mut response = vec![0; length.unwrap().unwrap() as usize];
-        self.0.read_exact(&mut response).await.unwrap();
-        decoded::<R>(response.into()).map_err(|(code, _)| code)
+        let response = exchange(&mut self.0, &with_length(&frame(request))).await;
+        decoded::<R>(response).map_err(|(code, _)| code)
     }
 }
 
@@ -75,9 +81,8 @@ const ADDRESSES: Whose<'_> = (QuotaEntity::Address, None);
 async fn a_client_that_ignores_its_quota_is_slowed_down() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     let (produce, fetch) = (world.produce(None), world.fetch(0, 0));
-    let fetched = world.insist(&fetch).await.topics[0].partitions[0]
-        .records
-        .len();
+    let fetched = world.insist(&fetch).await;
+    let fetched = fetched.topics[0].partitions[0].records.len();
     for (limit, cost) in [
         (QuotaLimit::FetchBytes, fetched),
         (QuotaLimit::ProduceBytes, frame(&produce).len()),
@@ -109,15 +114,11 @@ async fn a_client_learns_its_delay_holds_up_nobody_else_and_goes_on_when_its_quo
     set(&world, GREEDY, QuotaLimit::FetchBytes, Some(1)).await;
     assert!(greedy.ask(&produce).await.unwrap().throttle_ms > 60_000);
     assert!(greedy.ask(&fetch).await.unwrap().throttle_ms > 60_000);
-    let held = tokio::spawn({
-        let produce = produce.clone();
-        async move { greedy.ask(&produce).await }
-    });
+    let again = produce.clone();
+    let held = tokio::spawn(async move { greedy.ask(&again).await });
     let metrics = || world.shared().metrics.render(Scrape::default());
-    eventually("the request is held", async || {
-        metrics().contains("highwater_quota_delayed_requests_total 1\n")
-    })
-    .await;
+    let is_held = async || metrics().contains("highwater_quota_delayed_requests_total 1\n");
+    eventually("the request is held", is_held).await;
     let described = Wire::open(&world, "greedy").await.ask(&TOPICS).await;
     assert!(described.is_ok());
     let modest = Wire::open(&world, "modest").await.ask(&produce).await;
@@ -125,10 +126,8 @@ async fn a_client_learns_its_delay_holds_up_nobody_else_and_goes_on_when_its_quo
     let offset = modest.topics[0].partitions[0].base_offset.unwrap();
     assert_eq!((modest.throttle_ms, offset.get()), (0, 3));
     set(&world, GREEDY, QuotaLimit::ProduceBytes, None).await;
-    assert_eq!(
-        held.await.unwrap().unwrap().topics[0].partitions[0].error,
-        ErrorCode::None
-    );
+    let released = held.await.unwrap().unwrap();
+    assert_eq!(released.topics[0].partitions[0].error, ErrorCode::None);
     world.broker.shutdown().await.unwrap();
 }
 
@@ -139,10 +138,8 @@ async fn connections_and_new_partitions_are_limited() {
     set(&world, ADDRESSES, QuotaLimit::NewPartitions, Some(1)).await;
     let mut first = Wire::open(&world, "greedy").await;
     first.ask(&new_topics(&["a", "b", "c"])).await.unwrap();
-    assert_eq!(
-        first.ask(&new_topics(&["d"])).await,
-        Err(ErrorCode::QuotaExceeded)
-    );
+    let refused = first.ask(&new_topics(&["d"])).await;
+    assert_eq!(refused, Err(ErrorCode::QuotaExceeded));
     assert!(world.shared().metadata.image().topic("d").is_none());
     let second = async || Wire::open(&world, "greedy").await.ask(&TOPICS).await;
     assert_eq!(second().await, Err(ErrorCode::QuotaExceeded));
@@ -184,9 +181,8 @@ async fn topics_that_have_used_up_their_storage_take_no_more_until_there_is_room
         response.topics[0].partitions[0].error
     };
     let mut elsewhere = produce.clone();
-    elsewhere.topics[0].topic_id = world.insist(&new_topics(&["other"])).await.topics[0]
-        .topic_id
-        .unwrap();
+    let created = world.insist(&new_topics(&["other"])).await;
+    elsewhere.topics[0].topic_id = created.topics[0].topic_id.unwrap();
     world.insist(&elsewhere).await;
     let prefix = (QuotaEntity::TopicPrefix, Some("present-"));
     set(&world, prefix, QuotaLimit::StorageBytes, Some(2 * bytes)).await;
@@ -213,10 +209,8 @@ async fn a_user_cannot_escape_its_quota_or_use_up_that_of_another_and_pays_only_
     let produce = frame(&world.produce(None));
     let passes = |mut peer: Peer, frame: Bytes| {
         let passed = Throttle::default().pass(world.shared(), &mut peer, frame);
-        (
-            passed.unwrap().is_some(),
-            peer.payers.throttle_ms(QuotaLimit::ProduceBytes),
-        )
+        let debt = peer.payers.throttle_ms(QuotaLimit::ProduceBytes);
+        (passed.unwrap().is_some(), debt)
     };
     set(&world, CLIENTS, QuotaLimit::ProduceBytes, Some(1)).await;
     let (is_passed, debt) = passes(peer(user("alice"), None), produce.clone());
@@ -245,13 +239,12 @@ async fn incomplete_frames_hold_no_more_memory_than_the_quota() {
     let world = World::start(SecurityMode::Off, |_| {}).await;
     set(&world, ADDRESSES, QuotaLimit::Memory, Some(100 << 10)).await;
     let used = || world.shared().budgets.clients.used_bytes();
+    let kafka_address = world.broker.kafka_address();
     for is_kafka in [false, true] {
         let mut senders = tokio::task::JoinSet::new();
         for _ in 0..6 {
             let mut stream = match is_kafka {
-                true => TcpStream::connect(world.broker.kafka_address())
-                    .await
-                    .unwrap(),
+                true => TcpStream::connect(kafka_address).await.unwrap(),
                 false => Wire::open(&world, "greedy").await.0,
             };
             senders.spawn(async move {
@@ -272,10 +265,8 @@ async fn incomplete_frames_hold_no_more_memory_than_the_quota() {
     }
 
     // Small requests that wait, on one connection.
-    let waiting = frame(&world.fetch(1, 60_000));
-    let length = u32::try_from(waiting.len()).unwrap().to_be_bytes();
+    let many = with_length(&frame(&world.fetch(1, 60_000))).repeat(1000);
     let mut wire = Wire::open(&world, "greedy").await;
-    let many = [&length, &waiting[..]].concat().repeat(1000);
     let sender = tokio::spawn(async move { (wire.0.write_all(&many).await, wire) });
     eventually("the quota is used up", async || used() >= 100 << 10).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -291,12 +282,9 @@ async fn incomplete_frames_hold_no_more_memory_than_the_quota() {
         topics: Some(names.collect()),
     };
     let mut wire = Wire::open(&world, "greedy").await;
-    eventually("a large request is answered", async || {
-        wire.ask(&large)
-            .await
-            .is_ok_and(|found| found.topics.len() == 1000)
-    })
-    .await;
+    let is_whole = |found: m::MetadataResponse| found.topics.len() == 1000;
+    let is_answered = async || wire.ask(&large).await.is_ok_and(is_whole);
+    eventually("a large request is answered", is_answered).await;
     world.broker.shutdown().await.unwrap();
 }
 
@@ -316,10 +304,8 @@ async fn a_user_of_a_closed_broker_gets_a_quarter_of_the_memory_unless_a_quota_s
         });
         reserved.count()
     };
-    assert_eq!(
-        (fifths_of(user("alice")), fifths_of(administrator())),
-        (1, 4)
-    );
+    assert_eq!(fifths_of(user("alice")), 1);
+    assert_eq!(fifths_of(administrator()), 4);
     let alice = (QuotaEntity::User, Some("alice"));
     set(&world, alice, QuotaLimit::Memory, Some(fifth * 7 / 2)).await;
     assert_eq!((fifths_of(user("alice")), fifths_of(user("bob"))), (3, 1));
@@ -354,11 +340,8 @@ async fn a_kafka_fetch_without_memory_is_throttled_and_keeps_its_connection() {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let mut fetch = async || {
         let frame = encode_request(&request, 12, 0, "consumer").concat();
-        stream.write_all(&frame).await.unwrap();
-        let length = tokio::time::timeout(Duration::from_secs(60), stream.read_u32()).await;
-        let mut response = vec![0; length.unwrap().unwrap() as usize];
-        stream.read_exact(&mut response).await.unwrap();
-        let response = read_response::<k::FetchRequest>(response.into(), 12, 100_000);
+        let response = exchange(&mut stream, &frame).await;
+        let response = read_response::<k::FetchRequest>(response, 12, 100_000);
         response.unwrap().1
     };
     let throttled = fetch().await;
